@@ -135,6 +135,8 @@ pub struct Cluster {
     /// given while they run are among them ([`broker_settings`]).
     groups: SharedMap<Arc<str>, Arc<Overrides>>,
     partitions: usize,
+    /// Every record that made, grew or deleted a topic stands below this offset.
+    topics_changed: Offset,
     last_broker_epoch: BrokerEpoch,
     next_producer_id: i64,
 }
@@ -206,6 +208,12 @@ impl Cluster {
     /// How many topics.
     pub fn topic_count(&self) -> usize {
         self.by_id.len()
+    }
+
+    /// The offset above the last record that made, grew or deleted a topic; of a cluster from a
+    /// snapshot, that of the snapshot at least.
+    pub fn topics_changed(&self) -> Offset {
+        self.topics_changed
     }
 
     /// How many partitions, of all topics.
@@ -292,6 +300,12 @@ impl Cluster {
     /// Makes the record at metadata offset `at` true. Panics on one that contradicts the state: no
     /// log of ours holds it.
     pub fn apply(&mut self, at: Offset, record: &Record) {
+        if let Record::TopicCreated(_)
+        | Record::PartitionsAdded { .. }
+        | Record::TopicDeleted { .. } = record
+        {
+            self.topics_changed = at.plus(1);
+        }
         match record {
             Record::ClusterFormed { id } => {
                 assert!(self.id.is_none(), "cluster {id} formed twice");
@@ -471,9 +485,10 @@ impl Cluster {
         }
     }
 
-    /// Rebuilds one from the parts that a snapshot holds.
-    pub(crate) fn restore(parts: Parts) -> Cluster {
+    /// Rebuilds one from the parts that a snapshot as of `offset` holds.
+    pub(crate) fn restore(parts: Parts, offset: Offset) -> Cluster {
         let mut cluster = Cluster {
+            topics_changed: offset,
             id: parts.id,
             brokers: Arc::new(parts.brokers.into_iter().map(|b| (b.id, Arc::new(b))).collect()),
             features: Arc::new(parts.features),

@@ -23,6 +23,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
+use std::time::Duration;
 
 use engine::ids::{Offset, ProducerId};
 use engine::time::Instant;
@@ -31,6 +32,8 @@ use crate::machine::{Machine, Outcome, Seen, Token};
 use crate::runtime;
 use classic::Live;
 use classic::desk::Desk;
+use classic::member::Member;
+use consumer::patterns::Amount;
 use consumer::topics::View;
 use offsets::OffsetTable;
 use offsets::pending::Pending;
@@ -82,10 +85,26 @@ pub struct Soft {
     live: BTreeMap<Rc<str>, Live>,
     /// Consumer groups with members. Each is in [`Hard::groups`].
     consumers: BTreeMap<Rc<str>, consumer::Soft>,
-    /// The topics as the newest request showed them.
+    /// The topics as the newest request showed them, and what is known of regular expressions.
     topics: View,
+    /// The regular expressions of consumer groups, by group, where there are any …
+    patterns: BTreeMap<Rc<str>, Amount>,
+    /// … and of all together.
+    patterns_of_all: Amount,
     timers: Timers,
     sweep: Sweep,
+    said: Said,
+}
+
+/// The bytes that all members of classic groups say about themselves.
+#[derive(Default)]
+struct Said {
+    /// At most so much: those who leave are counted out later.
+    bytes: usize,
+    /// Was said since the last count.
+    since: usize,
+    /// When it may be counted again.
+    next: Instant,
 }
 
 /// Longest name that a request may bring, in bytes, such as a group's: together with what is put
@@ -100,10 +119,13 @@ pub const PROTOCOLS_MAX: usize = 100;
 /// has to fit into one batch of the log; the rest is remembered as long as the member is there.
 pub const PROTOCOLS_BYTES_MAX: usize = 4 * config::RECORDS_BYTES_MAX;
 
-/// Members of classic groups that say more than this about themselves, in bytes …
-const LARGE_MEMBER_BYTES: usize = 64 << 10;
-/// … may say so much together, in one partition of `__consumer_offsets`.
-pub const LARGE_MEMBERS_BYTES_MAX: usize = 64 << 20;
+/// Most bytes that all members of classic groups say about themselves together, in one partition of
+/// `__consumer_offsets`.
+pub const MEMBERS_BYTES_MAX: usize = 32 << 20;
+/// These bytes are counted again at most so often …
+const COUNT_PAUSE: Duration = Duration::from_secs(1);
+/// … or when so much was said since.
+const COUNT_BYTES: usize = MEMBERS_BYTES_MAX / 8;
 
 impl Machine for Groups {
     type Config = GroupConfig;
@@ -140,6 +162,8 @@ impl Machine for Groups {
             | Request::DeleteOffsets(_)
             | Request::Delete(_) => true,
             Request::Heartbeat(_)
+            | Request::Patterns(_)
+            | Request::Matches(_)
             | Request::FetchOffsets(_)
             | Request::Describe(_)
             | Request::DescribeConsumers(_)
@@ -165,7 +189,7 @@ impl Machine for Groups {
             Request::Sync(sync) => return decide_sync(seen, soft, from, sync, out),
             Request::Heartbeat(beat) => return decide_heartbeat(seen, soft, from, beat, out),
             Request::ConsumerHeartbeat(beat) => {
-                return consumers::decide_heartbeat(seen, soft, from, beat, out);
+                return consumers::decide_heartbeat(seen, soft, from, *beat, out);
             }
             Request::DescribeConsumers(names) => {
                 let describe = |name| consumers::describe(seen, name);
@@ -196,7 +220,8 @@ impl Machine for Groups {
                 let live = soft.live.get(&*delete.group);
                 let named = check_name(&delete.group);
                 Reply::OffsetsDeleted(named.and_then(|()| {
-                    offsets::commit::delete(seen.hard, live, delete, &mut out.records)
+                    let room = seen.config.records_bytes_max;
+                    offsets::commit::delete(seen.hard, live, delete, &mut out.records, room)
                 }))
             }
             Request::Describe(names) => {
@@ -208,6 +233,14 @@ impl Machine for Groups {
             Request::Delete(names) => Reply::Deleted(decide_delete(seen, soft, names, out)),
             Request::See(view) => {
                 soft.see(seen, view);
+                Reply::Seen
+            }
+            Request::Patterns(view) => {
+                soft.see(seen, view);
+                Reply::Patterns(consumers::patterns(seen, soft))
+            }
+            Request::Matches(matches) => {
+                soft.topics.on_look(matches);
                 Reply::Seen
             }
             Request::ForgetTopics(topics) => {
@@ -364,20 +397,24 @@ fn check_join(seen: Seen<'_, Groups>, join: &Join) -> Result<(), GroupFault> {
     if is_long { Err(GroupFault::InvalidRequest) } else { Ok(()) }
 }
 
-/// Refuses a member with much to say where others have said too much already.
-fn check_room(soft: &Soft, join: &Join) -> Result<(), GroupFault> {
-    let large = |bytes: usize| if bytes > LARGE_MEMBER_BYTES { bytes } else { 0 };
-    let bytes = large(classic::member::bytes(&join.protocols));
-    if bytes == 0 {
-        return Ok(());
+/// Refuses a member where others have said too much already.
+fn check_room(seen: Seen<'_, Groups>, soft: &mut Soft, join: &Join) -> Result<(), GroupFault> {
+    let before = soft.live.get(&*join.group).and_then(|live| live.members().get(&*join.member));
+    let before = before.map_or(0, Member::bytes);
+    let bytes = classic::member::bytes(&join.protocols);
+    let (said, now) = (&mut soft.said, seen.at.now);
+    said.since += bytes;
+    let is_full = |said: &Said| said.bytes + bytes > MEMBERS_BYTES_MAX + before;
+    if is_full(said) && (now >= said.next || said.since >= COUNT_BYTES) {
+        let members = soft.live.values().flat_map(Live::members);
+        said.bytes = members.map(|(_, member)| member.bytes()).sum();
+        (said.since, said.next) = (0, now.after(COUNT_PAUSE));
     }
-    let members = soft.live.values().flat_map(Live::members);
-    let others = members.filter(|(id, _)| ***id != *join.member);
-    let held: usize = others.map(|(_, one)| large(one.bytes())).sum();
-    match held + bytes > LARGE_MEMBERS_BYTES_MAX {
-        true => Err(GroupFault::GroupMaxSizeReached),
-        false => Ok(()),
+    if is_full(said) {
+        return Err(GroupFault::GroupMaxSizeReached);
     }
+    said.bytes = (said.bytes + bytes).saturating_sub(before);
+    Ok(())
 }
 
 fn decide_join(
@@ -391,7 +428,7 @@ fn decide_join(
     // A consumer group without members makes room for a classic one.
     let (mut is_there, mut makes_room) = (soft.live.contains_key(&*join.group), Vec::new());
     let found = seen.hard.groups.find(&join.group);
-    let checked = check_join(seen, &join).and_then(|()| check_room(soft, &join));
+    let checked = check_join(seen, &join).and_then(|()| check_room(seen, soft, &join));
     match found {
         Some((name, Group::Consumer(group))) if group.members().len() > 0 && checked.is_ok() => {
             let joined = consumers::decide_join(seen, soft, (name, group), join, out);
@@ -510,8 +547,9 @@ fn decide_delete(
     // Twice the same would be forgotten twice.
     names.sort_unstable();
     names.dedup();
+    let mut room = seen.config.records_bytes_max;
     let delete = |name: String| {
-        let fault = describe::delete(seen.hard, soft, &name, &mut out.records).err();
+        let fault = describe::delete(seen.hard, soft, &name, &mut out.records, &mut room).err();
         (name, fault)
     };
     names.into_iter().map(delete).collect()

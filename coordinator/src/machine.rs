@@ -14,7 +14,7 @@ use engine::time::{Instant, Timestamp};
 
 use crate::runtime::Mutant;
 
-/// Who asked. The driver gives each request another; the machine only hands it back, perhaps much
+/// Names the asker. The driver gives each request another; the machine only hands it back, perhaps much
 /// later (a parked request).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Token(pub u64);

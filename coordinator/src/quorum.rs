@@ -173,7 +173,7 @@ pub enum ProposeError {
     /// Another leads, or nobody does.
     #[error("this coordinator does not lead")]
     NotLeader {
-        /// Who leads, where known.
+        /// The leader, where it is known.
         leader: Option<BrokerId>,
     },
     /// The device is full; later attempts may succeed.
@@ -206,7 +206,7 @@ struct Inner<E: Env, S: Memory> {
     memory: Rc<S>,
     state: Rc<State>,
     outbox: Outbox,
-    /// Who appends entries of one's own will; one at a time.
+    /// The right to append entries of one's own will; one task has it at a time.
     turn: Lock<()>,
     /// Closed when this ends.
     ended: Watch,
@@ -403,7 +403,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         self.0.state.applied.clone()
     }
 
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub fn leader(&self) -> Option<BrokerId> {
         let leader = self.0.raft.metrics().borrow_watched().current_leader;
         leader.filter(|leader| *leader != FOUNDER)

@@ -4,7 +4,7 @@
 //! The first three happen in one turn, without waiting, so a machine decides against everything
 //! appended so far and many requests can be on their way to the device together. When appended
 //! records are given up (the device was full), the log's end falls back; the machine then has seen
-//! what will never be, so it is dropped and replayed before the next request. Whoever waited for
+//! what will never be, so it is dropped and replayed before the next request. Clients that waited for
 //! such a reply is told that it is lost: the request may be asked again, and nothing of it is
 //! remembered.
 //!
@@ -113,10 +113,10 @@ pub struct Seeing<'a, M: Machine> {
     pub replayed: bool,
 }
 
-/// Who is shown each change; not called often enough for its indirection to matter.
+/// Is shown each change; not called often enough for its indirection to matter.
 type Observer<M> = Box<dyn Fn(Seeing<'_, M>)>;
 
-/// Who sets effects off; called once for each.
+/// Sets effects off; called once for each.
 type Sink<M> = Rc<dyn Fn(<M as Machine>::Effect)>;
 
 /// Why a request has no answer.
@@ -564,7 +564,7 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
         Err(error) => {
             // It is not tried again in this term, as in Kafka (`CoordinatorRuntime`, where it is
             // FAILED and answers NOT_COORDINATOR until the next leader epoch): what was read here
-            // is what would be read again. Who takes over reads another replica.
+            // is what would be read again. The next leader reads another replica.
             tracing::error!(%error, "a machine's log cannot be loaded");
             inner.end(RequestError::Ended(error.to_string()));
         }

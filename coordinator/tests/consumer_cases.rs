@@ -13,7 +13,9 @@ use coordinator::group::assignor::Partitions;
 use coordinator::group::consumer::config::Migration;
 use coordinator::group::consumer::embedded::{self, Named};
 use coordinator::group::consumer::heartbeat::{Beaten, Heartbeat as Beat};
+use coordinator::group::consumer::patterns::{Found, GROUP_MAX, MACHINE_MAX};
 use coordinator::group::consumer::times::{Bounds, Own};
+use coordinator::group::consumer::topics::View;
 use coordinator::group::consumer::{Fault, JOIN_EPOCH, LEAVE_EPOCH, Mutant};
 use coordinator::group::records::Record;
 use coordinator::group::request::*;
@@ -41,8 +43,24 @@ impl Desk {
     }
 
     fn beat(&mut self, beat: Beat) -> Result<Beaten, Fault> {
-        let (group, topics) = ("g".into(), self.topics.view());
-        match self.g.now(Request::ConsumerHeartbeat(ConsumerHeartbeat { group, beat, topics })) {
+        self.beat_in("g", beat)
+    }
+
+    /// Looks what the expression stands for, if the machine does not know it.
+    fn beat_in(&mut self, group: &str, beat: Beat) -> Result<Beaten, Fault> {
+        match self.beat_seeing(group, beat.clone(), self.topics.view()) {
+            Err(Fault::PatternUnknown) => {
+                let pattern = beat.pattern.clone().expect("it brought one");
+                let found = self.topics.find(&pattern);
+                self.beat_seeing(group, beat, self.topics.view().with(pattern.into(), found))
+            }
+            answer => answer,
+        }
+    }
+
+    fn beat_seeing(&mut self, group: &str, beat: Beat, topics: View) -> Result<Beaten, Fault> {
+        let asked = ConsumerHeartbeat { group: group.into(), beat, topics };
+        match self.g.now(Request::ConsumerHeartbeat(Box::new(asked))) {
             Reply::ConsumerHeartbeat(answer) => answer,
             other => panic!("{other:?}"),
         }
@@ -742,4 +760,92 @@ fn whatever_is_cut_off_the_log_is_a_log() {
         let c = desk.beat(joining("n")).expect("it joins");
         assert_eq!(c.assignment, Some(desk.topics.of("t", 0..4)), "cut after {end}");
     }
+}
+
+fn matching(member: &str, pattern: &str) -> Beat {
+    Beat { topics: None, pattern: Some(pattern.into()), ..joining(member) }
+}
+
+#[test]
+fn each_expression_in_use_is_looked_for_once_when_topics_come() {
+    let mut desk = Desk::new();
+    // A member that brings a new one looks for it, among the present topics.
+    let view = desk.topics.view();
+    let unknown = Err(Fault::PatternUnknown);
+    assert_eq!(desk.beat_seeing("g", matching("a", "t.*"), view.clone()), unknown);
+    let early = view.with("t.*".into(), desk.topics.find("t.*"));
+    desk.topics.set("t2", 1);
+    desk.see();
+    assert_eq!(desk.beat_seeing("g", matching("a", "t.*"), early), unknown);
+    desk.beat(matching("a", "t.*")).expect("it joins");
+    desk.beat_seeing("g", matching("b", "t.*"), desk.topics.view()).expect("the group knows it");
+    desk.beat_in("h", matching("a", "t.*")).expect("it joins");
+    desk.beat_in("h", matching("b", "u")).expect("it joins");
+    desk.beat_in("i", joining("a")).expect("it joins");
+
+    for failed_over in [false, true] {
+        if failed_over {
+            desk.g.fail_over();
+        }
+        let name = if failed_over { "t4" } else { "t3" };
+        desk.topics.set(name, 1);
+        let Reply::Patterns(used) = desk.g.now(Request::Patterns(desk.topics.view())) else {
+            panic!("another reply");
+        };
+        assert_eq!(used, ["t.*".into(), "u".into()].into());
+        let found = used.into_iter().map(|text| (text.clone(), desk.topics.find(&text)));
+        let found = std::sync::Arc::new(found.collect());
+        assert_eq!(desk.g.now(Request::Matches(found)), Reply::Seen);
+        for group in ["g", "h"] {
+            desk.beat_in(group, matching("a", "t.*")).expect("it joins again");
+            let Some(Group::Consumer(group)) = desk.g.hard.groups.get(group) else {
+                panic!("another kind");
+            };
+            assert!(group.is_subscribed(name));
+        }
+    }
+}
+
+#[test]
+fn the_groups_of_a_partition_share_room_for_expressions() {
+    let mut desk = Desk::new();
+    let groups = MACHINE_MAX.patterns / GROUP_MAX.patterns;
+    for at in 0..MACHINE_MAX.patterns {
+        let (group, member) = (format!("g{}", at % groups), format!("m{at}"));
+        desk.beat_in(&group, matching(&member, &format!("t|x{at}"))).expect("there is room");
+    }
+    assert_eq!(desk.beat_in("h", matching("a", "t")), Err(Fault::TooManyPatterns));
+    desk.beat_in("h", joining("a")).expect("it has none");
+    desk.beat_in("g0", living("m0", LEAVE_EPOCH)).expect("it leaves");
+    desk.beat_in("h", matching("b", "t")).expect("there is room again");
+
+    // The same for what they stand for.
+    let mut desk = Desk::new();
+    let names = (0..GROUP_MAX.names).map(|at| format!("{at:x}"));
+    let topics = Ok(std::sync::Arc::new(names.collect()));
+    let found = Found { topics, ..desk.topics.find("t") };
+    let mut beat = |group: &str| {
+        let view = desk.topics.view().with(".*".into(), found.clone());
+        desk.beat_seeing(group, matching("a", ".*"), view)
+    };
+    for at in 0..MACHINE_MAX.names / GROUP_MAX.names {
+        beat(&format!("g{at}")).expect("there is room");
+    }
+    assert_eq!(beat("h"), Err(Fault::TooManyPatterns));
+}
+
+#[test]
+fn members_may_name_so_many_topics_together() {
+    let mut desk = Desk::new();
+    let beat = |number: usize, list: usize| Beat {
+        topics: Some((0..10_000).map(|at| format!("{list}-{at}")).collect()),
+        ..joining(&format!("m{number}"))
+    };
+    for number in 0..10 {
+        desk.beat(beat(number, number)).unwrap();
+    }
+    assert_eq!(desk.beat(beat(10, 10)).unwrap_err(), Fault::TooManyTopics);
+    // Those who want the same cost nothing.
+    desk.beat(beat(11, 9)).unwrap();
+    assert_eq!(desk.describe().unwrap().members.len(), 11);
 }

@@ -182,7 +182,7 @@ fn one_decides_and_all_see_it() {
         let shown = three.metadata(leader).image();
         assert_eq!(shown.offset(), end);
         assert_eq!(shown.cluster(), three.metadata(next).image().cluster());
-        // Who comes late is given a snapshot.
+        // A late one is given a snapshot.
         let mut late = Observer::default();
         assert!(three.observe(&mut late, next, end), "the log is kept short");
         three.observe(&mut observer, leader, end);

@@ -9,7 +9,7 @@ use alone::*;
 use coordinator::group::classic::pending::PENDING_IDS_MAX;
 use coordinator::group::classic::subscription::SUBSCRIBED_MAX;
 use coordinator::group::request::*;
-use coordinator::group::{GroupConfig, PROTOCOLS_BYTES_MAX, PROTOCOLS_MAX};
+use coordinator::group::{GroupConfig, MEMBERS_BYTES_MAX, PROTOCOLS_BYTES_MAX, PROTOCOLS_MAX};
 
 fn alone() -> Alone {
     Alone::new(GroupConfig::default())
@@ -846,4 +846,44 @@ fn an_answer_about_many_groups_ends_when_it_is_full() {
     let size = all[0].size();
     assert_eq!(told, ANSWER_BYTES_MAX.div_ceil(size), "{size} bytes each");
     assert!(all[told..].iter().all(|one| one.topics == Err(GroupFault::AnswerFull)));
+}
+
+#[test]
+fn a_group_with_more_offsets_than_a_batch_holds_is_deleted_in_steps() {
+    let mut g = Alone::new(GroupConfig { records_bytes_max: 20_000, ..GroupConfig::default() });
+    for topic in ["t", "u", "v", "w"] {
+        let mut commit =
+            CommitOffsets { group: "g".into(), generation: -1, ..CommitOffsets::default() };
+        let all = (0..100).map(|partition| OffsetOf { partition, ..OffsetOf::default() });
+        commit.topics = vec![(topic.into(), all.collect())];
+        assert_eq!(g.commit_with(commit), None);
+    }
+    assert_eq!(g.delete("g"), Some(GroupFault::AnswerFull), "the client asks again");
+    assert!((1..400).contains(&g.hard.offsets.len()), "{} are left", g.hard.offsets.len());
+    assert_eq!(g.delete("g"), None);
+    assert_eq!((g.state(), g.hard.offsets.len()), ("Dead", 0));
+}
+
+#[test]
+fn all_members_say_only_so_much_together() {
+    const SAID: usize = 63 << 10;
+    let mut g = alone();
+    let talker = || Join {
+        protocol_type: "connect".into(),
+        protocols: vec![Protocol { name: "p".into(), metadata: vec![0; SAID] }],
+        takes_member_id: false,
+        ..consumer()
+    };
+    let mut taken = 0;
+    let mut refused = 0;
+    for _ in 0..MEMBERS_BYTES_MAX / SAID + 50 {
+        let token = g.join(talker());
+        match g.joined(token).map(|joined| joined.generation) {
+            Some(Err(GroupFault::GroupMaxSizeReached)) => refused += 1,
+            _ => taken += 1,
+        }
+    }
+    assert!((40..60).contains(&refused), "{taken} taken, {refused} refused");
+    let quiet = g.join(Join { group: "other".into(), ..talker() });
+    assert!(g.joined(quiet).is_some(), "the limit is of all groups together");
 }

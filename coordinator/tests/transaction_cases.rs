@@ -157,6 +157,23 @@ fn an_id_that_used_up_its_epochs_gets_another_producer_id() {
 }
 
 #[test]
+fn nobody_can_take_the_epoch_that_is_the_coordinators_alone() {
+    let mut t = alone();
+    let mut me = t.init(None).unwrap();
+    while me.epoch.0 < i16::MAX - 1 {
+        me = t.init(None).unwrap();
+    }
+    t.add(me, &[0]).unwrap();
+    assert_eq!(t.init(None), Err(Fault::ConcurrentTransactions));
+    let fenced = t.written().decision.producer;
+    assert_eq!(fenced, producer(101, i16::MAX));
+    assert_eq!(t.add(fenced, &[0]), Err(Fault::ProducerFenced));
+    assert_eq!(t.end(fenced, false, true), Err(Fault::ProducerFenced));
+    assert_eq!(t.end(fenced, false, false), Err(Fault::ProducerFenced));
+    assert_eq!(t.init(None).map(|next| next.epoch.0), Ok(0));
+}
+
+#[test]
 fn a_transaction_ends_with_its_timeout_also_after_a_failover() {
     let mut t = alone();
     let me = t.init(None).unwrap();

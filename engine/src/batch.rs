@@ -34,11 +34,11 @@ mod records;
 
 pub use build::{BatchBuilder, BatchFull, EndMarker, Marker, NewRecord, RecordHeader};
 pub use check::{
-    BatchError, Checked, Depth, NotTaken, Rules, TimestampRule, check, check_trusted, check_within,
-    named_max,
+    BatchError, Checked, Depth, IN_TURN_BYTES_MAX, IN_TURN_RECORDS_MAX, Kept, NotTaken,
+    PLAIN_IN_TURN_BYTES_MAX, Rules, TimestampRule, check, check_trusted, check_within, named_max,
 };
 pub use compress::{Compression, ZSTD_WINDOW_LOG_MAX};
-pub use prune::{Pruned, Scratch, empty_of};
+pub use prune::{Pruned, STORED_BYTES_MAX, Scratch, empty_of};
 pub use read::{Record, RecordAt, RecordHeaders, Records};
 pub use records::RecordFault;
 
@@ -192,12 +192,23 @@ impl Header {
         self.attributes().has_delete_horizon().then(|| self.base_timestamp())
     }
 
+    /// Whether a shard may look through the records in one turn, as far as the header tells. Behind
+    /// a codec there may yet be more than [`IN_TURN_BYTES_MAX`].
+    pub fn may_fit_a_turn(&self) -> bool {
+        let bytes_max = match self.attributes().codec() {
+            Some(Codec::None) => PLAIN_IN_TURN_BYTES_MAX,
+            // What is larger mostly holds more, and would be looked at twice.
+            _ => IN_TURN_BYTES_MAX as usize / 4,
+        };
+        self.record_count() <= IN_TURN_RECORDS_MAX && self.size() <= bytes_max
+    }
+
     /// How many records are inside. Zero only in a log that was compacted.
     pub fn record_count(&self) -> u32 {
         self.record_count.get() as u32
     }
 
-    /// Who wrote it, when it is idempotent, transactional or a control batch.
+    /// Its producer, when it is idempotent, transactional or a control batch.
     pub fn producer(&self) -> Option<Producer> {
         if self.producer_id.get() < 0 {
             return None;
@@ -328,7 +339,7 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// Who wrote a batch, as idempotence needs to know it.
+/// The producer of a batch, as idempotence needs to know it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Producer {
     /// Identity.

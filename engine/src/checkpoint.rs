@@ -30,7 +30,7 @@ const VERSION: u32 = 6;
 const BARE_VERSION: u32 = 3;
 const HEAD_BYTES: usize = 16;
 /// The two files.
-const SLOTS: [&str; 2] = ["checkpoint.a", "checkpoint.b"];
+pub(crate) const SLOTS: [&str; 2] = ["checkpoint.a", "checkpoint.b"];
 
 /// Largest checkpoint that is read, in bytes: bounds memory against a damaged length.
 pub const CHECKPOINT_BYTES_MAX: u64 = 64 << 20;

@@ -100,6 +100,9 @@ pub trait Paged: 'static {
     /// Puts `bytes` at `pos`, all or error: they survive the process, and the power after the next
     /// [`Paged::sync`]. After an error some of them may be there.
     fn put(&self, bytes: &[u8], pos: u64) -> io::Result<()>;
+    /// Begins to write what was put to the device, where that is much, so that the next [`Paged::sync`] finds
+    /// little. What is not synced soon is better left to the system.
+    fn begin_write_back(&self) {}
     /// Reads `len` bytes at `pos`; shorter only at the end of the file. What is in the page cache is
     /// there at the first poll.
     fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Self::Read>>;
@@ -198,10 +201,17 @@ pub trait Env: Clone + 'static {
     /// (500 µs) since the last one; otherwise returns at once. Every loop that can stay ready
     /// calls it. Why it is needed: see [`uring`].
     fn turn(&self) -> impl Future<Output = ()>;
+    /// Does work on a blocking thread of the shard that would hold everybody else there for longer
+    /// than a turn. Those threads wait for devices, too: see [`crate::log::Shared::aside`]. What is
+    /// begun ends there, also if nobody waits for it any more.
+    fn apart<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T>;
     /// 64 random bits; all randomness of a shard comes from here.
     fn random(&self) -> u64;
     /// Device memory of `len` bytes rounded up to [`BLOCK_ALIGN`], with whatever content: it may
-    /// have been used before. Whoever writes it to a device fills all of it ([`block_of`]).
+    /// have been used before. A writer to a device fills all of it ([`block_of`]).
     fn block(&self, len: usize) -> <Self::File as File>::Block;
 
     /// Opens a file.

@@ -22,13 +22,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future;
 
 use crate::env::{
-    BLOCK_ALIGN, Block, BlockOf, Env, File, Open, Persist, Queue, align_up, block_of,
+    BLOCK_ALIGN, Block, BlockOf, Env, File, Open, Persist, Queue, align_up, block_of, patiently,
 };
+use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::log::{self, Disk, Mark, Mutant};
 use crate::wait::Watch;
@@ -107,6 +109,8 @@ struct Inner<E: Env> {
     waiting: Cell<usize>,
     /// Rises when less is waiting.
     drained: Watch,
+    /// How long its device writes take.
+    writes: Arc<Histogram>,
 }
 
 struct State<E: Env> {
@@ -222,6 +226,7 @@ impl<E: Env> Journal<E> {
             durable: Watch::new(0),
             waiting: Cell::new(0),
             drained: Watch::new(0),
+            writes: Arc::default(),
         });
         env.spawn(Queue::Storage, run(journal.clone()));
         Ok(Journal(journal))
@@ -236,6 +241,11 @@ impl<E: Env> Journal<E> {
                 return;
             }
         }
+    }
+
+    /// How long its device writes take; may be read on any thread.
+    pub fn writes(&self) -> Arc<Histogram> {
+        self.0.writes.clone()
     }
 
     /// Bytes that wait for the device.
@@ -495,8 +505,12 @@ async fn run<E: Env>(journal: Rc<Inner<E>>) {
                 place.log.upgrade().into_iter().for_each(|log| log.on_journaled(*mark));
             }
         }
+        let begun = journal.env.now();
         match journal.write(&frame, block).await {
-            Ok(()) => journal.on_durable(&frame),
+            Ok(()) => {
+                journal.writes.note(journal.env.now().since(begun));
+                journal.on_durable(&frame);
+            }
             Err(error) => return journal.fail(frame, &error),
         }
         journal.env.turn().await;
@@ -529,7 +543,8 @@ async fn settle<E: Env>(journal: Rc<Inner<E>>, part: usize) {
     if !apart && !journal.disk.has_failed() {
         let logs: Vec<_> = logs.iter().filter_map(Weak::upgrade).collect();
         let marks: Vec<_> = logs.into_iter().map(|log| (log.mark(), log)).collect();
-        match journal.env.sync_volume(&journal.data).await {
+        let env = &journal.env;
+        match patiently(env, || env.sync_volume(&journal.data)).await {
             Ok(()) => marks.iter().for_each(|(mark, log)| log.on_flushed(*mark)),
             Err(error) => journal.disk.fail(&format!("flushing segments: {error}")),
         }

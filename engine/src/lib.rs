@@ -41,7 +41,7 @@
 //! * [`env`](mod@env): the seams. Everything that can be learnt from outside (clock, disk, chance)
 //!   comes through them. [`env::epoll`] and [`env::uring`] are real, with one set of promises;
 //!   [`env::sim`] runs on a seed, and its disks lose what was not synced.
-//! * [`ids`], [`time`], [`wait`]: the vocabulary.
+//! * [`ids`], [`time`], [`wait`]: the vocabulary. [`histogram`]: how long things take.
 //!
 //! ## Absent on purpose
 //!
@@ -54,6 +54,7 @@ pub mod compaction;
 pub mod config;
 pub mod env;
 pub mod epochs;
+pub mod histogram;
 pub mod ids;
 pub mod journal;
 pub mod log;

@@ -33,9 +33,10 @@ use crate::journal::{Journal, Place};
 use crate::producers::{ProducerError, Producers, Verdict, Written};
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
-use crate::wait::{Closed, Gate, Watch};
+use crate::wait::{Closed, Gate, Turns, Watch};
 
 pub mod compact;
+pub mod moving;
 pub mod mutant;
 pub mod read;
 pub mod recovery;
@@ -51,7 +52,6 @@ mod disk;
 mod holes;
 mod index_file;
 mod judge;
-mod refusals;
 mod swap;
 mod syncs;
 mod writer;
@@ -70,7 +70,6 @@ pub(crate) use syncs::Mark;
 
 use checkpoints::CheckpointState;
 use holes::Holes;
-use refusals::Refusals;
 use syncs::Reached;
 
 /// How far an appended batch has come, and what it survives there.
@@ -102,8 +101,19 @@ impl Bounds {
 
 impl Default for Bounds {
     fn default() -> Bounds {
-        Bounds { checkpoint_bytes: 64 << 20, unflushed_bytes_max: 8 << 20, mutant: None }
+        Bounds { checkpoint_bytes: 64 << 20, unflushed_bytes_max: 64 << 20, mutant: None }
     }
+}
+
+/// Work on another thread than the shard's, by how long it may take. Each kind has a line of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aside {
+    /// Looking through a batch: some 100 ms.
+    Look,
+    /// Compressing a few megabytes: some 100 ms.
+    Pack,
+    /// Compressing more; compaction: seconds.
+    Long,
 }
 
 /// What every log of one shard shares.
@@ -112,6 +122,8 @@ pub struct Shared<E: Env> {
     /// The device: whether it has failed.
     pub disk: Disk,
     journal: Rc<OnceCell<Journal<E>>>,
+    /// Work on other threads, by [`Aside`].
+    aside: Rc<[Turns; 3]>,
     /// Limits.
     pub bounds: Bounds,
 }
@@ -119,7 +131,22 @@ pub struct Shared<E: Env> {
 impl<E: Env> Shared<E> {
     /// Of logs that flush their own segments, unless they are given a journal.
     pub fn new(bounds: Bounds) -> Shared<E> {
-        Shared { disk: Disk::default(), journal: Rc::default(), bounds }
+        Shared { disk: Disk::default(), journal: Rc::default(), aside: Rc::default(), bounds }
+    }
+
+    /// Looks through a batch that would hold the shard for too long ([`IN_TURN_BYTES_MAX`]), or does
+    /// something like it, on another thread. One of each kind at a time, which bounds the memory that this
+    /// takes and leaves threads for the device.
+    ///
+    /// [`IN_TURN_BYTES_MAX`]: crate::batch::IN_TURN_BYTES_MAX
+    pub async fn aside<T: Send + 'static>(
+        &self,
+        env: &E,
+        kind: Aside,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let _turn = self.aside[kind as usize].take().await;
+        env.apart(work).await
     }
 
     /// Where batches become durable together, if there is one.
@@ -171,7 +198,6 @@ pub(crate) struct State<E: Env> {
     pub segments: VecDeque<Rc<Segment<E>>>,
     pub epochs: Epochs,
     pub producers: Producers,
-    pub refusals: Refusals,
     /// Where offsets may be missing.
     pub holes: Holes,
     /// It was compacted up to here: the first dirty offset.
@@ -267,6 +293,10 @@ pub enum AppendError {
     /// The end of the log is being taken back; where it will be is not known yet.
     #[error("the log is being truncated")]
     Truncating,
+    /// The partition remembers as many idempotent producers as it may, and each may still try a batch
+    /// again. Later attempts of this one may succeed.
+    #[error("so many producers write to the partition that it cannot remember another one yet")]
+    TooManyProducers,
     /// Idempotence refuses it.
     #[error(transparent)]
     Producer(#[from] ProducerError),
@@ -304,30 +334,11 @@ impl<E: Env> Log<E> {
         epoch: LeaderEpoch,
         judge: impl FnOnce(&Producers) -> Result<Judged, ProducerError>,
     ) -> Result<Appended, AppendError> {
-        let appended = self.append_now(batch, epoch, judge);
-        if let (Err(error), Some(producer)) = (&appended, batch.producer()) {
-            self.0.state.borrow_mut().refusals.note(&producer, error);
-        }
-        appended
-    }
-
-    fn append_now(
-        &self,
-        batch: &Checked<'_>,
-        epoch: LeaderEpoch,
-        judge: impl FnOnce(&Producers) -> Result<Judged, ProducerError>,
-    ) -> Result<Appended, AppendError> {
         let mut guard = self.0.state.borrow_mut();
         let state = &mut *guard;
         state.ready(&self.0.shared.disk, self.0.flushed.value())?;
         let stamped = state.config.timestamp_type == TimestampType::LogAppendTime;
-        let judged = judge(&state.producers);
-        if let (Ok(Judged::New) | Err(_), Some(producer)) = (&judged, batch.producer())
-            && let Some(error) = state.refusals.before(&producer)
-        {
-            return Err(error);
-        }
-        let known = match judged? {
+        let known = match judge(&state.producers)? {
             Judged::New => None,
             Judged::Known(written) => {
                 let time = if stamped { written.timestamp } else { Timestamp::NONE };
@@ -337,6 +348,11 @@ impl<E: Env> Log<E> {
         };
         if let Some((base, end, log_append_time)) = known {
             return Ok(Appended { base, end, duplicate: true, log_append_time });
+        }
+        if let Some(producer) = batch.producer()
+            && !state.producers.has_room_for(producer.id, self.0.env.wall())
+        {
+            return Err(AppendError::TooManyProducers);
         }
         let base = state.end;
         let put = self.0.put(state, &[(batch, Stamp { base_offset: base, leader_epoch: epoch })]);
@@ -527,7 +543,6 @@ impl<E: Env> State<E> {
             segments,
             epochs,
             producers,
-            refusals: Refusals::default(),
             holes,
             cleaned,
             written: Watch::new(end.value()),
@@ -586,9 +601,12 @@ impl<E: Env> State<E> {
         let last = base.plus(u64::from(batch.last_offset_delta()));
         let far = last.since(active.base) > i32::MAX as u64;
         let latest = if batch.max_timestamp().0 >= 0 { batch.max_timestamp() } else { now };
-        let old = active.first_timestamp.get().is_some_and(|first| {
-            latest.millis_since(first) > self.config.segment_ms_of(active.base, first)
-        });
+        // One after the other: a client whose timestamps end a segment with each batch must not take a
+        // descriptor for each.
+        let old = !self.has_rolled()
+            && active.first_timestamp.get().is_some_and(|first| {
+                latest.millis_since(first) > self.config.segment_ms_of(active.base, first)
+            });
         full || far || old
     }
 }

@@ -9,8 +9,9 @@
 //! different here:
 //! - Idle time runs on the broker's clock, not on record timestamps: a producer that writes old
 //!   timestamps would otherwise be forgotten at once.
-//! - The number of producers has a maximum; beyond it the one that is idle for longest goes. A
-//!   forgotten producer that comes back is unknown, and is taken at any sequence, as in Kafka.
+//! - The number of producers has a maximum; beyond it the one that is idle for longest goes, but not
+//!   while it may still try a batch again ([`RETRY_MS`]). A forgotten producer that comes back is
+//!   unknown, and is taken at any sequence, as in Kafka.
 //! - A snapshot keeps the whole window, not only its last batch, so that a retry is recognised
 //!   across a restart.
 //! - A marker that a coordinator repeats is not written again.
@@ -36,11 +37,17 @@ pub use snapshot::{ProducerSnapshot, ProducersSnapshot, SnapshotError, WrittenSn
 /// flight (`max.in.flight.requests.per.connection` of an idempotent producer).
 pub const WINDOW_BATCHES: usize = 5;
 
+/// How long a producer may still try its last batch again, in ms: twice the `request.timeout.ms` of
+/// Kafka's clients. Nobody is forgotten for a newcomer's sake before that: the retry would be a second
+/// record.
+pub const RETRY_MS: u64 = 60_000;
+
 /// What bounds the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerLimits {
     /// Most producers that one partition remembers; at least 1. At the limit a new one takes the
-    /// place of the one that is idle for longest, of those without an open transaction. So many
+    /// place of the one that is idle for longest, of those without an open transaction, or waits until
+    /// that one has been idle for [`RETRY_MS`]. So many
     /// transactions may be open, too. About 300 bytes each.
     pub producers_max: usize,
     /// How long an idle producer is remembered, in ms (`producer.id.expiration.ms`).
@@ -389,6 +396,15 @@ impl Producers {
             self.on_transactional(producer.id, batch.base_offset());
         }
         evicted
+    }
+
+    /// Whether a batch of this producer, which a client sends at the broker's time `now`, finds room in
+    /// the table.
+    pub fn has_room_for(&self, id: ProducerId, now: Timestamp) -> bool {
+        let is_idle = |&(active, _): &(Timestamp, ProducerId)| now.millis_since(active) >= RETRY_MS;
+        self.entries.len() < self.limits.producers_max
+            || self.entries.contains_key(&id)
+            || self.idle.first().is_some_and(is_idle)
     }
 
     fn make_room_for(&mut self, id: ProducerId) -> Option<ProducerId> {

@@ -1,9 +1,10 @@
 //! Waiting without a runtime: [`Watch`] wakes tasks when a number reaches a value, [`Gate`] lets a
-//! shutdown wait for everyone who is still inside. Only wakers are used, so both behave alike under
-//! io_uring and under the simulator. Shard-local (`Rc`): never crosses a lane.
+//! shutdown wait for everyone who is still inside, [`Turns`] lets them in one by one. Only wakers are
+//! used, so all behave alike under io_uring and under the simulator. Shard-local (`Rc`): never
+//! crosses a lane.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
@@ -137,7 +138,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// Who is inside, and whether new ones may enter. `close` shuts the door and waits for the last.
+/// Counts who is inside, and whether new ones may enter. `close` shuts the door and waits for the last.
 #[derive(Clone, Default)]
 pub struct Gate(Rc<GateState>);
 
@@ -198,6 +199,50 @@ impl Drop for Pass {
     }
 }
 
+/// Lets one at a time do something, in the order in which they ask.
+#[derive(Default)]
+pub struct Turns {
+    /// The next number that is given out.
+    next: Cell<u64>,
+    /// The number whose turn it is.
+    now: Watch,
+    /// Numbers of those who left before it was their turn.
+    left: RefCell<BTreeSet<u64>>,
+}
+
+/// One of the [`Turns`]; the next one begins when it is dropped.
+pub struct Turn<'a> {
+    of: &'a Turns,
+    number: u64,
+}
+
+impl Turns {
+    /// Waits for the next turn that nobody else has asked for.
+    pub async fn take(&self) -> Turn<'_> {
+        let number = self.next.get();
+        self.next.set(number + 1);
+        let turn = Turn { of: self, number };
+        // This watch is never closed.
+        let _ = self.now.reach(number).await;
+        turn
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let Turns { now, left, .. } = self.of;
+        if now.value() < self.number {
+            left.borrow_mut().insert(self.number);
+            return;
+        }
+        let mut next = self.number + 1;
+        while left.borrow_mut().remove(&next) {
+            next += 1;
+        }
+        now.raise(next);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -245,5 +290,25 @@ mod tests {
             drop(pass);
         }));
         assert_eq!(gate.inside(), 0);
+    }
+
+    #[test]
+    fn turns_come_in_the_order_in_which_they_are_asked_for() {
+        let turns = Turns::default();
+        block_on(async {
+            let first = turns.take().await;
+            let mut others: Vec<_> = (0..4).map(|_| Box::pin(turns.take())).collect();
+            for other in &mut others {
+                assert!(poll_once(other).await.is_none());
+            }
+            // Two leave before it is their turn.
+            drop(others.drain(..2));
+            drop(first);
+            assert!(poll_once(&mut others[1]).await.is_none(), "it came later");
+            drop(poll_once(&mut others[0]).await.expect("its turn"));
+            drop(poll_once(&mut others[1]).await.expect("its turn"));
+            drop(turns.take().await);
+        });
+        assert!(turns.left.borrow().is_empty());
     }
 }

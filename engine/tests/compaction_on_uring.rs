@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use engine::batch::{BatchBuilder, Codec, NewRecord, batches, check_trusted};
+use engine::batch::{BatchBuilder, Codec, IN_TURN_RECORDS_MAX, NewRecord, batches, check_trusted};
 use engine::config::LogConfig;
 use engine::env::uring::{self, UringEnv};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -112,14 +112,14 @@ async fn compact_all(log: &Log<UringEnv>, dedupe_bytes: usize) -> (Compacted, Du
     (sum, begun.elapsed())
 }
 
-async fn keeps_the_newest(env: UringEnv, dir: PathBuf, codec: Codec) {
+async fn keeps_the_newest(env: UringEnv, dir: PathBuf, load: Load) {
     let log = open(&env, &dir, 60_000).await;
-    let load = Load { codec, batches: 300, records: 7, value_bytes: 300, keys: 50 };
     let newest = load.append(&log).await;
     let log = reopen(&env, log, 60_000).await;
     let before = log.size();
-    // A small map: it takes several rounds.
-    let (done, _) = compact_all(&log, 20 * 24).await;
+    // A small map: it takes several rounds; not thousands.
+    let room = if load.records > 100 { 60 } else { 20 };
+    let (done, _) = compact_all(&log, room * 24).await;
     assert!(log.size() < before / 2, "{} of {before} bytes are left: {done:?}", log.size());
     let expected: Vec<Option<u64>> = newest;
     let check = |found: Vec<(u64, u64)>, cleaned: Offset| {
@@ -153,8 +153,23 @@ fn on_a_shard(run: impl AsyncFnOnce(UringEnv, PathBuf)) {
 
 #[test]
 fn the_newest_of_each_key_stays_on_a_device() {
-    for codec in [Codec::None, Codec::Lz4, Codec::Zstd] {
-        on_a_shard(async move |env, dir| keeps_the_newest(env, dir, codec).await);
+    let load = |codec, batches, records, value_bytes| Load {
+        codec,
+        batches,
+        records,
+        value_bytes,
+        keys: 50,
+    };
+    for load in [
+        load(Codec::None, 300, 7, 300),
+        load(Codec::Lz4, 300, 7, 300),
+        load(Codec::Zstd, 300, 7, 300),
+        // These take longer than a turn: by their size, by their records, by what comes out of them.
+        load(Codec::Lz4, 9, 3_000, 300),
+        load(Codec::None, 9, u64::from(IN_TURN_RECORDS_MAX) + 1, 0),
+        load(Codec::Gzip, 9, 30_000, 0),
+    ] {
+        on_a_shard(async move |env, dir| keeps_the_newest(env, dir, load).await);
     }
 }
 

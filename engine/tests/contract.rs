@@ -145,6 +145,7 @@ cases! {
         tasks_run_on_every_queue_in_whatever_order
         tasks_spawn_tasks_and_outlive_their_parents
         a_turn_lets_timers_tasks_and_the_disk_through
+        work_apart_is_done
         a_watch_wakes_across_tasks
         a_gate_waits_across_tasks;
 }

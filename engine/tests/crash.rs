@@ -14,6 +14,8 @@ mod compacted;
 mod compaction;
 #[path = "crash/faults.rs"]
 mod faults;
+#[path = "crash/moving.rs"]
+mod moving;
 #[path = "crash/mutants.rs"]
 mod mutants;
 #[path = "crash/promise.rs"]

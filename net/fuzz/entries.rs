@@ -10,6 +10,7 @@ use net::wire::alter_configs::*;
 use net::wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
+use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use net::wire::api_versions::*;
 use net::wire::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
@@ -23,6 +24,7 @@ use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 use net::wire::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
 use net::wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
 use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use net::wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 use net::wire::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use net::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
 use net::wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
@@ -184,8 +186,8 @@ entries! {
         CreateTopicsRequest<'_>, DeleteTopicsRequest<'_>, DeleteRecordsRequest<'_>,
         InitProducerIdRequest<'_>, OffsetForLeaderEpochRequest<'_>, AddPartitionsToTxnRequest<'_>,
         AddOffsetsToTxnRequest<'_>, EndTxnRequest<'_>, WriteTxnMarkersRequest<'_>,
-        TxnOffsetCommitRequest<'_>, DescribeConfigsRequest<'_>,
-        AlterConfigsRequest<'_>, DescribeLogDirsRequest<'_>, CreatePartitionsRequest<'_>,
+        TxnOffsetCommitRequest<'_>, DescribeAclsRequest<'_>, DescribeConfigsRequest<'_>,
+        AlterConfigsRequest<'_>, AlterReplicaLogDirsRequest<'_>, DescribeLogDirsRequest<'_>, CreatePartitionsRequest<'_>,
         DeleteGroupsRequest<'_>, ElectLeadersRequest<'_>, IncrementalAlterConfigsRequest<'_>,
         AlterPartitionReassignmentsRequest<'_>, ListPartitionReassignmentsRequest<'_>,
         OffsetDeleteRequest<'_>, DescribeQuorumRequest<'_>, UpdateFeaturesRequest<'_>,
@@ -206,8 +208,8 @@ entries! {
         CreateTopicsResponse<'_>, DeleteTopicsResponse<'_>, DeleteRecordsResponse<'_>,
         InitProducerIdResponse, OffsetForLeaderEpochResponse<'_>, AddPartitionsToTxnResponse<'_>,
         AddOffsetsToTxnResponse, EndTxnResponse, WriteTxnMarkersResponse<'_>,
-        TxnOffsetCommitResponse<'_>, DescribeConfigsResponse<'_>,
-        AlterConfigsResponse<'_>, DescribeLogDirsResponse<'_>, CreatePartitionsResponse<'_>,
+        TxnOffsetCommitResponse<'_>, DescribeAclsResponse<'_>, DescribeConfigsResponse<'_>,
+        AlterConfigsResponse<'_>, AlterReplicaLogDirsResponse<'_>, DescribeLogDirsResponse<'_>, CreatePartitionsResponse<'_>,
         DeleteGroupsResponse<'_>, ElectLeadersResponse<'_>, IncrementalAlterConfigsResponse<'_>,
         AlterPartitionReassignmentsResponse<'_>, ListPartitionReassignmentsResponse<'_>,
         OffsetDeleteResponse<'_>, DescribeQuorumResponse<'_>, UpdateFeaturesResponse<'_>,

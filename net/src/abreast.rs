@@ -32,6 +32,23 @@ pub(crate) async fn abreast<E: Env, F: Future<Output = ()> + 'static>(
     let _ = ended.reach(at_once as u64).await;
 }
 
+/// Waits for all of them side by side.
+pub(crate) async fn together<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
+    let mut waiting: Vec<_> = futures.into_iter().map(|one| (Box::pin(one), None)).collect();
+    std::future::poll_fn(|cx| {
+        let mut pending = false;
+        for (one, done) in waiting.iter_mut().filter(|(_, done)| done.is_none()) {
+            match one.as_mut().poll(cx) {
+                std::task::Poll::Ready(value) => *done = Some(value),
+                std::task::Poll::Pending => pending = true,
+            }
+        }
+        if pending { std::task::Poll::Pending } else { std::task::Poll::Ready(()) }
+    })
+    .await;
+    waiting.into_iter().map(|(_, done)| done.expect("all are done")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;

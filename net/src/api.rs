@@ -13,6 +13,7 @@ use engine::ids::TopicId;
 pub mod admin;
 pub mod alter_configs;
 pub mod api_versions;
+pub mod append;
 pub mod cluster;
 pub mod consumer_groups;
 pub mod create_topics;
@@ -172,10 +173,14 @@ apis! {
         "Tells partitions how transactions ended."
     28 TxnOffsetCommit 0..=6 flexible 3:
         "Remembers how far a group is, if the transaction is committed."
+    29 DescribeAcls 1..=3 flexible 2:
+        "Answers that there are no permissions: everybody may do everything."
     32 DescribeConfigs 1..=4 flexible 4:
         "Tells the configuration of topics, groups and brokers, with source and documentation."
     33 AlterConfigs 0..=2 flexible 2:
         "Replaces the whole configuration of topics, groups and brokers."
+    34 AlterReplicaLogDirs 1..=2 flexible 2:
+        "Moves replicas to other log directories of this broker."
     35 DescribeLogDirs 1..=5 flexible 2:
         "Tells log directories, and size of each partition in them."
     37 CreatePartitions 0..=3 flexible 2:
@@ -255,7 +260,7 @@ mod tests {
 
     /// Key, advertised minimum, maximum and first flexible version in Kafka 4.4 (`*Request.json`),
     /// of every API that is served, written down a second time.
-    const KAFKA: [(i16, i16, i16, i16); 45] = [
+    const KAFKA: [(i16, i16, i16, i16); 47] = [
         (0, 0, 13, 9),
         (1, 4, 18, 12),
         (2, 1, 11, 6),
@@ -280,8 +285,10 @@ mod tests {
         (26, 0, 5, 3),
         (27, 1, 2, 1),
         (28, 0, 6, 3),
+        (29, 1, 3, 2),
         (32, 1, 4, 4),
         (33, 0, 2, 2),
+        (34, 1, 2, 2),
         (35, 1, 5, 2),
         (37, 0, 3, 2),
         (42, 0, 3, 2),

@@ -9,6 +9,7 @@ use replication::{Isolation, Partition};
 
 use crate::api::read::Fault;
 use crate::env::NetEnv;
+use crate::moves::{self, Move};
 use crate::partitions::Unavailable;
 use crate::shard::Shard;
 
@@ -46,6 +47,13 @@ pub enum Ask {
     },
     /// Which producers it remembers.
     Producers(TopicPartition),
+    /// Let it go to another log directory.
+    Move {
+        /// The partition.
+        id: TopicPartition,
+        /// The directory's place in [`crate::log_dirs::LogDirs::all`].
+        to: usize,
+    },
 }
 
 /// A point in a log, by time.
@@ -74,6 +82,8 @@ pub enum Told {
     EndOfEpoch(Result<Option<(LeaderEpoch, Offset)>, Fault>),
     /// To `Producers`, by id.
     Producers(Result<Vec<ActiveProducer>, Unavailable>),
+    /// To `Move`: it is on its way.
+    Moving(Result<(), Unavailable>),
 }
 
 /// A partition's extent.
@@ -85,6 +95,10 @@ pub struct Size {
     pub start: Offset,
     /// Log end offset.
     pub end: Offset,
+    /// In which log directory it is: its place in [`crate::log_dirs::LogDirs::all`].
+    pub dir: usize,
+    /// The copy that is being made in another one: which, its bytes, and how many offsets it lacks.
+    pub future: Option<(usize, u64, u64)>,
 }
 
 /// Where a point was found.
@@ -117,6 +131,7 @@ impl Ask {
             | Ask::FindOffset { id, .. }
             | Ask::DeleteBefore { id, .. }
             | Ask::EndOfEpoch { id, .. }
+            | Ask::Move { id, .. }
             | Ask::Producers(id) => *id,
         }
     }
@@ -128,7 +143,12 @@ pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Ask) -> Told {
     match ask {
         Ask::Size(_) => Told::Size(partition.map(|partition| {
             let log = partition.log();
-            Size { bytes: log.size(), start: log.start(), end: log.end() }
+            let dir = shard.0.stores.place(log.identity()).unwrap_or_default();
+            let future = shard.0.moves.of(log.identity()).map(|Move { to, progress }| {
+                let lag = log.end().value().saturating_sub(progress.end.get());
+                (to, progress.bytes.get(), lag)
+            });
+            Size { bytes: log.size(), start: log.start(), end: log.end(), dir, future }
         })),
         Ask::FindOffset { point, leader_epoch, isolation, .. } => {
             Told::FoundOffset(match partition {
@@ -147,6 +167,11 @@ pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Ask) -> Told {
                 .map_err(Fault::from),
             Err(error) => Err(error.into()),
         }),
+        Ask::Move { id, to } => {
+            Told::Moving(partition.map(|_| moves::begin(shard, id, to)).inspect_err(|_| {
+                shard.0.stores.prefer(id, to);
+            }))
+        }
         Ask::Producers(_) => Told::Producers(partition.map(|partition| {
             partition.log().with_producers(|producers| producers.active().collect())
         })),

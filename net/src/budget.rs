@@ -13,9 +13,16 @@ use std::time::Duration;
 
 use engine::wait::Watch;
 
-/// How long an answer waits for memory at most, before it is made all the same: as small as one may
-/// be. So nobody waits for ever, whoever holds the memory.
+/// How long a request waits at most for the memory that it takes to answer it at length. Then it is
+/// answered all the same, and the answer is sent if the shard [takes](Budget::takes) it. So nobody waits
+/// for ever, whoever holds the memory.
 pub const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// An answer that is not longer may always wait for its reader, in bytes.
+const SMALL_BYTES: usize = 64 << 10;
+/// An answer that is not longer may do so where there is no room, as long as all together hold less
+/// than twice what they may.
+const MEDIUM_BYTES: usize = 1 << 20;
 
 /// What one shard holds for its connections, and may.
 pub struct Budget {
@@ -65,6 +72,14 @@ impl Budget {
     /// Bytes that fit beside what is held.
     pub fn left(&self) -> usize {
         self.bytes_max.saturating_sub(self.held())
+    }
+
+    /// Whether an answer of so many bytes may wait for its reader. One that may not is not sent: its
+    /// client asks again when others have read theirs.
+    pub fn takes(&self, bytes: usize) -> bool {
+        bytes <= SMALL_BYTES
+            || bytes <= self.left()
+            || (bytes <= MEDIUM_BYTES && self.held() < 2 * self.bytes_max)
     }
 
     /// Waits until those who wait for room are to look again.
@@ -154,6 +169,23 @@ mod tests {
         assert_eq!((one.held(), other.held(), budget.held()), (10, 0, 10));
         drop(first);
         assert_eq!((one.held(), budget.left()), (0, 100));
+    }
+
+    #[test]
+    fn the_longer_an_answer_the_more_room_it_needs() {
+        let max = 8 << 20;
+        let budget = Budget::new(max);
+        let account = budget.account();
+        let longest = |budget: &Budget| {
+            let lengths =
+                [max + 1, max, MEDIUM_BYTES + 1, MEDIUM_BYTES, SMALL_BYTES + 1, SMALL_BYTES];
+            lengths.into_iter().find(|&bytes| budget.takes(bytes))
+        };
+        assert_eq!(longest(&budget), Some(max));
+        let _full = account.hold(max);
+        assert_eq!(longest(&budget), Some(MEDIUM_BYTES));
+        let _fuller = account.hold(max);
+        assert_eq!(longest(&budget), Some(SMALL_BYTES));
     }
 
     #[test]

@@ -16,10 +16,13 @@ use nix::sys::utsname::uname;
 use crate::config::IoRuntime;
 
 mod data_dir;
+mod log_dirs;
 mod reserve;
+mod sealed;
 mod session;
 
 pub use data_dir::{DataLock, Identity, check_identity, keep_identity};
+pub use log_dirs::{OtherDirs, ensure_first};
 pub use reserve::Reserve;
 pub use session::Session;
 
@@ -149,6 +152,19 @@ pub enum Failed {
         file: PathBuf,
         /// In which way.
         problem: &'static str,
+    },
+    /// Another directory holds the metadata.
+    #[error(
+        "{} is a log directory of this broker, but not the first one, which holds the metadata; name {} \
+         first in log.dirs",
+        .dir.display(),
+        .first.as_ref().map_or("that one".into(), |first| first.display().to_string())
+    )]
+    NotFirst {
+        /// The directory that was named first.
+        dir: PathBuf,
+        /// The one that was first, if it is named, too.
+        first: Option<PathBuf>,
     },
     /// Anything else about the data directory.
     #[error(

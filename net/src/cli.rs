@@ -60,7 +60,7 @@ enum QuorumVerb {
         /// Where each answers coordinators.
         #[arg(required = true, value_name = "HOST:PORT")]
         endpoints: Vec<String>,
-        /// Who goes in the same step.
+        /// The coordinator that goes in the same step.
         #[arg(long, value_name = "ID")]
         remove: Vec<i32>,
         #[command(flatten)]
@@ -134,7 +134,7 @@ pub enum QuorumTask {
     Change {
         /// Where those are reached who shall vote, `host:port`.
         add: Vec<String>,
-        /// Who shall not vote any more, by node.
+        /// The coordinators that shall not vote any more, by node.
         remove: Vec<i32>,
     },
 }

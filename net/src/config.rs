@@ -54,6 +54,8 @@ pub struct BrokerConfig {
     pub listeners: Vec<Listener>,
     /// How clients reach each listener; a port of 0 stands for the one that was bound.
     pub advertised: Vec<Endpoint>,
+    /// `host:port` at which it tells how it is; `None`: nowhere.
+    pub admin: Option<String>,
     /// Its place in a cluster of several nodes; `None`: it is all of it.
     pub cluster: Option<ClusterConfig>,
     /// How often it tells the controller that it is there.
@@ -62,8 +64,10 @@ pub struct BrokerConfig {
     pub election_timeout: Duration,
     /// Numbers of replication.
     pub replication: ReplicationConfig,
-    /// Everything it keeps.
+    /// The first of its log directories, which also has its metadata.
     pub data_dir: PathBuf,
+    /// The others, which have partitions only.
+    pub more_dirs: Vec<PathBuf>,
     /// How many shards; `None`: one for every two cores.
     pub shards: Option<NonZeroUsize>,
     /// The event loop of the shards.
@@ -112,11 +116,13 @@ impl Default for BrokerConfig {
             rack: None,
             listeners: vec![Listener { name, host, port }],
             advertised: vec![Endpoint { listener, host: advertised_host, port: advertised_port }],
+            admin: None,
             cluster: None,
             heartbeat: Duration::from_millis(300),
             election_timeout: Duration::from_millis(300),
             replication: ReplicationConfig::default(),
             data_dir: PathBuf::from("./ringbolt-data"),
+            more_dirs: Vec::new(),
             shards: None,
             runtime: IoRuntime::default(),
             topics: coordinator::config::Config::default(),

@@ -24,16 +24,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::env::Queue;
+use engine::time::Instant;
 use engine::wait::{Pass, Watch};
 use futures_lite::future;
 
 use crate::api::admin;
+use crate::api::append;
 use crate::api::fetch::{self, Bytes, Fetch};
 use crate::api::produce::{self, Produce};
 use crate::api::verification::{self, Verified};
 use crate::budget::{self, Account, Held};
 use crate::env::{NetEnv, Stream};
 use crate::frame::Frame;
+use crate::metrics::Stage;
 use crate::replica;
 use crate::replica::leader::{ReplicaRequest, Session};
 use crate::shard::Shard;
@@ -64,13 +67,24 @@ enum Pending<E: NetEnv> {
     Other(Frame),
 }
 
+/// A request that was started, and until when its stages are timed.
+struct Started<E: NetEnv> {
+    pending: Pending<E>,
+    /// Its API.
+    key: i16,
+    /// When this broker had done its own part; for one that is carried out in its turn, when it came.
+    since: Instant,
+}
+
 /// What both tasks see.
 pub(crate) struct Connection<E: NetEnv> {
+    /// Which of the shard's connections it is.
+    number: u64,
     shard: Shard<E>,
     stream: E::Stream,
     /// Name of the listener that it came by.
     listener: Rc<str>,
-    queue: RefCell<VecDeque<Pending<E>>>,
+    queue: RefCell<VecDeque<Started<E>>>,
     /// Requests started over all time.
     started: Watch,
     /// Requests answered over all time.
@@ -110,6 +124,8 @@ enum End {
     Unacknowledged(crate::wire::ErrorCode),
     #[error("an answer of {0} bytes is larger than {RESPONSE_BYTES_MAX}")]
     Answer(usize),
+    #[error("there is no memory for an answer of {0} bytes: other clients do not read theirs")]
+    NoRoom(usize),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -118,6 +134,7 @@ enum End {
 /// before that.
 pub async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, listener: Rc<str>, pass: Pass) {
     let connection = Rc::new(Connection {
+        number: shard.0.connections.number(),
         shard: shard.clone(),
         stream,
         listener,
@@ -132,7 +149,7 @@ pub async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, listener: Rc<s
         goes_on: Cell::new(false),
         looked_at: Cell::new(u64::MAX),
     });
-    let number = shard.0.connections.enter(&connection);
+    shard.0.connections.enter(&connection);
     let writer = connection.clone();
     shard.env().spawn(Queue::Request, async move {
         let _pass = pass;
@@ -145,7 +162,7 @@ pub async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, listener: Rc<s
         writer.queue.borrow_mut().clear();
         writer.left.raise(1);
         writer.stream.shutdown(Shutdown::Both);
-        writer.shard.0.connections.leave(number);
+        writer.shard.0.connections.leave(writer.number);
         writer.shard.0.budget.look_again();
     });
     let end = connection.read_all().await;
@@ -203,9 +220,7 @@ impl<E: NetEnv> Connection<E> {
             }
             self.answered.reach(answered + 1).await.map_err(|_| End::Closed)?;
         }
-        if let Some(journal) = self.shard.0.shared.journal() {
-            journal.room().await;
-        }
+        self.shard.0.stores.room().await;
         Ok(())
     }
 
@@ -242,6 +257,12 @@ impl<E: NetEnv> Connection<E> {
         {
             budget.change().await;
         }
+    }
+
+    /// Whether an answer of so many bytes may wait until its client reads it.
+    fn takes(&self, bytes: usize) -> bool {
+        let budget = &self.shard.0.budget;
+        budget.takes(bytes) || budget.held() <= self.account.held() || self.may_follow()
     }
 
     /// Sets memory aside for an answer of unknown length, when there is some, or soon after.
@@ -316,15 +337,15 @@ impl<E: NetEnv> Connection<E> {
                 let last_other = self.last_other.get();
                 self.answered.reach(last_other).await.map_err(|_| End::Closed)?;
                 let own = produce::own_partitions(shard, &request);
-                produce::open_all(shard, own.into_iter()).await;
+                append::open_all(shard, own.into_iter()).await;
                 // Before the next request is looked at, so that batches keep their order. Boxed, so
                 // that connections without transactions pay nothing for it.
                 let verified = match request.transactional_id {
                     Some(id) => Box::pin(verification::verify(shard, &request, id, version)).await,
                     None => Verified::new(),
                 };
-                let at = (version, number);
-                Pending::Produce(produce::start(shard, &frame, &request, at, &verified).await)
+                let (by, at) = (self.number, (version, number));
+                Pending::Produce(produce::start(shard, by, &frame, &request, at, &verified).await)
             }
             FetchRequest::KEY => {
                 let request = FetchRequest::decode(&mut reader, version).map_err(malformed)?;
@@ -345,7 +366,18 @@ impl<E: NetEnv> Connection<E> {
                 Pending::Other(frame.clone())
             }
         };
-        self.queue.borrow_mut().push_back(pending);
+        let (arrived, metrics) = (self.times.asked.get(), shard.metrics());
+        metrics.received(frame.len());
+        let since = match pending {
+            Pending::Other(_) => arrived,
+            _ => {
+                let now = shard.env().now();
+                metrics.took(header.api.key, Stage::Local, now.since(arrived));
+                now
+            }
+        };
+        let started = Started { pending, key: header.api.key, since };
+        self.queue.borrow_mut().push_back(started);
         self.started.raise(self.started.value() + 1);
         Ok(())
     }
@@ -381,15 +413,25 @@ impl<E: NetEnv> Connection<E> {
                 return Ok(());
             }
             let next = self.queue.borrow_mut().pop_front();
-            let answer = self.finish(next.expect("what was started is queued")).await?;
-            if let Some(answer) = answer {
+            let Started { pending, key, mut since } = next.expect("what was started is queued");
+            let (env, metrics) = (self.shard.env(), self.shard.metrics());
+            if let Pending::Other(_) = pending {
+                let now = env.now();
+                metrics.took(key, Stage::Local, now.since(since));
+                since = now;
+            }
+            if let Some(answer) = self.finish(pending).await? {
                 if answer.is_too_large() {
                     return Err(End::Answer(answer.len()));
                 }
                 let _held = self.account.hold(answer.len());
-                self.times.sends.set(Some(self.shard.env().now()));
+                let ready = env.now();
+                metrics.took(key, Stage::Remote, ready.since(since));
+                self.times.sends.set(Some(ready));
                 self.send(&answer).await?;
                 self.times.sends.set(None);
+                metrics.took(key, Stage::Send, env.now().since(ready));
+                metrics.sent(answer.len());
             }
             self.answered.raise(self.answered.value() + 1);
             self.shard.0.budget.look_again();
@@ -413,7 +455,7 @@ impl<E: NetEnv> Connection<E> {
                 let mut reader = Reader::of_request(&frame);
                 let header = RequestHeader::decode(&mut reader)?;
                 let key = header.api.key;
-                let _held = match admin::is_answered_at_length(key) {
+                let held = match admin::is_answered_at_length(key) {
                     true => Some(self.set_aside().await),
                     false => None,
                 };
@@ -432,7 +474,12 @@ impl<E: NetEnv> Connection<E> {
                 let answer = future::or(answer, left).await;
                 self.times.works.set(None);
                 let malformed = |error| End::Body { api: header.api.name, error };
-                Ok(answer.transpose().map_err(malformed)?.map(Outgoing::from))
+                let answer = answer.transpose().map_err(malformed)?;
+                drop(held);
+                match &answer {
+                    Some(answer) if !self.takes(answer.len()) => Err(End::NoRoom(answer.len())),
+                    _ => Ok(answer.map(Outgoing::from)),
+                }
             }
         }
     }

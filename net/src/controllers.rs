@@ -37,7 +37,7 @@ const IDLE_LINKS_MAX: usize = 8;
 pub struct Controllers<E: NetEnv> {
     env: E,
     me: BrokerId,
-    /// Who they are, and where they answer: first those that the settings name, then whom those
+    /// Their ids, and where they answer: first those that the settings name, then whom those
     /// name. It only grows; one that has moved is found at its new place.
     voters: RefCell<Vec<(BrokerId, String)>>,
     /// Index of the one that led last, or that is tried next.

@@ -12,7 +12,7 @@ use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
-use replication::ask::{AlterIsr, Ask, IsrAnswer};
+use replication::ask::{AlterIsr, IsrAnswer};
 use replication::role::{self, Assignment};
 
 use crate::env::NetEnv;
@@ -77,12 +77,14 @@ struct Sent {
 /// are partitions that may have one; every other leader is looked at once per tick.
 pub(crate) async fn carry_asks<E: NetEnv>(shard: Shard<E>) {
     let (mut begun, ended) = (0, Watch::new(0));
+    // Kept until it has come: a broker with something to do has notices all the time, and a tick that
+    // began anew with each of them would never come.
+    let mut next = shard.env().now().after(TICK);
     loop {
         if begun - ended.value() >= PROPOSING_MAX {
             let stopping = shard.0.stopping.reach(1);
             let _ = future::or(ended.reach(begun - PROPOSING_MAX + 1), stopping).await;
         }
-        let next = shard.env().now().after(TICK);
         let seen = shard.0.asking.value();
         let woken = async {
             let _ = shard.0.asking.reach(seen + 1).await;
@@ -96,17 +98,18 @@ pub(crate) async fn carry_asks<E: NetEnv>(shard: Shard<E>) {
             let _ = shard.0.stopping.reach(1).await;
             true
         };
-        let all = future::or(stopping, future::or(woken, tick)).await;
+        let all = future::or(stopping, future::or(tick, woken)).await;
+        if all {
+            next = shard.env().now().after(TICK);
+        }
         if shard.0.stopping.value() > 0 {
             return;
         }
         let noted: BTreeSet<TopicPartition> = std::mem::take(&mut shard.0.asks.borrow_mut());
         let now = shard.env().now();
-        let (mut wishes, mut spent) = (Vec::new(), Vec::new());
-        let mut look = |id: TopicPartition, partition: &Partition<E>| match partition.ask(now) {
-            Some(Ask::AlterIsr(alter)) => wishes.push((id, partition.clone(), alter)),
-            Some(Ask::NewTerm { leader_epoch }) => spent.push((id, leader_epoch)),
-            None => {}
+        let mut wishes = Vec::new();
+        let mut look = |id: TopicPartition, partition: &Partition<E>| {
+            wishes.extend(partition.ask(now).map(|alter| (id, partition.clone(), alter)));
         };
         match all {
             true => shard.0.partitions.for_each(look),
@@ -114,10 +117,6 @@ pub(crate) async fn carry_asks<E: NetEnv>(shard: Shard<E>) {
                 let opened = shard.0.partitions.opened(id);
                 opened.iter().for_each(|partition| look(id, partition));
             }),
-        }
-        if !spent.is_empty() {
-            let asking = shard.clone();
-            shard.env().spawn(Queue::Replication, async move { renew(&asking, spent).await });
         }
         for chunk in chunks(wishes) {
             begun += 1;
@@ -170,19 +169,6 @@ async fn propose<E: NetEnv>(shard: &Shard<E>, wishes: Vec<Wish<E>>) {
     }
     for (partition, wish) in sent.into_values() {
         partition.on_isr_answer(wish.epoch, wish.attempt, &IsrAnswer::Unknown);
-    }
-}
-
-/// Asks the controller for new terms. The picture brings them; until then it is asked again.
-async fn renew<E: NetEnv>(shard: &Shard<E>, partitions: Vec<(TopicPartition, LeaderEpoch)>) {
-    let count = partitions.len();
-    tracing::warn!(count, "leaders gave up batches that followers may have: new terms are needed");
-    let broker = shard.options().me;
-    let epoch = shard.image().broker(broker).map_or(BrokerEpoch(-1), |broker| broker.epoch);
-    if let Some(Reply::NewTerms(Err(refusal))) =
-        shard.control(Request::NewTerms { broker, epoch, partitions }).await
-    {
-        tracing::warn!(why = refusal.message, "no new terms were given");
     }
 }
 

@@ -14,9 +14,11 @@ use engine::time::Instant;
 
 /// Partitions that one session may hold.
 pub const SESSION_PARTITIONS_MAX: usize = 100_000;
-/// Partitions that all sessions of a shard may hold together: about 100 MiB, and as much as 250 MiB
-/// more if each is of another topic that does not exist.
-pub const PARTITIONS_MAX: usize = 1_000_000;
+/// Memory that all sessions of a shard may take together, in bytes: a million partitions of a client
+/// that names topics by id.
+pub const SESSIONS_BYTES_MAX: usize = 96_000_000;
+/// What a partition takes in a session, in bytes, the name of its topic excluded.
+const PARTITION_BYTES: usize = 96;
 /// A session that was not used for so long makes room for a new one
 /// (`min.incremental.fetch.session.eviction.ms`).
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
@@ -32,6 +34,16 @@ pub enum TopicKey {
 
 /// A partition as the client names it.
 pub type Key = (TopicKey, i32);
+
+/// What a partition takes in a session, in bytes. The name counts for each partition, although those
+/// of one topic share it: a client may name a million topics that do not exist.
+fn bytes_of(key: &Key) -> usize {
+    let name = match &key.0 {
+        TopicKey::Name(name) => name.len(),
+        TopicKey::Id(_) => 0,
+    };
+    PARTITION_BYTES + name
+}
 
 /// What a client wants of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +72,8 @@ pub struct Session {
     /// What the next request has to carry.
     epoch: i32,
     partitions: BTreeMap<Key, (Want, Option<Seen>)>,
+    /// What they take.
+    bytes: usize,
     used: Instant,
     /// Where the next answer begins, so that a byte limit starves nobody.
     rotation: usize,
@@ -69,8 +83,8 @@ pub struct Session {
 pub struct Sessions {
     sessions: BTreeMap<i32, Session>,
     sessions_max: usize,
-    /// Partitions of all of them.
-    partitions: usize,
+    /// What all of them take.
+    bytes: usize,
 }
 
 /// Why a session cannot be used; the client begins a new one.
@@ -124,7 +138,7 @@ fn each_once(wants: Vec<(Key, Want)>) -> Vec<(Key, Want)> {
 impl Sessions {
     /// An empty table for at most `sessions_max`.
     pub fn new(sessions_max: usize) -> Sessions {
-        Sessions { sessions: BTreeMap::new(), sessions_max, partitions: 0 }
+        Sessions { sessions: BTreeMap::new(), sessions_max, bytes: 0 }
     }
 
     /// How many there are.
@@ -145,14 +159,14 @@ impl Sessions {
     /// Takes a session away, for another shard or for good.
     pub fn take(&mut self, id: i32) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
-        self.partitions -= session.partitions.len();
+        self.bytes -= session.bytes;
         Some(session)
     }
 
     /// A session of another shard goes on here.
     pub fn put(&mut self, id: i32, session: Session) {
         self.take(id);
-        self.partitions += session.partitions.len();
+        self.bytes += session.bytes;
         self.sessions.insert(id, session);
     }
 
@@ -183,7 +197,10 @@ impl Sessions {
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         session.used = now;
         for key in forgotten {
-            self.partitions -= usize::from(session.partitions.remove(&key).is_some());
+            if session.partitions.remove(&key).is_some() {
+                session.bytes -= bytes_of(&key);
+                self.bytes -= bytes_of(&key);
+            }
         }
         for (key, want) in wants {
             if let Some(known) = session.partitions.get_mut(&key) {
@@ -191,11 +208,13 @@ impl Sessions {
                 continue;
             }
             let is_full = session.partitions.len() >= SESSION_PARTITIONS_MAX;
-            if is_full || self.partitions >= PARTITIONS_MAX {
+            let bytes = bytes_of(&key);
+            if is_full || self.bytes + bytes > SESSIONS_BYTES_MAX {
                 self.take(id);
                 return Err(SessionError::Unknown(id));
             }
-            self.partitions += 1;
+            session.bytes += bytes;
+            self.bytes += bytes;
             session.partitions.insert(key, (want, None));
         }
         let mut wants: Vec<_> =
@@ -224,7 +243,8 @@ impl Sessions {
 
     fn begin(&mut self, now: Instant, wants: &[(Key, Want)], random: u64) -> i32 {
         let is_large = wants.len() > SESSION_PARTITIONS_MAX;
-        if wants.is_empty() || is_large || self.partitions + wants.len() > PARTITIONS_MAX {
+        let bytes = wants.iter().map(|(key, _)| bytes_of(key)).sum::<usize>();
+        if wants.is_empty() || is_large || self.bytes + bytes > SESSIONS_BYTES_MAX {
             return 0;
         }
         if self.sessions.len() >= self.sessions_max {
@@ -240,8 +260,11 @@ impl Sessions {
         while self.sessions.contains_key(&id) {
             id = if id == i32::MAX { 1 } else { id + 1 };
         }
-        let partitions = wants.iter().map(|(key, want)| (key.clone(), (*want, None))).collect();
-        self.put(id, Session { epoch: 1, partitions, used: now, rotation: 0 });
+        let partitions: BTreeMap<_, _> =
+            wants.iter().map(|(key, want)| (key.clone(), (*want, None))).collect();
+        // A few may have been named twice.
+        let bytes = partitions.keys().map(bytes_of).sum();
+        self.put(id, Session { epoch: 1, partitions, bytes, used: now, rotation: 0 });
         id
     }
 }
@@ -298,26 +321,30 @@ mod tests {
         let id = here.plan(at(0), (0, 0), all, [].into_iter(), 7).unwrap().session;
         there.put(id, here.take(id).unwrap());
         assert!(!here.has(id) && there.has(id));
-        assert_eq!((here.partitions, there.partitions), (0, 2));
+        assert_eq!((here.bytes, there.bytes), (0, 2 * bytes_of(&key(0))));
         let plan = there.plan(at(1), (id, 1), vec![], [key(0)].into_iter(), 0).unwrap();
         assert_eq!(plan.wants, [(key(1), want(0))]);
-        assert_eq!(there.partitions, 1);
+        assert_eq!(there.bytes, bytes_of(&key(1)));
     }
 
     #[test]
-    fn all_sessions_together_hold_so_many_partitions() {
+    fn all_sessions_together_take_so_much_memory() {
         let mut sessions = Sessions::new(100);
-        let all =
-            |count: usize| (0..count as i32).map(|index| (key(index), want(0))).collect::<Vec<_>>();
+        let by_id = |index| (TopicKey::Id(TopicId::random(1, 2)), index);
+        let all = |count: usize| (0..count as i32).map(|index| (by_id(index), want(0))).collect();
         let mut begin =
             |count| sessions.plan(at(0), (0, 0), all(count), [].into_iter(), 7).unwrap().session;
         let ids: Vec<_> = (0..10).map(|_| begin(SESSION_PARTITIONS_MAX)).collect();
-        assert!(ids.iter().all(|&id| id != 0), "exactly as many as they may hold");
+        assert!(ids.iter().all(|&id| id != 0), "exactly as much as they may take");
         assert_eq!(begin(1), 0, "one more is served without a session");
-        let more = vec![(key(-1), want(0))];
+        let more = vec![(by_id(-1), want(0))];
         let full = sessions.plan(at(0), (ids[0], 1), more, [].into_iter(), 0);
         assert_eq!(full.unwrap_err(), SessionError::Unknown(ids[0]));
-        assert_eq!(sessions.partitions, 9 * SESSION_PARTITIONS_MAX);
+        assert_eq!(sessions.bytes, SESSIONS_BYTES_MAX / 10 * 9);
+        // Names that nobody has made a topic of count, too.
+        let named = |at: usize| (TopicKey::Name(format!("{at:0249}").into()), 0);
+        let long = (0..SESSION_PARTITIONS_MAX).map(|at| (named(at), want(0))).collect();
+        assert_eq!(sessions.plan(at(0), (0, 0), long, [].into_iter(), 7).unwrap().session, 0);
     }
 
     #[test]

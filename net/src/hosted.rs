@@ -27,6 +27,7 @@ use crate::wire::ErrorCode;
 
 pub mod groups;
 pub mod markers;
+pub mod patterns;
 pub mod transactions;
 
 /// How long a client that looks for a coordinator waits for the topic to be made, in milliseconds.
@@ -134,13 +135,12 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
         if shard.0.stopping.value() > 0 || !partition.is_leader() {
             return;
         }
-        let mut machines = self.machines.borrow_mut();
-        if machines.contains_key(&id) {
+        if self.machines.borrow().contains_key(&id) {
             return;
         }
         let journal = Journal::new(partition.clone());
         let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone());
-        machines.insert(id, Running { journal, runtime });
+        self.machines.borrow_mut().insert(id, Running { journal, runtime });
     }
 }
 

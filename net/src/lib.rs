@@ -9,13 +9,14 @@
 //! ## Map
 //!
 //! * [`wire`]: frames to messages and back; one declaration per message, nothing of what they mean.
-//! * [`api`]: the table of what is served, and one file for each group of APIs. [`api::produce`]
-//!   and [`api::fetch`] are the two that must be fast.
+//! * [`api`]: the table of what is served, and one file for each group of APIs. [`api::produce`] with
+//!   [`api::append`], and [`api::fetch`], are the two that must be fast.
 //! * [`connection`]: one socket. A reader takes frames and starts them, a writer finishes them in
 //!   order. [`fetch_session`] remembers what a client reads, [`budget`] counts the memory that
 //!   connections make a shard hold.
 //! * [`shard`]: a whole broker for the partitions that it owns ([`partitions`]). [`mesh`] carries
-//!   calls between shards as data; [`ask`] are the small questions.
+//!   calls between shards as data; [`ask`] are the small questions. [`log_dirs`]: on which device a
+//!   partition is; [`moves`]: how it gets to another one.
 //! * [`metadata`]: shard 0 keeps what the cluster agrees on and gives everybody pictures of it.
 //!   [`membership`]: this broker registers, beats, takes its leave. [`duties`]: what pictures ask of
 //!   partitions, and what their leaders ask of the controller.
@@ -33,14 +34,15 @@
 //!
 //! `connection` reads the frame → `wire` borrows the request from it → `api::produce::start` finds
 //! the owner shard of each partition, appends what is its own and sends the rest on, one message
-//! per shard → `replication::Partition::append` checks once and writes into the segment's page cache
-//! → the shard's journal makes it durable → the ticket is done → the writer answers. Until the answer nothing waits for anything but
-//! its own durability.
+//! per shard → `api::append` looks each batch through once → `replication::Partition::append` writes
+//! it into the segment's page cache → the shard's journal makes it durable → the ticket is done → the
+//! writer answers. Until the answer nothing waits for anything but its own durability.
 //!
 //! ## Absent on purpose
 //!
-//! No lock, no thread pool, no polling loop on this path. No JSON schemas, no generated code. No
-//! API that does not work: [`api::APIS`] is what ApiVersions answers.
+//! No lock and no polling loop on this path, and no other thread as long as a batch can be looked
+//! through in one turn of the shard. No JSON schemas, no generated code. No API that does not work:
+//! [`api::APIS`] is what ApiVersions answers.
 
 mod abreast;
 pub mod api;
@@ -55,14 +57,18 @@ pub mod controllers;
 pub mod duties;
 pub mod env;
 pub mod fetch_session;
+mod files;
 pub mod frame;
 pub mod history;
 pub mod hosted;
 pub mod link;
+pub mod log_dirs;
 pub mod log_lines;
 pub mod membership;
 pub mod mesh;
 pub mod metadata;
+pub mod metrics;
+pub mod moves;
 pub mod node;
 pub mod partitions;
 pub mod peers;

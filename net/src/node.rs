@@ -2,6 +2,7 @@
 //! last turn. Generic over the environment; the process around it is `process.rs`.
 
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,19 +14,20 @@ use coordinator::quorum::Refusal;
 use engine::env::{Queue, Trouble};
 use engine::ids::{TopicId, TopicPartition};
 use engine::journal::{self, Journal};
-use engine::log::{Cleaner, CompactError, ReadError, Shared};
+use engine::log::{Cleaner, CompactError, ReadError};
 use engine::wait::Watch;
 use futures_lite::future;
 use nix::libc;
 use replication::Partition;
 
-use crate::abreast::abreast;
+use crate::abreast::{abreast, together};
 use crate::connection;
 use crate::duties;
 use crate::env::{Listener, NetEnv};
+use crate::files::remove_files;
+use crate::log_dirs::topic_dir;
 use crate::membership::Membership;
 use crate::metadata::{self, Council, StartError};
-use crate::partitions::{remove_files, topic_dir};
 use crate::replica;
 use crate::shard::{Answer, Call, Options, Shard, ShardEnds};
 use crate::voter;
@@ -86,6 +88,9 @@ pub trait Process {
     fn registered(&self) -> impl Future<Output = ()> {
         std::future::ready(())
     }
+
+    /// The device of a log directory has failed: which one of [`Options::dirs`].
+    fn log_dir_failed(&self, _at: usize) {}
 }
 
 impl<F: Fn()> Process for F {
@@ -105,8 +110,7 @@ pub async fn run_shard<E: NetEnv>(
     process: impl Process,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
-    let shared = Shared::new(options.bounds);
-    let shard = Shard::new(&env, index, count, options, shared, ends);
+    let shard = Shard::new(&env, index, count, options, ends);
     let control = shard.options().broker.cluster.as_ref().and_then(|c| c.control.clone());
     let control = control.map(|listener| listener.name);
     let mut stop = Box::pin(stop);
@@ -174,7 +178,12 @@ pub async fn run_shard<E: NetEnv>(
         stop.await;
         Ok(())
     };
-    let disk = async { Err(NodeError::Disk(shard.0.shared.disk.failure().await)) };
+    let disk = async { Err(NodeError::Disk(shard.0.stores.shared(0).disk.failure().await)) };
+    let log_dirs = async {
+        lose_log_dirs(&shard, &process).await;
+        std::future::pending().await
+    };
+    let disk = future::or(disk, log_dirs);
     let voter = controller.as_ref().and_then(|(council, _)| council.voter());
     let succeeded = async {
         match &controller {
@@ -197,13 +206,38 @@ pub async fn run_shard<E: NetEnv>(
 }
 
 /// Puts back what a crash has taken from the logs, of all shards.
-async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
-    let replayed = journal::recover(shard.env(), &shard.options().data).await;
-    let replayed = replayed.map_err(NodeError::Journal)?;
-    if replayed.lacked_bytes > 0 {
-        tracing::info!(bytes = replayed.lacked_bytes, "the logs have back what a power cut took");
+pub(crate) async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
+    let stores = &shard.0.stores;
+    for (at, dir) in stores.dirs.all.iter().enumerate().filter(|(_, dir)| !dir.has_failed()) {
+        match journal::recover(shard.env(), &dir.path).await {
+            Ok(replayed) if replayed.lacked_bytes > 0 => {
+                let (dir, bytes) = (dir.path.display(), replayed.lacked_bytes);
+                tracing::info!(%dir, bytes, "the logs have back what a power cut took");
+            }
+            Ok(_) => {}
+            Err(error) if at == 0 => return Err(NodeError::Journal(error)),
+            Err(error) => _ = stores.fail(at, &format!("reading its journal back: {error}")),
+        }
     }
     Ok(())
+}
+
+/// Takes log directories out of use whose device fails, but for the first: that one ends the process.
+pub(crate) async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) {
+    let stores = &shard.0.stores;
+    let each = (1..stores.dirs.all.len()).map(|at| async move {
+        let why = stores.shared(at).disk.failure().await;
+        let is_news = stores.fail(at, &why);
+        let lost = stores.lose(at);
+        if is_news {
+            let dir = stores.dirs.all[at].path.display();
+            tracing::error!(%dir, why, "a log directory has failed: its partitions are offline");
+            process.log_dir_failed(at);
+            shard.tell_others(|| Call::LogDirFailed(at, why.clone()));
+        }
+        shard.0.partitions.lose(shard, lost);
+    });
+    together(each.collect()).await;
 }
 
 /// Waits until the coordinator of this process, if it has one, can go on no more.
@@ -286,20 +320,30 @@ pub async fn run_coordinator<E: NetEnv>(
 }
 
 impl<E: NetEnv> Shard<E> {
-    /// Opens the journal; from then on logs may be opened. After shard 0 has put back what a crash took.
+    /// Opens the journals; from then on logs may be opened. After shard 0 has put back what a crash took.
     pub(crate) async fn prepare(&self) -> Result<(), NodeError> {
-        let (options, shared) = (self.options(), &self.0.shared);
-        let index = self.0.index;
-        let opened =
-            Journal::open(self.env(), &options.data, index, &shared.disk, options.journal).await;
-        match opened {
-            Ok(journal) => shared.set_journal(journal),
-            Err(error) if Trouble::of(&error) == Trouble::Full => {
-                tracing::warn!(
-                    "there is no room for a journal: each partition is flushed by itself"
-                );
+        let (env, stores, index) = (self.env(), &self.0.stores, self.0.index);
+        for (at, dir) in stores.dirs.all.iter().enumerate() {
+            let disk = &stores.shared(at).disk;
+            if dir.has_failed() {
+                disk.fail("it could not be used at the start");
+                continue;
             }
-            Err(error) => return Err(NodeError::Journal(error)),
+            match Journal::open(env, &dir.path, index, disk, self.options().journal).await {
+                Ok(journal) => {
+                    self.metrics().writes(journal.writes());
+                    stores.shared(at).set_journal(journal);
+                }
+                Err(error) if Trouble::of(&error) == Trouble::Full => {
+                    tracing::warn!(dir = %dir.path.display(),
+                        "there is no room for a journal: each partition is flushed by itself");
+                }
+                Err(error) if at == 0 => return Err(NodeError::Journal(error)),
+                Err(error) => disk.fail(&format!("opening its journal: {error}")),
+            }
+        }
+        for one in stores.look(env, |id| self.owns(id)).await.map_err(NodeError::Journal)? {
+            self.0.partitions.settle_twice(self, one).await;
         }
         self.0.prepared.raise(1);
         Ok(())
@@ -345,14 +389,14 @@ impl<E: NetEnv> Shard<E> {
             let _ = self.0.drained.reach(others).await;
         };
         future::or(all, self.env().sleep_until(until)).await;
-        let failed = self.0.partitions.close(self.env()).await;
+        let failed = self.0.partitions.close(self).await;
         if failed > 0 {
             return Err(NodeError::Unclean(failed));
         }
-        match self.0.shared.journal() {
-            Some(journal) => journal.close().await.map_err(NodeError::Journal),
-            None => Ok(()),
+        for journal in self.0.stores.journals() {
+            journal.close().await.map_err(NodeError::Journal)?;
         }
+        Ok(())
     }
 }
 
@@ -394,6 +438,9 @@ pub(crate) async fn open_own<E: NetEnv>(shard: Shard<E>) {
         let each = ids.into_iter().map(move |id| open_one(opening.clone(), id));
         abreast(shard.env(), Queue::Background, OPENING_MAX, each).await;
         let again = found.iter().any(|id| unopened.borrow().contains(id));
+        if !again && seen > 0 {
+            shard.0.stores.on_all_opened();
+        }
         let changed = shard.0.image_offset.reach(seen + 1);
         let stopping = shard.0.stopping.reach(1);
         let later = async {
@@ -567,7 +614,9 @@ pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
                     unreachable!("an answer is of its call's kind")
                 };
             }
-            remove_topic(&shard, topic).await;
+            for (data, _) in shard.0.stores.usable() {
+                remove_topic(&shard, data, topic).await;
+            }
         }
         if !topics.is_empty() {
             let broker = shard.options().me;
@@ -583,8 +632,8 @@ pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
 }
 
 /// Removes the directory of a deleted topic with whatever partitions an earlier run left in it.
-async fn remove_topic<E: NetEnv>(shard: &Shard<E>, topic: TopicId) {
-    let dir = topic_dir(&shard.options().data, topic);
+async fn remove_topic<E: NetEnv>(shard: &Shard<E>, data: &Path, topic: TopicId) {
+    let dir = topic_dir(data, topic);
     let removed = async {
         let entries = match shard.env().list(&dir).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -597,7 +646,7 @@ async fn remove_topic<E: NetEnv>(shard: &Shard<E>, topic: TopicId) {
             }
         }
         shard.env().remove_dir(&dir).await?;
-        shard.env().sync_dir(&shard.options().data).await
+        shard.env().sync_dir(data).await
     };
     if let Err(error) = removed.await {
         tracing::warn!(dir = %dir.display(), %error, "the directory of a deleted topic stays");

@@ -3,15 +3,15 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::Topic;
 use coordinator::controller::{Reply, Request};
-use engine::env::{Env, Queue, Trouble};
-use engine::ids::{BrokerEpoch, PartitionIndex, TopicId, TopicPartition};
+use engine::env::{Queue, Trouble};
+use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
+use engine::log::moving::remove_mark;
 use engine::log::{Log, OpenError, ReadError};
 use engine::wait::Watch;
 use futures_lite::future;
@@ -20,6 +20,8 @@ use replication::Partition;
 use crate::abreast::abreast;
 use crate::duties;
 use crate::env::NetEnv;
+use crate::files::{discard, discarded, remove_files};
+use crate::log_dirs::{Twice, range_of};
 use crate::shard::Shard;
 
 /// Partitions that are closed at the same time: what they sync is in the same commits of the file
@@ -59,9 +61,9 @@ enum Place<E: NetEnv> {
     Short(Arc<str>),
 }
 
-/// An opening under way. Whoever opens may be dropped in the middle of it (its connection ends): then
+/// An opening under way, or a removal. Its task may be dropped in the middle of it (its connection ends): then
 /// the place is free again, and who waits for it opens it instead.
-struct Opening<'p, E: NetEnv> {
+pub(crate) struct Opening<'p, E: NetEnv> {
     places: &'p RefCell<BTreeMap<TopicPartition, Place<E>>>,
     id: TopicPartition,
     over: Watch,
@@ -75,6 +77,12 @@ impl<'p, E: NetEnv> Opening<'p, E> {
         let over = Watch::new(0);
         places.borrow_mut().insert(id, Place::Opening(over.clone()));
         Opening { places, id, over }
+    }
+
+    /// It cannot be opened before the next start.
+    pub(crate) fn fail(self, why: &str) {
+        tracing::error!(id = %self.id, why, "the partition is offline");
+        self.end(Place::Offline(why.into()));
     }
 
     /// It has come to its end.
@@ -208,10 +216,15 @@ impl<E: NetEnv> Partitions<E> {
         let opening = Opening::begin(&self.places, id);
         // This watch is never closed.
         let _ = shard.0.prepared.reach(1).await;
+        if shard.0.stores.is_missed(id, me) {
+            opening.end(Place::Offline("its log directory is offline".into()));
+            self.renew_soon(shard, id);
+            return Ok(());
+        }
         let config = Rc::new(shard.log_config(&topic));
-        let dir = partition_dir(&shard.options().data, id);
+        let (dir, shared) = shard.0.stores.of(id);
         let env = shard.env();
-        let found = Log::open(env, &dir, id, config, &shard.0.shared).await;
+        let found = Log::open(env, &dir, id, config, shared).await;
         let replication = shard.options().broker.replication;
         let is_damaged = matches!(&found, Err(OpenError::Damaged { .. } | OpenError::Gap { .. }));
         let opened: Result<_, Arc<str>> = match found {
@@ -242,7 +255,7 @@ impl<E: NetEnv> Partitions<E> {
                 // what this broker leads must go to others.
                 if let OpenError::Device(device) = &error {
                     let why = format!("opening {}: {device}", dir.display());
-                    shard.0.shared.disk.fail(&why);
+                    shared.disk.fail(&why);
                 }
                 Err(error.to_string().into())
             }
@@ -300,6 +313,7 @@ impl<E: NetEnv> Partitions<E> {
 
     async fn renew(&self, shard: &Shard<E>, id: TopicPartition) {
         let broker = shard.options().me;
+        let mut is_told = false;
         loop {
             let image = shard.image();
             let known = image.partition(id.topic, id.partition);
@@ -316,7 +330,7 @@ impl<E: NetEnv> Partitions<E> {
                     tracing::warn!(%id, "a damaged copy is removed, and made anew from another replica");
                     return self.remove(shard, id).await;
                 }
-                Some(Reply::LostReplicas(Ok(_))) => {
+                Some(Reply::LostReplicas(Ok(_))) if !std::mem::replace(&mut is_told, true) => {
                     tracing::warn!(%id, "no other replica has all of a partition whose copy is damaged");
                 }
                 _ => {}
@@ -330,6 +344,21 @@ impl<E: NetEnv> Partitions<E> {
                 return;
             }
         }
+    }
+
+    /// Closes a partition in good order. Nobody opens it again while the answer lives. `None`: it is another
+    /// one by now.
+    pub(crate) async fn hold(
+        &self,
+        id: TopicPartition,
+        partition: &Partition<E>,
+    ) -> io::Result<Option<Opening<'_, E>>> {
+        if !self.opened(id).is_some_and(|opened| opened.is_same(partition)) {
+            return Ok(None);
+        }
+        let held = Opening::begin(&self.places, id);
+        partition.close().await?;
+        Ok(Some(held))
     }
 
     /// Closes a partition; its files stay.
@@ -368,7 +397,19 @@ impl<E: NetEnv> Partitions<E> {
         }
         let shard = shard.clone();
         shard.env().clone().spawn(Queue::Background, async move {
-            shard.0.partitions.remove(&shard, id).await;
+            let (partitions, me) = (&shard.0.partitions, shard.options().me);
+            let is_wanted = || {
+                let image = shard.image();
+                let known = image.partition(id.topic, id.partition);
+                known.is_some_and(|known| known.replicas.contains(&me))
+            };
+            // It may be given back meanwhile, and open anew before this has its turn.
+            let is_new =
+                || partitions.opened(id).is_some_and(|partition| partition.log().is_open());
+            partitions.remove_unless(&shard, id, || is_wanted() && is_new()).await;
+            if is_wanted() {
+                let _ = partitions.get(&shard, id).await;
+            }
         });
     }
 
@@ -387,46 +428,112 @@ impl<E: NetEnv> Partitions<E> {
             self.places.borrow().range(first..=last).map(|(id, _)| *id).collect()
         };
         for id in ids {
-            self.take_out(id).await;
-            let dir = partition_dir(&shard.options().data, id);
+            let Some(_taken) = self.take_out(id, || false).await else { continue };
+            if shard.0.stores.place(id).is_none() {
+                continue;
+            }
+            let (dir, _) = shard.0.stores.of(id);
             if let Err(error) = remove_files(shard.env(), &dir).await {
                 tracing::warn!(dir = %dir.display(), %error, "files of a deleted topic stay");
             }
         }
+        shard.0.stores.forget(topic);
     }
 
     /// Closes a partition and removes its files. It may come back, with others.
     async fn remove(&self, shard: &Shard<E>, id: TopicPartition) {
-        self.take_out(id).await;
-        let dir = partition_dir(&shard.options().data, id);
-        if let Err(error) = discard(shard.env(), &dir).await {
-            tracing::warn!(dir = %dir.display(), %error, "files of a partition stay");
-        }
+        self.remove_unless(shard, id, || false).await;
     }
 
-    /// Closes a partition.
-    async fn take_out(&self, id: TopicPartition) {
-        let opening = match self.places.borrow().get(&id) {
-            Some(Place::Opening(watch)) => Some(watch.clone()),
-            _ => None,
-        };
-        if let Some(opening) = opening {
+    /// The same, unless it is to be kept when its turn has come.
+    async fn remove_unless(&self, shard: &Shard<E>, id: TopicPartition, keeps: impl Fn() -> bool) {
+        let Some(_taken) = self.take_out(id, keeps).await else { return };
+        if shard.0.stores.place(id).is_some() {
+            let (dir, _) = shard.0.stores.of(id);
+            if let Err(error) = discard(shard.env(), &dir).await {
+                tracing::warn!(dir = %dir.display(), %error, "files of a partition stay");
+            }
+        }
+        shard.0.stores.leave(id);
+    }
+
+    /// Closes a partition, unless it is to be kept. Nobody opens it again while the answer lives: its files
+    /// may be removed.
+    async fn take_out(
+        &self,
+        id: TopicPartition,
+        keeps: impl Fn() -> bool,
+    ) -> Option<Opening<'_, E>> {
+        loop {
+            let opening = match self.places.borrow().get(&id) {
+                Some(Place::Opening(watch)) => watch.clone(),
+                _ => break,
+            };
             let _ = opening.reach(1).await;
         }
+        if keeps() {
+            return None;
+        }
         let place = self.places.borrow_mut().remove(&id);
+        let taken = Opening::begin(&self.places, id);
         if let Some(Place::Open(partition)) = place {
             partition.retire();
             if let Err(error) = partition.close().await {
                 tracing::debug!(%id, %error, "a deleted partition was not closed cleanly");
             }
         }
+        Some(taken)
+    }
+
+    /// A log directory has failed: its partitions are offline, and made anew where replicas have them.
+    pub(crate) fn lose(&self, shard: &Shard<E>, lost: Vec<TopicPartition>) {
+        for id in lost {
+            if shard.options().quorum.is_some() {
+                self.renew_soon(shard, id);
+                continue;
+            }
+            let shard = shard.clone();
+            shard.env().clone().spawn(Queue::Background, async move {
+                shard.0.partitions.set_offline(id, "its log directory has failed").await;
+            });
+        }
+    }
+
+    /// Decides on a partition that stands in two log directories. The copy that was made anew while the other one was missing
+    /// is the newer one; nobody can tell otherwise.
+    pub(crate) async fn settle_twice(&self, shard: &Shard<E>, twice: Twice) {
+        let Twice { id, other, is_spent } = twice;
+        let (newer, _) = shard.0.stores.of(id);
+        let (dir, copy) = (newer.display(), other.display());
+        if is_spent {
+            tracing::info!(%copy, "a copy is removed: the partition is in {dir} by now");
+            let env = shard.env();
+            let removed = match discard(env, &other).await {
+                Ok(()) => remove_mark(env, &newer).await,
+                failed => failed,
+            };
+            if let Err(error) = removed {
+                tracing::warn!(%copy, %error, "files of a partition stay");
+            }
+            return;
+        }
+        let why =
+            format!("it is stored twice: remove {dir} or {copy}, whichever is older, and restart");
+        tracing::error!(%id, why, "the partition is offline");
+        self.places.borrow_mut().insert(id, Place::Offline(why.into()));
     }
 
     /// Syncs and closes everything; answers how many failed.
-    pub(crate) async fn close(&self, env: &E) -> usize {
+    pub(crate) async fn close(&self, shard: &Shard<E>) -> usize {
         let failed = Rc::new(Cell::new(0));
-        let count = failed.clone();
-        let each = self.all().into_iter().map(move |(id, partition)| {
+        let (count, stores) = (failed.clone(), shard.clone());
+        // That of a directory that has failed is known.
+        let is_usable = move |id| {
+            let (place, stores) = (stores.0.stores.place(id), &stores.0.stores);
+            place.is_some_and(|at| !stores.dirs.all[at].has_failed())
+        };
+        let all = self.all().into_iter().filter(move |(id, _)| is_usable(*id));
+        let each = all.map(move |(id, partition)| {
             let failed = count.clone();
             async move {
                 if let Err(error) = partition.close().await {
@@ -435,98 +542,17 @@ impl<E: NetEnv> Partitions<E> {
                 }
             }
         });
-        abreast(env, Queue::Storage, CLOSING_MAX, each).await;
+        abreast(shard.env(), Queue::Storage, CLOSING_MAX, each).await;
         failed.get()
     }
 }
 
-fn range_of(topic: TopicId) -> (TopicPartition, TopicPartition) {
-    let at = |index| TopicPartition { topic, partition: PartitionIndex(index) };
-    (at(i32::MIN), at(i32::MAX))
-}
-
-/// `data/<topic id>`.
-pub fn topic_dir(data: &Path, topic: TopicId) -> PathBuf {
-    data.join(topic.to_string())
-}
-
-/// `data/<topic id>/<partition>`.
-pub fn partition_dir(data: &Path, id: TopicPartition) -> PathBuf {
-    topic_dir(data, id.topic).join(id.partition.to_string())
-}
-
-/// What the directory of a partition is called while its files are being removed.
-fn discarded(dir: &Path) -> PathBuf {
-    dir.with_extension("discarded")
-}
-
-/// Removes the files of a partition that may come back. Whatever a crash leaves of them has another
-/// name: a log without its oldest segments would be taken for one whose records were deleted.
-async fn discard<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
-    let discarded = discarded(dir);
-    remove_files(env, &discarded).await?;
-    match env.rename(dir, &discarded).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        renamed => renamed?,
-    }
-    if let Some(above) = dir.parent() {
-        env.sync_dir(above).await?;
-    }
-    remove_files(env, &discarded).await
-}
-
-/// Removes a directory of files (one level deep); that it is not there is fine.
-pub(crate) async fn remove_files<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
-    let entries = match env.list(dir).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        env.remove(&dir.join(entry.name)).await?;
-        env.turn().await;
-    }
-    env.remove_dir(dir).await
-}
-
 #[cfg(test)]
 mod tests {
-    use engine::env::Open;
-    use engine::env::sim::{Cut, End, Side, Sim, SimEnv};
+    use engine::env::sim::SimEnv;
+    use engine::ids::PartitionIndex;
 
     use super::*;
-
-    #[test]
-    fn a_crash_leaves_a_copy_whole_or_not_at_all() {
-        let dir = Path::new("/t/3");
-        let (mut whole, mut gone) = (0, 0);
-        for (seed, step) in (0..10).flat_map(|seed| (0..7).map(move |step| (seed, step))) {
-            let sim = Sim::new(seed);
-            let node = sim.node();
-            let env = node.env();
-            let made = node.run(async {
-                env.create_dir(dir).await?;
-                for name in ["0.log", "1.log", "2.log"] {
-                    env.open(&dir.join(name), Open::Create).await?;
-                }
-                for dir in ["/t/3", "/t", "/"] {
-                    env.sync_dir(Path::new(dir)).await?;
-                }
-                io::Result::Ok(())
-            });
-            made.expect("it runs").expect("a healthy disk");
-            let step = node.disk().steps() + step;
-            node.disk().cut_at(Cut { step, side: Side::After, end: End::PowerCut });
-            node.run(async { discard(&env, dir).await });
-            node.end(End::PowerCut);
-            let env = node.env();
-            match node.run(async { env.list(dir).await }).expect("it runs") {
-                Ok(entries) if entries.len() == 3 => whole += 1,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => gone += 1,
-                other => panic!("seed {seed}, step {step}: {other:?}"),
-            }
-        }
-        assert!(whole > 3 && gone > 3, "{whole} whole, {gone} gone");
-    }
 
     #[test]
     fn an_opener_that_goes_away_leaves_no_mark() {

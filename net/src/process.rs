@@ -12,7 +12,8 @@ use engine::env::{ShardOptions, Shards};
 use nix::sys::statvfs::statvfs;
 
 use crate::checks::{
-    self, DataLock, Identity, Note, Reserve, Session, check_identity, keep_identity,
+    self, DataLock, Identity, Note, OtherDirs, Reserve, Session, check_identity, ensure_first,
+    keep_identity,
 };
 use crate::config::{BrokerConfig, IoRuntime, Resolved};
 use crate::env::epoll::EpollEnv;
@@ -20,6 +21,7 @@ use crate::env::port::{Door, bind};
 use crate::env::uring::UringEnv;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, Threads, mesh};
 use crate::mesh::{Ends, Numbered};
+use crate::metrics;
 use crate::node::{self, NodeError, Process};
 use crate::shard::{Answer, Call, Options, QuorumOptions};
 use crate::stop::StopSignals;
@@ -37,8 +39,16 @@ enum News {
     /// The controller has taken this broker's registration.
     Registered,
     Ended(usize, Result<(), NodeError>),
+    /// The device of a log directory has failed: which one of [`Options::dirs`].
+    LogDirFailed(usize),
     /// The first signal to stop came.
     Stop,
+}
+
+/// The memory that the log directories have of this broker.
+struct Directory {
+    session: Session,
+    others: OtherDirs,
 }
 
 /// What a shard is given before it exists.
@@ -84,12 +94,19 @@ where
     let notes = checks::machine(shards, config.runtime)?;
     let lock = DataLock::take(&config.data_dir)?;
     let data_dir = config.data_dir.clone();
+    ensure_first(&data_dir, &config.more_dirs)?;
     let reserve = Reserve::open(&lock, &data_dir);
     let fresh = || ClusterId::random(random_words()).to_string();
     let named = config.cluster.as_ref().map(|cluster| cluster.id.as_str());
     let identity = check_identity(&lock, &data_dir, named, config.node_id, fresh)?;
-    let session = Session::begin(&lock, &data_dir, config.cluster.is_none(), random_words)?;
+    let mut session = Session::begin(&lock, &data_dir, config.cluster.is_none(), random_words)?;
     drop(reserve);
+    let this = (&identity, session.run);
+    let others = OtherDirs::begin(&lock, &data_dir, &config.more_dirs, this, random_words)?;
+    if others.is_old {
+        // The same as if the first one were a copy: nobody can tell what it lacks.
+        (session.previous, session.succeeds) = (Some(Vec::new()), false);
+    }
     let serves = config.cluster.as_ref().is_none_or(|cluster| cluster.serves);
     // A coordinator without partitions is one thread, and small: huge pages would double it.
     let shards = if serves { shards } else { 1 };
@@ -99,14 +116,23 @@ where
     let (doors, addresses) = bind_all(config, shards)?;
     let (news_tx, news) = mpsc::channel();
     let (seats, to_shards) = seats::<E>(doors, &news_tx);
-    let banner = Banner::new(config, &identity, addresses, shards, notes);
+    let mut banner = Banner::new(config, &identity, addresses, shards, notes);
+    let admin = config.admin.clone();
     let quorum = quorum_options(config, &session);
     let options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);
-    let options = Arc::new(Options { quorum, ..options });
+    let dirs = Arc::new(others.all());
+    let options = Arc::new(Options { quorum, dirs: dirs.clone(), ..options });
+    if let Some(admin) = admin {
+        let (host, port) = admin.rsplit_once(':').expect("the setting was checked");
+        let address = resolve(host, port.parse()?)?;
+        let served = metrics::listener::serve(address, options.metrics.clone(), options.me);
+        let served = served.map_err(|error| checks::port(address, error))?;
+        banner.lines.push(format!("metrics at http://{served}/metrics"));
+    }
     let body = move |env: E, seat: Seat<E>| run_shard(env, seat, options.clone());
     let shard_options = ShardOptions { pin: true, ..ShardOptions::default() };
     let running = E::start(&shard_options, seats, body)?;
-    let session = RefCell::new(session);
+    let directory = RefCell::new(Directory { session, others });
     let outcome = watch(
         &running,
         &news,
@@ -115,16 +141,21 @@ where
             // says to which.
             if serves {
                 keep_identity(&lock, &data_dir, &identity)?;
+                directory.borrow_mut().others.ready(&lock, &identity)?;
             }
             banner.print(began.elapsed());
             Ok(wait_for_signal(signals, news_tx)?)
         },
         to_shards,
-        (&session, &lock),
+        (&directory, &lock),
     );
     if outcome.is_ok() {
         running.join();
-        session.into_inner().end(&lock)?;
+        let Directory { session, mut others } = directory.into_inner();
+        if dirs.is_whole(shards) {
+            others.forget(&lock)?;
+        }
+        session.end(&lock)?;
         tracing::info!("stopped in good order");
     }
     // A shard that failed takes the process with it: never half alive.
@@ -228,6 +259,10 @@ impl<E: Threads> Process for MainThread<E> {
         let _ = self.news.send(News::Ready);
     }
 
+    fn log_dir_failed(&self, at: usize) {
+        let _ = self.news.send(News::LogDirFailed(at));
+    }
+
     async fn registered(&self) {
         if self.news.send(News::Registered).is_ok() {
             self.noted.recv().await;
@@ -259,7 +294,7 @@ fn watch<E: Threads>(
     news: &mpsc::Receiver<News>,
     ready: impl FnOnce() -> Result<(), Stopped>,
     to_shards: Vec<ToShard<E>>,
-    (session, lock): (&RefCell<Session>, &DataLock),
+    (directory, lock): (&RefCell<Directory>, &DataLock),
 ) -> Result<(), Stopped> {
     let _watchdog = Watchdog::start(running)?;
     let mut ready = Some(ready);
@@ -275,14 +310,15 @@ fn watch<E: Threads>(
                 }
             }
             News::Registered => {
-                session.borrow_mut().registered(lock)?;
+                directory.borrow_mut().session.registered(lock)?;
                 to_shards.iter().for_each(|shard| drop(shard.noted.try_send(())));
             }
+            News::LogDirFailed(at) => directory.borrow_mut().others.fail(lock, at),
             News::Stop => to_shards.iter().for_each(|shard| drop(shard.stop.try_send(()))),
             News::Ended(_, Ok(())) => ended += 1,
             News::Ended(shard, Err(error)) => {
                 if matches!(error, NodeError::Disk(_)) {
-                    session.borrow_mut().fail();
+                    directory.borrow_mut().session.fail();
                 }
                 return Err(format!("shard {shard}: {error}").into());
             }

@@ -52,7 +52,7 @@ pub enum QuorumToolError {
 /// One coordinator's view of the quorum.
 #[derive(Debug, Default)]
 struct View {
-    /// Who says so.
+    /// The node that says so.
     endpoint: String,
     leader: i32,
     term: i32,

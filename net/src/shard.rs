@@ -26,16 +26,18 @@ use engine::config::{EngineLimits, LogConfig, LogOverrides};
 use engine::env::Queue;
 use engine::ids::{BrokerId, TopicId, TopicPartition};
 use engine::journal;
-use engine::log::{Bounds, Shared};
+use engine::log::Bounds;
 use engine::time::Clock;
-use engine::wait::{Gate, Watch};
+use engine::wait::{Gate, Turns, Watch};
 use futures_lite::future;
+use nix::sys::resource::{Resource, getrlimit};
 use replication::ask::{FetchFault, ReplicaFetch};
 use replication::config::ReplicationConfig;
 use replication::leader::Verdict;
 use replication::partition::{Marker, Notices, Verification};
 
-use crate::api::produce::{Outcome, ProduceCall};
+use crate::api::append::{self, Lines, ProduceCall};
+use crate::api::produce::Outcome;
 use crate::api::producers::ProducerIds;
 use crate::api::read::{Growth, ReadCall, ReadPart};
 use crate::api::verification::Begin;
@@ -49,7 +51,10 @@ use crate::env::NetEnv;
 use crate::fetch_session::{Session, Sessions};
 use crate::hosted::groups::InTransaction;
 use crate::hosted::{self, Host};
+use crate::log_dirs::{LogDir, LogDirs, Stores};
 use crate::mesh::{Answering, Ends, Mesh};
+use crate::metrics::{Metrics, ShardMetrics};
+use crate::moves::Moves;
 use crate::partitions::Partitions;
 use crate::peers::Peers;
 use crate::replica;
@@ -64,8 +69,10 @@ use crate::wire::ErrorCode;
 pub struct Options {
     /// This broker.
     pub me: BrokerId,
-    /// Its data directory.
+    /// The first of its log directories, which also has its metadata.
     pub data: PathBuf,
+    /// All of them.
+    pub dirs: Arc<LogDirs>,
     /// What topics are told that say nothing themselves.
     pub log: LogOverrides,
     /// What bounds the engine of each shard.
@@ -94,6 +101,8 @@ pub struct Options {
     pub quorum: Option<QuorumOptions>,
     /// How much the throttled replicas of this broker's leaders have been sent, on all shards.
     pub throttle: Arc<Throttle>,
+    /// What the shards count.
+    pub metrics: Arc<Metrics>,
     /// All of what the operator chose.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
@@ -136,11 +145,12 @@ impl Options {
         Options {
             me: broker.node_id,
             data: broker.data_dir.clone(),
+            dirs: Arc::new(LogDirs::new(vec![LogDir::new(&broker.data_dir, false)])),
             log: broker.log.clone(),
             limits: broker.engine,
             bounds: Bounds::default(),
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
-            connections_max: CONNECTIONS_MAX,
+            connections_max: connections_max(shards),
             fetch_sessions_max: broker.fetch_sessions_max.div_ceil(shards),
             journal: journal::Limits::default(),
             tend_every: Duration::from_millis(broker.engine.checkpoint_ms),
@@ -150,6 +160,7 @@ impl Options {
             cluster,
             quorum: None,
             throttle: Arc::default(),
+            metrics: Arc::new(Metrics::new(shards)),
             broker,
             settings,
         }
@@ -161,6 +172,13 @@ impl Options {
 const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 /// Most connections of one shard; each costs a descriptor and about 20 KiB.
 const CONNECTIONS_MAX: usize = 8_000;
+
+/// Most connections of each shard: half of the process's descriptors are for the logs.
+fn connections_max(shards: usize) -> usize {
+    let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+    let share = usize::try_from(limit / 2).unwrap_or(usize::MAX) / shards;
+    share.clamp(1, CONNECTIONS_MAX)
+}
 
 /// One call from shard to shard.
 pub enum Call {
@@ -195,8 +213,10 @@ pub enum Call {
     Drained,
     /// The nodes of the cluster agree on the time. Has no answer.
     Clock(Clock),
-    /// Say whether the device of the data directory has failed.
+    /// Say whether the device of the first log directory has failed.
     Disk,
+    /// The device of another one has, as the sender has noticed: which, and why. Has no answer.
+    LogDirFailed(usize, String),
     /// Ask the machine that keeps the groups of a partition.
     Group(TopicPartition, Box<group::request::Request>),
     /// Commit offsets of a group as part of a transaction; answered as `Group`.
@@ -276,15 +296,23 @@ pub(crate) struct Inner<E: NetEnv> {
     pub published: Watch,
     pub mesh: RefCell<Option<ShardMesh<E>>>,
     pub partitions: Partitions<E>,
+    pub moves: Moves,
     /// What the picture says this shard should have and that has not been opened yet, unless
     /// somebody asked for it.
     pub unopened: RefCell<BTreeSet<TopicPartition>>,
-    pub shared: Shared<E>,
+    /// Where they are stored.
+    pub stores: Stores<E>,
     /// Raised to 1 when logs may be opened.
     pub prepared: Watch,
     pub sessions: RefCell<Sessions>,
+    /// Long answers to DescribeConfigs are made one after the other: each takes much memory until it
+    /// is encoded.
+    pub describing: Turns,
+    /// Batches that wait for others to be appended.
+    pub lines: Lines<E>,
     /// Machines of groups.
     pub groups: Host<E, Groups>,
+    pub searches: hosted::patterns::Searches,
     /// Machines of transactions, and what of theirs is on its way to partitions.
     pub transactions: Host<E, Transactions>,
     pub markers: hosted::markers::Sending,
@@ -306,7 +334,7 @@ pub(crate) struct Inner<E: NetEnv> {
     pub control: RefCell<Option<Control>>,
     /// On shard 0 of a node with a vote.
     pub quorum_status: RefCell<Option<QuorumStatus>>,
-    /// Who is inside: connections and calls. Closed by `stop`.
+    /// Counts who is inside: connections and calls. Closed by `stop`.
     pub gate: Gate,
     /// Raised to 1 when the shard begins to stop.
     pub stopping: Watch,
@@ -322,7 +350,6 @@ impl<E: NetEnv> Shard<E> {
         index: usize,
         count: usize,
         options: Arc<Options>,
-        shared: Shared<E>,
         ends: ShardEnds<E>,
     ) -> Shard<E> {
         let sessions = Sessions::new(options.fetch_sessions_max);
@@ -330,6 +357,7 @@ impl<E: NetEnv> Shard<E> {
         if options.quorum.is_some() && env.clock() == Clock::Own {
             env.set_clock(Clock::Unsure);
         }
+        let stores = Stores::new(options.dirs.clone(), options.bounds);
         let none = Overrides::new;
         let dynamic = Dynamic::new(&options.log, &options.limits, none(), none());
         let shard = Shard(Rc::new(Inner {
@@ -337,6 +365,7 @@ impl<E: NetEnv> Shard<E> {
             index,
             count,
             partitions: Partitions::new(),
+            moves: Moves::default(),
             unopened: RefCell::default(),
             options,
             image: RefCell::new(Arc::new(Image::empty())),
@@ -344,10 +373,13 @@ impl<E: NetEnv> Shard<E> {
             image_offset: Watch::new(0),
             published: Watch::new(0),
             mesh: RefCell::new(None),
-            shared,
+            stores,
             prepared: Watch::new(0),
             sessions: sessions.into(),
+            describing: Turns::default(),
+            lines: Lines::default(),
             groups: Host::default(),
+            searches: hosted::patterns::Searches::default(),
             transactions: Host::default(),
             markers: hosted::markers::Sending::default(),
             peers: Peers::default(),
@@ -382,6 +414,11 @@ impl<E: NetEnv> Shard<E> {
     /// What the operator chose.
     pub fn options(&self) -> &Options {
         &self.0.options
+    }
+
+    /// What this shard counts.
+    pub fn metrics(&self) -> &ShardMetrics {
+        &self.0.options.metrics.shards[self.0.index]
     }
 
     /// Whether anything may be deleted because of its age: in a cluster only when its nodes have
@@ -489,13 +526,13 @@ impl<E: NetEnv> Shard<E> {
         told.into_iter().map(|told| told.expect("each was asked of one shard")).collect()
     }
 
-    /// What has failed first on the device of the data directory, as far as any shard has noticed:
+    /// What has failed first on the device of the first log directory, as far as any shard has noticed:
     /// each finds out by itself, from its own writes.
     pub async fn disk_failure(&self) -> Option<String> {
         let others = (0..self.0.count).filter(|&shard| shard != self.0.index);
         let calls: Vec<_> =
             others.map(|shard| self.mesh().call(&self.0.env, shard, Call::Disk)).collect();
-        let mut failure = self.0.shared.disk.failed();
+        let mut failure = self.0.stores.shared(0).disk.failed();
         for mut call in calls {
             let Answer::Disk(failed) = call.answer().await else {
                 unreachable!("an answer is of its call's kind")
@@ -509,14 +546,7 @@ impl<E: NetEnv> Shard<E> {
     async fn serve(&self, call: Call, answering: Answering<E, Call, Answer>) {
         let shard = self.clone();
         match call {
-            Call::Produce(call) => {
-                // Partitions are opened first, so that batches are appended in arrival order.
-                crate::api::produce::open_all(&shard, call.partitions()).await;
-                let appended = crate::api::produce::append(&shard, &call).await;
-                self.later(
-                    async move { answering.answer(Answer::Produced(appended.done().await)) },
-                );
-            }
+            Call::Produce(call) => append::serve(&shard, call, answering).await,
             Call::Read(call) => self.later(async move {
                 let parts = crate::api::read::read(&shard, &call).await;
                 answering.answer(Answer::Read(crate::api::read::copied(parts)));
@@ -548,7 +578,8 @@ impl<E: NetEnv> Shard<E> {
                 self.take_image(image);
                 answering.answer(Answer::Done);
             }
-            Call::Disk => answering.answer(Answer::Disk(self.0.shared.disk.failed())),
+            Call::Disk => answering.answer(Answer::Disk(self.0.stores.shared(0).disk.failed())),
+            Call::LogDirFailed(at, why) => _ = self.0.stores.fail(at, &why),
             Call::ReplicaFetch(fetches) => {
                 answering.answer(Answer::ReplicaVerdicts(replica::leader::judge(&shard, &fetches)));
             }
@@ -623,6 +654,10 @@ impl<E: NetEnv> Shard<E> {
                 return;
             }
         }
+        if self.0.index == 0 {
+            self.options().metrics.sees(image.clone());
+        }
+        self.0.stores.begin(&image);
         let delta = Delta::between(&before, &image);
         let me = self.options().me;
         self.take_settings(&image);
@@ -646,6 +681,9 @@ impl<E: NetEnv> Shard<E> {
         }
         for topic in &delta.deleted {
             self.0.partitions.forget(topic.id);
+        }
+        if !delta.created.is_empty() {
+            hosted::patterns::look_soon(self);
         }
         let names = delta.deleted.iter().map(|topic| topic.name.to_string());
         self.0.groups.forget_topics(self, names.collect());

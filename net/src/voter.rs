@@ -206,7 +206,7 @@ impl<E: NetEnv> Voter<E> {
         let status = self.metadata.status();
         let stays = |voter: &&Progress| !remove.contains(&voter.id);
         let changed = match status.voters.iter().find(stays) {
-            // Whoever leads hands over before it goes; the new leader is asked again.
+            // A leader hands over before it goes; the new leader is asked again.
             Some(other) if status.leader == Some(status.me) && remove.contains(&status.me) => {
                 let leader = Some(other.id);
                 let handed = self.metadata.transfer(other.id).await;

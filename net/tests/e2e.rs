@@ -33,10 +33,14 @@ mod hostile_lists;
 mod hostile_memory;
 #[path = "e2e/hostile_names.rs"]
 mod hostile_names;
+#[path = "e2e/hostile_turns.rs"]
+mod hostile_turns;
 #[path = "e2e/hostile_waits.rs"]
 mod hostile_waits;
 #[path = "e2e/lives.rs"]
 mod lives;
+#[path = "e2e/log_dirs.rs"]
+mod log_dirs;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -120,12 +124,17 @@ fn produce_at(client: &mut Client, topic: &str, timestamp: Timestamp) {
     produce_record(client, topic, (timestamp, b"v"), 1);
 }
 
-fn produce_record(
+fn produce_record(client: &mut Client, topic: &str, record: (Timestamp, &[u8]), acks: i16) -> i64 {
+    offer(client, topic, record, acks).expect("it is taken")
+}
+
+/// Produces one record: its offset, or why it was not taken.
+fn offer(
     client: &mut Client,
     topic: &str,
     (timestamp, value): (Timestamp, &[u8]),
     acks: i16,
-) -> i64 {
+) -> Result<i64, ErrorCode> {
     let mut builder = BatchBuilder::new(1 << 20);
     let record = NewRecord { timestamp, key: None, value: Some(value), headers: &[] };
     builder.push(&record).expect("it has room");
@@ -140,8 +149,10 @@ fn produce_record(
         ProduceRequest { acks, timeout_ms: 30_000, topics: (&topics).into(), ..Default::default() };
     let response = client.call_in(&request, 9).expect("produce");
     let partition = response.topics.first().and_then(|t| t.partitions.first()).expect("one");
-    assert_eq!(partition.error_code, ErrorCode::None, "{:?}", partition.error_message);
-    partition.base_offset
+    match partition.error_code {
+        ErrorCode::None => Ok(partition.base_offset),
+        error => Err(error),
+    }
 }
 
 fn fetch_all(client: &mut Client, topic: &str) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! tidy: the rules of the house that a compiler does not know, as a test. Who may import whom, what
+//! tidy: the rules of the house that a compiler does not know, as a test. Which crate may import which, what
 //! cores must not touch, where the runtime may be named, how long a file may be. The rules about
 //! single files are in `tidy/rules.rs`; here are those about the whole. Each is first shown something
 //! that breaks it, so that a rule that finds nothing is known to be looking.

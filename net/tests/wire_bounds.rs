@@ -6,10 +6,6 @@
 //! in the ways below, and go to every decoder in every version; the fuzzer's entry functions run
 //! here, too, bounded and seeded (unbounded: `scripts/fuzz`).
 
-#[path = "wire/any_request.rs"]
-mod any_request;
-#[allow(dead_code, reason = "each test file uses its part")]
-mod broker;
 #[path = "wire/counting.rs"]
 mod counting;
 #[path = "../fuzz/entries.rs"]

@@ -7,17 +7,15 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-use indicatif::{ProgressBar, ProgressStyle};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::error::{PerfError, named};
 use crate::latency::median;
 use crate::machine;
-use crate::produce::LoadArgs;
+use crate::produce::{Acks, LoadArgs};
 use crate::recording::{Load, Point, PromiseFacts, Recording, SCHEMA, SystemFacts};
-use crate::report::Report;
-use crate::schedule::split_mix;
+use crate::report::{Report, progress};
+use crate::schedule::shuffled;
 use crate::summary::cells;
 use crate::tables::sheets;
 use crate::template::marked_batch;
@@ -30,8 +28,10 @@ mod files;
 mod kafka;
 mod kill;
 mod others;
-mod promise;
-mod system;
+pub mod promise;
+mod ringbolt;
+mod stages;
+pub mod system;
 mod turns;
 
 /// Steps of a system's maximum at which it is measured, in percent.
@@ -55,6 +55,9 @@ pub struct Args {
     /// Process of that broker, if it runs on this machine: its processor time is taken
     #[arg(long, value_name = "PID", requires = "bootstrap")]
     pid: Vec<u32>,
+    /// Nodes of each system, with a replica of every partition on each; 1 or 3
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "bootstrap")]
+    nodes: usize,
     /// Promises to compare, by their names in the report [default: all]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = promise::parse)]
     promises: Vec<Promise>,
@@ -76,18 +79,8 @@ pub struct Args {
     /// Directory for run.json, report.html and the histograms
     #[arg(long, value_name = "DIR", default_value = "target/perf")]
     out: PathBuf,
-    /// Ringbolt's binary [default: ringbolt beside perf, built if cargo runs perf]
-    #[arg(long, value_name = "FILE")]
-    broker: Option<PathBuf>,
-    /// Ringbolt's shards [default: its own choice]
-    #[arg(long, value_name = "N")]
-    shards: Option<usize>,
-    /// Folder with Kafka's jars [default: they are installed as for the tests]
-    #[arg(long, value_name = "DIR")]
-    kafka: Option<PathBuf>,
-    /// Directory in which to make the data directories [default: one for temporary files]
-    #[arg(long, value_name = "DIR")]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    ways: Ways,
     #[command(flatten)]
     load: LoadArgs,
 }
@@ -96,6 +89,7 @@ impl Args {
     fn check(&self) -> Result<(), PerfError> {
         self.load.check()?;
         match self.rate {
+            _ if ![1, 3].contains(&self.nodes) => Err(PerfError::Usage("--nodes is 1 or 3".into())),
             _ if self.rounds == 0 => Err(PerfError::Usage("--rounds is at least 1".into())),
             Some(Rate::Max) => Err(PerfError::Usage("--rate is a number here".into())),
             _ => Ok(()),
@@ -137,14 +131,9 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     // Before the work, so that it is not lost.
     fs::create_dir_all(&args.out).map_err(named("making", &args.out))?;
     let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let ways = Ways {
-        ringbolt: args.broker.clone(),
-        shards: args.shards,
-        kafka: args.kafka.clone(),
-        data: args.data.clone(),
-    };
     let wanted = args.wanted();
-    let systems: Result<Vec<_>, _> = wanted.iter().map(|one| System::start(one, &ways)).collect();
+    let systems: Result<Vec<_>, _> =
+        wanted.iter().map(|one| System::start(one, &args.ways, args.nodes)).collect();
     let systems = systems?;
     let directory = systems[0].directory();
     let subjects: Vec<u32> = systems.iter().flat_map(|one| one.pids()).copied().collect();
@@ -155,15 +144,15 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         schema: SCHEMA,
         began,
         machine: machine.into_iter().map(|(key, text)| (key.to_owned(), text)).collect(),
-        load: load(&args.load),
+        load: load(&args.load, args.nodes),
         systems: systems.iter().map(facts).collect(),
-        promises: promises.iter().map(promised).collect(),
+        promises: promises.iter().map(|promise| promised(promise, args.nodes)).collect(),
         turns: Vec::new(),
         kills: Vec::new(),
         foreign: Vec::new(),
     };
     let load = args.load.clone();
-    let (kafka, compared) = (args.kafka.clone(), promises.clone());
+    let (kafka, compared) = (args.ways.kafka.clone(), promises.clone());
     let mut bench = Bench { load, systems, subjects, kafka, promises: compared, recording };
     measure(args, &mut bench)?;
     let Bench { systems, recording, .. } = bench;
@@ -172,7 +161,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     for sheet in sheets(&recording, &cells(&recording)?) {
         report.table(&sheet.title, &sheet.header, sheet.rows);
     }
-    for promise in &promises {
+    for promise in &recording.promises {
         report.note(&format!("{:<17}survives: {}", promise.name, promise.survives));
     }
     files::write(&args.out, &recording)?;
@@ -185,10 +174,7 @@ fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
     let each = bench.systems.len() * bench.promises.len();
     let steps = if args.no_ladder { 0 } else { LADDER.len() * LADDER_ROUNDS };
     let kills = if args.kill { each } else { 0 };
-    let progress = ProgressBar::new((each * (2 * args.rounds + steps) + kills) as u64);
-    let style = "{wide_bar} {pos} of {len}, {eta} left\n{wide_msg}";
-    progress.set_style(ProgressStyle::with_template(style).expect("a template"));
-    progress.enable_steady_tick(Duration::from_millis(500));
+    let progress = progress(each * (2 * args.rounds + steps) + kills);
     for system in 0..bench.systems.len() {
         progress.set_message(format!("{}: warming up", bench.systems[system].name));
         bench.warm_up(system)?;
@@ -258,15 +244,7 @@ fn every(bench: &Bench, of: impl Fn(usize, usize) -> Vec<(Point, Rate)>) -> Vec<
         .collect()
 }
 
-/// In an order that chance decides (Fisher and Yates).
-fn shuffled(mut points: Vec<Planned>, random: &mut u64) -> Vec<Planned> {
-    for last in (1..points.len()).rev() {
-        points.swap(last, (split_mix(random) % (last as u64 + 1)) as usize);
-    }
-    points
-}
-
-fn load(load: &LoadArgs) -> Load {
+fn load(load: &LoadArgs, replicas: usize) -> Load {
     Load {
         record_bytes: load.size,
         batch_records: load.batch,
@@ -274,7 +252,7 @@ fn load(load: &LoadArgs) -> Load {
         connections: load.connections,
         partitions: load.partitions,
         in_flight: load.in_flight,
-        replicas: 1,
+        replicas,
     }
 }
 
@@ -282,25 +260,11 @@ fn facts(system: &System) -> SystemFacts {
     SystemFacts { name: system.name.clone(), about: system.about.clone() }
 }
 
-fn promised(promise: &Promise) -> PromiseFacts {
+fn promised(promise: &Promise, replicas: usize) -> PromiseFacts {
     let settings = promise.settings().map(|(name, value)| format!("{name}={value}")).join(", ");
-    let (name, survives) = (promise.name.to_owned(), promise.survives.to_owned());
-    PromiseFacts { name, settings, survives }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_point_is_measured_once_whatever_the_order() {
-        let points: Vec<Planned> = (0..50).map(|n| (n, 0, Point::Max, Rate::Max)).collect();
-        let mut random = 7;
-        let one = shuffled(points.clone(), &mut random);
-        assert_ne!(one, points);
-        assert_ne!(one, shuffled(points.clone(), &mut random));
-        let mut sorted: Vec<usize> = one.into_iter().map(|(system, ..)| system).collect();
-        sorted.sort_unstable();
-        assert_eq!(sorted, (0..50).collect::<Vec<_>>());
+    let (name, mut survives) = (promise.name.to_owned(), promise.survives.to_owned());
+    if replicas > 1 && promise.acks == Acks::All {
+        survives += "; the loss of a node";
     }
+    PromiseFacts { name, settings, survives }
 }

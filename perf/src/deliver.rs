@@ -49,12 +49,14 @@ struct Progress {
     arrived: AtomicU64,
 }
 
-/// Starts one consumer per leader at the offsets `from`, by partition.
+/// Starts one consumer per leader at the offsets `from`, by partition. With `committed` it reads up to the
+/// first open transaction of each.
 pub fn follow(
     topic: &Topic,
     from: &[i64],
     run: &Run,
     clock: Clock,
+    committed: bool,
 ) -> Result<Following, PerfError> {
     let (expected, arrived) = (AtomicU64::new(u64::MAX), AtomicU64::new(0));
     let progress = Arc::new(Progress { expected, arrived });
@@ -63,7 +65,8 @@ pub fn follow(
     let window = warm..warm + run.time.as_nanos() as u64;
     let mut threads = Vec::new();
     for seat in topic.seats(leaders.len()) {
-        let consumer = Consumer::new(topic, seat, from, clock, window.clone())?;
+        let mut consumer = Consumer::new(topic, seat, from, clock, window.clone())?;
+        consumer.isolation_level = committed.into();
         let progress = progress.clone();
         threads.push(std::thread::spawn(move || consumer.follow(&progress)));
     }
@@ -105,6 +108,7 @@ impl Following {
 struct Consumer {
     client: Client,
     version: i16,
+    isolation_level: i8,
     topic: Topic,
     seat: Seat,
     next: BTreeMap<i32, i64>,
@@ -127,6 +131,7 @@ impl Consumer {
         Ok(Consumer {
             version: topic.version_of::<FetchRequest<'_>>(&client, 12)?,
             client,
+            isolation_level: 0,
             topic: topic.clone(),
             next: seat.partitions.iter().map(|&p| (p, from[p as usize])).collect(),
             seat,
@@ -172,6 +177,7 @@ impl Consumer {
         let (min_bytes, max_bytes) = (1, ANSWER_BYTES);
         let request = FetchRequest {
             max_wait_ms: WAIT_MS,
+            isolation_level: self.isolation_level,
             min_bytes,
             max_bytes,
             topics,

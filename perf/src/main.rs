@@ -20,6 +20,7 @@ use clap::{Parser, Subcommand};
 mod acks;
 mod broker;
 mod cluster;
+mod coordinator;
 mod deliver;
 mod engine_log;
 mod error;
@@ -45,6 +46,7 @@ mod summary;
 mod tables;
 mod template;
 mod topic;
+mod transactions;
 mod units;
 mod watch;
 mod workload;
@@ -85,6 +87,8 @@ enum Command {
     Idle(idle::Args),
     /// Consumer groups: offset commits, rebalances, churn, and compaction
     Groups(groups::Args),
+    /// Copies in transactions, also beside Apache Kafka, and what an open one costs others
+    Transactions(transactions::Args),
     /// Three coordinators and three brokers: what replication costs, and how long they stand still
     Cluster(cluster::Args),
     /// From start to the first acknowledged write: empty, and after SIGKILL
@@ -110,6 +114,7 @@ fn main() -> ExitCode {
         Command::Scenario(args) => scenario::run(&args),
         Command::Idle(args) => idle::run(&args),
         Command::Groups(args) => groups::run(&args),
+        Command::Transactions(args) => transactions::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Start(args) => start::run(&args),
         Command::History(args) => history::run(&args),

@@ -6,7 +6,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use crate::error::PerfError;
 use crate::latency::{Latencies, Second, median};
 use crate::recording::{Point, Recording, Turn};
-use crate::summary::{Cell, cells};
+use crate::summary::{Cell, STOLEN_MAX, cells};
 use crate::tables::{Sheet, find, rate_for_all, sheets};
 use crate::units;
 use chart::{Axis, Chart, Line};
@@ -288,12 +288,14 @@ fn conditions(run: &Recording, foreign: f64, stolen: f64) -> Markup {
                 dt { "noise" }
                 dd {
                     "half of the turns had less than " (percent(foreign)) " of all cores used by others and "
-                    (percent(stolen)) " taken by the hypervisor"
+                    (percent(stolen)) " taken by the hypervisor; a turn of which it took more than " (percent(STOLEN_MAX))
+                    " counts only where there is no quieter one"
                 }
             }
             p {
                 "Load and brokers share the machine. Every system had the same requests from the same program, in \
-                 turns whose order chance decided. A latency counts from when its request was due, so that a stall \
+                 turns whose order chance decided; before each that flushes, what others had left in memory was written to \
+                 the device. A latency counts from when its request was due, so that a stall \
                  is felt by everyone who would have come during it. run.json beside this page has every figure."
             }
         }

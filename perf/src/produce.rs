@@ -89,6 +89,9 @@ pub struct LoadArgs {
     /// Seed of the arrivals
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    /// Consumers read up to the first open transaction (isolation.level=read_committed)
+    #[arg(long)]
+    pub read_committed: bool,
 }
 
 /// Options of `perf produce`.
@@ -186,7 +189,7 @@ pub fn measure(
     let run = Run { pace: load.pace(rate), warm_up, time, answered, pids: pids.to_vec() };
     let before = topic::ends(topic)?;
     let clock = load::clock();
-    let follow = || deliver::follow(topic, &before, &run, clock);
+    let follow = || deliver::follow(topic, &before, &run, clock, load.read_committed);
     let following = if deliver { Some(follow()?) } else { None };
     let begun = Instant::now();
     let outcome = load::run(&run, clock, lanes)?;

@@ -24,7 +24,7 @@ pub struct Recording {
     pub machine: Vec<(String, String)>,
     /// What was written.
     pub load: Load,
-    /// Who was measured.
+    /// The system that was measured.
     pub systems: Vec<SystemFacts>,
     /// What the modes promise.
     pub promises: Vec<PromiseFacts>,
@@ -87,6 +87,19 @@ pub enum Point {
     Percent(u32),
 }
 
+/// What a part of the way through the broker took.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StageTime {
+    /// Which.
+    pub stage: String,
+    /// How often.
+    pub count: u64,
+    /// On average, in µs.
+    pub micros: f64,
+    /// All but a hundredth took at most about this, in µs; `None` if that is more than two minutes.
+    pub p99_micros: Option<f64>,
+}
+
 /// One measurement of one system.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Turn {
@@ -108,6 +121,9 @@ pub struct Turn {
     pub client_micros: f64,
     /// System calls of the broker for a request.
     pub broker_calls: Option<f64>,
+    /// Where the time went inside of the broker, if it tells.
+    #[serde(default)]
+    pub stages: Vec<StageTime>,
     /// From due (at the maximum: sent) to acknowledged.
     pub acknowledged: Option<Encoded>,
     /// From due to consumed.

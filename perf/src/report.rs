@@ -1,8 +1,10 @@
 //! How a report looks: the machine, tables, remarks, and what disturbed it.
 
 use std::path::Path;
+use std::time::Duration;
 
 use comfy_table::{CellAlignment, Table, TableComponent, presets};
+use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::machine::{Noise, describe};
 
@@ -41,6 +43,15 @@ impl Report {
     pub fn end(self) {
         println!("\nload     {}", self.noise.describe());
     }
+}
+
+/// A line that tells how far a long run is, in `steps`, and what it does.
+pub fn progress(steps: usize) -> ProgressBar {
+    let progress = ProgressBar::new(steps as u64);
+    let style = "{wide_bar} {pos} of {len}, {eta} left\n{wide_msg}";
+    progress.set_style(ProgressStyle::with_template(style).expect("a template"));
+    progress.enable_steady_tick(Duration::from_millis(500));
+    progress
 }
 
 fn render(header: &[&str], rows: Vec<Vec<String>>) -> Table {

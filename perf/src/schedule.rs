@@ -82,9 +82,28 @@ pub fn split_mix(state: &mut u64) -> u64 {
     z ^ (z >> 31)
 }
 
+/// `all` in an order that chance decides (Fisher and Yates).
+pub fn shuffled<T>(mut all: Vec<T>, random: &mut u64) -> Vec<T> {
+    for last in (1..all.len()).rev() {
+        all.swap(last, (split_mix(random) % (last as u64 + 1)) as usize);
+    }
+    all
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn everything_comes_once_whatever_the_order() {
+        let all: Vec<usize> = (0..50).collect();
+        let mut random = 7;
+        let mut one = shuffled(all.clone(), &mut random);
+        assert_ne!(one, all);
+        assert_ne!(one, shuffled(all.clone(), &mut random));
+        one.sort_unstable();
+        assert_eq!(one, all);
+    }
 
     #[test]
     fn uniform_connections_together_are_evenly_spaced_and_do_not_drift() {

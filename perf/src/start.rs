@@ -188,6 +188,7 @@ fn load_args() -> LoadArgs {
         warm_up: Duration::ZERO,
         arrivals: Arrivals::Uniform,
         seed: 1,
+        read_committed: false,
     }
 }
 

@@ -9,6 +9,9 @@ use crate::schedule::split_mix;
 
 /// How often the turns are drawn again for an interval.
 const DRAWS: usize = 1_000;
+/// A turn of which the hypervisor took more than this share is about the machine's neighbours. It is left out
+/// where the same was measured in a quieter one.
+pub const STOLEN_MAX: f64 = 0.05;
 
 /// Everything that was measured of one system with one promise and one load.
 pub struct Cell<'r> {
@@ -84,7 +87,13 @@ pub fn cells(run: &Recording) -> Result<Vec<Cell<'_>>, PerfError> {
         };
         turns.entry((promise, system, turn.point)).or_default().push(turn);
     }
-    turns.into_values().map(cell).collect()
+    turns.into_values().map(quiet).map(cell).collect()
+}
+
+/// Those of `turns` that count.
+fn quiet(turns: Vec<&Turn>) -> Vec<&Turn> {
+    let quiet: Vec<_> = turns.iter().copied().filter(|turn| turn.stolen <= STOLEN_MAX).collect();
+    if quiet.is_empty() { turns } else { quiet }
 }
 
 fn cell(turns: Vec<&Turn>) -> Result<Cell<'_>, PerfError> {
@@ -105,7 +114,7 @@ fn cell(turns: Vec<&Turn>) -> Result<Cell<'_>, PerfError> {
 
 /// Where a quantile lies when whole turns are drawn again, as often as there are, with putting back
 /// (a bootstrap by blocks: requests of one turn are not independent). 5 % and 95 % of the draws.
-fn interval(turns: &[Latencies], quantile: f64) -> (u64, u64) {
+pub fn interval(turns: &[Latencies], quantile: f64) -> (u64, u64) {
     let mut counts: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     for (number, turn) in turns.iter().enumerate() {
         for step in turn.histogram().iter_recorded() {
@@ -166,6 +175,30 @@ mod tests {
         let (low, high) = interval(&[turn(1), turn(5), turn(50)], 0.99);
         assert!(low < 5_100_000 && high > 40_000_000, "{low} {high}");
         assert_eq!(interval(&[], 0.99), (0, 0));
+    }
+
+    #[test]
+    fn turns_that_the_hypervisor_disturbed_count_only_where_there_are_no_others() {
+        let turn = |stolen| Turn {
+            system: "one".into(),
+            promise: "acks=1".into(),
+            point: Point::Max,
+            offered: None,
+            achieved: 1.0,
+            requests: 1,
+            broker_micros: None,
+            client_micros: 1.0,
+            broker_calls: None,
+            stages: Vec::new(),
+            acknowledged: None,
+            consumed: None,
+            seconds: Vec::new(),
+            foreign: 0.0,
+            stolen,
+        };
+        let (calm, loud, louder) = (turn(0.04), turn(0.06), turn(0.5));
+        assert_eq!(quiet(vec![&loud, &calm, &louder]).len(), 1);
+        assert_eq!(quiet(vec![&loud, &louder]).len(), 2);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The tables of a run of `perf acks`: the same in the terminal and in the report.
 
 use crate::latency::Latencies;
-use crate::recording::{Point, Recording};
+use crate::recording::{Point, Recording, Turn};
 use crate::row;
 use crate::summary::{Cell, Spread};
 use crate::units;
@@ -22,6 +22,7 @@ pub struct Sheet {
 pub fn sheets(run: &Recording, cells: &[Cell<'_>]) -> Vec<Sheet> {
     let mut sheets = vec![maxima(run, cells), equal_rate(run, cells)];
     sheets.extend((run.systems.len() > 1).then(|| ratios(run, cells)));
+    sheets.extend(run.turns.iter().any(|turn| !turn.stages.is_empty()).then(|| stages(cells)));
     sheets.extend((!run.kills.is_empty()).then(|| kills(run)));
     sheets.extend((!run.foreign.is_empty()).then(|| foreign(run)));
     sheets
@@ -198,6 +199,31 @@ fn ratios(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
         ],
         rows,
         note: "Ratios of the figures above, all from this run.",
+    }
+}
+
+/// Inside of the broker, as it times itself.
+fn stages(cells: &[Cell<'_>]) -> Sheet {
+    let mut rows = Vec::new();
+    for cell in cells.iter().filter(|cell| cell.point == Point::Equal) {
+        for known in &cell.turns[0].stages {
+            let of = |turn: &Turn| turn.stages.iter().find(|one| one.stage == known.stage).cloned();
+            let per_request = |turn: &Turn| Some(of(turn)?.count as f64 / turn.requests as f64);
+            rows.push(row![
+                cell.promise,
+                known.stage,
+                digits(cell.spread(per_request)),
+                digits(cell.spread(|turn| of(turn).map(|stage| stage.micros))),
+                digits(cell.spread(|turn| of(turn)?.p99_micros)),
+            ]);
+        }
+    }
+    Sheet {
+        title: "Where the time goes inside of Ringbolt, at the equal rate".into(),
+        header: vec!["promise", "stage", "for each request", "µs on average", "99 % take at most"],
+        rows,
+        note: "The broker's own histograms (admin.listener), warm-up included. Several requests share a write of \
+               the journal.",
     }
 }
 

@@ -84,6 +84,7 @@ impl Workload {
             warm_up: args.warm_up,
             arrivals: Arrivals::Poisson,
             seed: 1,
+            read_committed: false,
         }
     }
 

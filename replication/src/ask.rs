@@ -8,26 +8,12 @@ use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 
 use crate::role::PartitionEpoch;
 
-/// What a partition wants from the controller.
+/// What a partition wants from the controller: other in-sync replicas (Kafka's AlterPartition). It
+/// accepts if both epochs are current, this broker leads, and every member has the broker epoch named
+/// and is neither fenced nor shutting down. A proposal that names the ISR as it is must be accepted and
+/// raise the partition epoch: so a leader makes sure that an older proposal will not be carried out.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[must_use]
-pub enum Ask {
-    /// Change the in-sync replicas (Kafka's AlterPartition).
-    AlterIsr(AlterIsr),
-    /// Give this partition a new leader epoch, under this broker or (better) another: this leader
-    /// had to give up batches that followers may have, so that it may not write in this term any
-    /// more.
-    NewTerm {
-        /// The term that must end.
-        leader_epoch: LeaderEpoch,
-    },
-}
-
-/// A proposal for the in-sync replicas. The controller accepts it if both epochs are current, this
-/// broker leads, and every member has the broker epoch named and is neither fenced nor shutting
-/// down. A proposal that names the ISR as it is must be accepted and raise the partition epoch:
-/// that is how a leader makes sure that an older proposal will not be carried out any more.
-#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AlterIsr {
     /// Number of this attempt within the term, to go with the answer.
     pub attempt: u64,
@@ -108,7 +94,7 @@ pub struct FetchPart {
 /// The same with the sender, as the leader gets it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaFetch {
-    /// Who fetches.
+    /// The replica that fetches.
     pub replica: BrokerId,
     /// Its registration.
     pub broker_epoch: BrokerEpoch,

@@ -80,7 +80,7 @@ impl Follower {
         }
     }
 
-    /// Who is followed.
+    /// The leader that is followed.
     pub fn leader(&self) -> BrokerId {
         self.leader
     }
@@ -210,11 +210,6 @@ impl Follower {
     pub fn on_not_appended(&mut self) -> Duration {
         self.failures += 1;
         self.config.back_off(self.failures)
-    }
-
-    /// The log gave up batches (no space) and ends at `end` now: say the position anew.
-    pub fn on_given_up(&mut self, end: Offset) {
-        self.high_watermark = self.high_watermark.min(end);
     }
 
     /// The log was cut, or begun anew, and is now `start..end`. What lies before its start was

@@ -25,7 +25,7 @@ use engine::epochs::{EpochEnd, EpochStart};
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use engine::time::Instant;
 
-use crate::ask::{Ask, FetchFault, IsrAnswer, Position, ReplicaFetch};
+use crate::ask::{AlterIsr, FetchFault, IsrAnswer, Position, ReplicaFetch};
 use crate::config::ReplicationConfig;
 use crate::divergence::{self, View};
 use crate::mutant::Mutant;
@@ -70,10 +70,6 @@ pub struct Leader {
     durable_end: Offset,
     /// Never falls within the term.
     high_watermark: Offset,
-    /// Exclusive end of what was read for replicas, whether it arrived or not.
-    shown_end: Offset,
-    /// Batches were given up that replicas may have: nothing more may be written in this term.
-    spent: bool,
     /// `min.insync.replicas`, as configured.
     min_in_sync: usize,
     config: ReplicationConfig,
@@ -195,8 +191,6 @@ impl Leader {
             // What is committed is durable here, if this broker was in sync. If it was not (an
             // unclean election), what is not durable must not be called committed.
             high_watermark: high_watermark.min(view.durable_end),
-            shown_end: Offset::ZERO,
-            spent: false,
             min_in_sync,
             config,
         };
@@ -243,11 +237,11 @@ impl Leader {
         }
     }
 
-    /// Batches were appended; the log ends at `end`. Who had everything until now is caught up as of
+    /// Batches were appended; the log ends at `end`. A replica that had everything is caught up as of
     /// now: a replica of a partition at rest has nothing to say, and would else be late the moment
     /// that something is written.
     pub fn on_append(&mut self, end: Offset, now: Instant) {
-        assert!(end >= self.end, "a log that gave up batches says so first");
+        assert!(end >= self.end, "a leader's log only grows");
         for peer in self.peers.values_mut().filter(|peer| peer.fits && peer.promise >= self.end) {
             peer.caught_up_at = peer.caught_up_at.max(now);
         }
@@ -258,28 +252,6 @@ impl Leader {
     pub fn on_durable(&mut self, end: Offset) -> bool {
         self.durable_end = end.max(self.durable_end);
         self.advance()
-    }
-
-    /// The log gave up batches (no space) and ends at `end` now. If replicas may have them, other
-    /// batches must not get their offsets in this term: two logs with the same epoch at the same
-    /// offset could not be told apart any more.
-    pub fn on_given_up(&mut self, end: Offset) {
-        assert!(end >= self.high_watermark, "what is durable is not given up");
-        self.end = end;
-        // What was taken over from the leader before may be among it: then this term begins
-        // earlier, and whoever has those batches has to cut them.
-        self.term.start = self.term.start.min(end);
-        self.peers.values_mut().for_each(|peer| peer.fits = false);
-        if self.shown_end > end && !self.config.has(Mutant::ReuseGivenUp) {
-            tracing::warn!(epoch = %self.term.epoch, %end, shown = %self.shown_end,
-                "batches were given up that followers may have; a new term is needed");
-            self.spent = true;
-        }
-    }
-
-    /// Nothing may be appended, nor read for replicas, in this term any more.
-    pub fn is_spent(&self) -> bool {
-        self.spent
     }
 
     /// Where the log ends, as it was told.
@@ -363,16 +335,10 @@ impl Leader {
         Ok(Verdict::Fits)
     }
 
-    /// Batches up to `next` were read for a replica.
-    pub fn on_shown(&mut self, next: Offset) {
-        self.shown_end = self.shown_end.max(next);
-    }
-
     /// Whether a replica may be served from its cursor on.
     pub fn may_show(&self, replica: BrokerId) -> Result<(), FetchFault> {
         match self.peers.get(&replica) {
             None => Err(FetchFault::NotReplica),
-            _ if self.spent => Err(FetchFault::NotLeader),
             Some(peer) if !peer.fits => Err(FetchFault::Unpositioned),
             Some(_) => Ok(()),
         }
@@ -408,19 +374,8 @@ impl Leader {
     }
 
     /// What the controller should be asked now, if anything. Not again before it answers.
-    pub fn ask(&mut self, now: Instant) -> Option<Ask> {
-        if self.spent {
-            return self.ask_for_a_new_term(now);
-        }
-        self.propose(now).map(Ask::AlterIsr)
-    }
-
-    fn ask_for_a_new_term(&mut self, now: Instant) -> Option<Ask> {
-        if self.quiet_until.is_some_and(|until| now < until) {
-            return None;
-        }
-        self.quiet_until = Some(now.after(self.config.back_off_max));
-        Some(Ask::NewTerm { leader_epoch: self.term.epoch })
+    pub fn ask(&mut self, now: Instant) -> Option<AlterIsr> {
+        self.propose(now)
     }
 
     /// The controller's answer to an attempt. Answers whether the high watermark rose.

@@ -32,8 +32,6 @@ pub enum Mutant {
     PromiseEarly,
     /// Consumers read up to the log end.
     ReadToEnd,
-    /// A leader that gave up batches which followers may have goes on in the same term.
-    ReuseGivenUp,
     /// What a replica promised before it was taken away and given back still counts (the
     /// "removed and added in one batch" trap of the TLA+ model).
     KeepOldPromise,
@@ -44,11 +42,14 @@ pub enum Mutant {
     KeepGuards,
     /// A coordinator that another one has replaced still ends transactions.
     AnyCoordinator,
+    /// A batch that was sent behind a refused one is called out of order when the reason has passed:
+    /// librdkafka then writes other batches twice.
+    RefusalsForgotten,
 }
 
 impl Mutant {
     /// Those that the pure simulation finds.
-    pub const ALL: [Mutant; 13] = [
+    pub const ALL: [Mutant; 12] = [
         Mutant::TruncateByWatermark,
         Mutant::CompareOffsetsOnly,
         Mutant::SkipMissedEpoch,
@@ -60,7 +61,6 @@ impl Mutant {
         Mutant::ObeyZombies,
         Mutant::PromiseEarly,
         Mutant::ReadToEnd,
-        Mutant::ReuseGivenUp,
         Mutant::KeepOldPromise,
     ];
 

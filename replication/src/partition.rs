@@ -21,7 +21,7 @@ use engine::time::{Instant, Timestamp};
 use engine::wait::Watch;
 use futures_lite::future;
 
-use crate::ask::{Ask, IsrAnswer};
+use crate::ask::{AlterIsr, IsrAnswer};
 use crate::config::ReplicationConfig;
 use crate::divergence::View;
 use crate::leader::{Acks, EpochMismatch, Leader, NotEnoughReplicas, check_epoch};
@@ -30,6 +30,7 @@ use crate::role::{Assignment, Change, PartitionEpoch, Replica};
 
 mod newcomers;
 pub mod notices;
+mod refusals;
 pub mod replicate;
 pub mod ticket;
 pub mod transactions;
@@ -42,6 +43,7 @@ pub use transactions::{Isolation, Marker};
 pub use verifications::{Guard, Verification};
 
 use newcomers::Newcomers;
+use refusals::Refusals;
 use ticket::{End, Reach};
 use verifications::Verifications;
 
@@ -65,8 +67,6 @@ struct Inner<E: Env> {
     stable: RefCell<Watch>,
     /// Set when the present term has ended; another one for each term.
     ended: RefCell<Rc<End>>,
-    /// The log's end as the role knows it: a lower one means that batches were given up.
-    known_end: Cell<Offset>,
     /// A follower's log is not where its stream believes: the position must be said anew.
     misplaced: Cell<bool>,
     /// Damage was found in the log when it was read for a replica.
@@ -76,6 +76,7 @@ struct Inner<E: Env> {
     /// Raised at each change of the configuration.
     configured: Watch,
     newcomers: RefCell<Newcomers>,
+    refusals: RefCell<Refusals>,
     verifications: RefCell<Verifications>,
     turn: Turn,
     notices: Notices,
@@ -115,7 +116,6 @@ impl<E: Env> Partition<E> {
         let stable = Watch::new(log.last_stable(replica.high_watermark()).value());
         Partition(Rc::new(Inner {
             env: env.clone(),
-            known_end: Cell::new(log.end()),
             log,
             replica: replica.into(),
             high_watermark: high_watermark.into(),
@@ -126,6 +126,7 @@ impl<E: Env> Partition<E> {
             following: Cell::new(false),
             configured: Watch::new(0),
             newcomers: RefCell::default(),
+            refusals: RefCell::default(),
             verifications: RefCell::default(),
             turn: Turn::default(),
             notices: notices.clone(),
@@ -173,10 +174,19 @@ impl<E: Env> Partition<E> {
     /// may refuse it yet. A `producer` that is refused is remembered as one that has come.
     pub fn admits_from(&self, producer: Option<Producer>, acks: Acks) -> Result<(), Refused> {
         let admitted = self.admits(acks);
-        if admitted.is_err() {
-            self.greet(producer)?;
+        if admitted.is_ok() {
+            return Ok(());
         }
-        admitted
+        self.told(producer, self.greet(producer).and(admitted))
+    }
+
+    /// The answer to a batch, for the sake of those that its producer had sent before it.
+    fn told<T>(&self, producer: Option<Producer>, done: Result<T, Refused>) -> Result<T, Refused> {
+        match producer {
+            Some(_) if done.is_err() && self.0.has(Mutant::RefusalsForgotten) => done,
+            Some(producer) => self.0.refusals.borrow_mut().told(&producer, done),
+            None => done,
+        }
     }
 
     /// Remembers where a producer begins that the log does not know.
@@ -196,11 +206,13 @@ impl<E: Env> Partition<E> {
         acks: Acks,
         guard: Option<Guard>,
     ) -> Result<Ticket, Refused> {
-        self.greet(batch.producer())?;
-        let ticket = self.try_append(acks, |log, epoch| {
-            self.0.ensure_verified(batch, guard)?;
-            Ok(log.append(batch, epoch)?)
-        })?;
+        let ticket = self.greet(batch.producer()).and_then(|()| {
+            self.try_append(acks, |log, epoch| {
+                self.0.ensure_verified(batch, guard)?;
+                Ok(log.append(batch, epoch)?)
+            })
+        });
+        let ticket = self.told(batch.producer(), ticket)?;
         if let Some(producer) = batch.producer()
             && guard.is_some()
         {
@@ -216,20 +228,14 @@ impl<E: Env> Partition<E> {
         append: impl FnOnce(&Log<E>, LeaderEpoch) -> Result<Appended, Refused>,
     ) -> Result<Ticket, Refused> {
         let partition = &self.0;
-        partition.notice_given_up();
         let epoch = {
             let replica = partition.replica.borrow();
             let leader = replica.leader().ok_or(Refused::NotLeader)?;
-            if leader.is_spent() {
-                // Until the controller has heard of it; the client tries again, perhaps elsewhere.
-                return Err(Refused::Log(AppendError::NoSpace));
-            }
             leader.admit(acks)?;
             leader.epoch()
         };
         let appended = append(&partition.log, epoch)?;
         let end = partition.log.end();
-        partition.known_end.set(end);
         // The high watermark does not move with it, so that nobody is to be told.
         if let Some(leader) = partition.replica.borrow_mut().leader_mut() {
             leader.on_append(end, partition.env.now());
@@ -246,12 +252,8 @@ impl<E: Env> Partition<E> {
 
     /// Whether an append would be refused for the role's sake; the log may refuse it yet.
     pub fn admits(&self, acks: Acks) -> Result<(), Refused> {
-        self.0.notice_given_up();
         let replica = self.0.replica.borrow();
         let leader = replica.leader().ok_or(Refused::NotLeader)?;
-        if leader.is_spent() {
-            return Err(Refused::Log(AppendError::NoSpace));
-        }
         Ok(leader.admit(acks)?)
     }
 
@@ -268,6 +270,11 @@ impl<E: Env> Partition<E> {
     /// The newest version of the partition that it has heard of.
     pub fn partition_epoch(&self) -> PartitionEpoch {
         self.0.replica.borrow().partition_epoch()
+    }
+
+    /// Whether the other one is this one, and not only of the same log.
+    pub fn is_same(&self, other: &Partition<E>) -> bool {
+        Rc::ptr_eq(&self.0, &other.0)
     }
 
     /// Whether this broker leads.
@@ -388,8 +395,7 @@ impl<E: Env> Partition<E> {
     /// What the controller should be asked, if anything: look here when [`Notices`] name this
     /// partition, and once per tick (some 100 ms) for replicas that fall behind. Whatever becomes
     /// of a proposal goes to [`Partition::on_isr_answer`].
-    pub fn ask(&self, now: Instant) -> Option<Ask> {
-        self.0.notice_given_up();
+    pub fn ask(&self, now: Instant) -> Option<AlterIsr> {
         self.0.replica.borrow_mut().leader_mut()?.ask(now)
     }
 
@@ -424,7 +430,7 @@ impl<E: Env> Partition<E> {
         self.0.is_damaged.get()
     }
 
-    /// Ends it at once, without waiting for anything: the topic was deleted. Whoever waits is told.
+    /// Ends it at once, without waiting for anything: the topic was deleted. Waiting tasks are told.
     pub fn retire(&self) {
         self.0.log.retire();
         self.0.close_watches();
@@ -460,7 +466,6 @@ impl<E: Env> Inner<E> {
     }
 
     fn assign(self: &Rc<Self>, assignment: Assignment) -> Change {
-        self.notice_given_up();
         let min_in_sync = self.log.config().min_insync_replicas as usize;
         let now = self.env.now();
         let epoch = assignment.leader_epoch;
@@ -472,7 +477,6 @@ impl<E: Env> Inner<E> {
             Change::Version => {}
             Change::Leads | Change::Follows { .. } | Change::Stands => {
                 tracing::info!(id = %self.log.identity(), %epoch, ?change, "new term");
-                self.known_end.set(self.log.end());
                 self.verifications.borrow_mut().clear();
                 let ended = self.ended.replace(Rc::default());
                 let high_watermark = self.replica.borrow().high_watermark();
@@ -517,31 +521,7 @@ impl<E: Env> Inner<E> {
         self.stable.borrow().close();
     }
 
-    /// The log may have given up batches (no space). That must be known before others are appended
-    /// in their place.
-    fn notice_given_up(&self) {
-        let end = self.log.end();
-        if end >= self.known_end.replace(end) {
-            return;
-        }
-        {
-            let mut replica = self.replica.borrow_mut();
-            if let Some(leader) = replica.leader_mut() {
-                leader.on_given_up(end);
-            }
-            if let Some(follower) = replica.follower_mut()
-                && !follower.is_truncating()
-            {
-                follower.on_given_up(end);
-                self.misplaced.set(true);
-            }
-        }
-        self.notices.note(self.log.identity());
-        self.tell();
-    }
-
     fn on_durable(&self) {
-        self.notice_given_up();
         let end = Offset::new(self.log.durable().value());
         if self.lead_with(|leader| leader.on_durable(end)).is_none() {
             // A follower has something to promise.
@@ -578,7 +558,7 @@ async fn follow<E: Env>(partition: Rc<Inner<E>>) {
         let reached = future::or(durable.reach(before + 1), reconfigured).await;
         // Asked anew: the class that counts may have changed with the configuration.
         partition.on_durable();
-        // Closed: batches were given up, and the log goes on with a new watch; or it is at its end.
+        // Closed: the end was taken back, and the log goes on with a new watch; or it is at its end.
         if reached.is_err() && !partition.log.is_open() {
             partition.close_watches();
             partition.following.set(false);
@@ -597,7 +577,7 @@ fn follow_value(watch: &RefCell<Watch>, to: Offset) {
     }
 }
 
-/// Who may change the role, or the log by hand: one at a time.
+/// The right to change the role, or the log by hand: one task has it at a time.
 #[derive(Default)]
 struct Turn {
     taken: Cell<bool>,

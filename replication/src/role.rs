@@ -19,10 +19,10 @@ use crate::mutant::Mutant;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct PartitionEpoch(pub i32);
 
-/// Who has which part in a partition, as the controller decided.
+/// The parts that brokers have in a partition, as the controller decided.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
-    /// Who leads; `None`: nobody can.
+    /// The leader; `None`: nobody can lead.
     pub leader: Option<BrokerId>,
     /// The term.
     pub leader_epoch: LeaderEpoch,

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::batch::{BatchBuilder, NewRecord, Producer, batches, check_trusted};
+use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, batches, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::{End, Fault, Node, OpKind, Random, Sim, SimEnv};
 use engine::env::{Env, Queue};
@@ -399,6 +399,55 @@ fn the_end_of_a_leadership_is_told_to_whoever_waits_for_it() {
 /// A producer whose coordinator writes in its name, and that keeps its epoch.
 const OLD_CLIENT: Producer =
     Producer { id: ProducerId(7), epoch: ProducerEpoch(0), base_sequence: None };
+
+/// A producer has several batches on their way when the partition refuses the first one for a moment.
+/// None behind it is called out of order, and none gets in before it.
+#[test]
+fn a_batch_behind_a_refused_one_is_refused_for_the_same_reason() {
+    in_world(1, async |world, node| {
+        let partition = &world.partition;
+        let append = |sequence| {
+            let base_sequence = Sequence::from_wire(sequence);
+            let producer = Producer { base_sequence, ..OLD_CLIENT };
+            partition.admits_from(Some(producer), Acks::Leader)?;
+            let mut builder = BatchBuilder::new(1_000).producer(producer);
+            builder.push(&NewRecord::default()).unwrap();
+            let bytes = builder.build().unwrap();
+            let ticket = partition.append(&check_trusted(&bytes).unwrap(), Acks::Leader)?;
+            Ok(ticket.appended.base.value())
+        };
+        let led_by = async |leader, epoch| {
+            let all = vec![ME, BrokerId(2)];
+            let term = Assignment {
+                leader: Some(leader),
+                leader_epoch: LeaderEpoch(epoch),
+                partition_epoch: PartitionEpoch(epoch),
+                replicas: all.clone(),
+                isr: all,
+            };
+            partition.assign(term).await
+        };
+
+        // The device is full: also for a producer that the log does not know yet.
+        let full = Err(Refused::Log(AppendError::NoSpace));
+        for first in [0, 1] {
+            node.disk().fail(Fault::enospc(OpKind::Put).times(1));
+            assert_eq!(append(first), full);
+            world.pause(2_000_000).await;
+            assert_eq!(append(first + 1), full, "there is room, but not before the other");
+            assert_eq!(append(first), Ok(first as u64));
+        }
+
+        // Another broker leads, until this one does.
+        assert_eq!(led_by(BrokerId(2), 5).await, Change::Follows { cut: None });
+        assert_eq!(append(2), Err(Refused::NotLeader));
+        assert_eq!(led_by(ME, 6).await, Change::Leads);
+        assert_eq!(append(3), Err(Refused::NotLeader));
+        assert_eq!((append(2), append(3)), (Ok(2), Ok(3)));
+        let gap = append(7);
+        assert!(matches!(gap, Err(Refused::Log(AppendError::Producer(_)))), "{gap:?}");
+    });
+}
 
 fn guard(partition: &Partition<SimEnv>) -> Guard {
     match partition.verification(OLD_CLIENT, false).unwrap() {

@@ -11,7 +11,7 @@ use engine::epochs::EpochEnd;
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use engine::time::Instant;
 use replication::ask::{
-    AlterIsr, AnswerPart, Ask, FetchFault, FetchPart, IsrAnswer, Outcome, ReplicaFetch,
+    AlterIsr, AnswerPart, FetchFault, FetchPart, IsrAnswer, Outcome, ReplicaFetch,
 };
 use replication::config::ReplicationConfig;
 use replication::follower::Step;
@@ -95,10 +95,7 @@ impl Side {
     }
 
     fn ask(&mut self, now: Instant) -> Option<AlterIsr> {
-        match self.replica.leader_mut().expect("leads").ask(now)? {
-            Ask::AlterIsr(asked) => Some(asked),
-            Ask::NewTerm { .. } => None,
-        }
+        self.replica.leader_mut().expect("leads").ask(now)
     }
 }
 
@@ -410,20 +407,4 @@ fn b45_consumers_read_below_the_watermark_only() {
     assert_eq!(round(&mut a, &mut b, at(0)), "idle");
     assert_eq!(a.replica.read_bound(&a.log.view()), Offset::new(5));
     assert_eq!(b.replica.read_bound(&b.log.view()), Offset::new(5));
-}
-
-/// A leader whose disk was full gave up what followers may have: its term is over.
-#[test]
-fn a_leader_that_gave_up_shown_batches_writes_no_more_in_its_term() {
-    let (mut a, mut b) = (Side::new(A, &[(0, 5)]), Side::new(B, &[(0, 5)]));
-    let _ = (a.assign(assignment(A, 1, 1, &[A, B])), b.assign(assignment(A, 1, 1, &[A, B])));
-    let _ = round(&mut a, &mut b, at(0));
-    let leader = a.replica.leader_mut().unwrap();
-    leader.on_append(Offset::new(9), at(0));
-    leader.on_shown(Offset::new(8));
-    leader.on_given_up(Offset::new(5));
-    assert!(leader.is_spent());
-    assert_eq!(leader.ask(at(0)), Some(Ask::NewTerm { leader_epoch: LeaderEpoch(1) }));
-    assert_eq!(leader.ask(at(1)), None, "asked already");
-    assert!(leader.may_show(BrokerId(B)).is_err());
 }

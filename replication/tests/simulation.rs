@@ -34,7 +34,7 @@ fn whatever_happens_the_promises_hold_and_it_goes_on() {
     assert!(acks.get() > 0, "nothing was acknowledged at all");
 }
 
-/// Whoever is there may lead: then what was acknowledged may go, but logs come together, terms
+/// Any replica that is there may lead: then what was acknowledged may go, but logs come together, terms
 /// have one leader each, and it goes on.
 #[test]
 fn after_unclean_elections_logs_still_come_together() {

@@ -2,11 +2,14 @@
 
     streams_suite.py --bootstrap HOST:PORT --launcher PROGRAM --out DIR [--lines N] [--disturb CMD …]   (see scripts/clients/streams)
 
+With --minutes the input is written over that time, and with --kill-every a broker is killed again and again until every result is there.
+
 Each word must have been counted 1, 2, 3 … without a gap or a repetition, and each pair must have been joined once, for a reader of
 committed data. The instance that is killed first loses its disk as well, and restores its state from the changelog.
 """
 
 import argparse
+import itertools
 import os
 import shutil
 import subprocess
@@ -20,6 +23,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 PARTITIONS = 3
 WORDS = 23
 PATIENCE = 150  # seconds without progress: a hang, not a measurement
+PER_SECOND = 40  # lines, with --minutes
 QUIET = {"log_level": 2, "reconnect.backoff.max.ms": 500}
 
 
@@ -29,6 +33,7 @@ class Suite:
         self.prefix = f"streams-{int(time.time())}-{os.getpid()}"
         self.instances, self.counts, self.joined = {}, {}, []
         self.changed, self.done = time.monotonic(), threading.Event()
+        self.longest, self.kills, self.complete = 0, 0, threading.Event()
 
     def start(self, name):
         state = f"{self.options.out}/{name}"
@@ -45,10 +50,13 @@ class Suite:
         for created in admin.create_topics([NewTopic(name, PARTITIONS, self.options.replicas) for name in names]).values():
             created.result(60)
 
-    def produce(self, numbers):
+    def produce(self, numbers, per_second=None):
         settings = {"enable.idempotence": True, "acks": "all", "linger.ms": 5, "partitioner": "murmur2_random"}
         producer = ck.Producer({"bootstrap.servers": self.options.bootstrap, **QUIET, **settings})
-        for n in numbers:
+        begin = time.monotonic()
+        for written, n in enumerate(numbers):
+            if per_second:
+                time.sleep(max(0, begin + written / per_second - time.monotonic()))
             producer.produce(f"{self.prefix}-lines", f"word-{n % WORDS} word-{n * 7 % WORDS}", f"line-{n}")
             producer.produce(f"{self.prefix}-left", f"l{n}", f"pair-{n}")
             producer.produce(f"{self.prefix}-right", f"r{n}", f"pair-{n}")
@@ -72,17 +80,35 @@ class Suite:
             for message in consumer.consume(500, 0.2):
                 if message.error() is not None:
                     continue
-                self.changed = time.monotonic()
+                now = time.monotonic()
+                self.longest, self.changed = max(self.longest, now - self.changed) if self.counts else 0, now
                 if message.topic() == topics[0]:
                     self.counts.setdefault(message.key().decode(), []).append(int(message.value()))
                 else:
                     self.joined.append(message.value().decode())
         consumer.close()
 
+    def kill_brokers(self):
+        """Kills each in turn, and brings it back after a quarter of the time until the next."""
+        kill, bring_back, every = self.options.kill.split(), self.options.bring_back.split(), self.options.kill_every
+        for node in itertools.cycle("123"):
+            if self.complete.wait(every * 3 / 4):
+                return
+            subprocess.run([*kill, node], check=True)
+            self.kills += 1
+            time.sleep(every / 4)
+            subprocess.run([*bring_back, node], check=True)
+
     def run(self):
         begin, lines = time.monotonic(), self.options.lines
         self.create()
-        self.produce(range(lines // 2))
+        if self.options.minutes:
+            threading.Thread(target=self.produce, args=(range(lines), PER_SECOND), daemon=True).start()
+        else:
+            self.produce(range(lines // 2))
+        killer = threading.Thread(target=self.kill_brokers, daemon=True)
+        if self.options.kill_every:
+            killer.start()
         reader = threading.Thread(target=self.read, daemon=True)
         reader.start()
         for name in ("one", "two"):
@@ -96,7 +122,8 @@ class Suite:
                 self.kill("one")
                 shutil.rmtree(f"{self.options.out}/one", ignore_errors=True)
                 self.start("one")
-                self.produce(range(lines // 2, lines))
+                if not self.options.minutes:
+                    self.produce(range(lines // 2, lines))
             elif stage == 1 and counted() > lines + lines // 2:
                 stage = 2
                 self.kill("two")
@@ -106,6 +133,9 @@ class Suite:
                 print(f"     {command}", flush=True)
                 subprocess.run(command, shell=True, check=True, stdout=subprocess.DEVNULL)
                 next_disturb = time.monotonic() + 6
+        self.complete.set()
+        if self.options.kill_every:
+            killer.join()
         time.sleep(2)  # What would come twice has had its time.
         for instance in self.instances.values():
             instance.stdin.close()
@@ -120,7 +150,8 @@ class Suite:
         for fault in faults[:10]:
             print(f"FAIL streams: {fault}")
         if not faults:
-            print(f"ok   streams: {counted()} counts and {len(self.joined)} joins exactly once, {time.monotonic() - begin:.0f} s")
+            killed = f", {self.kills} brokers killed, at most {self.longest:.1f} s without a result" if self.kills else ""
+            print(f"ok   streams: {counted()} counts and {len(self.joined)} joins exactly once, {time.monotonic() - begin:.0f} s{killed}")
         return bool(faults)
 
     def judge(self):
@@ -148,7 +179,14 @@ def main():
     parser.add_argument("--lines", type=int, default=2000)
     parser.add_argument("--replicas", type=int, default=1)
     parser.add_argument("--disturb", action="append", default=[])
-    sys.exit(Suite(parser.parse_args()).run())
+    parser.add_argument("--minutes", type=float, default=0)
+    parser.add_argument("--kill-every", type=float, default=0)
+    parser.add_argument("--kill")
+    parser.add_argument("--return", dest="bring_back")
+    options = parser.parse_args()
+    if options.minutes:
+        options.lines = int(options.minutes * 60 * PER_SECOND)
+    sys.exit(Suite(options).run())
 
 
 if __name__ == "__main__":

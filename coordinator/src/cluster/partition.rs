@@ -20,22 +20,22 @@ pub fn nobody() -> Replicas {
 /// One partition of a topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Partition {
-    /// Who keeps it, the preferred leader first; never empty, no duplicates. While it is being
+    /// The brokers that keep it, the preferred leader first; never empty, no duplicates. While it is being
     /// reassigned, those who come and those who go are both among them.
     pub replicas: Replicas,
-    /// Who is in sync; a subset of `replicas`. Empty only when everybody who was in sync has lost
+    /// The replicas in sync; a subset of `replicas`. Empty only when everybody who was in sync has lost
     /// what was committed. With two or more members, none of them is fenced.
     pub isr: Replicas,
-    /// Who is out of sync and nevertheless has all that is committed, because the ISR is smaller
+    /// Replicas out of sync that nevertheless have all that is committed, because the ISR is smaller
     /// than its minimum, below which nothing is committed (KIP-966); disjoint from `isr`.
     pub elr: Replicas,
     /// Replicas that a reassignment adds (KIP-455); a subset of `replicas`.
     pub adding: Replicas,
     /// Replicas that go when the reassignment is done; a subset of `replicas`.
     pub removing: Replicas,
-    /// Who leads it: one of `isr`, not fenced; or nobody.
+    /// The leader: one of `isr`, not fenced; or nobody.
     pub leader: Option<BrokerId>,
-    /// Who led it last, while nobody does, unless that broker came back with an empty directory.
+    /// The last leader, while there is none, unless that broker came back with an empty directory.
     pub last_leader: Option<BrokerId>,
     /// Term of the leader; grows with each leader, each restart of one, and each removal of a
     /// replica.

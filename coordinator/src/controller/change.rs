@@ -9,7 +9,7 @@ use engine::ids::BrokerId;
 use super::{Loss, Mutant, Rules};
 use crate::cluster::{Cluster, Partition, Replicas, min_isr, nobody};
 
-/// Who may lead.
+/// The brokers that may lead.
 #[derive(Clone, Copy)]
 pub(super) struct Candidates<'a> {
     pub cluster: &'a Cluster,
@@ -69,7 +69,7 @@ pub(super) struct Target {
     pub lost: Loss,
     /// The term is spent: a new one begins, whoever leads in it.
     pub spent: bool,
-    /// Whoever leaves is no longer eligible either, unless it is the last of all.
+    /// A broker that leaves is no longer eligible either, unless it is the last of all.
     pub forgotten: bool,
     pub election: Election,
     pub mutant: Option<Mutant>,
@@ -236,7 +236,7 @@ impl Target {
         }
     }
 
-    /// Who led last, if nobody does now. An empty directory is worth nothing to go on with; nor is an
+    /// The last leader, if there is none now. An empty directory is worth nothing to go on with; nor is an
     /// old copy, as long as others may have more: that is for an operator to decide.
     fn last_leader(&self, before: &Partition, leader: Option<BrokerId>) -> Option<BrokerId> {
         let last = before.leader.or(before.last_leader);

@@ -1,4 +1,4 @@
-//! Who of the brokers is alive: sessions, fencing, controlled shutdown, and what time alone brings
+//! Which brokers are alive: sessions, fencing, controlled shutdown, and what time alone brings
 //! about. Kafka's `BrokerHeartbeatManager` and the timers of its `QuorumController`.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::machine::Seen;
 use crate::records::Record;
 
-/// How long a broker that has left still has a say about the time. Whoever is there meanwhile may be
+/// How long a broker that has left still has a say about the time. The brokers that are there meanwhile may be
 /// the one whose clock is wrong.
 const AWAY_MAX: Duration = Duration::from_secs(60);
 

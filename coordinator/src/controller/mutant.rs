@@ -12,7 +12,7 @@ pub enum Mutant {
     FencedLastLeader,
     /// What a broker lost when it went down is not asked (KAFKA-18106, KAFKA-18635).
     LossForgotten,
-    /// Whoever leaves an ISR that is smaller than its minimum is forgotten (KIP-966).
+    /// A replica that leaves an ISR smaller than its minimum is forgotten (KIP-966).
     EligibleDropped,
     /// Members of a new ISR may have fetched in an earlier session (KIP-903).
     StaleBrokerEpoch,
@@ -25,7 +25,7 @@ pub enum Mutant {
     RemovalUnseen,
     /// A broker is unfenced before it has applied its own registration.
     UnfencedEarly,
-    /// Whoever is alone in the ISR leaves it when it is fenced, though it lost nothing.
+    /// A replica that is alone in the ISR leaves it when it is fenced, though it lost nothing.
     LastOneLeaves,
     /// A reassignment ends when the new replicas are in sync, whether or not the others are.
     ReassignmentEndsEarly,

@@ -65,7 +65,7 @@ pub(super) fn begin(cluster: &Cluster, replicas: Replicas) -> Option<Partition> 
 #[derive(Default)]
 struct Turns {
     brokers: Vec<BrokerId>,
-    /// Who is the first of the present partition.
+    /// The first replica of the present partition.
     next: usize,
     /// How many the present partition has taken.
     taken: usize,

@@ -71,8 +71,8 @@ pub enum Request {
         /// Which partitions, and how.
         partitions: Vec<IsrChange>,
     },
-    /// A leader gave up batches that followers may have (its device was full) and can lead no
-    /// further in its term: others shall lead, or it in a new term.
+    /// A leader can lead no further in its term: others shall lead, or it in a new term. Brokers of the
+    /// first release ask for it after they gave up batches on a full device.
     NewTerms {
         /// The leader.
         broker: BrokerId,
@@ -248,7 +248,7 @@ pub struct IsrChange {
     pub leader_epoch: LeaderEpoch,
     /// Version of the partition that the leader knows.
     pub partition_epoch: PartitionEpoch,
-    /// Who is in sync, each with the uptime session in which it fetched; the leader is one.
+    /// The replicas in sync, each with the uptime session in which it fetched; the leader is one.
     pub isr: Vec<(BrokerId, BrokerEpoch)>,
 }
 
@@ -268,7 +268,7 @@ pub struct Reassignment {
     pub topic: String,
     /// The partition.
     pub partition: PartitionIndex,
-    /// Who shall keep it; `None` cancels the reassignment under way.
+    /// The brokers that shall keep it; `None` cancels the reassignment under way.
     pub replicas: Option<Vec<BrokerId>>,
 }
 
@@ -314,7 +314,7 @@ pub struct NewTopic {
     pub partitions: i32,
     /// How many replicas each; -1: the default, or as `assignments` say.
     pub replication_factor: i16,
-    /// Who keeps what, when the caller decides it; otherwise empty.
+    /// The replicas of each partition, when the caller decides them; otherwise empty.
     pub assignments: Vec<Assignment>,
     /// Its overrides, by name; a later mention wins; `None` is refused.
     pub overrides: Vec<(String, Option<String>)>,

@@ -1,4 +1,4 @@
-//! Who of a group gets which partitions: server-side assignors of KIP-848, as functions of values.
+//! Server-side assignors of KIP-848, as functions: which member gets which partitions.
 //!
 //! Names and promises are those of Kafka's `UniformAssignor` and `RangeAssignor`. Like Kafka's
 //! since 4.0 they do not look at racks: a rack is part of what a topic or member *is*, so that a
@@ -6,8 +6,12 @@
 //! deterministic: the same input gives the same output on every broker.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use engine::ids::{PartitionIndex, TopicId};
+
+/// The topics of one or several members.
+type Subscribed = Rc<BTreeSet<TopicId>>;
 
 mod heterogeneous;
 mod homogeneous;
@@ -57,10 +61,14 @@ impl Assignor {
         members: &[Consumer<'_>],
         topics: &BTreeMap<TopicId, i32>,
     ) -> Vec<Partitions> {
-        let subscribed: Vec<BTreeSet<TopicId>> = members
-            .iter()
-            .map(|m| m.topics.iter().copied().filter(|topic| topics.contains_key(topic)).collect())
-            .collect();
+        // Mostly many members are subscribed to one and the same set, which may be large.
+        let mut known = BTreeMap::new();
+        let subscribed = members.iter().map(|member| {
+            let those = || member.topics.iter().copied().filter(|id| topics.contains_key(id));
+            let known = known.entry(std::ptr::from_ref(member.topics));
+            known.or_insert_with(|| Subscribed::new(those().collect())).clone()
+        });
+        let subscribed: Vec<Subscribed> = subscribed.collect();
         match self {
             Assignor::Range => range::assign(members, &subscribed, topics),
             Assignor::Uniform => {
@@ -93,7 +101,7 @@ pub struct Consumer<'a> {
 /// in the order of ids was to have as well.
 fn keep(
     members: &[Consumer<'_>],
-    subscribed: &[BTreeSet<TopicId>],
+    subscribed: &[Subscribed],
     topics: &BTreeMap<TopicId, i32>,
 ) -> Vec<Partitions> {
     let mut taken: BTreeMap<TopicId, Vec<bool>> = BTreeMap::new();

@@ -73,7 +73,7 @@ pub struct Live {
     protocol_type: Option<String>,
     /// The generation's protocol.
     protocol: Option<String>,
-    /// Who assigns; a member whenever there are members.
+    /// The member that assigns; there is one whenever there are members.
     leader: Option<Rc<str>>,
     members: Members,
     /// Static members by their instance: exactly the members with one.
@@ -137,7 +137,7 @@ impl Live {
             let protocol = value.protocol.clone().unwrap_or_default();
             live.members.insert(id, Member::from_value(member, protocol));
         }
-        // Whoever it was; a leader that is no member would assign nothing.
+        // It does not matter which it was; a leader that is no member would assign nothing.
         let named = value.leader.as_deref().and_then(|id| live.members.get_key_value(id));
         live.leader = named.or_else(|| live.members.first_key_value()).map(|(id, _)| id.clone());
         live.subscribed = live.subscriptions();

@@ -41,6 +41,7 @@ pub mod expiry;
 mod fault;
 pub mod heartbeat;
 pub mod mutant;
+pub mod names;
 pub mod offsets;
 pub mod patterns;
 pub mod reconcile;
@@ -58,6 +59,7 @@ pub use records::Record;
 pub use soft::Soft;
 pub use times::Times;
 
+use patterns::Amount;
 use records::{Assigned, Change, Current, GroupValue, MemberState, MemberValue, PatternValue};
 
 /// Epoch with which a member joins.
@@ -207,6 +209,17 @@ impl ConsumerGroup {
     /// What a member is and wants.
     pub fn member(&self, id: &str) -> Option<&Rc<MemberValue>> {
         self.members.get(id)
+    }
+
+    /// The regular expressions that members use.
+    pub fn patterns(&self) -> Amount {
+        let names = self.patterns.values().map(|pattern| pattern.topics.len()).sum();
+        Amount { patterns: self.patterns.len(), names }
+    }
+
+    /// The texts of these expressions.
+    pub fn pattern_texts(&self) -> impl Iterator<Item = &str> {
+        self.patterns.keys().map(|text| &**text)
     }
 
     /// The member that has this `group.instance.id`.

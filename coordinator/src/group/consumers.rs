@@ -1,11 +1,14 @@
 //! Consumer groups in the machine: whom a request is for, what comes of it, and the way between
 //! the two protocols. What a consumer group decides is in [`super::consumer`].
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::classic::{CONSUMER, Live, Phase};
 use super::consumer::heartbeat::{Beaten, Heartbeat, heartbeat};
+use super::consumer::patterns::{Amount, GROUP_MAX, MACHINE_MAX};
 use super::consumer::topics::{Topics, UNKNOWN, View};
 use super::consumer::{
     self, ConsumerGroup, Effects, Fault, JOIN_EPOCH, Mutant, Scene, convert, expiry,
@@ -29,19 +32,57 @@ pub(super) fn find<'a>(hard: &'a Hard, name: &str) -> Option<(&'a Rc<str>, &'a C
     }
 }
 
-fn scene<'a>(seen: Seen<'a, Groups>, topics: &'a View, group: &str) -> Scene<'a> {
-    let config = &seen.config.consumer;
-    Scene { config, times: topics.own(group).within(&config.times), topics, at: seen.at }
+/// The things beyond a group that it looks at.
+struct Sight {
+    topics: View,
+    patterns_max: Amount,
+}
+
+fn scene<'a>(seen: Seen<'a, Groups>, sight: &'a Sight, group: &str) -> Scene<'a> {
+    let (config, Sight { topics, patterns_max }) = (&seen.config.consumer, sight);
+    let times = topics.own(group).within(&config.times);
+    Scene { config, times, topics, patterns_max: *patterns_max, at: seen.at }
+}
+
+/// The regular expressions that groups use.
+pub(super) fn patterns(seen: Seen<'_, Groups>, soft: &Soft) -> BTreeSet<Arc<str>> {
+    let groups = soft.patterns.keys().filter_map(|name| find(seen.hard, name));
+    groups.flat_map(|(_, group)| group.pattern_texts()).map(Arc::from).collect()
 }
 
 impl Soft {
+    /// What the group of this name looks at.
+    fn sight(&self, group: &str) -> Sight {
+        let own = self.patterns.get(group).copied().unwrap_or_default();
+        let left = |most: usize, all: usize, own: usize| most.saturating_sub(all - own);
+        let all = self.patterns_of_all;
+        let patterns_max = Amount {
+            patterns: left(MACHINE_MAX.patterns, all.patterns, own.patterns)
+                .min(GROUP_MAX.patterns),
+            names: left(MACHINE_MAX.names, all.names, own.names).min(GROUP_MAX.names),
+        };
+        Sight { topics: self.topics.clone(), patterns_max }
+    }
+
+    /// Counts the regular expressions of a group.
+    fn count_patterns(&mut self, group: &Rc<str>, now: Amount) {
+        let before = match now == Amount::default() {
+            true => self.patterns.remove(group),
+            false => self.patterns.insert(group.clone(), now),
+        };
+        let (all, before) = (&mut self.patterns_of_all, before.unwrap_or_default());
+        all.patterns = all.patterns - before.patterns + now.patterns;
+        all.names = all.names - before.names + now.names;
+    }
+
     /// Looks at the topics as `view` shows them, unless it knows of newer ones.
-    pub(super) fn see(&mut self, seen: Seen<'_, Groups>, view: View) {
+    pub(super) fn see(&mut self, seen: Seen<'_, Groups>, mut view: View) {
+        self.topics.take_brought(&mut view);
         if view.version() <= self.topics.version() {
             return;
         }
         let is_first = self.topics.version() == UNKNOWN;
-        self.topics = view;
+        self.topics.see(view);
         if is_first {
             self.take_up_times(seen);
         }
@@ -51,7 +92,7 @@ impl Soft {
     fn take_up_times(&mut self, seen: Seen<'_, Groups>) {
         for (name, mut life) in std::mem::take(&mut self.consumers) {
             if let Some((_, group)) = find(seen.hard, &name) {
-                let times = scene(seen, &self.topics, &name).times;
+                let times = scene(seen, &self.sight(&name), &name).times;
                 life.take_up_times(group, &times, seen.at.now);
             }
             self.watch(name, life);
@@ -61,6 +102,8 @@ impl Soft {
     /// Goes on watching the members of a consumer group; forgets it if there are none.
     fn watch(&mut self, name: Rc<str>, life: consumer::Soft) {
         let alarm = Alarm::Consumer(name.clone());
+        let patterns = life.deadline().map(|_| life.patterns());
+        self.count_patterns(&name, patterns.unwrap_or_default());
         match life.deadline() {
             Some(at) => {
                 self.timers.set(alarm, at);
@@ -88,7 +131,7 @@ impl Soft {
         tracing::info!(group = %name, members = classic.members.len(), "is a classic group now");
         let mut live = Live::from_consumers(classic, seen.at.wall);
         let mut desk = desk(seen, name.clone(), &mut self.timers, out);
-        // Whoever takes over before they have assigned anew has to know that they have not.
+        // A coordinator that takes over before they have assigned anew has to know.
         let mut value = ClassicValue { leader: None, ..live.to_value() };
         if seen.config.consumer.mutant == Some(Mutant::DowngradeTakenForAssigned) {
             value = live.to_value();
@@ -125,9 +168,9 @@ pub(super) fn on_alarm(
 ) {
     let Some((name, group)) = find(seen.hard, name) else { return };
     let Some(mut life) = soft.consumers.remove(name) else { return };
-    let (topics, mut effects) = (soft.topics.clone(), Effects::default());
-    let before = (topics.version() == UNKNOWN).then(|| life.clone());
-    expiry::expire(name, group, &mut life, scene(seen, &topics, name), &mut effects);
+    let (sight, mut effects) = (soft.sight(name), Effects::default());
+    let before = (sight.topics.version() == UNKNOWN).then(|| life.clone());
+    expiry::expire(name, group, &mut life, scene(seen, &sight, name), &mut effects);
     if let Some(before) = before.filter(|_| effects.downgraded.is_some()) {
         // What its members have cannot be named. They say soon that they live, and what topics
         // there are with it; or they are gone, too.
@@ -178,8 +221,8 @@ fn stay(
     out: &mut Outcome<Groups>,
 ) -> Result<Beaten, Fault> {
     let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let (topics, mut effects) = (soft.topics.clone(), Effects::default());
-    let scene = scene(seen, &topics, name);
+    let (sight, mut effects) = (soft.sight(name), Effects::default());
+    let scene = scene(seen, &sight, name);
     let answer = heartbeat(name, Some(group), &mut life, scene, beat, &mut effects);
     soft.keep(seen, name.clone(), life, effects, out);
     answer
@@ -196,8 +239,8 @@ fn begin(
     out: &mut Outcome<Groups>,
 ) -> Result<Beaten, Fault> {
     let (mut life, mut effects) = (consumer::Soft::default(), Effects::default());
-    let topics = soft.topics.clone();
-    let scene = scene(seen, &topics, &name);
+    let sight = soft.sight(&name);
+    let scene = scene(seen, &sight, &name);
     let beaten = heartbeat(&name, None, &mut life, scene, beat, &mut effects)?;
     if let Some(mut live) = soft.live.remove(&name) {
         live.dissolve(&mut desk(seen, name.clone(), &mut soft.timers, out));
@@ -222,8 +265,8 @@ fn upgrade(
     if beat.epoch != JOIN_EPOCH || live.protocol_type() != Some(CONSUMER) {
         return Err(Fault::GroupIdNotFound);
     }
-    let topics = soft.topics.clone();
-    let scene = scene(seen, &topics, name);
+    let sight = soft.sight(name);
+    let scene = scene(seen, &sight, name);
     let (group, records) = convert::upgrade(name, &live.to_consumers(), &scene).map_err(|why| {
         tracing::info!(group = %name, %why, "cannot become a consumer group");
         Fault::GroupIdNotFound
@@ -258,7 +301,7 @@ pub(super) fn decide_join(
     out: &mut Outcome<Groups>,
 ) -> Joined {
     let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let (topics, mut effects) = (soft.topics.clone(), Effects::default());
+    let (sight, mut effects) = (soft.sight(name), Effects::default());
     let member = join.member.clone();
     let asked = consumer::classic::Join {
         member: join.member,
@@ -271,12 +314,12 @@ pub(super) fn decide_join(
         client_id: join.client_id,
         client_host: join.client_host,
     };
-    let scene = scene(seen, &topics, name);
+    let scene = scene(seen, &sight, name);
     let answer = consumer::classic::join(name, group, &mut life, scene, asked, &mut effects);
     soft.keep(seen, name.clone(), life, effects, out);
     match answer {
         Ok(joined) => {
-            // Nobody leads: the broker assigns. Whoever is named must not be the one who asked.
+            // Nobody leads: the broker assigns. The one that is named must not be the asker.
             let generation = Generation {
                 id: joined.generation,
                 protocol_type: Some(CONSUMER.into()),
@@ -310,8 +353,8 @@ pub(super) fn decide_sync(
         generation: sync.generation,
     };
     let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let topics = soft.topics.clone();
-    let (scene, protocol) = (scene(seen, &topics, name), sync.protocol.as_deref());
+    let sight = soft.sight(name);
+    let (scene, protocol) = (scene(seen, &sight, name), sync.protocol.as_deref());
     let answer = consumer::classic::sync(group, &mut life, scene, &present, protocol);
     soft.watch(name.clone(), life);
     let assignment = answer?;
@@ -331,8 +374,8 @@ pub(super) fn decide_classic_heartbeat(
         generation: beat.generation,
     };
     let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let topics = soft.topics.clone();
-    let scene = scene(seen, &topics, name);
+    let sight = soft.sight(name);
+    let scene = scene(seen, &sight, name);
     let answer = consumer::classic::heartbeat(group, &mut life, scene, &present);
     soft.watch(name.clone(), life);
     Ok(answer?)
@@ -349,8 +392,8 @@ pub(super) fn decide_leave(
     let leavers: Vec<_> =
         leave.members.into_iter().map(|leaver| (leaver.member, leaver.instance)).collect();
     let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let (topics, mut effects) = (soft.topics.clone(), Effects::default());
-    let scene = scene(seen, &topics, name);
+    let (sight, mut effects) = (soft.sight(name), Effects::default());
+    let scene = scene(seen, &sight, name);
     let left = consumer::classic::leave(name, group, &mut life, scene, &leavers, &mut effects);
     soft.keep(seen, name.clone(), life, effects, out);
     let told = |((member, instance), left): ((String, Option<String>), Result<(), Fault>)| Left {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use super::classic::member::Member;
 use super::classic::{CONSUMER, Live, Phase};
 use super::consumer;
+use super::offsets::sweep::TOMBSTONE_BYTES;
 use super::records::{OffsetKey, Record};
 use super::request::{Described, DescribedMember, GroupFault, List, Listed};
 use super::{Group, Hard, Soft};
@@ -79,12 +80,14 @@ pub(super) fn list(hard: &Hard, soft: &Soft, asked: &List) -> Vec<Listed> {
     listed.collect()
 }
 
-/// Forgets a group and all that it committed, if it has no members.
+/// Forgets a group and all that it committed, if it has no members. Where that takes more than `room`
+/// bytes of records, it forgets as much as fits, and its client asks again.
 pub(super) fn delete(
     hard: &Hard,
     soft: &mut Soft,
     name: &str,
     records: &mut Vec<Record>,
+    room: &mut usize,
 ) -> Result<(), GroupFault> {
     let group = hard.groups.get(name).ok_or(GroupFault::GroupIdNotFound)?;
     let is_used = match group {
@@ -94,22 +97,30 @@ pub(super) fn delete(
     if is_used {
         return Err(GroupFault::NonEmptyGroup);
     }
-    // Who was given an id and has not come yet has to ask anew.
+    // A client that was given an id and has not come yet has to ask anew.
     soft.live.remove(name);
     let committed = hard.offsets.of_group(name).map(|(topic, partition, _)| (&**topic, partition));
     // What open transactions are about to commit goes, too.
     let mut offsets = hard.pending.of_group(name);
     offsets.extend(committed);
     for (topic, partition) in offsets {
+        let bytes = name.len() + topic.len() + TOMBSTONE_BYTES;
+        *room = room.checked_sub(bytes).ok_or(GroupFault::AnswerFull)?;
         let key = OffsetKey { group: name.into(), topic: topic.into(), partition };
         records.push(Record::Offset(key, None));
     }
+    let changes = match group {
+        Group::Classic(_) => Vec::new(),
+        Group::Consumer(group) => group.tombstones(),
+    };
+    let bytes = changes.len().max(1) * (name.len() + TOMBSTONE_BYTES);
+    *room = room.checked_sub(bytes).ok_or(GroupFault::AnswerFull)?;
     match group {
         Group::Classic(_) => records.push(Record::Classic(name.into(), None)),
-        Group::Consumer(group) => {
+        Group::Consumer(_) => {
             let name: Rc<str> = name.into();
             let gone = |change| consumer::Record { group: name.clone(), change };
-            records.extend(group.tombstones().into_iter().map(gone).map(Record::Consumer));
+            records.extend(changes.into_iter().map(gone).map(Record::Consumer));
         }
     }
     Ok(())

@@ -25,7 +25,7 @@ pub enum Mutant {
     SyncWaitsForever,
     /// Expiry looks at the time alone, and not at whether the group consumes the topic.
     ExpiresInUse,
-    /// Whoever waited for an assignment is told the leader's.
+    /// A member that waited for its assignment is told the leader's.
     AssignmentsMixed,
     /// A new generation takes the number of the last one.
     GenerationReused,

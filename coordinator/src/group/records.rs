@@ -69,7 +69,7 @@ pub struct ClassicValue {
     pub generation: i32,
     /// The protocol that its members agreed on; `None` without members.
     pub protocol: Option<String>,
-    /// Who assigns.
+    /// The member that assigns.
     pub leader: Option<String>,
     /// When it entered its present state; `None` if whoever wrote it did not say.
     pub since: Option<Timestamp>,

@@ -2,13 +2,15 @@
 //! subscriptions and assignments bytes. `net` translates, and gives each [`GroupFault`] its number.
 //! Nothing here is tied to a shard: requests and replies may cross lanes.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::ids::LeaderEpoch;
 use engine::time::Timestamp;
 
 use super::consumer::heartbeat::Beaten;
-use super::consumer::topics::View;
+use super::consumer::topics::{Matches, View};
 use super::consumer::{self, Fault};
 
 /// One question about groups of one partition of the internal topic.
@@ -29,7 +31,7 @@ pub enum Request {
     /// OffsetDelete.
     DeleteOffsets(DeleteOffsets),
     /// ConsumerGroupHeartbeat.
-    ConsumerHeartbeat(ConsumerHeartbeat),
+    ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     /// ConsumerGroupDescribe.
     DescribeConsumers(Vec<String>),
     /// DescribeGroups.
@@ -41,6 +43,11 @@ pub enum Request {
     /// The cluster as it is: its topics, and the settings of groups. Not from a client; whoever
     /// loads the machine shows it, so that it need not wait until somebody asks.
     See(View),
+    /// Topics have come: which regular expressions are in use? The asker searches among these
+    /// topics, and tells with [`Request::Matches`]. Not from a client.
+    Patterns(View),
+    /// What regular expressions stand for by now. Not from a client.
+    Matches(Arc<Matches>),
     /// Topics of these names are gone: so are the offsets that were committed for them. Not from
     /// a client; whoever follows the cluster's image asks it. Answered at once; the work is done
     /// in steps.
@@ -74,8 +81,10 @@ pub enum Reply {
     Listed(Vec<Listed>),
     /// To [`Request::Delete`]: each group once, by name, and why it is still there.
     Deleted(Vec<(String, Option<GroupFault>)>),
-    /// To [`Request::See`].
+    /// To [`Request::See`] and [`Request::Matches`].
     Seen,
+    /// To [`Request::Patterns`].
+    Patterns(BTreeSet<Arc<str>>),
     /// To [`Request::ForgetTopics`].
     Forgotten,
 }
@@ -170,7 +179,7 @@ impl From<Fault> for GroupFault {
     /// What members of the classic protocol are told by a consumer group, and who commits offsets.
     fn from(fault: Fault) -> GroupFault {
         match fault {
-            Fault::InvalidRequest(_) => GroupFault::InvalidRequest,
+            Fault::InvalidRequest(_) | Fault::TooManyTopics => GroupFault::InvalidRequest,
             Fault::GroupIdNotFound => GroupFault::GroupIdNotFound,
             Fault::UnknownMemberId => GroupFault::UnknownMemberId,
             Fault::StaleMemberEpoch { .. } => GroupFault::StaleMemberEpoch,
@@ -185,7 +194,9 @@ impl From<Fault> for GroupFault {
             Fault::FencedMemberEpoch { .. }
             | Fault::UnreleasedInstanceId
             | Fault::UnsupportedAssignor(_)
-            | Fault::InvalidRegularExpression(_) => {
+            | Fault::InvalidRegularExpression(_)
+            | Fault::TooManyPatterns
+            | Fault::PatternUnknown => {
                 unreachable!("only heartbeats of the consumer protocol are answered {fault:?}")
             }
         }
@@ -262,9 +273,9 @@ pub struct Generation {
     pub protocol_type: Option<String>,
     /// The protocol that they agreed on.
     pub protocol: Option<String>,
-    /// Who assigns.
+    /// The member that assigns.
     pub leader: String,
-    /// Who leads need not assign: the assignments stand.
+    /// The leader need not assign: the assignments stand.
     pub skip_assignment: bool,
     /// All members, for the leader alone.
     pub members: Vec<JoinedMember>,
@@ -333,13 +344,13 @@ pub struct Heartbeat {
 pub struct Leave {
     /// The group.
     pub group: String,
-    /// Who.
+    /// The member.
     pub members: Vec<Leaver>,
     /// The topics as whoever asks sees them; looked at in a consumer group only.
     pub topics: View,
 }
 
-/// Who leaves.
+/// A member that leaves.
 #[derive(Clone, Debug, Default)]
 pub struct Leaver {
     /// Its id; empty if an administrator names it by its instance only.
@@ -483,6 +494,13 @@ pub struct Listed {
     pub state: &'static str,
     /// Kafka's name of its type.
     pub group_type: &'static str,
+}
+
+impl Listed {
+    /// Bytes that an answer with it takes, roughly.
+    pub fn size(&self) -> usize {
+        self.group.len() + self.protocol_type.len() + 32
+    }
 }
 
 /// A group in full.

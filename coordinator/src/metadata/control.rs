@@ -160,7 +160,7 @@ impl<E: Env> Control<E> {
 }
 
 impl<E: Env> Inner<E> {
-    /// Who leads, if it is somebody else.
+    /// The leader, if it is another node.
     fn elsewhere(&self) -> Option<engine::ids::BrokerId> {
         let status = self.quorum.leader();
         status.filter(|leader| *leader != self.quorum.me())
@@ -240,7 +240,7 @@ impl<E: Env> Inner<E> {
         while batch.bytes < ENTRY_BYTES {
             let Some((token, request)) = self.asked.borrow_mut().pop_front() else { break };
             if !self.waiting.borrow().contains_key(&token) {
-                // Whoever asked does not wait any more.
+                // The asker does not wait any more.
                 continue;
             }
             let mut out = Outcome::default();

@@ -136,7 +136,7 @@ pub enum FactsError {
         path: PathBuf,
         /// Whose it is.
         owner: BrokerId,
-        /// Who wants it.
+        /// The candidate that wants it.
         me: BrokerId,
     },
     /// It belongs to another cluster.

@@ -1,4 +1,4 @@
-//! Who belongs to the quorum: introductions, changes of the voters, handing over the lead.
+//! Membership of the quorum: introductions, changes of the voters, handing over the lead.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

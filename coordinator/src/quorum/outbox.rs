@@ -32,7 +32,7 @@ pub struct Answering(oneshot::Sender<Vec<u8>>);
 impl Answering {
     /// Hands in what the other one's `receive` returned.
     pub fn send(self, reply: Vec<u8>) {
-        // Whoever asked may have stopped waiting.
+        // The asker may have stopped waiting.
         let _ = self.0.send(reply);
     }
 

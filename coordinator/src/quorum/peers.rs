@@ -1,4 +1,4 @@
-//! Who the other coordinators are: whether somebody who says an id is the one who had it before.
+//! The other coordinators: whether one that says an id is the one that had it before.
 //!
 //! A voter is its id *and* its directory. Directories stand in the membership, which is replicated,
 //! from its first entry on. (An older release began quorums without them. There each node keeps the
@@ -47,7 +47,7 @@ struct Inner<E: Env> {
     state: Rc<State>,
     /// Peers that cannot be worked with, and why.
     trouble: RefCell<BTreeMap<BrokerId, Refusal>>,
-    /// Who has welcomed this run of this node.
+    /// The coordinators that have welcomed this run of this node.
     welcomed: RefCell<BTreeSet<BrokerId>>,
     /// Rises with each of them.
     welcomes: Watch,
@@ -142,7 +142,7 @@ impl<E: Env> Peers<E> {
         others
     }
 
-    /// Whom to greet now. Who is to begin a quorum asks all of them at once, each time.
+    /// The nodes to greet now. A node that is to begin a quorum asks all at once, each time.
     pub fn to_greet(&self) -> BTreeMap<BrokerId, String> {
         let mut others = self.others();
         if self.has_log() || !self.is_first() {
@@ -318,7 +318,7 @@ impl<E: Env> Peers<E> {
         changed.collect()
     }
 
-    /// Who cannot be worked with, and why.
+    /// The nodes that cannot be worked with, and why.
     pub fn trouble(&self) -> BTreeMap<BrokerId, Refusal> {
         self.0.trouble.borrow().clone()
     }

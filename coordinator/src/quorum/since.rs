@@ -19,7 +19,7 @@ const VERSION: u32 = 1;
 /// What was committed since an offset.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Since {
-    /// Who leads, as far as the coordinator that answers knows.
+    /// The leader, as far as the coordinator that answers knows.
     pub leader: Option<BrokerId>,
     /// The offset that whoever takes it all in has reached.
     pub end: Offset,

@@ -19,13 +19,13 @@ pub struct Status {
     pub directory: Directory,
     /// The cluster's name, where it has one.
     pub cluster: Option<String>,
-    /// Who leads, where known.
+    /// The leader, where it is known.
     pub leader: Option<BrokerId>,
     /// How many elections the quorum has seen.
     pub term: u64,
     /// The voters, by id.
     pub voters: Vec<Progress>,
-    /// Who is given the log without having a vote: on their way to becoming voters.
+    /// The nodes that are given the log without having a vote: on their way to becoming voters.
     pub learners: Vec<Progress>,
     /// Exclusive end of its log.
     pub end: Offset,

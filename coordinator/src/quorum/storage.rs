@@ -15,7 +15,7 @@ use super::types::{Entry, LogId, Types, Vote};
 /// Most records of one answer to a reader, in bytes; one entry may be more.
 const READ_BYTES: usize = 1 << 20;
 
-/// Who is shown entries before they are committed.
+/// Is shown entries before they are committed.
 pub(super) type Early = Rc<dyn Fn(&Entry)>;
 
 /// The log and the facts of a voter.

@@ -144,7 +144,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Cluster, Offset), SnapshotError> {
         2 => layout::read::<SnapshotV2>(archive).map(Parts::from),
         _ => layout::read::<SnapshotV3>(archive).map(Parts::from),
     };
-    Ok((Cluster::restore(parts.map_err(SnapshotError::Corrupt)?), offset))
+    Ok((Cluster::restore(parts.map_err(SnapshotError::Corrupt)?, offset), offset))
 }
 
 fn deleted(topics: Vec<DeletedV1>) -> Vec<(TopicId, DeletedTopic)> {

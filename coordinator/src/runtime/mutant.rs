@@ -1,5 +1,5 @@
 //! Bugs on purpose of the driver: each is an obvious way to get it wrong. The simulated cluster
-//! (`net/tests/sim_cluster.rs`) proves that its clients would notice. A broker has no way to set
+//! (`net/tests/simulated/sim_cluster.rs`) proves that its clients would notice. A broker has no way to set
 //! one; a machine's configuration hands it on ([`crate::machine::Machine::runtime_mutant`]).
 
 /// One bug.

@@ -38,7 +38,7 @@ pub(super) fn end(
         };
     }
     let client = known.client();
-    if end.producer != client {
+    if end.producer != client || !client.is_of_client() {
         let has_id = end.producer.id == client.id || end.producer.id == known.producer.id;
         return Err(if has_id { Fault::ProducerFenced } else { Fault::InvalidProducerIdMapping });
     }

@@ -106,7 +106,7 @@ fn add_one(
 fn check(known: &Transaction, producer: Producer) -> Result<(), Fault> {
     let client = known.client();
     match producer {
-        _ if producer == client => Ok(()),
+        _ if producer == client && producer.is_of_client() => Ok(()),
         _ if producer.id == client.id || producer.id == known.producer.id => {
             Err(Fault::ProducerFenced)
         }

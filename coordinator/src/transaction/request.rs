@@ -129,6 +129,13 @@ pub struct Listed {
     pub state: State,
 }
 
+impl Listed {
+    /// Bytes that an answer with it takes, roughly.
+    pub fn size(&self) -> usize {
+        self.transactional_id.len() + 32
+    }
+}
+
 /// A transaction in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {

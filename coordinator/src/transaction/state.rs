@@ -102,10 +102,14 @@ impl Producer {
         self.epoch.0 >= EPOCH_MAX.0 - 1
     }
 
-    /// The same id in its next epoch.
+    /// Whether a client can have it: nobody is given the largest epoch.
+    pub(super) fn is_of_client(self) -> bool {
+        self.epoch < EPOCH_MAX
+    }
+
+    /// The same id in its next epoch. The largest one has none, and nobody else has it.
     pub(super) fn next(self) -> Producer {
-        let epoch = self.epoch.0.checked_add(1).expect("clients never have the largest epoch");
-        Producer { epoch: ProducerEpoch(epoch), ..self }
+        Producer { epoch: ProducerEpoch(self.epoch.0.saturating_add(1)), ..self }
     }
 
     /// The first epoch of an id.

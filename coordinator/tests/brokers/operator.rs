@@ -141,7 +141,7 @@ impl World {
                 if self.nodes[at].is_restored {
                     return;
                 }
-                // Whoever is unregistered counts as lost.
+                // A broker that is unregistered counts as lost.
                 let broker = self.nodes[at].id;
                 for (id, truth) in &mut self.oracle.truths {
                     truth.losses += usize::from(stood(&self.hard, *id, broker));

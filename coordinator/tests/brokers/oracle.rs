@@ -19,7 +19,7 @@ pub struct Truth {
     pub losses: usize,
     /// Term of the newest unclean election; what is acknowledged in an earlier one is given up.
     pub unclean_term: LeaderEpoch,
-    /// Who led in each term.
+    /// The leader of each term.
     terms: BTreeMap<LeaderEpoch, (BrokerId, BrokerEpoch)>,
 }
 
@@ -43,7 +43,7 @@ pub fn tracing() -> bool {
     std::env::var_os("TRACE").is_some()
 }
 
-/// Who has all that was acknowledged, as far as the controller says.
+/// The brokers that have all that was acknowledged, as far as the controller says.
 pub fn standing(partition: &Partition) -> impl Iterator<Item = BrokerId> {
     partition.isr.iter().chain(&*partition.elr).copied()
 }

@@ -447,7 +447,7 @@ impl World {
         };
         (node.view, node.reached) = (view.clone(), *end);
         for (id, partition) in partitions(view) {
-            // Whoever is no replica removes its files.
+            // A broker that is no replica removes its files.
             if !partition.replicas.contains(&node.id) {
                 node.has.remove(&id);
             }

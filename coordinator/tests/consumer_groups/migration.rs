@@ -286,7 +286,7 @@ impl Old {
                         all.flat_map(|(t, all)| all.iter().map(|p| (t.clone(), *p))).collect()
                     };
                     let (had, has) = (flat(&self.owned), flat(&told));
-                    // Who gave something up joins again at once.
+                    // A member that gave something up joins again at once.
                     let gave_up = had.iter().any(|one| !has.contains(one));
                     self.owned = told;
                     self.step = if gave_up { Step::Join } else { Step::Live };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coordinator::group::assignor::{Assignor, Partitions};
 use coordinator::group::consumer::heartbeat::{Beaten, Heartbeat, heartbeat};
+use coordinator::group::consumer::patterns::{Amount, GROUP_MAX};
 use coordinator::group::consumer::records::{Change, Record};
 use coordinator::group::consumer::{
     AWAY_EPOCH, ConsumerConfig, ConsumerGroup, Effects, Fault, JOIN_EPOCH, LEAVE_EPOCH, Scene,
@@ -19,6 +20,7 @@ use crate::world::Table;
 #[derive(Default)]
 pub struct Desk {
     pub topics: Table,
+    pub patterns_max: Amount,
     pub config: ConsumerConfig,
     pub group: Option<ConsumerGroup>,
     pub soft: Soft,
@@ -29,7 +31,7 @@ pub struct Desk {
 
 impl Desk {
     pub fn new(topics: &[(&str, i32)]) -> Desk {
-        let mut desk = Desk::default();
+        let mut desk = Desk { patterns_max: GROUP_MAX, ..Desk::default() };
         // What a step leads to is seen at once.
         desk.config.times.usual.assignment_interval = Duration::ZERO;
         topics
@@ -42,7 +44,8 @@ impl Desk {
         self.random += 1;
         let wall = Timestamp(77);
         let at = Moment { now: self.now, wall, ages_by: wall, random: [self.random, 5] };
-        Scene { config: &self.config, times: self.config.times.usual, topics: &self.topics, at }
+        let (config, patterns_max) = (&self.config, self.patterns_max);
+        Scene { config, times: config.times.usual, topics: &self.topics, patterns_max, at }
     }
 
     pub fn keep(&mut self, out: Effects) {
@@ -173,7 +176,7 @@ fn old_epochs_are_fenced_but_for_an_answer_that_got_lost() {
     let ahead = Err(Fault::FencedMemberEpoch { epoch: 2, received: 3 });
     assert_eq!(desk.beat(having("a", 3, &kept)), ahead);
     assert_eq!(desk.beat(living("x", 1)), Err(Fault::UnknownMemberId));
-    // Whoever is fenced joins again under its id, without anything.
+    // A fenced member joins again under its id, without anything.
     let back = desk.beat(joining("a")).expect("it joins again");
     assert_eq!((back.epoch, back.assignment), (2, Some(kept)));
     assert_eq!(Desk::new(&[]).beat(living("a", 1)), Err(Fault::GroupIdNotFound));
@@ -327,9 +330,6 @@ fn patterns_find_topics_that_come_later() {
     assert_eq!(a.assignment, Some(desk.of("t", [0])));
     assert!(desk.group().is_subscribed("t") && !desk.group().is_subscribed("other"));
     desk.topics.create("t2".into(), 2);
-    let early = desk.beat(living("a", 1)).expect("it lives");
-    assert_eq!(early.epoch, 1, "looked for a moment ago");
-    desk.wait(Duration::from_secs(10));
     let later = desk.beat(living("a", 1)).expect("it lives");
     let mut both = desk.of("t", [0]);
     both.extend(desk.of("t2", 0..2));
@@ -340,6 +340,36 @@ fn patterns_find_topics_that_come_later() {
     desk.beat(names).expect("it lives");
     assert!(desk.last.iter().any(|r| matches!(r.change, Change::Pattern(_, None))));
     assert!(!desk.group().is_subscribed("t2"));
+}
+
+#[test]
+fn patterns_have_as_much_room_as_there_is() {
+    let mut desk = Desk::new(&[("t0", 1), ("t1", 1), ("u", 1)]);
+    desk.patterns_max = Amount { patterns: 2, names: 4 };
+    let with = |member: &str, pattern: &str| Heartbeat {
+        topics: None,
+        pattern: Some(pattern.into()),
+        ..joining(member)
+    };
+    desk.beat(with("a", "t.*")).expect("it joins");
+    desk.beat(with("b", "t.*")).expect("it is the same");
+    let before = desk.group().clone();
+    assert_eq!(desk.beat(with("c", ".*")), Err(Fault::TooManyPatterns), "five names");
+    assert_eq!(*desk.group(), before);
+    desk.beat(with("c", ".[1u]?")).expect("four names");
+    assert_eq!(desk.group().patterns(), desk.patterns_max);
+    assert_eq!(desk.beat(with("d", "x")), Err(Fault::TooManyPatterns), "a third one");
+    desk.beat(joining("d")).expect("it has none");
+
+    // A topic for which there is no room is left out, and nobody is refused for it.
+    desk.topics.create("t2".into(), 1);
+    let a = desk.beat(living("a", 1)).expect("it lives");
+    assert!(!desk.group().is_subscribed("t2"));
+    // A member that goes makes room.
+    desk.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
+    desk.topics.create("t3".into(), 1);
+    desk.beat(living("a", a.epoch)).expect("it lives");
+    assert!(desk.group().is_subscribed("t2") && desk.group().is_subscribed("t3"));
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! The coordinator with its log, the network, and the cluster's topics.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::group::assignor::Partitions;
 use coordinator::group::consumer::heartbeat::{Beaten, Heartbeat, heartbeat};
+use coordinator::group::consumer::patterns::{Found, GROUP_MAX, Search};
 use coordinator::group::consumer::records::Record;
 use coordinator::group::consumer::times::{Bounds, Own, Times};
 use coordinator::group::consumer::topics::Topics;
@@ -49,6 +51,7 @@ pub struct Table {
     version: i64,
     topics: BTreeMap<String, (TopicId, i32)>,
     made: u8,
+    found: RefCell<BTreeMap<String, Found>>,
 }
 
 impl Table {
@@ -98,6 +101,21 @@ impl Topics for Table {
 
     fn own(&self, _group: &str) -> Own {
         Own::default()
+    }
+
+    /// Somebody has always looked.
+    fn matching(&self, pattern: &str) -> Option<Found> {
+        let known = self.found.borrow().get(pattern).cloned();
+        if known.as_ref().is_some_and(|found| found.version == self.version) {
+            return known;
+        }
+        let topics = Search::new(pattern).map(|mut search| {
+            while !search.step(self.names()) {}
+            search.into_names()
+        });
+        let found = Found { version: self.version, topics };
+        self.found.borrow_mut().insert(pattern.into(), found.clone());
+        Some(found)
     }
 }
 
@@ -340,6 +358,7 @@ impl World {
             config,
             times: config.times.usual,
             topics,
+            patterns_max: GROUP_MAX,
             at: Moment { now, wall, ages_by: wall, random },
         }
     }

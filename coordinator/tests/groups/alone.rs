@@ -89,7 +89,7 @@ impl Alone {
         self.pass(Duration::from_millis(millis));
     }
 
-    /// Another machine takes over, with the log alone. Whoever waited is not answered.
+    /// Another machine takes over, with the log alone. Waiting members are not answered.
     pub fn fail_over(&mut self) {
         (self.hard, self.soft) = Default::default();
         for (at, (key, value)) in self.log.iter().enumerate() {

@@ -79,7 +79,7 @@ impl Client {
         self.connection += 1;
     }
 
-    /// Who it is in a request: its instance, for ever; or its id.
+    /// Its name in a request: its instance, for ever; or its id.
     pub fn name(&self, request: &Request) -> String {
         match (request, &self.instance) {
             (_, Some(instance)) => instance.clone(),
@@ -232,7 +232,7 @@ impl Client {
         client.asking = false;
         let fault = match answer {
             Err(_) => {
-                // Whoever takes over does not know that it has not asked for its assignment: it
+                // The next coordinator does not know that it has not asked for its assignment: it
                 // must, now that it has to look for the coordinator.
                 client.stuck = false;
                 let knows = !world.faults || world.random.percent(80);

@@ -11,7 +11,7 @@ use crate::world::RETENTION_MS;
 pub struct Oracle {
     /// The first invariant that broke, and how.
     pub broken: Option<String>,
-    /// Who was told to own a partition in a generation.
+    /// The member that was told to own a partition in a generation.
     owners: BTreeMap<(i32, i32), String>,
     /// The largest generation that was told assigned.
     generation: i32,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator::group::assignor::Partitions;
+use coordinator::group::consumer::patterns::{Found, Search};
 use coordinator::group::consumer::times::Own;
 use coordinator::group::consumer::topics::{Topics, View};
 use engine::ids::{PartitionIndex, TopicId};
@@ -40,6 +41,16 @@ impl Table {
     /// As requests show it.
     pub fn view(&self) -> View {
         View::new(Arc::new(self.clone()))
+    }
+
+    /// What a regular expression stands for.
+    #[allow(dead_code, reason = "each test file uses its part")]
+    pub fn find(&self, pattern: &str) -> Found {
+        let topics = Search::new(pattern).map(|mut search| {
+            while !search.step(self.names()) {}
+            search.into_names()
+        });
+        Found { version: self.version, topics }
     }
 
     /// Partitions of a topic.

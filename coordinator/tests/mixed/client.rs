@@ -195,7 +195,11 @@ impl Client {
                         let (group, beat) = ("g".into(), client.beat());
                         client.told = beat.owned.is_some().then(|| client.owned.clone());
                         let topics = view;
-                        Request::ConsumerHeartbeat(ConsumerHeartbeat { group, beat, topics })
+                        Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
+                            group,
+                            beat,
+                            topics,
+                        }))
                     }
                 }
             }
@@ -409,7 +413,7 @@ impl Client {
         let has: BTreeSet<i32> = all.values().flatten().map(|partition| partition.0).collect();
         let gave_up = !client.owned.is_subset(&has);
         client.use_only(has);
-        // Who gave something up joins again at once.
+        // A member that gave something up joins again at once.
         client.mode = if gave_up { Mode::Joining } else { Mode::Stable };
         world.wake(at, 5);
     }

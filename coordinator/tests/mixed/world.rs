@@ -191,7 +191,7 @@ impl World {
     pub fn beat(&mut self, client: usize, beat: Beat) {
         let (group, topics) = ("g".into(), self.view());
         let request = ConsumerHeartbeat { group, beat, topics };
-        self.send(client, Request::ConsumerHeartbeat(request));
+        self.send(client, Request::ConsumerHeartbeat(Box::new(request)));
     }
 
     /// Sends a request on its way.

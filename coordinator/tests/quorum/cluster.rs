@@ -26,7 +26,7 @@ pub const DIR: &str = "/data/metadata";
 pub struct Truth {
     /// What was applied at each offset, by whoever was first.
     pub applied: BTreeMap<u64, Vec<Vec<u8>>>,
-    /// Who led in each term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, BrokerId>,
     /// Values that were acknowledged, with their offsets.
     pub acknowledged: BTreeMap<u64, u64>,

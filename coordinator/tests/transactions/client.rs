@@ -272,7 +272,7 @@ impl Client {
         };
         match fault {
             Fault::ConcurrentTransactions => 20,
-            // It is fatal. Who still has the task begins anew.
+            // It is fatal. A client that still has the task begins anew.
             Fault::ProducerFenced | Fault::InvalidTxnState | Fault::InvalidProducerIdMapping => {
                 if world.owner(at) {
                     let client = &mut world.clients[at];

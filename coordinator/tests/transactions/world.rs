@@ -75,7 +75,7 @@ struct Call {
     node: usize,
 }
 
-/// Who waits for a machine.
+/// A client that waits for a machine.
 enum Waits {
     Client { client: usize, connection: u64, request: Option<Request> },
     Verified(Box<Call>),

@@ -19,6 +19,18 @@ use super::{
 };
 use crate::time::Timestamp;
 
+/// Most bytes of records, as they are decompressed, that a shard looks through in one turn: 4 ms at
+/// gzip's 130 MB/s. A batch that holds more is looked through beside the shard
+/// ([`crate::log::Shared::aside`]).
+pub const IN_TURN_BYTES_MAX: u64 = 512 << 10;
+
+/// Most records of one batch that a shard looks through in one turn, whatever is in them.
+pub const IN_TURN_RECORDS_MAX: u32 = 1 << 15;
+
+/// Largest batch of uncompressed records, in bytes, that is looked through in one turn: 10 ms, if
+/// there is nothing but empty headers in them.
+pub const PLAIN_IN_TURN_BYTES_MAX: usize = 4 << 20;
+
 /// How deep [`check`] looks.
 ///
 /// `Records` is what clients get. It is what finds lengths that lie inside, a count that is not
@@ -226,12 +238,11 @@ impl<'a> Checked<'a> {
     }
 
     /// The same records, compressed like this; `into` takes them where that is another codec. The
-    /// batch must not become larger than `batch_bytes_max` (Kafka checks that again, too).
+    /// batch must not become larger than the `rules` allow (Kafka checks that again, too).
     pub fn recompressed<'b>(
         &self,
         how: Compression,
-        decompressed_bytes_max: u64,
-        batch_bytes_max: u32,
+        rules: &Rules,
         into: &'b mut Vec<u8>,
     ) -> Result<Checked<'b>, BatchError>
     where
@@ -242,9 +253,10 @@ impl<'a> Checked<'a> {
             return Ok(*self);
         }
         let undecodable = |_| BatchError::Undecodable(codec);
-        self.batch.write_as(how, decompressed_bytes_max, into).map_err(undecodable)?;
-        if into.len() > batch_bytes_max as usize {
-            return Err(BatchError::TooLarge { size: into.len(), max: batch_bytes_max });
+        let most = rules.batch_bytes_max as usize;
+        self.batch.write_as(how, rules.decompressed_bytes_max, most, into).map_err(undecodable)?;
+        if into.len() > most {
+            return Err(BatchError::TooLarge { size: into.len(), max: rules.batch_bytes_max });
         }
         let batch = Batch::first(into).expect("it was written just now");
         Ok(Checked { batch, times: self.times })
@@ -273,6 +285,37 @@ impl<'a> Deref for Checked<'a> {
 
     fn deref(&self) -> &Batch<'a> {
         &self.batch
+    }
+}
+
+/// A checked batch that owns its bytes, so that it may have been checked on another thread.
+#[derive(Debug)]
+pub struct Kept<B> {
+    sent: B,
+    /// The same records, compressed anew.
+    anew: Option<Vec<u8>>,
+    times: Option<(TimestampType, Timestamp)>,
+}
+
+impl<B: Deref<Target = [u8]>> Kept<B> {
+    /// Does what [`check_within`] does.
+    pub fn check(sent: B, rules: &Rules, inflatable: &mut u64) -> Result<Kept<B>, BatchError> {
+        let times = check_within(&sent, rules, inflatable)?.times;
+        Ok(Kept { sent, anew: None, times })
+    }
+
+    /// Does what [`Checked::recompressed`] does.
+    pub fn recompress(mut self, how: Compression, rules: &Rules) -> Result<Kept<B>, BatchError> {
+        let mut anew = Vec::new();
+        self.batch().recompressed(how, rules, &mut anew)?;
+        self.anew = (!anew.is_empty()).then_some(anew);
+        Ok(self)
+    }
+
+    /// The batch.
+    pub fn batch(&self) -> Checked<'_> {
+        let bytes = self.anew.as_deref().unwrap_or(&self.sent);
+        Checked { batch: Batch::first(bytes).expect("it was checked"), times: self.times }
     }
 }
 

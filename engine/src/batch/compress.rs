@@ -35,6 +35,10 @@ pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 /// The hardest that a broker tries with zstd, whatever a topic asks for: beyond this a megabyte costs up
 /// to two seconds, in which the shard does nothing else.
 pub const ZSTD_LEVEL_MAX: i32 = 9;
+/// The same with gzip: records of two letters that were chosen for it take 9 forty seconds.
+pub const GZIP_LEVEL_MAX: u32 = 6;
+/// The same with lz4.
+pub const LZ4_LEVEL_MAX: u32 = 9;
 
 /// Decompresses as a [`Source`], never more than a window at a time, up to a cap.
 pub(super) struct Inflate<'a> {
@@ -117,23 +121,46 @@ impl<'a> Inflate<'a> {
     }
 }
 
-/// Compresses `bytes` and appends the result to `out`.
+/// Memory that takes little more than so many bytes: a write beyond them is refused
+/// ([`io::ErrorKind::FileTooLarge`]), so that compressing ends there.
+pub(super) struct Limited<'a> {
+    /// The memory.
+    pub out: &'a mut Vec<u8>,
+    /// How long it may become before no more is taken.
+    pub bytes_max: usize,
+}
+
+impl Write for Limited<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.out.len() > self.bytes_max {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Compresses `bytes` and writes the result to `out`.
 pub(super) fn deflate(
     how: impl Into<Compression>,
     bytes: &[u8],
-    out: &mut Vec<u8>,
+    mut out: impl Write,
 ) -> io::Result<()> {
     let Compression { codec, level } = how.into();
     match codec {
-        Codec::None => out.extend_from_slice(bytes),
+        Codec::None => out.write_all(bytes)?,
         Codec::Gzip => {
             let level = level.and_then(|level| u32::try_from(level).ok());
+            let level = level.map(|level| level.min(GZIP_LEVEL_MAX));
             let level = level.map_or_else(flate2::Compression::default, flate2::Compression::new);
             let mut encoder = flate2::write::GzEncoder::new(out, level);
             encoder.write_all(bytes)?;
             encoder.finish()?;
         }
-        Codec::Snappy => deflate_snappy(bytes, out)?,
+        Codec::Snappy => deflate_snappy(bytes, &mut out)?,
         Codec::Lz4 => match level {
             None => {
                 let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(lz4_frame(), out);
@@ -151,9 +178,9 @@ pub(super) fn deflate(
 }
 
 /// The same frame as [`lz4_frame`], by the C library: the other one has a single level.
-fn deflate_lz4(level: i32, bytes: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+fn deflate_lz4(level: i32, bytes: &[u8], out: impl Write) -> io::Result<()> {
     let mut encoder = lz4::EncoderBuilder::new()
-        .level(level.max(0) as u32)
+        .level((level.max(0) as u32).min(LZ4_LEVEL_MAX))
         .block_size(lz4::BlockSize::Max64KB)
         .block_mode(lz4::BlockMode::Independent)
         .checksum(lz4::ContentChecksum::NoChecksum)
@@ -171,14 +198,14 @@ fn lz4_frame() -> lz4_flex::frame::FrameInfo {
 }
 
 /// In chunks of 32 KiB, as the Java client writes them; every client reads that.
-fn deflate_snappy(bytes: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-    out.extend_from_slice(XERIAL_MAGIC);
-    out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
+fn deflate_snappy(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
+    out.write_all(XERIAL_MAGIC)?;
+    out.write_all(&[0, 0, 0, 1, 0, 0, 0, 1])?;
     let mut encoder = snap::raw::Encoder::new();
     for chunk in bytes.chunks(WINDOW_BYTES) {
         let chunk = encoder.compress_vec(chunk)?;
-        out.extend_from_slice(&(chunk.len() as u32).to_be_bytes());
-        out.extend_from_slice(&chunk);
+        out.write_all(&(chunk.len() as u32).to_be_bytes())?;
+        out.write_all(&chunk)?;
     }
     Ok(())
 }

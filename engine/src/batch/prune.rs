@@ -11,16 +11,22 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::TimestampType;
 use super::build::put_varlong;
-use super::compress::{Inflate, deflate};
+use super::compress::{Inflate, Limited, deflate};
 use super::records::{Cursor, RecordFault, Source};
 use super::{
     Attributes, Batch, CRC_FROM, Codec, Compression, HEADER_BYTES, Header, LENGTH_OVERHEAD, Record,
+    Records,
 };
 use crate::time::Timestamp;
 
+/// Most bytes that a batch of the log may decompress to while it is looked into.
+pub const STORED_BYTES_MAX: u64 = 256 << 20;
+
 /// Memory for pruning, used again for the next batch.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Scratch {
+    /// How many bytes a batch may decompress to.
+    inflated_max: u64,
     /// Decompressed records.
     inflated: Vec<u8>,
     /// The records that stay.
@@ -31,10 +37,23 @@ pub struct Scratch {
     batch: Vec<u8>,
 }
 
+impl Default for Scratch {
+    fn default() -> Scratch {
+        Scratch::new(STORED_BYTES_MAX)
+    }
+}
+
 impl Scratch {
-    /// The memory that decompressed records go to, for whoever only reads them.
-    pub fn inflated(&mut self) -> &mut Vec<u8> {
-        &mut self.inflated
+    /// For batches that decompress to at most `inflated_max` bytes; others are a
+    /// [`RecordFault::Bomb`].
+    pub fn new(inflated_max: u64) -> Scratch {
+        let (inflated, kept, body, batch) = Default::default();
+        Scratch { inflated_max, inflated, kept, body, batch }
+    }
+
+    /// The records of a batch, for whoever only reads them.
+    pub fn records<'s>(&'s mut self, batch: &Batch<'s>) -> Result<Records<'s>, RecordFault> {
+        batch.records(&mut self.inflated, self.inflated_max)
     }
 }
 
@@ -62,21 +81,18 @@ impl Batch<'_> {
     /// The batch with the records for which `keep` holds. Where records without a value stay and
     /// the batch has no delete horizon yet, it gets `horizon`; so it does where `marker` says that
     /// it holds the marker of a transaction of which nothing else is left.
-    ///
-    /// Records decompress to at most `decompressed_bytes_max`, or it fails.
     pub fn prune<'s>(
         &self,
         scratch: &'s mut Scratch,
-        decompressed_bytes_max: u64,
         horizon: Timestamp,
         marker: bool,
         mut keep: impl FnMut(&Record<'_>) -> bool,
     ) -> Result<Pruned<'s>, RecordFault> {
-        let Scratch { inflated, kept, body, batch } = scratch;
+        let Scratch { inflated_max, inflated, kept, body, batch } = scratch;
         kept.clear();
         let mut found =
             Found { count: 0, gone: 0, tombstone: false, max_timestamp: Timestamp::NONE };
-        let mut records = self.records(inflated, decompressed_bytes_max)?;
+        let mut records = self.records(inflated, *inflated_max)?;
         while let Some(record) = records.next_with_bytes() {
             let (record, bytes) = record?;
             if !keep(&record) {
@@ -105,11 +121,13 @@ impl Batch<'_> {
 
 impl Batch<'_> {
     /// Writes the batch with its records compressed like this. They decompress to at most
-    /// `decompressed_bytes_max`, or it fails.
+    /// `decompressed_bytes_max`, or it fails. Where the new batch becomes longer than `batch_bytes_max`, it is
+    /// not finished.
     pub(super) fn write_as(
         &self,
         how: Compression,
         decompressed_bytes_max: u64,
+        batch_bytes_max: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), RecordFault> {
         let codec = self.attributes().codec().ok_or(RecordFault::Undecodable)?;
@@ -124,7 +142,11 @@ impl Batch<'_> {
         };
         out.clear();
         out.resize(HEADER_BYTES, 0);
-        deflate(how, records, out).map_err(|_| RecordFault::Undecodable)?;
+        match deflate(how, records, Limited { out, bytes_max: batch_bytes_max }) {
+            Ok(()) => {}
+            Err(_) if out.len() > batch_bytes_max => return Ok(()),
+            Err(_) => return Err(RecordFault::Undecodable),
+        }
         let mut header = **self;
         let flags = self.attributes().0 & !Attributes::CODEC;
         header.attributes.set(flags | u16::from(how.codec.id()));
@@ -172,7 +194,7 @@ fn write(
     let codec = old.attributes().codec().ok_or(RecordFault::Undecodable)?;
     out.clear();
     out.resize(HEADER_BYTES, 0);
-    deflate(codec, records, out).map_err(|_| RecordFault::Undecodable)?;
+    deflate(codec, records, &mut *out).map_err(|_| RecordFault::Undecodable)?;
     let mut header = *old;
     header.record_count.set(found.count as i32);
     if old.attributes().timestamp_type() == TimestampType::CreateTime {

@@ -245,6 +245,72 @@ fn what_decompresses_to_more_than_allowed_is_refused_and_the_limit_itself_is_not
 }
 
 #[test]
+fn what_a_shard_does_in_one_turn_has_limits() {
+    let fits = |codec: Codec, count: u32, size: usize| {
+        let mut header = *Header::peek(&three(codec)).unwrap();
+        header.record_count.set(count as i32);
+        header.length.set((size - LENGTH_OVERHEAD) as i32);
+        header.may_fit_a_turn()
+    };
+    for codec in Codec::ALL {
+        let most = match codec {
+            Codec::None => PLAIN_IN_TURN_BYTES_MAX,
+            _ => IN_TURN_BYTES_MAX as usize / 4,
+        };
+        assert!(fits(codec, IN_TURN_RECORDS_MAX, most), "{codec:?}");
+        assert!(!fits(codec, IN_TURN_RECORDS_MAX + 1, most), "{codec:?}");
+        assert!(!fits(codec, IN_TURN_RECORDS_MAX, most + 1), "{codec:?}");
+    }
+}
+
+#[test]
+fn a_batch_that_owns_its_bytes_is_compressed_as_the_topic_says() {
+    let plain = three(Codec::None);
+    for codec in Codec::ALL {
+        let mut left = u64::MAX;
+        let kept = Kept::check(plain.clone(), &rules(), &mut left).unwrap();
+        let kept = kept.recompress(codec.into(), &rules()).unwrap();
+        let (batch, mut scratch) = (kept.batch(), Vec::new());
+        assert_eq!(batch.attributes().codec(), Some(codec));
+        let values = batch.records(&mut scratch, CAP).unwrap().map(|one| one.unwrap().value);
+        assert_eq!(values.collect::<Vec<_>>(), [Some(&b"one"[..]), Some(b"two"), Some(b"six")]);
+        assert!(check(batch.bytes(), &rules()).is_ok(), "{codec:?}");
+    }
+    let small = Rules { batch_bytes_max: plain.len() as u32, ..rules() };
+    let kept = Kept::check(plain, &small, &mut { u64::MAX }).unwrap();
+    let larger = kept.recompress(Codec::Gzip.into(), &small).map(|_| ()).unwrap_err();
+    assert!(matches!(larger, BatchError::TooLarge { .. }), "{larger:?}");
+}
+
+#[test]
+fn compressing_ends_where_the_batch_is_too_large() {
+    let mut noise: u32 = 1;
+    let mut letter = || {
+        noise = noise.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        (noise >> 24) as u8
+    };
+    let value: Vec<u8> = (0..4 << 20).map(|_| letter()).collect();
+    let mut builder = BatchBuilder::new(u32::MAX);
+    builder.push(&record(&value)).unwrap();
+    let plain = builder.build().unwrap();
+    let kept = |codec: Codec, most| {
+        let large = Rules { batch_bytes_max: u32::MAX, ..rules() };
+        let kept = Kept::check(plain.clone(), &large, &mut { u64::MAX }).unwrap();
+        kept.recompress(codec.into(), &Rules { batch_bytes_max: most, ..large }).map(|_| ())
+    };
+    for codec in &Codec::ALL[1..] {
+        assert_eq!(kept(*codec, u32::MAX), Ok(()));
+        let Err(BatchError::TooLarge { size, max }) = kept(*codec, 1_000) else {
+            panic!("{codec:?} takes it")
+        };
+        assert!(
+            max == 1_000 && (1_001..1 << 20).contains(&size),
+            "{codec:?} has made {size} bytes"
+        );
+    }
+}
+
+#[test]
 fn compressed_bytes_that_lie_about_their_size_are_refused() {
     // A snappy block of 4 bytes that claims 4 GiB, raw and in a chunk.
     let mut bytes = three(Codec::Snappy);

@@ -1,15 +1,14 @@
 //! What stays of a batch, judged by a map of keys; and telling the map of a batch.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::aborts::Aborts;
 use super::map::{KeyMap, MapFull};
 use crate::batch::{Batch, HEADER_BYTES, Pruned, Record, RecordFault, Scratch, empty_of};
 use crate::ids::{Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
-
-/// Most bytes that one batch may decompress to while it is compacted.
-pub const DECOMPRESSED_BYTES_MAX: u64 = 256 << 20;
 
 /// Which batch of a producer that the partition remembers has to stay, so that its sequence is
 /// known when producers are read back: the last one below the end of what is compacted, because
@@ -40,16 +39,29 @@ pub enum Fate<'s> {
     /// It goes.
     Gone,
     /// These bytes take its place.
-    Anew(&'s [u8]),
+    Anew(Cow<'s, [u8]>),
     /// A header takes its place.
     Empty([u8; HEADER_BYTES]),
 }
 
+impl Fate<'_> {
+    /// The same, with memory of its own.
+    pub fn into_owned(self) -> Fate<'static> {
+        match self {
+            Fate::Whole => Fate::Whole,
+            Fate::Gone => Fate::Gone,
+            Fate::Anew(bytes) => Fate::Anew(Cow::Owned(bytes.into_owned())),
+            Fate::Empty(bytes) => Fate::Empty(bytes),
+        }
+    }
+}
+
 /// A round's judgement. Batches are shown in the order of their offsets, from the first one of the
 /// log on.
-pub struct Filter<'m> {
-    map: &'m KeyMap,
-    aborts: &'m Aborts,
+#[derive(Clone)]
+pub struct Filter {
+    map: Arc<KeyMap>,
+    aborts: Arc<Aborts>,
     now: Timestamp,
     /// What a batch gets in which deletion marks stay.
     horizon: Timestamp,
@@ -62,16 +74,17 @@ pub struct Filter<'m> {
     blind: bool,
 }
 
-impl<'m> Filter<'m> {
+impl Filter {
     /// By what `map` knows and the `aborts` of the log, at the wall time `now`. `producers` are
     /// those that the partition remembers.
     pub fn new(
-        map: &'m KeyMap,
-        aborts: &'m Aborts,
+        map: &Arc<KeyMap>,
+        aborts: &Arc<Aborts>,
         now: Timestamp,
         delete_retention_ms: u64,
         producers: BTreeMap<ProducerId, LastWritten>,
-    ) -> Filter<'m> {
+    ) -> Filter {
+        let (map, aborts) = (map.clone(), aborts.clone());
         let retention = i64::try_from(delete_retention_ms).unwrap_or(i64::MAX);
         let horizon = Timestamp(now.0.saturating_add(retention));
         let in_transaction = BTreeSet::new();
@@ -81,7 +94,7 @@ impl<'m> Filter<'m> {
     /// Removes marks before their horizon ([`Mutant::RemoveMarksEarly`]).
     ///
     /// [`Mutant::RemoveMarksEarly`]: crate::log::Mutant::RemoveMarksEarly
-    pub(crate) fn hasty(mut self, hasty: bool) -> Filter<'m> {
+    pub(crate) fn hasty(mut self, hasty: bool) -> Filter {
         self.hasty = hasty;
         self
     }
@@ -89,7 +102,7 @@ impl<'m> Filter<'m> {
     /// Does not see that records of a transaction are left ([`Mutant::RemoveMarkersEarly`]).
     ///
     /// [`Mutant::RemoveMarkersEarly`]: crate::log::Mutant::RemoveMarkersEarly
-    pub(crate) fn blind(mut self, blind: bool) -> Filter<'m> {
+    pub(crate) fn blind(mut self, blind: bool) -> Filter {
         self.blind = blind;
         self
     }
@@ -115,11 +128,11 @@ impl<'m> Filter<'m> {
         if aborted || ended && due {
             return Ok(without(stays));
         }
-        let (map, control) = (self.map, batch.attributes().is_control());
+        let (map, control) = (&self.map, batch.attributes().is_control());
         let keep = |record: &Record<'_>| control || stays_in(map, record, due);
-        match batch.prune(scratch, DECOMPRESSED_BYTES_MAX, self.horizon, ended, keep)? {
+        match batch.prune(scratch, self.horizon, ended, keep)? {
             Pruned::Whole => Ok(Fate::Whole),
-            Pruned::Anew(bytes) => Ok(Fate::Anew(bytes)),
+            Pruned::Anew(bytes) => Ok(Fate::Anew(bytes.into())),
             Pruned::Nothing => Ok(without(stays)),
         }
     }
@@ -150,7 +163,7 @@ impl<'m> Filter<'m> {
             }
             return Ok(false);
         }
-        let mut records = batch.records(scratch.inflated(), DECOMPRESSED_BYTES_MAX)?;
+        let mut records = scratch.records(batch)?;
         let Some(record) = records.next().transpose()? else { return Ok(true) };
         Ok(is_end_marker(&record) && !self.in_transaction.remove(&producer.id))
     }
@@ -186,7 +199,7 @@ pub fn learn(
         return Ok(Ok(()));
     }
     if !batch.attributes().is_control() && !aborts.hold(batch) {
-        for record in batch.records(scratch.inflated(), DECOMPRESSED_BYTES_MAX)? {
+        for record in scratch.records(batch)? {
             let record = record?;
             let Some(key) = record.key.filter(|_| record.offset >= from) else { continue };
             // What lies between has no key, or is not there.

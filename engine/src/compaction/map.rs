@@ -16,14 +16,12 @@ pub const SLOT_BYTES: usize = size_of::<Slot>();
 /// Of this many slots nine tenths are used: Kafka's `log.cleaner.io.buffer.load.factor`.
 const LOAD: (usize, usize) = (9, 10);
 
-/// No offset: an empty slot.
-const EMPTY: u64 = u64::MAX;
+/// No offset: an empty slot. All zeros, which the system gives for nothing and only where they are
+/// touched: a large map costs what is in it.
+const EMPTY: u64 = 0;
 
-#[derive(Clone, Copy)]
-struct Slot {
-    digest: [u64; 2],
-    offset: u64,
-}
+/// The digest of a key, and one more than the offset.
+type Slot = [u64; 3];
 
 /// The map has no room for another key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -45,7 +43,7 @@ impl KeyMap {
     pub fn new(bytes: usize, secret: [u64; 2], from: Offset) -> KeyMap {
         let count = (bytes / SLOT_BYTES).max(2);
         KeyMap {
-            slots: vec![Slot { digest: [0; 2], offset: EMPTY }; count],
+            slots: vec![[0, 0, EMPTY]; count],
             keys: 0,
             keys_max: (count * LOAD.0 / LOAD.1).max(1),
             hasher: SipHasher13::new_with_keys(secret[0], secret[1]),
@@ -85,21 +83,21 @@ impl KeyMap {
     pub fn insert(&mut self, key: &[u8], offset: Offset) -> Result<(), MapFull> {
         let digest = self.digest(key);
         let at = self.find(digest);
-        if self.slots[at].offset == EMPTY {
+        if self.slots[at][2] == EMPTY {
             if self.keys == self.keys_max {
                 return Err(MapFull);
             }
             self.keys += 1;
         }
-        self.slots[at] = Slot { digest, offset: offset.value() };
+        self.slots[at] = [digest[0], digest[1], offset.value() + 1];
         self.knows(offset.plus(1));
         Ok(())
     }
 
     /// Where the newest record of `key` stands, of those that it was told of.
     pub fn newest(&self, key: &[u8]) -> Option<Offset> {
-        let offset = self.slots[self.find(self.digest(key))].offset;
-        (offset != EMPTY).then(|| Offset::new(offset))
+        let above = self.slots[self.find(self.digest(key))][2];
+        (above != EMPTY).then(|| Offset::new(above - 1))
     }
 
     fn digest(&self, key: &[u8]) -> [u64; 2] {
@@ -115,7 +113,7 @@ impl KeyMap {
         let mut at = ((u128::from(digest[0]) * count as u128) >> 64) as usize;
         loop {
             let slot = &self.slots[at];
-            if slot.offset == EMPTY || slot.digest == digest {
+            if slot[2] == EMPTY || slot[..2] == digest {
                 return at;
             }
             at = if at + 1 == count { 0 } else { at + 1 };

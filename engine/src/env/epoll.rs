@@ -20,9 +20,11 @@ use crate::time::{Clock, Instant, Timestamp};
 
 mod file;
 mod start;
+mod timers;
 
 pub use file::{EpollBlock, EpollFile};
 pub use start::{run, start_shards};
+use timers::Timers;
 
 /// How long the tasks of a shard may work before [`Env::turn`] lets sockets and timers through.
 const TURN_BUDGET: Duration = Duration::from_micros(500);
@@ -43,6 +45,7 @@ struct Shard {
     turn_seen: Cell<u64>,
     turn_since: Cell<Instant>,
     clock: Cell<Clock>,
+    timers: Rc<Timers>,
 }
 
 impl EpollEnv {
@@ -56,6 +59,7 @@ impl EpollEnv {
             turn_seen: Cell::new(0),
             turn_since: Cell::new(Instant::ZERO),
             clock: Cell::default(),
+            timers: Rc::default(),
         }))
     }
 
@@ -68,6 +72,11 @@ impl EpollEnv {
     pub fn shards(&self) -> usize {
         self.0.shards
     }
+}
+
+/// The time since the zero of the clock.
+fn since(origin: std::time::Instant) -> Instant {
+    Instant::from_nanos(u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
 }
 
 /// The blocking threads of tokio's runtime.
@@ -91,8 +100,7 @@ impl Env for EpollEnv {
     type Paged = PagedFile<Tokio>;
 
     fn now(&self) -> Instant {
-        let nanos = self.0.origin.elapsed().as_nanos();
-        Instant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+        since(self.0.origin)
     }
 
     fn clock(&self) -> Clock {
@@ -108,9 +116,9 @@ impl Env for EpollEnv {
     }
 
     async fn sleep_until(&self, at: Instant) {
-        let wait = at.since(self.now());
-        if !wait.is_zero() {
-            tokio::time::sleep(wait).await;
+        let origin = self.0.origin;
+        if at > since(origin) {
+            self.0.timers.wait(at, move || since(origin)).await;
         }
     }
 
@@ -128,6 +136,10 @@ impl Env for EpollEnv {
             tokio::task::yield_now().await;
             shard.turn_since.set(self.now());
         }
+    }
+
+    async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        Tokio::apart(work).await
     }
 
     fn random(&self) -> u64 {

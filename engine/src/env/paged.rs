@@ -19,13 +19,26 @@ use nix::libc;
 
 use super::calls::Apart;
 use super::{Open, Paged};
+use crate::wait::Turns;
 
 /// So many bytes that were put one behind the other begin their way to the device. What a sync finds
 /// all at once, it writes in one go, and every other write waits behind that: 16 MiB kept the journal
 /// waiting for 35 ms.
 const WRITE_BACK_BYTES: u64 = 256 << 10;
 
+/// Files that a shard flushes at the same time. The journal, for which producers wait, shares the blocking
+/// threads with them.
+const FLUSHES_MAX: usize = 2;
+
+#[derive(Default)]
+struct Flushes {
+    lanes: [Turns; FLUSHES_MAX],
+    /// The lane of the next flush.
+    next: Cell<usize>,
+}
+
 thread_local! {
+    static FLUSHES: Rc<Flushes> = Rc::default();
     /// Whether this shard begins to write something back. One such call at a time: where the device is
     /// slow it waits, and the journal needs the other blocking threads.
     static WRITES_BACK: Arc<AtomicBool> = Arc::default();
@@ -75,6 +88,11 @@ impl<A: Apart> Paged for PagedFile<A> {
             _ => (pos, pos + bytes.len() as u64),
         };
         self.waiting.set((from, to));
+        Ok(())
+    }
+
+    fn begin_write_back(&self) {
+        let (from, to) = self.waiting.get();
         if to - from >= WRITE_BACK_BYTES {
             let busy = WRITES_BACK.with(Arc::clone);
             if !busy.swap(true, Ordering::AcqRel) {
@@ -86,7 +104,6 @@ impl<A: Apart> Paged for PagedFile<A> {
                 });
             }
         }
-        Ok(())
     }
 
     async fn read_at(&self, pos: u64, len: usize) -> io::Result<PagedRead> {
@@ -106,6 +123,10 @@ impl<A: Apart> Paged for PagedFile<A> {
     }
 
     async fn sync(&self) -> io::Result<()> {
+        let flushes = FLUSHES.with(Rc::clone);
+        let lane = flushes.next.get();
+        flushes.next.set((lane + 1) % FLUSHES_MAX);
+        let _turn = flushes.lanes[lane].take().await;
         self.apart(File::sync_data).await
     }
 

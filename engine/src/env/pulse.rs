@@ -113,6 +113,13 @@ impl<F: Future> Tracked<F> {
         Tracked { task: Box::pin(task), pulse, waker: None }
     }
 
+    /// Whether it has anything to do since its last poll, which was with `inner`.
+    pub(crate) fn is_woken(&self, inner: &Waker) -> bool {
+        self.waker.as_ref().is_none_or(|(task, _)| {
+            !task.inner.will_wake(inner) || task.state.load(Ordering::Acquire) & WOKEN != 0
+        })
+    }
+
     /// Notes that the poll has begun, and gives the waker to poll with.
     fn begin(&mut self, inner: &Waker) -> &Waker {
         match &self.waker {

@@ -54,6 +54,9 @@ pub use self::random::{Random, Stream};
 /// What the wall clocks show at virtual time zero: a moment in 2024, in Kafka's milliseconds.
 const WALL_START: i64 = 1_717_171_717_171;
 
+/// How long work apart from a shard takes at most, in microseconds.
+const APART_MICROS_MAX: u64 = 1_000;
+
 /// One run of the simulator. Dropping it drops every task of every node.
 pub struct Sim {
     executor: Executor,
@@ -211,6 +214,13 @@ impl Env for SimEnv {
             1 => self.0.executor.pass().await,
             _ => {}
         }
+    }
+
+    /// It is done at once, some time later.
+    async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let pause = Duration::from_micros(self.0.executor.draw(APART_MICROS_MAX));
+        self.sleep_until(self.now().after(pause)).await;
+        work()
     }
 
     fn random(&self) -> u64 {

@@ -99,7 +99,7 @@ impl<T> Shards<T> {
     }
 
     /// Waits until every shard's body has returned; an `Err` is the panic of one (only with
-    /// `abort_on_panic` off). Whoever signals the threads must have stopped before.
+    /// `abort_on_panic` off). What signals the threads must have stopped before.
     pub fn join(self) -> Vec<std::thread::Result<T>> {
         let outcome = |thread: JoinHandle<Option<T>>| {
             thread.join().map(|ran| ran.expect("a started shard has run its body"))

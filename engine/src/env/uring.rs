@@ -186,6 +186,10 @@ impl Env for UringEnv {
         }
     }
 
+    async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        Glommio::apart(work).await
+    }
+
     fn random(&self) -> u64 {
         self.0.random.next()
     }

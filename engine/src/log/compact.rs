@@ -2,21 +2,22 @@
 //!
 //! A round reads the dirty part, then writes groups of finished segments anew, oldest first, and
 //! swaps them in one by one; whatever ends it on the way leaves a log that is compacted in part. It
-//! works in slices, with a turn for everybody else after each batch, and holds nothing that appends
-//! or reads wait for. Before the first swap both checkpoints say that there are holes, and name no
-//! segment that is replaced.
+//! works in slices, with a turn for everybody else after each batch, and looks through large batches
+//! on another thread. It holds nothing that appends or reads wait for. Before the first swap both
+//! checkpoints say that there are holes, and name no segment that is replaced.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::cursor::Found;
-use super::{Inner, Log, Mutant, ReadError, Status};
-use crate::batch::{RecordFault, Scratch};
+use super::{Aside, Inner, Log, Mutant, ReadError, Status};
+use crate::batch::{Batch, IN_TURN_BYTES_MAX, RecordFault, Scratch};
 use crate::compaction::aborts::Aborts;
 use crate::compaction::filter::{Fate, Filter, LastWritten, Place, learn};
-use crate::compaction::map::KeyMap;
+use crate::compaction::map::{KeyMap, MapFull};
 use crate::compaction::plan::{Extent, Survey, groups, survey};
 use crate::config::LogConfig;
 use crate::env::{Env, Trouble};
@@ -38,7 +39,7 @@ impl Cleaner {
     /// With a map of keys of at most `dedupe_bytes`, which is there only during a round and no
     /// larger than that needs.
     pub fn new(dedupe_bytes: usize) -> Cleaner {
-        Cleaner { dedupe_bytes, scratch: Scratch::default() }
+        Cleaner { dedupe_bytes, scratch: Scratch::new(IN_TURN_BYTES_MAX) }
     }
 }
 
@@ -224,7 +225,7 @@ impl<E: Env> Round<'_, E> {
         let needed = KeyMap::bytes_for(dirty.to.since(dirty.from));
         let mut map = KeyMap::new(cleaner.dedupe_bytes.min(needed), secret, dirty.from);
         let aborts = self.log.aborts(bound).await.map_err(|error| self.judge(error))?;
-        let none = Aborts::default();
+        let (aborts, none) = (Arc::new(aborts), Arc::default());
         let known =
             if self.log.shared.bounds.has(Mutant::CleanForAborted) { &none } else { &aborts };
         let written = self.fill(&mut map, known, dirty, &mut cleaner.scratch).await?;
@@ -232,6 +233,7 @@ impl<E: Env> Round<'_, E> {
             map.knows(dirty.to);
         }
         (self.done.keys, self.done.cleaned) = (map.len(), map.known_to());
+        let map = Arc::new(map);
         let hasty = self.log.shared.bounds.has(Mutant::RemoveMarksEarly);
         let retention = self.config.delete_retention_ms;
         let producers = self.producers(map.known_to(), &written);
@@ -278,7 +280,7 @@ impl<E: Env> Round<'_, E> {
     async fn fill(
         &self,
         map: &mut KeyMap,
-        aborts: &Aborts,
+        aborts: &Arc<Aborts>,
         dirty: Survey,
         scratch: &mut Scratch,
     ) -> Result<BTreeMap<ProducerId, Offset>, CompactError> {
@@ -294,7 +296,15 @@ impl<E: Env> Round<'_, E> {
                 self.log.step(&mut walk).await.map_err(|error| self.judge(error))?
             {
                 let batch = found.batch();
-                if learn(map, aborts, &batch, from, scratch)?.is_err() {
+                let learnt = match batch.may_fit_a_turn() {
+                    true => learn(map, aborts, &batch, from, scratch),
+                    false => Err(RecordFault::Bomb),
+                };
+                let learnt = match learnt {
+                    Err(RecordFault::Bomb) => self.learn_aside(map, aborts, &batch, from).await,
+                    learnt => learnt,
+                };
+                if learnt?.is_err() {
                     return Ok(written);
                 }
                 let id = batch.producer().map(|producer| producer.id);
@@ -310,11 +320,49 @@ impl<E: Env> Round<'_, E> {
         Ok(written)
     }
 
+    /// Tells the map of a batch that takes longer than a turn.
+    async fn learn_aside(
+        &self,
+        map: &mut KeyMap,
+        aborts: &Arc<Aborts>,
+        batch: &Batch<'_>,
+        from: Offset,
+    ) -> Result<Result<(), MapFull>, RecordFault> {
+        let mut its = std::mem::replace(map, KeyMap::new(0, [0; 2], Offset::ZERO));
+        let (aborts, bytes) = (aborts.clone(), batch.bytes().to_vec());
+        let learn = move || {
+            let batch = Batch::first(&bytes).expect("it was one");
+            let learnt = learn(&mut its, &aborts, &batch, from, &mut Scratch::default());
+            (its, learnt)
+        };
+        let learnt;
+        (*map, learnt) = self.log.shared.aside(&self.log.env, Aside::Long, learn).await;
+        learnt
+    }
+
+    /// What becomes of a batch that takes longer than a turn.
+    async fn judge_aside(
+        &self,
+        filter: &mut Filter,
+        batch: &Batch<'_>,
+        place: Place,
+    ) -> Result<Fate<'static>, RecordFault> {
+        let (mut its, bytes) = (filter.clone(), batch.bytes().to_vec());
+        let judge = move || {
+            let batch = Batch::first(&bytes).expect("it was one");
+            let fate = its.judge(&batch, place, &mut Scratch::default()).map(Fate::into_owned);
+            (its, fate)
+        };
+        let fate;
+        (*filter, fate) = self.log.shared.aside(&self.log.env, Aside::Long, judge).await;
+        fate
+    }
+
     /// Writes a group of segments anew, as one, and puts it in their place.
     async fn rewrite(
         &mut self,
         group: Range<usize>,
-        filter: &mut Filter<'_>,
+        filter: &mut Filter,
         scratch: &mut Scratch,
     ) -> Result<(), CompactError> {
         let (base, end) = (self.extents[group.start].base, self.extents[group.end - 1].end);
@@ -357,7 +405,7 @@ impl<E: Env> Round<'_, E> {
         &mut self,
         group: Range<usize>,
         output: &mut Output<E>,
-        filter: &mut Filter<'_>,
+        filter: &mut Filter,
         scratch: &mut Scratch,
     ) -> Result<bool, CompactError> {
         let mut changed = false;
@@ -370,7 +418,15 @@ impl<E: Env> Round<'_, E> {
             {
                 let is_last = at + 1 == group.end && walk.pos() == segment.size.get();
                 self.done.read_bytes += found.range.len() as u64;
-                let fate = filter.judge(&found.batch(), Place { is_last }, scratch)?;
+                let (batch, place) = (found.batch(), Place { is_last });
+                let fate = match batch.may_fit_a_turn() {
+                    true => filter.judge(&batch, place, scratch),
+                    false => Err(RecordFault::Bomb),
+                };
+                let fate = match fate {
+                    Err(RecordFault::Bomb) => self.judge_aside(filter, &batch, place).await?,
+                    fate => fate?,
+                };
                 changed |= !matches!(fate, Fate::Whole);
                 let written = write(output, &found, fate).await;
                 written.map_err(|error| self.log.why(error))?;
@@ -402,7 +458,7 @@ impl<E: Env> Round<'_, E> {
 async fn write<E: Env>(output: &mut Output<E>, found: &Found<E>, fate: Fate<'_>) -> io::Result<()> {
     match fate {
         Fate::Whole => output.push(found.batch().bytes()).await,
-        Fate::Anew(bytes) => output.push(bytes).await,
+        Fate::Anew(bytes) => output.push(&bytes).await,
         Fate::Empty(bytes) => output.push(&bytes).await,
         Fate::Gone => Ok(()),
     }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::read::Walk;
 use super::{Inner, Mutant, ReadError};
 use crate::env::{Env, File, Open, Persist, block_of};
-use crate::segment::index::Index;
+use crate::segment::index::{INTERVAL_BYTES_MAX, Index};
 use crate::segment::markers::Ended;
 use crate::segment::{Segment, index_path};
 
@@ -91,7 +91,8 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
+    /// How many bytes lie between two entries.
     pub(super) fn interval(&self) -> u32 {
-        self.state.borrow().config.index_interval_bytes
+        self.state.borrow().config.index_interval_bytes.min(INTERVAL_BYTES_MAX)
     }
 }

@@ -63,7 +63,7 @@ impl<E: Env> Inner<E> {
         if !self.holds(old) {
             return Ok(false);
         }
-        // Whoever reads them goes on with the descriptors that they have.
+        // A reader goes on with the descriptors that they have.
         old.iter().for_each(|segment| segment.replaced.set(true));
         if let Err(error) = self.commit(old, file).await {
             old.iter().for_each(|segment| segment.replaced.set(false));
@@ -127,7 +127,7 @@ impl<E: Env> Inner<E> {
     fn exchange(&self, old: &[Rc<Segment<E>>], new: Rc<Segment<E>>) {
         let mut state = self.state.borrow_mut();
         let first = state.segments.iter().position(|s| Rc::ptr_eq(s, &old[0]));
-        // Whoever could have removed it waits for the turn.
+        // What could have removed it waits for the turn.
         let first = first.expect("segments stay while a checkpoint's turn is held");
         state.segments.drain(first + 1..first + old.len());
         state.segments[first] = new;

@@ -71,7 +71,7 @@ impl<E: Env> State<E> {
     }
 
     /// Whether a segment has got a successor and is not finished, or has a name that may be lost.
-    fn has_rolled(&self) -> bool {
+    pub(super) fn has_rolled(&self) -> bool {
         self.active().base > self.reached.named
     }
 

@@ -4,17 +4,15 @@
 
 use std::rc::Rc;
 
+use super::cursor::Found;
 use super::holes::Holes;
-use super::{Inner, Log, ReadError};
-use crate::batch::Batch;
+use super::{Aside, Inner, Log, ReadError};
+use crate::batch::{Batch, IN_TURN_BYTES_MAX, RecordFault, STORED_BYTES_MAX};
 use crate::env::Env;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::segment::Segment;
 use crate::segment::index::Index;
 use crate::time::Timestamp;
-
-/// Most bytes that one batch may decompress to while a record is looked for in it.
-const DECOMPRESSED_BYTES_MAX: u64 = 256 << 20;
 
 /// A record found by its timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,7 +143,8 @@ impl<E: Env> Inner<E> {
             if batch.base_offset() >= bound {
                 break;
             }
-            if let Some(timed) = first_in(&batch, from_time, start)? {
+            let first = move |batch: &Batch<'_>, most| first_in(batch, from_time, start, most);
+            if let Some(timed) = self.look_into(&found, first).await? {
                 return Ok((timed.offset < bound).then_some(timed));
             }
             self.env.turn().await;
@@ -189,11 +188,31 @@ impl<E: Env> Inner<E> {
             } else if whole {
                 max = max.max(Some(batch.max_timestamp()));
             } else if batch.last_offset() >= start {
-                max = max.max(max_in(&batch, start, bound)?);
+                let in_batch = move |batch: &Batch<'_>, most| max_in(batch, start, bound, most);
+                max = max.max(self.look_into(&found, in_batch).await?);
             }
             self.env.turn().await;
         }
         Ok(max)
+    }
+
+    /// Has `look` look into a batch, which may decompress to as many bytes as that is told: in this
+    /// turn if that is enough for it, else on another thread.
+    async fn look_into<T: Send + 'static>(
+        &self,
+        found: &Found<E>,
+        look: impl Fn(&Batch<'_>, u64) -> Result<T, RecordFault> + Send + 'static,
+    ) -> Result<T, RecordFault> {
+        let batch = found.batch();
+        if batch.may_fit_a_turn() {
+            match look(&batch, IN_TURN_BYTES_MAX) {
+                Err(RecordFault::Bomb) => {}
+                looked => return looked,
+            }
+        }
+        let bytes = batch.bytes().to_vec();
+        let look = move || look(&Batch::first(&bytes).expect("it was one"), STORED_BYTES_MAX);
+        self.shared.aside(&self.env, Aside::Look, look).await
     }
 }
 
@@ -201,8 +220,9 @@ fn first_in(
     batch: &Batch<'_>,
     from_time: Timestamp,
     start: Offset,
-) -> Result<Option<Timed>, ReadError> {
-    let found = batch.first_at_or_after(from_time, start, DECOMPRESSED_BYTES_MAX)?;
+    inflated_max: u64,
+) -> Result<Option<Timed>, RecordFault> {
+    let found = batch.first_at_or_after(from_time, start, inflated_max)?;
     Ok(found.map(|record| Timed {
         timestamp: record.timestamp,
         offset: record.offset,
@@ -211,10 +231,15 @@ fn first_in(
 }
 
 /// The largest timestamp among the records of a batch that lie in `start..bound`.
-fn max_in(batch: &Batch<'_>, start: Offset, bound: Offset) -> Result<Option<Timestamp>, ReadError> {
+fn max_in(
+    batch: &Batch<'_>,
+    start: Offset,
+    bound: Offset,
+    inflated_max: u64,
+) -> Result<Option<Timestamp>, RecordFault> {
     let mut scratch = Vec::new();
     let mut max = None;
-    for record in batch.records(&mut scratch, DECOMPRESSED_BYTES_MAX)? {
+    for record in batch.records(&mut scratch, inflated_max)? {
         let record = record?;
         if (start..bound).contains(&record.offset) {
             max = max.max(Some(record.timestamp));

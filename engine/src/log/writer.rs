@@ -119,6 +119,9 @@ impl<E: Env> Inner<E> {
                 })
             }
         };
+        if synced {
+            file.begin_write_back();
+        }
         if let Err(error) = put {
             if file.len()? > pos && !self.shared.bounds.has(Mutant::KeepRefused) {
                 // What is left of it must not stand behind the next one, nor come back.

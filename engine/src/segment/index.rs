@@ -2,7 +2,7 @@
 //!
 //! It is *rebuilt, never trusted*: it is kept up while batches are appended, saved beside the
 //! segment when it is rolled or checkpointed, and a lookup only yields a place to start scanning.
-//! Whoever uses it checks that a batch header with the expected offset stands there, and rebuilds
+//! A reader checks that a batch header with the expected offset stands there, and rebuilds
 //! the index from the segment if not. Kafka keeps two files (`OffsetIndex`, `TimeIndex`); one entry
 //! that carries both is enough, because the time lookup may scan an interval anyway.
 //!
@@ -67,10 +67,14 @@ struct Row {
     pos: U32,
 }
 
+/// Most bytes between two entries of an index.
+pub const INTERVAL_BYTES_MAX: u32 = 64 << 10;
+
 impl Index {
-    /// An empty index with an entry about every `interval_bytes` (at least 1) of segment.
+    /// An empty index with an entry about every `interval_bytes` of segment: at least 1, and at most
+    /// [`INTERVAL_BYTES_MAX`], because each read walks so far.
     pub fn new(interval_bytes: u32) -> Index {
-        let interval = interval_bytes.max(1);
+        let interval = interval_bytes.clamp(1, INTERVAL_BYTES_MAX);
         Index { entries: Vec::new(), interval, since_entry: 0, max: None, ended: Vec::new() }
     }
 
@@ -237,6 +241,7 @@ mod tests {
 
     #[test]
     fn a_lookup_never_overshoots_and_is_at_most_an_interval_early() {
+        assert_eq!(Index::new(u32::MAX).interval, INTERVAL_BYTES_MAX);
         let index = filled();
         for offset in 0..500 {
             let batch_pos = offset as u32 / 10 * 60;

@@ -219,7 +219,7 @@ pub async fn what_was_read_never_changes<E: Env>(env: E, dir: PathBuf) {
     drop(file);
     env.remove(&dir.join("a")).await.unwrap();
     for _ in 0..20 {
-        // Whoever used its memory again would be seen.
+        // Another use of its memory would be seen.
         let other = env.open(&dir.join("b"), Open::Create).await.unwrap();
         other.write_at(filled(&env, 8_192, 3), 0, Persist::Written).await.unwrap();
         assert_eq!(*other.read_at(0, 8_192).await.unwrap(), [3; 8_192]);

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, batches, check_trusted};
+use engine::batch::batches;
 use engine::env::sim::{End, Fault, OpKind, Random, Stream};
 use engine::env::{Env, Queue};
-use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use engine::ids::Offset;
 use engine::log::{AppendError, Limit, Log, Mutant, OpenError, ReadError};
 use futures_lite::future::zip;
 
@@ -427,36 +427,4 @@ fn compaction_on_a_bad_device_loses_nothing() {
     compacted(fail_in);
     compacted(fill_in);
     compacted(starve_in);
-}
-
-/// Two batches of one producer are on their way when the device is full for a moment: they come in order,
-/// or not at all, and neither is called out of order.
-#[test]
-fn what_was_sent_behind_a_refused_batch_waits_for_it() {
-    let world = World::new(1, None);
-    let env = world.node.env();
-    let disk = world.node.disk();
-    world.node.run(async {
-        let shared = world.shared(&env).await.expect("nothing fails yet");
-        let (log, _) = open(&env, &world.config, &shared).await.expect("there is room");
-        let append = |sequence: i32| {
-            let producer = Producer {
-                id: ProducerId(5),
-                epoch: ProducerEpoch(0),
-                base_sequence: Sequence::from_wire(sequence),
-            };
-            let mut builder = BatchBuilder::new(1_000).producer(producer);
-            let record = NewRecord { value: Some(b"v"), ..NewRecord::default() };
-            builder.push(&record).expect("it is small");
-            let bytes = builder.build().expect("nothing is compressed");
-            let batch = check_trusted(&bytes).expect("it is sound");
-            log.append(&batch, LeaderEpoch(0)).map(|appended| appended.base.value())
-        };
-        assert_eq!(append(0), Ok(0));
-        disk.fail(Fault::enospc(OpKind::Put).under(DIR).times(1));
-        assert_eq!(append(1), Err(AppendError::NoSpace));
-        env.sleep_until(env.now().after(Duration::from_secs(2))).await;
-        assert_eq!(append(2), Err(AppendError::NoSpace), "there is room, but not before the other");
-        assert_eq!((append(1), append(2)), (Ok(1), Ok(2)));
-    });
 }

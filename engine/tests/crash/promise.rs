@@ -58,7 +58,7 @@ pub enum Invariant {
     OffsetsKept,
     /// Readers see what compaction left, wherever that is read from.
     CompactionShows,
-    /// Whoever reads on while segments are swapped misses no newest record.
+    /// A reader that goes on while segments are swapped misses no newest record.
     ReadersSeeNoGap,
     /// Nothing in the program is broken.
     NoPanic,

@@ -10,7 +10,7 @@ use crate::promise::{Broken, Invariant, Kept, TakingBack, ensure};
 use crate::transactions::Part;
 use crate::workload::Life;
 
-/// Who wrote a batch, or whose transaction it ends.
+/// The producer of a batch, or the one whose transaction it ends.
 fn of(sent: &Sent) -> Option<i64> {
     match sent.part {
         Part::End { id, .. } => Some(id),

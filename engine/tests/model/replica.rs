@@ -189,7 +189,7 @@ impl World {
         assert!(self.log.with_producers(|producers| producers.is_empty()));
     }
 
-    /// Whoever reads while the end is taken back gets what stood there, or learns that it is gone.
+    /// A reader that is at work while the end is taken back gets what stood there, or learns that it is gone.
     async fn read_beside(&self) {
         for _ in 0..self.random.below(6) {
             let from = self.random.between(self.start, self.end());

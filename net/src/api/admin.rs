@@ -44,9 +44,10 @@ pub const BODY_BYTES_MAX: usize = 16 << 20;
 /// earlier than the client allows is one that it understands; it asks again.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// Whether the answer may be much longer than the question.
+/// Whether much more than the question may be gathered before there is an answer. What is told from the
+/// picture of the cluster (Metadata, for example) is made in one go, and needs no room before.
 pub fn is_answered_at_length(key: i16) -> bool {
-    matches!(key, 2 | 3 | 9 | 15 | 16 | 23 | 32 | 35 | 46 | 55 | 60 | 61 | 65 | 66 | 69 | 74 | 75)
+    matches!(key, 2 | 9 | 15 | 16 | 23 | 32 | 35 | 46 | 61 | 65 | 66 | 69)
 }
 
 /// Whether the answer depends on what other clients do: JoinGroup and SyncGroup.
@@ -118,8 +119,10 @@ pub async fn answer<E: NetEnv>(
         27 => transactions::write_markers(shard, header, body).await,
         28 => txn_offsets::commit(shard, header, body).await,
         23 => offsets::offset_for_leader_epoch(shard, header, body).await,
+        29 => cluster::describe_acls(header, body),
         32 => describe_configs::describe_configs(shard, header, body).await,
         33 => alter_configs::alter_configs(shard, header, body).await,
+        34 => log_dirs::alter_replica_log_dirs(shard, header, body).await,
         35 => log_dirs::describe_log_dirs(shard, header, body).await,
         37 => topics::create_partitions(shard, header, body).await,
         42 => describe_groups::delete(shard, header, body).await,

@@ -192,7 +192,8 @@ fn broker_of(me: BrokerId, name: &str) -> Result<Option<BrokerId>, Refused> {
     let invalid = |message| Err((ErrorCode::InvalidRequest, message));
     match name.parse::<i32>() {
         _ if name.is_empty() => Ok(None),
-        Ok(id) if id == me.0 => Ok(Some(me)),
+        // One way to write it: `01` would be another resource to whoever counts them.
+        Ok(id) if id == me.0 && name == me.to_string() => Ok(Some(me)),
         Ok(_) => invalid(format!("Unexpected broker id, expected {me}, but received {name}")),
         Err(_) => invalid(format!("Node id must be an integer, but it is: {name}")),
     }
@@ -283,4 +284,19 @@ fn whole<E: NetEnv>(
         }
     }
     Ok(Edit::Set(Some(list.join(","))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_has_one_name() {
+        let me = BrokerId(1);
+        assert_eq!(broker_of(me, "1").unwrap(), Some(me));
+        assert_eq!(broker_of(me, "").unwrap(), None);
+        for other in ["01", "+1", "2", "one"] {
+            assert_eq!(broker_of(me, other).unwrap_err().0, ErrorCode::InvalidRequest, "{other}");
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The cluster as a whole: DescribeCluster, UnregisterBroker, ListConfigResources.
+//! The cluster as a whole: DescribeCluster, UnregisterBroker, ListConfigResources, DescribeAcls.
 
 use std::borrow::Cow;
 
@@ -9,6 +9,7 @@ use super::admin::{self, Header};
 use super::errors;
 use crate::env::NetEnv;
 use crate::shard::Shard;
+use crate::wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 use crate::wire::describe_cluster::{
     BROKERS, Broker, CONTROLLERS, DescribeClusterRequest, DescribeClusterResponse,
 };
@@ -58,6 +59,17 @@ pub fn describe_cluster<E: NetEnv>(
             true => admin::CLUSTER_OPERATIONS,
             false => OPERATIONS_UNKNOWN,
         },
+        ..Default::default()
+    }))
+}
+
+/// Answers DescribeAcls as Kafka does without an authorizer, so that tools which copy permissions
+/// (MirrorMaker 2) know that there are none.
+pub fn describe_acls(header: Header<'_>, mut body: Reader<'_>) -> Result<Encoded, DecodeError> {
+    DescribeAclsRequest::decode(&mut body, header.version)?;
+    Ok(header.encode(&DescribeAclsResponse {
+        error_code: ErrorCode::SecurityDisabled,
+        error_message: Some(Cow::Borrowed("No Authorizer is configured.")),
         ..Default::default()
     }))
 }

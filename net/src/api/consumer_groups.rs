@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use coordinator::cluster::features::GROUP_VERSION;
 use coordinator::group::assignor::Partitions;
+use coordinator::group::consumer::Fault;
 use coordinator::group::consumer::describe::{Described, DescribedMember};
 use coordinator::group::consumer::heartbeat::Heartbeat;
 use coordinator::group::request::{ConsumerHeartbeat, GroupFault, Reply, Request};
@@ -17,6 +18,7 @@ use super::errors::{of_consumer, of_group};
 use super::groups::{ENTRIES_MAX, host, view};
 use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition};
+use crate::hosted::patterns;
 use crate::shard::Shard;
 use crate::wire::consumer_group_describe as describe;
 use crate::wire::consumer_group_describe::{
@@ -38,6 +40,10 @@ fn is_on<E: NetEnv>(shard: &Shard<E>, image: &Image) -> bool {
 
 /// Most topics that a member names; there are expressions for more.
 const TOPICS_MAX: usize = 10_000;
+
+/// How often it is looked what a member's regular expression stands for until it is told to ask
+/// again: as long as topics come and go, what was found is old.
+const SEARCHES_MAX: usize = 5;
 
 /// Answers ConsumerGroupHeartbeat.
 pub async fn heartbeat<E: NetEnv>(
@@ -69,12 +75,21 @@ pub async fn heartbeat<E: NetEnv>(
         let message = Some("A topic that is subscribed to has no name.".to_owned());
         return Ok(header.encode(&failed(ErrorCode::InvalidRequest, message)));
     }
-    let asked = Request::ConsumerHeartbeat(ConsumerHeartbeat {
-        group: request.group_id.to_owned(),
-        beat: beat(&header, &request),
-        topics: view(shard),
-    });
-    let answer = match ask(shard, request.group_id, asked).await {
+    let (mut topics, mut searches) = (view(shard), 0);
+    let answer = loop {
+        let (group, beat) = (request.group_id.to_owned(), beat(&header, &request));
+        let asked = Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat { group, beat, topics }));
+        match ask(shard, request.group_id, asked).await {
+            Ok(Reply::ConsumerHeartbeat(Err(Fault::PatternUnknown))) if searches < SEARCHES_MAX => {
+                let text = request.subscribed_topic_regex.expect("it was brought");
+                searches += 1;
+                let found = patterns::search(shard, text).await;
+                topics = view(shard).with(text.into(), found);
+            }
+            answer => break answer,
+        }
+    };
+    let answer = match answer {
         Ok(Reply::ConsumerHeartbeat(Ok(told))) => ConsumerGroupHeartbeatResponse {
             member_id: Some(told.member.into()),
             member_epoch: told.epoch,

@@ -30,6 +30,9 @@ use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 /// that is refused; 20,000 topics fit, without documentation.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 
+/// Questions about more resources are answered one after the other.
+const RESOURCES_BESIDE_MAX: usize = 50;
+
 /// A place that a value comes from, or could come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
@@ -244,6 +247,10 @@ pub async fn describe_configs<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = DescribeConfigsRequest::decode(&mut body, header.version)?;
+    let _turn = match request.resources.len() > RESOURCES_BESIDE_MAX {
+        true => Some(shard.0.describing.take().await),
+        false => None,
+    };
     let mut left = ANSWER_BYTES_MAX;
     let mut results = Vec::with_capacity(request.resources.len());
     for resource in request.resources.iter() {

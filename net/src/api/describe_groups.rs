@@ -31,6 +31,10 @@ const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 /// About how many bytes one answer about groups has, those of all partitions together.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
+/// Most bytes of a list of all groups, or of all transactions, of a broker: half a million with usual names.
+/// The shard puts it together in one turn. A longer one is refused; filters make it shorter.
+pub(super) const LIST_BYTES_MAX: usize = 32 << 20;
+
 /// Sorts groups by the partition that keeps them, if this broker leads it; answers those, and the
 /// places of the others.
 pub(super) fn by_home<E: NetEnv>(
@@ -141,7 +145,7 @@ pub async fn list<E: NetEnv>(
         types: request.types_filter.iter().map(str::to_owned).collect(),
     };
     let image = shard.image();
-    let mut all: Vec<Listed> = Vec::new();
+    let (mut all, mut left): (Vec<Listed>, _) = (Vec::new(), LIST_BYTES_MAX);
     let partitions = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len() as i32);
     for index in (0..partitions).map(PartitionIndex) {
         let topic = image.topic(OFFSETS_TOPIC).expect("it has partitions");
@@ -150,8 +154,15 @@ pub async fn list<E: NetEnv>(
             continue;
         }
         let id = TopicPartition { topic: topic.id, partition: index };
+        if left == 0 {
+            let error_code = ErrorCode::MessageTooLarge;
+            return Ok(header.encode(&ListGroupsResponse { error_code, ..Default::default() }));
+        }
         match ask_partition(shard, id, Request::List(wanted.clone())).await {
-            Ok(Reply::Listed(some)) => all.extend(some),
+            Ok(Reply::Listed(some)) => {
+                left = left.saturating_sub(some.iter().map(Listed::size).sum());
+                all.extend(some);
+            }
             Ok(_) => unreachable!("a reply is of its request's kind"),
             // Another broker tells of it by now.
             Err(ErrorCode::NotCoordinator) => {}

@@ -187,7 +187,7 @@ mod tests {
         });
         let told: Vec<_> = each.collect();
         assert_eq!(told, [(vec![3, 2], vec![]), (vec![3], vec![2])]);
-        // Who is away is a replica all the same, though version 0 of Metadata says otherwise.
+        // A broker that is away is a replica all the same, though version 0 of Metadata says otherwise.
         let first = partitions.first().expect("two were asked for");
         let all = [first.replica_nodes, first.isr_nodes, first.offline_replicas];
         let all = all.map(|of| of.iter().collect::<Vec<_>>());

@@ -82,9 +82,11 @@ pub fn of_refused(refused: &Refused) -> ErrorCode {
 
 fn of_append(error: &AppendError) -> ErrorCode {
     match error {
-        AppendError::DiskFailed | AppendError::NoSpace | AppendError::NoDescriptor => {
-            ErrorCode::KafkaStorageError
-        }
+        // Clients try again after each of them.
+        AppendError::DiskFailed
+        | AppendError::NoSpace
+        | AppendError::NoDescriptor
+        | AppendError::TooManyProducers => ErrorCode::KafkaStorageError,
         // The log ends because the topic is deleted or the broker stops: look again.
         // Or it follows another leader already.
         AppendError::Closed | AppendError::Truncating => ErrorCode::NotLeaderOrFollower,
@@ -216,7 +218,7 @@ pub fn of_transaction(fault: Fault) -> ErrorCode {
 pub fn of_consumer(fault: &consumer::Fault) -> ErrorCode {
     use consumer::Fault;
     match fault {
-        Fault::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        Fault::InvalidRequest(_) | Fault::TooManyTopics => ErrorCode::InvalidRequest,
         Fault::GroupIdNotFound => ErrorCode::GroupIdNotFound,
         Fault::UnknownMemberId => ErrorCode::UnknownMemberId,
         Fault::FencedMemberEpoch { .. } => ErrorCode::FencedMemberEpoch,
@@ -224,7 +226,10 @@ pub fn of_consumer(fault: &consumer::Fault) -> ErrorCode {
         Fault::FencedInstanceId => ErrorCode::FencedInstanceId,
         Fault::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,
         Fault::UnsupportedAssignor(_) => ErrorCode::UnsupportedAssignor,
-        Fault::InvalidRegularExpression(_) => ErrorCode::InvalidRegularExpression,
+        Fault::InvalidRegularExpression(_) | Fault::TooManyPatterns => {
+            ErrorCode::InvalidRegularExpression
+        }
+        Fault::PatternUnknown => ErrorCode::CoordinatorNotAvailable,
         Fault::GroupMaxSizeReached => ErrorCode::GroupMaxSizeReached,
         Fault::GroupTooLarge => ErrorCode::UnknownServerError,
         Fault::UnsupportedVersion => ErrorCode::UnsupportedVersion,

@@ -1,4 +1,4 @@
-//! Who leads instead: what Produce and Fetch tell a client that asked the wrong broker (KIP-951),
+//! The leader to go to: what Produce and Fetch tell a client that asked the wrong broker (KIP-951),
 //! so that it needs no Metadata before it goes on. Kafka's `KafkaApis.getCurrentLeader`.
 
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ impl<'i> Leaders<'i> {
         Leaders { image, listener, named: BTreeSet::new() }
     }
 
-    /// Who leads a partition that was refused with `error`, and in which term: nobody where the
+    /// The leader of a partition that was refused with `error`, and in which term: nobody where the
     /// error is not about that.
     pub fn of(&mut self, error: ErrorCode, id: Option<TopicPartition>) -> LeaderIdAndEpoch {
         if !matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {

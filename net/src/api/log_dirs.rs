@@ -1,16 +1,24 @@
-//! DescribeLogDirs: how large partitions are, and how much room there is.
+//! DescribeLogDirs: how large partitions are, and how much room there is. AlterReplicaLogDirs: another
+//! directory for them.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use coordinator::cluster::Topic;
 use engine::ids::{PartitionIndex, TopicPartition};
 
 use super::admin::Header;
+use super::errors;
 use super::groups::ENTRIES_MAX;
 use crate::ask::{Ask, Told};
 use crate::env::NetEnv;
+use crate::partitions::Unavailable;
 use crate::shard::Shard;
+use crate::wire::alter_replica_log_dirs::{
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, RequestDir,
+    ResponsePartition as MovedPartition, ResponseTopic as MovedTopic,
+};
 use crate::wire::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, LogDir, ResponsePartition, ResponseTopic,
 };
@@ -27,16 +35,6 @@ pub async fn describe_log_dirs<E: NetEnv>(
     let topics = request.topics.iter().flatten();
     if topics.map(|topic| topic.partitions.len() + 1).sum::<usize>() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
-    }
-    let data = &shard.options().data;
-    let log_dir = std::path::absolute(data).unwrap_or_else(|_| data.clone());
-    let log_dir = Cow::Owned(log_dir.to_string_lossy().into_owned());
-    if let Some(why) = shard.disk_failure().await {
-        tracing::debug!(why, "the log directory is offline");
-        let failed =
-            LogDir { error_code: ErrorCode::KafkaStorageError, log_dir, ..Default::default() };
-        let results = vec![failed].into();
-        return Ok(header.encode(&DescribeLogDirsResponse { results, ..Default::default() }));
     }
     let image = shard.image();
     let mut asked: Vec<(&Topic, Vec<PartitionIndex>)> = Vec::new();
@@ -61,47 +59,134 @@ pub async fn describe_log_dirs<E: NetEnv>(
         indexes.iter().map(move |&index| Ask::Size(id(index)))
     });
     let mut told = shard.ask(asks.collect()).await.into_iter();
-    let mut topics = Vec::new();
+    let dirs = &shard.0.stores.dirs.all;
+    let mut topics: Vec<Vec<ResponseTopic<'_>>> = dirs.iter().map(|_| Vec::new()).collect();
     for (topic, indexes) in &asked {
-        let partitions: Vec<_> = indexes
-            .iter()
-            .filter_map(|index| match told.next().expect("each is told") {
-                Told::Size(size) => Some(ResponsePartition {
-                    partition_index: index.0,
-                    partition_size: size.ok()?.bytes as i64,
-                    ..Default::default()
-                }),
-                _ => unreachable!("what is told is of its question's kind"),
-            })
-            .collect();
-        if !partitions.is_empty() {
-            topics.push(ResponseTopic {
-                name: Cow::Borrowed(&topic.name),
-                partitions: partitions.into(),
+        let mut partitions: Vec<Vec<_>> = dirs.iter().map(|_| Vec::new()).collect();
+        for index in indexes {
+            let Told::Size(size) = told.next().expect("each is told") else {
+                unreachable!("what is told is of its question's kind")
+            };
+            let Ok(size) = size else { continue };
+            partitions[size.dir].push(ResponsePartition {
+                partition_index: index.0,
+                partition_size: size.bytes as i64,
+                ..Default::default()
             });
+            if let Some((dir, bytes, lag)) = size.future {
+                partitions[dir].push(ResponsePartition {
+                    partition_index: index.0,
+                    partition_size: bytes as i64,
+                    offset_lag: lag as i64,
+                    is_future_key: true,
+                });
+            }
+        }
+        for (topics, partitions) in topics.iter_mut().zip(partitions) {
+            if !partitions.is_empty() {
+                let name = Cow::Borrowed(&*topic.name);
+                topics.push(ResponseTopic { name, partitions: partitions.into() });
+            }
         }
     }
-    let space = shard.env().space(data).await;
-    let (total_bytes, usable_bytes) = match space {
-        Ok(space) => (space.total_bytes as i64, space.usable_bytes as i64),
-        Err(error) => {
-            tracing::warn!(%error, "the size of the data directory's volume is not known");
-            (-1, -1)
+    let first_failed = shard.disk_failure().await.is_some();
+    let mut results = Vec::with_capacity(dirs.len());
+    for (at, (dir, topics)) in dirs.iter().zip(topics).enumerate() {
+        let path = std::path::absolute(&dir.path).unwrap_or_else(|_| dir.path.clone());
+        let log_dir = Cow::Owned(path.to_string_lossy().into_owned());
+        if dir.has_failed() || (at == 0 && first_failed) {
+            let error_code = ErrorCode::KafkaStorageError;
+            results.push(LogDir { error_code, log_dir, ..Default::default() });
+            continue;
         }
-    };
-    let dir =
-        LogDir { log_dir, topics: topics.into(), total_bytes, usable_bytes, ..Default::default() };
-    let results = vec![dir].into();
+        let space = shard.env().space(&dir.path).await.inspect_err(|error| {
+            tracing::warn!(%error, "the size of a log directory's volume is not known");
+        });
+        let (total_bytes, usable_bytes) =
+            space.map_or((-1, -1), |space| (space.total_bytes as i64, space.usable_bytes as i64));
+        let topics = topics.into();
+        results.push(LogDir { log_dir, topics, total_bytes, usable_bytes, ..Default::default() });
+    }
+    let results = results.into();
     Ok(header.encode(&DescribeLogDirsResponse { results, ..Default::default() }))
 }
 
-/// Those wanted of a topic's partitions that this broker leads.
+/// Answers AlterReplicaLogDirs (Kafka's `ReplicaManager.alterReplicaLogDirs`): partitions begin to move, and
+/// DescribeLogDirs tells how far they are. One that is not here yet will be made in the directory.
+pub async fn alter_replica_log_dirs<E: NetEnv>(
+    shard: &Shard<E>,
+    header: Header<'_>,
+    mut body: Reader<'_>,
+) -> Result<Encoded, DecodeError> {
+    let request = AlterReplicaLogDirsRequest::decode(&mut body, header.version)?;
+    let entries = |dir: RequestDir<'_>| -> usize {
+        dir.topics.iter().map(|topic| topic.partitions.len() + 1).sum()
+    };
+    if request.dirs.iter().map(entries).sum::<usize>() > ENTRIES_MAX {
+        return Err(body.error(DecodeErrorKind::CountTooLarge));
+    }
+    let image = shard.image();
+    let mut told: BTreeMap<&str, BTreeMap<i32, ErrorCode>> = BTreeMap::new();
+    let (mut asks, mut of) = (Vec::new(), Vec::new());
+    for dir in request.dirs.iter() {
+        let dirs = &shard.0.stores.dirs.all;
+        let is_it = |one: &crate::log_dirs::LogDir| {
+            std::path::absolute(&one.path).is_ok_and(|path| path == Path::new(dir.path))
+        };
+        let to = dirs.iter().position(is_it).ok_or(ErrorCode::LogDirNotFound);
+        let to = to.and_then(|to| match dirs[to].has_failed() {
+            true => Err(ErrorCode::KafkaStorageError),
+            false => Ok(to),
+        });
+        for topic in dir.topics.iter() {
+            let known = image.topic(topic.name);
+            for index in topic.partitions.iter() {
+                let partition = PartitionIndex(index);
+                let known = known.filter(|known| known.partition(partition).is_some());
+                let code = match (known, to) {
+                    (_, Err(code)) => code,
+                    (None, _) => ErrorCode::UnknownTopicOrPartition,
+                    (Some(known), Ok(to)) => {
+                        asks.push(Ask::Move {
+                            id: TopicPartition { topic: known.id, partition },
+                            to,
+                        });
+                        of.push((topic.name, index));
+                        ErrorCode::None
+                    }
+                };
+                told.entry(topic.name).or_default().insert(index, code);
+            }
+        }
+    }
+    for ((name, index), answer) in of.into_iter().zip(shard.ask(asks).await) {
+        let Told::Moving(answer) = answer else {
+            unreachable!("what is told is of its question's kind")
+        };
+        let code = match answer {
+            Ok(()) => continue,
+            Err(Unavailable::NotLeader) => ErrorCode::ReplicaNotAvailable,
+            Err(error) => errors::of_unavailable(&error),
+        };
+        told.entry(name).or_default().insert(index, code);
+    }
+    let results = told.into_iter().map(|(name, partitions)| {
+        let each = partitions.into_iter();
+        let each = each
+            .map(|(partition_index, error_code)| MovedPartition { partition_index, error_code });
+        MovedTopic { topic_name: Cow::Owned(name.to_owned()), partitions: each.collect() }
+    });
+    Ok(header
+        .encode(&AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }))
+}
+
+/// Those wanted of a topic's partitions of which this broker has a replica.
 fn here<E: NetEnv>(
     shard: &Shard<E>,
     topic: &Topic,
     is_wanted: impl Fn(i32) -> bool,
 ) -> Vec<PartitionIndex> {
-    let me = Some(shard.options().me);
-    let each = topic.partitions().filter(|(_, partition)| partition.leader == me);
+    let me = shard.options().me;
+    let each = topic.partitions().filter(|(_, partition)| partition.replicas.contains(&me));
     each.map(|(index, _)| index).filter(|index| is_wanted(index.0)).collect()
 }

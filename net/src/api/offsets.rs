@@ -7,7 +7,8 @@
 
 use std::borrow::Cow;
 
-use engine::ids::{LeaderEpoch, Offset};
+use coordinator::image::Image;
+use engine::ids::{LeaderEpoch, Offset, TopicId};
 use engine::time::Timestamp;
 
 use super::admin::{self, Header};
@@ -21,7 +22,7 @@ use crate::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
 use crate::wire::offset_for_leader_epoch::{
     self as epochs, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
+use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Field, Reader};
 
 /// What a client calls an epoch; -1 for none.
 fn epoch_of(number: i32) -> Option<LeaderEpoch> {
@@ -56,6 +57,22 @@ impl Wanted {
     }
 }
 
+/// The partitions that a request names more than once: each time would cost a search, or a deletion.
+/// Kafka refuses them in ListOffsets, too; its clients name each once.
+fn named_twice<'r, P: Field<'r> + Clone + 'r>(
+    image: &Image,
+    named: impl Iterator<Item = (&'r str, Array<'r, P>)>,
+    index: impl Fn(P) -> i32 + Copy,
+) -> Vec<(TopicId, i32)> {
+    let mut all = Vec::new();
+    for (topic, partitions) in named {
+        if let Some(known) = image.topic(topic) {
+            all.extend(partitions.iter().map(|partition| (known.id, index(partition))));
+        }
+    }
+    super::named_twice(all)
+}
+
 /// Answers ListOffsets.
 pub async fn list_offsets<E: NetEnv>(
     shard: &Shard<E>,
@@ -68,13 +85,11 @@ pub async fn list_offsets<E: NetEnv>(
     // Without an answer: the owner is asked.
     let mut answers: Vec<Option<Result<Option<Found>, ErrorCode>>> = Vec::new();
     let mut asks = Vec::new();
-    let mut named = Vec::new();
-    for topic in request.topics.iter() {
-        if let Some(known) = image.topic(topic.name) {
-            named.extend(topic.partitions.iter().map(|one| (known.id, one.partition_index)));
-        }
-    }
-    let twice = super::named_twice(named);
+    let twice = named_twice(
+        &image,
+        request.topics.iter().map(|topic| (topic.name, topic.partitions)),
+        |partition| partition.partition_index,
+    );
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
             let index = partition.partition_index;
@@ -194,6 +209,11 @@ pub async fn delete_records<E: NetEnv>(
 ) -> Result<Encoded, DecodeError> {
     let request = DeleteRecordsRequest::decode(&mut body, header.version)?;
     let image = shard.image();
+    let twice = named_twice(
+        &image,
+        request.topics.iter().map(|topic| (topic.name, topic.partitions)),
+        |partition| partition.partition_index,
+    );
     // Without an answer: the owner is asked.
     let mut answers = Vec::new();
     let mut asks = Vec::new();
@@ -206,6 +226,9 @@ pub async fn delete_records<E: NetEnv>(
                 _ if admin::is_internal(topic.name) => Some(ErrorCode::InvalidTopic),
                 Err(error) => Some(errors::of_unavailable(&error)),
                 Ok(_) if is_kept => Some(ErrorCode::PolicyViolation),
+                Ok(id) if twice.binary_search(&(id.topic, partition.partition_index)).is_ok() => {
+                    Some(ErrorCode::InvalidRequest)
+                }
                 Ok(_) if to.is_none() && partition.offset != delete_records::HIGH_WATERMARK => {
                     Some(ErrorCode::OffsetOutOfRange)
                 }

@@ -1,29 +1,28 @@
 //! Produce: batches in, offsets out, each at the durability that its acks ask for.
 //!
 //! In two steps. [`start`] finds each partition's owner, sends what is not this shard's on, one
-//! message per shard, and checks and appends the rest. The next request is looked at when it has
-//! ended. So batches of one connection reach a partition in the order in which they were sent, also
-//! while earlier ones still wait for the device. Compressed batches take time to check: the shard
-//! does other things between them, and one request may inflate so much and no more. [`Produce::finish`]
-//! then waits for the tickets, at most `timeout_ms`, and encodes the answer.
+//! message per shard, and checks and appends the rest ([`super::append`]). The next request is looked
+//! at when it has ended. So batches of one connection reach a partition in the order in which they
+//! were sent, also while earlier ones still wait for the device. [`Produce::finish`] then waits for
+//! the tickets, at most `timeout_ms`, and encodes the answer.
 //!
-//! A batch that begins a transaction comes with a [`Guard`] ([`super::verification`]).
+//! A batch that begins a transaction comes with a guard ([`super::verification`]).
 //!
 //! Deliberately absent: batches of the formats 0 and 1 (Kafka 4 has no down-conversion either).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use coordinator::image::Image;
-use engine::batch::{self, BatchError, Checked, Codec, Header};
+use engine::batch::BatchError;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use engine::time::Instant;
 use futures_lite::future;
-use replication::partition::{Guard, Refused};
-use replication::{Acks, Partition, Ticket};
+use replication::Acks;
+use replication::partition::Refused;
 
+use super::append::{Appended, Appending, Part, ProduceCall, done};
 use super::leaders::Leaders;
 use super::verification::Verified;
 use super::{admin, errors};
@@ -36,35 +35,6 @@ use crate::wire::produce::{
     ProduceRequest, ProduceResponse, RecordError, ResponsePartition, ResponseTopic,
 };
 use crate::wire::{Encoded, ErrorCode, encode_response};
-
-/// Batches for partitions of one shard.
-pub struct ProduceCall {
-    /// The request that they stand in.
-    pub frame: Frame,
-    /// Version of that request.
-    pub version: i16,
-    /// Who must have them.
-    pub acks: Acks,
-    /// Which, in request order.
-    pub parts: Vec<Part>,
-}
-
-/// One partition's record set.
-pub struct Part {
-    /// The partition.
-    pub id: TopicPartition,
-    /// Where in the frame its bytes are.
-    pub range: Range<usize>,
-    /// The right to begin a transaction with it.
-    pub guard: Option<Guard>,
-}
-
-impl ProduceCall {
-    /// The partitions that it is for.
-    pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> + '_ {
-        self.parts.iter().map(|part| part.id)
-    }
-}
 
 /// What became of one partition's batch.
 pub type Outcome = Result<Done, Failure>;
@@ -101,107 +71,6 @@ pub enum Failure {
     /// The request was wrong for it.
     #[error("{1}")]
     Request(ErrorCode, &'static str),
-}
-
-/// Opens partitions, so that `append` finds them.
-pub async fn open_all<E: NetEnv>(
-    shard: &Shard<E>,
-    partitions: impl Iterator<Item = TopicPartition>,
-) {
-    for id in partitions {
-        if shard.0.partitions.opened(id).is_none() {
-            // An error is found again, and told, when the batch is to be appended.
-            let _ = shard.0.partitions.get(shard, id).await;
-        }
-    }
-}
-
-/// Batches that were appended, or refused, on their owner.
-pub struct Appended(Vec<Result<Ticket, Failure>>);
-
-/// How many bytes all compressed batches of one request may inflate to for each byte of it, beyond
-/// what a single batch may. Text that is written by machines has a tenth of this.
-const INFLATED_PER_BYTE_MAX: u64 = 64;
-
-/// Checks and appends batches of this shard's partitions, in order.
-pub async fn append<E: NetEnv>(shard: &Shard<E>, call: &ProduceCall) -> Appended {
-    let mut inflatable = shard.options().limits.decompressed_bytes_max
-        + call.frame.len() as u64 * INFLATED_PER_BYTE_MAX;
-    let mut appended = Vec::with_capacity(call.parts.len());
-    for part in &call.parts {
-        appended.push(append_one(shard, call, part, &mut inflatable));
-        if call.parts.len() > 1 {
-            shard.env().turn().await;
-        }
-    }
-    Appended(appended)
-}
-
-fn append_one<E: NetEnv>(
-    shard: &Shard<E>,
-    call: &ProduceCall,
-    part: &Part,
-    inflatable: &mut u64,
-) -> Result<Ticket, Failure> {
-    let partition = match shard.0.partitions.opened(part.id) {
-        Some(partition) => partition,
-        None => return Err(shard.0.partitions.why_not(shard, part.id).into()),
-    };
-    let bytes = &call.frame[part.range.clone()];
-    // Before the batch costs anything.
-    partition.admits_from(Header::peek(bytes).ok().and_then(Header::producer), call.acks)?;
-    let (config, limits) = (partition.log().config(), &shard.options().limits);
-    let mut rules = config.rules(limits, shard.env().wall());
-    if !shard.knows_time() {
-        // The clock of this machine may be the one that is wrong.
-        (rules.timestamps.before_max_ms, rules.timestamps.after_max_ms) = (u64::MAX, u64::MAX);
-    }
-    let checked = batch::check_within(bytes, &rules, inflatable)?;
-    // Who writes zstd in an old request may be read by clients that have never heard of it
-    // (KIP-110; Kafka's `ProduceRequest.validateRecords`).
-    if call.version < ZSTD_VERSION_MIN && checked.attributes().codec() == Some(Codec::Zstd) {
-        return Err(Failure::Request(ErrorCode::UnsupportedCompressionType, NO_ZSTD));
-    }
-    let Some(how) = config.compression else {
-        return appended(&partition, &checked, call.acks, part.guard);
-    };
-    let (inflated_max, batch_max) = (limits.decompressed_bytes_max, config.message_bytes_max);
-    let mut anew = Vec::new();
-    let stored = checked.recompressed(how, inflated_max, batch_max, &mut anew)?;
-    appended(&partition, &stored, call.acks, part.guard)
-}
-
-fn appended<E: NetEnv>(
-    partition: &Partition<E>,
-    batch: &Checked<'_>,
-    acks: Acks,
-    guard: Option<Guard>,
-) -> Result<Ticket, Failure> {
-    Ok(match guard {
-        Some(guard) => partition.append_verified(batch, acks, guard)?,
-        None => partition.append(batch, acks)?,
-    })
-}
-
-impl Appended {
-    /// Waits for all of them.
-    pub async fn done(self) -> Vec<Outcome> {
-        let mut outcomes = Vec::with_capacity(self.0.len());
-        for ticket in self.0 {
-            outcomes.push(done(ticket).await);
-        }
-        outcomes
-    }
-}
-
-async fn done(ticket: Result<Ticket, Failure>) -> Outcome {
-    let ticket = ticket?;
-    ticket.done().await?;
-    Ok(Done {
-        base: ticket.appended.base.to_wire(),
-        log_append_time: ticket.appended.log_append_time.0,
-        log_start: ticket.log_start.to_wire(),
-    })
 }
 
 /// Waits for `what`, but not beyond the deadline if there is one.
@@ -268,9 +137,11 @@ pub fn own_partitions<E: NetEnv>(
     own
 }
 
-/// Sends on what is for other shards, and appends what is this shard's.
+/// Sends on what is for other shards, and appends what is this shard's. `connection` is the number of
+/// the one that the request came by.
 pub async fn start<E: NetEnv>(
     shard: &Shard<E>,
+    connection: u64,
     frame: &Frame,
     request: &ProduceRequest<'_>,
     (version, correlation_id): (i16, i32),
@@ -294,20 +165,17 @@ pub async fn start<E: NetEnv>(
     let mut shares = BTreeMap::new();
     produce.resolve(shard, frame, request, (refused, verified), &mut shares);
     let own = shares.remove(&shard.0.index);
-    let call = |parts| ProduceCall { frame: frame.clone(), version, acks, parts };
+    let connection = (shard.0.index, connection);
+    let call = |parts| ProduceCall { connection, frame: frame.clone(), version, acks, parts };
     for (owner, (places, parts)) in shares {
         let call = shard.mesh().call(shard.env(), owner, Call::Produce(call(parts)));
         produce.calls.push((places, call));
     }
     if let Some((places, parts)) = own {
-        produce.own = Some((places, append(shard, &call(parts)).await));
+        produce.own = Some((places, Appending::new(shard, call(parts)).finish(shard).await));
     }
     produce
 }
-
-/// First version that may carry zstd.
-const ZSTD_VERSION_MIN: i16 = 7;
-const NO_ZSTD: &str = "a produce request needs version 7 to carry zstd";
 
 const UNVERIFIED: &str = "the partition could not be made part of the transaction";
 

@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use coordinator::image::Image;
 use coordinator::transaction::Transactions;
@@ -14,13 +15,13 @@ use coordinator::transaction::state::State;
 use engine::ids::{PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::admin::Header;
-use super::describe_groups::{ANSWER_BYTES_MAX, FILTERS_MAX};
+use super::describe_groups::{ANSWER_BYTES_MAX, FILTERS_MAX, LIST_BYTES_MAX};
 use super::groups::ENTRIES_MAX;
 use super::{errors, producers};
 use crate::env::NetEnv;
 use crate::hosted::groups::OFFSETS_TOPIC;
 use crate::hosted::transactions::TRANSACTIONS_TOPIC;
-use crate::hosted::{self, ask, ask_partition, markers};
+use crate::hosted::{self, ask, ask_partition, markers, patterns};
 use crate::shard::Shard;
 use crate::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use crate::wire::add_partitions_to_txn::{
@@ -379,11 +380,6 @@ pub async fn list<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let failed = |error_code| ListTransactionsResponse { error_code, ..Default::default() };
-    let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
-    let pattern = match pattern.map(coordinator::group::consumer::patterns::compile).transpose() {
-        Ok(pattern) => pattern,
-        Err(_) => return Ok(header.encode(&failed(ErrorCode::InvalidRegularExpression))),
-    };
     let wanted = List {
         producers: request.producer_id_filters.iter().map(ProducerId).collect(),
         states: request.state_filters.iter().map(str::to_owned).collect(),
@@ -391,14 +387,21 @@ pub async fn list<E: NetEnv>(
     };
     let unknown = request.state_filters.iter().filter(|state| !State::is_known(state));
     let unknown = unknown.map(Cow::Borrowed).collect();
-    let listed = match list_all(shard, &wanted).await {
+    let mut listed = match list_all(shard, &wanted).await {
         Ok(listed) => listed,
         Err(code) => return Ok(header.encode(&failed(code))),
     };
-    let matches = |one: &Listed| {
-        pattern.as_ref().is_none_or(|pattern| pattern.is_match(&one.transactional_id))
-    };
-    let listed = listed.into_iter().filter(matches).map(|one| ListedTransaction {
+    if let Some(pattern) = request.transactional_id_pattern.filter(|text| !text.is_empty()) {
+        let ids: Vec<String> = listed.iter().map(|one| one.transactional_id.clone()).collect();
+        let found = patterns::among(shard, pattern, Arc::new(ids), |ids| {
+            Box::new(ids.iter().map(String::as_str))
+        });
+        match found.await {
+            Ok(found) => listed.retain(|one| found.contains(&one.transactional_id)),
+            Err(_) => return Ok(header.encode(&failed(ErrorCode::InvalidRegularExpression))),
+        }
+    }
+    let listed = listed.into_iter().map(|one| ListedTransaction {
         transactional_id: one.transactional_id.into(),
         producer_id: one.producer.0,
         transaction_state: Cow::Borrowed(one.state.name()),
@@ -413,15 +416,21 @@ pub async fn list<E: NetEnv>(
 async fn list_all<E: NetEnv>(shard: &Shard<E>, wanted: &List) -> Result<Vec<Listed>, ErrorCode> {
     let image = shard.image();
     let Some(topic) = image.topic(TRANSACTIONS_TOPIC) else { return Ok(Vec::new()) };
-    let mut all = Vec::new();
+    let (mut all, mut left) = (Vec::new(), LIST_BYTES_MAX);
     for partition in (0..topic.partitions.len() as i32).map(PartitionIndex) {
         let leader = topic.partition(partition).and_then(|known| known.leader);
         if leader != Some(shard.options().me) {
             continue;
         }
         let id = TopicPartition { topic: topic.id, partition };
+        if left == 0 {
+            return Err(ErrorCode::MessageTooLarge);
+        }
         match ask_partition::<E, Transactions>(shard, id, Request::List(wanted.clone())).await {
-            Ok(Reply::Listed(some)) => all.extend(some),
+            Ok(Reply::Listed(some)) => {
+                left = left.saturating_sub(some.iter().map(Listed::size).sum());
+                all.extend(some);
+            }
             Ok(_) => unreachable!("a reply is of its request's kind"),
             // Another broker tells of it by now.
             Err(ErrorCode::NotCoordinator) => {}

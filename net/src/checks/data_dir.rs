@@ -2,9 +2,9 @@
 //! long as the data does.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use engine::env::Trouble;
@@ -12,7 +12,7 @@ use engine::ids::BrokerId;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
-use super::Failed;
+use super::{Failed, sealed};
 
 /// Locked while a node runs; holds its process number.
 const LOCK_FILE: &str = ".lock";
@@ -42,7 +42,7 @@ impl DataLock {
         loop {
             match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
                 Ok(file) => {
-                    // In place, because the device may be full. Who it is, is a courtesy.
+                    // In place, because the device may be full. The number is a courtesy.
                     let process = format!("{}\n", std::process::id());
                     let noted = file.write_all_at(process.as_bytes(), 0);
                     match noted.and_then(|()| file.set_len(process.len() as u64)) {
@@ -112,7 +112,7 @@ pub fn check_identity(
         let is_kept = cluster.is_none();
         let cluster = cluster.map_or_else(fresh, str::to_owned);
         let identity = Identity { cluster, node };
-        write(dir, &path, &identity, is_kept)
+        write(dir, &identity, is_kept)
             .map_err(|source| Failed::DataDir { dir: dir.to_owned(), source })?;
         return Ok(identity);
     };
@@ -133,7 +133,7 @@ pub fn keep_identity(_lock: &DataLock, dir: &Path, identity: &Identity) -> Resul
     let path = dir.join(IDENTITY_FILE);
     match read(dir, &path)? {
         Some((_, true)) => Ok(()),
-        _ => write(dir, &path, identity, true)
+        _ => write(dir, identity, true)
             .map_err(|source| Failed::DataDir { dir: dir.to_owned(), source }),
     }
 }
@@ -163,15 +163,8 @@ fn body(identity: &Identity, is_kept: bool) -> String {
 }
 
 fn parse(bytes: &[u8]) -> Result<(Identity, bool), &'static str> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "it is not text")?;
-    let (body, checksum) = text.rsplit_once("crc32c=").ok_or("it has no checksum")?;
-    let checksum = u32::from_str_radix(checksum.trim(), 16).map_err(|_| "its checksum is none")?;
-    if crc32c::crc32c(body.as_bytes()) != checksum {
-        return Err("its checksum does not match");
-    }
-    let value = |key: &str| {
-        body.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).map(str::trim)
-    };
+    let body = sealed::body_of(bytes)?;
+    let value = |key| sealed::value(body, key);
     if value("version") != Some("1") {
         return Err("it was written by another version");
     }
@@ -180,15 +173,8 @@ fn parse(bytes: &[u8]) -> Result<(Identity, bool), &'static str> {
     Ok((Identity { cluster, node: BrokerId(node) }, !body.ends_with(NOT_JOINED)))
 }
 
-/// Writes it whole or not at all: a new file, synced, renamed, and the rename synced.
-fn write(dir: &Path, path: &Path, identity: &Identity, is_kept: bool) -> io::Result<()> {
-    let body = body(identity, is_kept);
-    let new: PathBuf = path.with_extension("properties.new");
-    let mut file = File::create(&new)?;
-    writeln!(file, "{body}crc32c={:08x}", crc32c::crc32c(body.as_bytes()))?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    File::open(dir)?.sync_all()
+fn write(dir: &Path, identity: &Identity, is_kept: bool) -> io::Result<()> {
+    sealed::replace(dir, IDENTITY_FILE, |_| body(identity, is_kept))
 }
 
 #[cfg(test)]

@@ -9,17 +9,17 @@
 //! those in the file ([`Past`]). And the file names the moment in which it was itself created, which
 //! no copy of a file shares.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{Loss, Past};
 
+use super::sealed::{self, created};
 use super::{DataLock, Failed, Reserve};
 
-const SESSION_FILE: &str = "session.properties";
+pub(super) const SESSION_FILE: &str = "session.properties";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// In place of a boot id, when the node stopped in good order.
 const CLEAN: &str = "clean";
@@ -143,32 +143,18 @@ impl Session {
         }
     }
 
-    /// Writes the file whole or not at all: a new one, synced, renamed, and the rename synced.
     fn write(&mut self) -> io::Result<()> {
-        let new = self.dir.join(format!("{SESSION_FILE}.new"));
-        match fs::remove_file(&new) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file = File::create(&new)?;
-        self.noted.created = created(&new);
-        let body = body(&self.noted);
-        writeln!(file, "{body}crc32c={:08x}", crc32c::crc32c(body.as_bytes()))?;
-        file.sync_all()?;
-        fs::rename(&new, self.dir.join(SESSION_FILE))?;
-        File::open(&self.dir)?.sync_all()
+        let noted = &mut self.noted;
+        sealed::replace(&self.dir, SESSION_FILE, |created| {
+            noted.created = created;
+            body(noted)
+        })
     }
 }
 
 /// Which start of the machine this is; empty if the system does not say.
 fn boot_id() -> String {
     fs::read_to_string(BOOT_ID).map(|id| id.trim().to_string()).unwrap_or_default()
-}
-
-/// When a file was created, in nanoseconds since 1970; `None` where the file system does not say.
-fn created(path: &Path) -> Option<u128> {
-    let created = fs::metadata(path).and_then(|file| file.created()).ok()?;
-    Some(created.duration_since(UNIX_EPOCH).ok()?.as_nanos())
 }
 
 fn body(noted: &Noted) -> String {
@@ -193,15 +179,8 @@ fn parse(bytes: &[u8]) -> Result<Noted, &'static str> {
     if bytes.len() > SESSION_BYTES_MAX {
         return Err("it is too long");
     }
-    let text = std::str::from_utf8(bytes).map_err(|_| "it is not text")?;
-    let (body, checksum) = text.rsplit_once("crc32c=").ok_or("it has no checksum")?;
-    let checksum = u32::from_str_radix(checksum.trim(), 16).map_err(|_| "its checksum is none")?;
-    if crc32c::crc32c(body.as_bytes()) != checksum {
-        return Err("its checksum does not match");
-    }
-    let value = |key: &str| {
-        body.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).map(str::trim)
-    };
+    let body = sealed::body_of(bytes)?;
+    let value = |key| sealed::value(body, key);
     let id = |text: &str| u128::from_str_radix(text, 16);
     let directory = value("directory.id").ok_or("it names no directory")?;
     let directory = DirectoryId(id(directory).map_err(|_| "its directory is no id")?);

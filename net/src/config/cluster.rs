@@ -1,4 +1,4 @@
-//! Who belongs together: `process.roles`, `controller.quorum.voters`, `cluster.id` and the listeners
+//! A node's place in its cluster: `process.roles`, `controller.quorum.voters`, `cluster.id` and the listeners
 //! on which nodes talk to each other, in Kafka's names. Without voters, or with this node as the
 //! only one, the node is the whole cluster and nothing of this is needed. Such a node lets others in
 //! when `cluster.id` and `controller.listener.names` are given, too.

@@ -152,6 +152,21 @@ pub static SETTINGS: &[Setting] = &[
     )
     .or("broker.id"),
     row(
+        "admin.listener",
+        Values::Text,
+        "",
+        "",
+        "HOST:PORT at which HTTP clients find /metrics, /healthz and /readyz; empty: nowhere.",
+        Apply::Text(|config, text| {
+            let port = |(_, port): (&str, &str)| port.parse::<u16>().is_ok();
+            if !text.is_empty() && !text.rsplit_once(':').is_some_and(port) {
+                return Err(format!("`{text}` is not HOST:PORT"));
+            }
+            config.admin = (!text.is_empty()).then(|| text.to_string());
+            Ok(())
+        }),
+    ),
+    row(
         "broker.rack",
         Values::Text,
         "",
@@ -275,8 +290,8 @@ pub static SETTINGS: &[Setting] = &[
         Values::List,
         "./ringbolt-data",
         "",
-        "The directory that holds everything; exactly one in this release.",
-        Apply::Text(data_dir),
+        "Where partitions are stored: a directory for each device. The first also has the metadata.",
+        Apply::Text(log_dirs),
     )
     .or("log.dir"),
     row(
@@ -709,20 +724,25 @@ fn millis(n: i64) -> Duration {
     Duration::from_millis(n as u64)
 }
 
-fn data_dir(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
-    let dirs: Vec<&str> = text.split(',').map(str::trim).filter(|dir| !dir.is_empty()).collect();
-    match dirs[..] {
-        [] => Err("no directory is named".into()),
-        [dir] => {
-            config.data_dir = PathBuf::from(dir);
-            Ok(())
-        }
-        _ => Err(format!(
-            "{} directories are named and this release keeps everything in one; combine the \
-             devices below it, or run one broker for each",
-            dirs.len()
-        )),
+/// Most log directories of one broker.
+const LOG_DIRS_MAX: usize = 64;
+
+fn log_dirs(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
+    let dirs = text.split(',').map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let mut dirs: Vec<PathBuf> = dirs.collect();
+    if dirs.is_empty() {
+        return Err("no directory is named".into());
     }
+    if dirs.len() > LOG_DIRS_MAX {
+        return Err(format!("more than {LOG_DIRS_MAX} directories are named"));
+    }
+    let twice = dirs.iter().enumerate().find(|(at, dir)| dirs[..*at].contains(dir));
+    if let Some((_, dir)) = twice {
+        return Err(format!("{} is named twice", dir.display()));
+    }
+    config.data_dir = dirs.remove(0);
+    config.more_dirs = dirs;
+    Ok(())
 }
 
 /// Most shards of one broker.

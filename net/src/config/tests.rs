@@ -100,7 +100,7 @@ fn what_nobody_knows_is_named_with_its_line_and_a_guess() {
 #[test]
 fn bad_values_are_named_with_their_place_all_at_once() {
     let text = "num.partitions=many\nauto.create.topics.enable=yes\nsocket.request.max.bytes=1\n\
-                log.dirs=/a,/b\nshards=0\nlisteners=nowhere\nlog.retention.hours=week\n";
+                log.dirs=/a,/b,/a\nshards=0\nlisteners=nowhere\nlog.retention.hours=week\n";
     let inputs = Inputs {
         flags: vec![("--node-id", "node.id", "-3".into())],
         ..with_variables(text, &[("RINGBOLT_FETCH_MAX_BYTES", "")])
@@ -110,7 +110,7 @@ fn bad_values_are_named_with_their_place_all_at_once() {
         "server.properties:1: num.partitions cannot be `many`: `many` is not a whole number",
         "server.properties:2: auto.create.topics.enable cannot be `yes`: `yes` is neither",
         "server.properties:3: socket.request.max.bytes cannot be `1`: 1 is out of range; 1024 to",
-        "server.properties:4: log.dirs cannot be `/a,/b`: 2 directories are named",
+        "server.properties:4: log.dirs cannot be `/a,/b,/a`: /a is named twice",
         "server.properties:5: shards cannot be `0`",
         "server.properties:6: listeners: `nowhere` has no port",
         "server.properties:7: Invalid value week for configuration log.retention.hours: not a",

@@ -8,7 +8,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Shutdown};
+use std::net::{IpAddr, Ipv6Addr, Shutdown};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -53,12 +53,16 @@ impl<E: NetEnv> Connections<E> {
         self.open.borrow().len()
     }
 
-    /// Adds one; answers its number.
-    pub(super) fn enter(&self, connection: &Rc<Connection<E>>) -> u64 {
+    /// A number for another one.
+    pub(super) fn number(&self) -> u64 {
         let number = self.next.get();
         self.next.set(number + 1);
-        self.open.borrow_mut().insert(number, Rc::downgrade(connection));
         number
+    }
+
+    /// Adds one.
+    pub(super) fn enter(&self, connection: &Rc<Connection<E>>) {
+        self.open.borrow_mut().insert(connection.number, Rc::downgrade(connection));
     }
 
     pub(super) fn leave(&self, number: u64) {
@@ -80,18 +84,26 @@ impl<E: NetEnv> Connections<E> {
     pub fn make_way(&self) {
         let all = self.all();
         let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
+        let host = |one: &Connection<E>| host_of(one.stream.peer().ip());
         for connection in &all {
-            *counts.entry(connection.stream.peer().ip()).or_default() += 1;
+            *counts.entry(host(connection)).or_default() += 1;
         }
         let most = counts.into_iter().max_by_key(|(_, count)| *count).map(|(ip, _)| ip);
-        let is_of_most =
-            |one: &&Rc<Connection<E>>| Some(one.stream.peer().ip()) == most && !one.may_follow();
+        let is_of_most = |one: &&Rc<Connection<E>>| Some(host(one)) == most && !one.may_follow();
         let mut silent: Vec<_> = all.iter().filter(is_of_most).collect();
         silent.sort_by_key(|connection| connection.times.asked.get());
         silent.truncate(ENDED_TOGETHER);
         for connection in silent {
             connection.end("there are too many connections, and this one was silent for longest");
         }
+    }
+}
+
+/// What stands for a host: one that speaks IPv6 has all addresses of a network of 64 bits.
+fn host_of(ip: IpAddr) -> IpAddr {
+    match ip.to_canonical() {
+        IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),
+        ip => ip,
     }
 }
 
@@ -181,8 +193,10 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             shard.env().turn().await;
         }
         if budget.waiting() > 0 || budget.left() == 0 {
-            make_room(&all, shard.env().now(), budget.bytes_max() / 4);
+            let beyond = budget.held().saturating_sub(budget.bytes_max());
+            make_room(&all, shard.env().now(), beyond + budget.bytes_max() / 4);
         }
+        shard.metrics().has(all.len(), budget.held());
         // What other shards have let go of wakes nobody.
         budget.look_again();
         let untold = connections.complaints.replace(0).saturating_sub(COMPLAINTS_MAX);

@@ -146,7 +146,7 @@ impl<T> Sending<'_, T> {
         if let Some(own) = self.ticket.take() {
             self.tx.waiting.borrow_mut().retain(|(ticket, _)| *ticket != own);
         }
-        // Whoever is first now has never been told, or was told through a waker that is gone.
+        // The first one now has never been told, or was told through a waker that is gone.
         self.tx.wake_first();
     }
 }

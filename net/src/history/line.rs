@@ -54,7 +54,7 @@ ops! {
 pub struct Event<'a> {
     /// What.
     pub op: Op,
-    /// Who; may be empty for the group's operations.
+    /// The member; may be empty for the group's operations.
     pub client: Cow<'a, str>,
     /// The topic.
     pub topic: Cow<'a, str>,

@@ -221,7 +221,7 @@ fn a_reader_that_leaves_out_or_goes_back() {
     // Each reader and each partition for itself.
     assert_eq!(reads("poll b p=0 w >6\n poll c p=0 v >5\n poll b p=0 x >9"), []);
     assert_eq!(reads("poll b p=0 w >6\n poll b p=1 v >5\n poll b p=0 x >9"), []);
-    // Who moves need not go on where it was.
+    // A consumer that moves need not go on where it was.
     assert_eq!(reads("poll b p=0 w >6\n assign b\n poll b p=0 v >5"), []);
     assert_eq!(reads("poll b p=0 w >6\n assign b p=0\n poll b p=0 v >5"), []);
     let found = reads("poll b p=0 w >6\n assign b p=1\n assign c\n poll b p=0 v >5");

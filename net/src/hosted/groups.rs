@@ -11,7 +11,7 @@ use engine::ids::TopicPartition;
 use replication::partition::Verification;
 
 use super::transactions::Confirm;
-use super::{Home, Host, Hosted, InternalTopic, code_of, machine};
+use super::{Home, Host, Hosted, InternalTopic, code_of, machine, patterns};
 use crate::api::{produce, verification};
 use crate::env::NetEnv;
 use crate::shard::{Answer, Call, Shard};
@@ -39,6 +39,7 @@ impl<E: NetEnv> Hosted<E> for Groups {
         shard.env().clone().spawn(Queue::Request, async move {
             loading.loaded().await;
             let _ = loading.request(Request::See(View::new(shard.image()))).await;
+            patterns::look_soon(&shard);
         });
         runtime
     }

@@ -20,6 +20,7 @@ use replication::Marker;
 
 use super::groups::OFFSETS_TOPIC;
 use super::{Hosted, ask_partition, code_of, machine};
+use crate::abreast::together;
 use crate::api::{errors, produce};
 use crate::env::NetEnv;
 use crate::shard::{Answer, Call, Shard};
@@ -139,25 +140,8 @@ async fn write_all<E: NetEnv>(shard: &Shard<E>, marker: &Marker, left: Left) -> 
                 .collect::<Left>()
         }
     });
-    again.extend(all(tries.collect()).await.into_iter().flatten());
+    again.extend(together(tries.collect()).await.into_iter().flatten());
     again
-}
-
-/// Waits for all of them side by side.
-async fn all<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
-    let mut waiting: Vec<_> = futures.into_iter().map(|one| (Box::pin(one), None)).collect();
-    std::future::poll_fn(|cx| {
-        let mut pending = false;
-        for (one, done) in waiting.iter_mut().filter(|(_, done)| done.is_none()) {
-            match one.as_mut().poll(cx) {
-                std::task::Poll::Ready(value) => *done = Some(value),
-                std::task::Poll::Pending => pending = true,
-            }
-        }
-        if pending { std::task::Poll::Pending } else { std::task::Poll::Ready(()) }
-    })
-    .await;
-    waiting.into_iter().map(|(_, done)| done.expect("all are done")).collect()
 }
 
 /// Whether a partition needs this marker no more.
@@ -270,7 +254,7 @@ pub(crate) async fn write_own<E: NetEnv>(
             let written = produce::in_time(shard, Some(deadline), written).await;
             written.unwrap_or(ErrorCode::RequestTimedOut)
         });
-        codes.extend(all(each.collect()).await);
+        codes.extend(together(each.collect()).await);
         if codes.len() < markers.len() {
             shard.env().turn().await;
         }
@@ -315,7 +299,7 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
     }
 }
 
-/// Whoever writes markers expects what any partition may answer, and tries again (Kafka's
+/// A coordinator expects what any partition may answer, and tries again (Kafka's
 /// `KafkaApis.handleWriteTxnMarkersRequest`).
 fn of_partition(code: ErrorCode) -> ErrorCode {
     match code {

@@ -52,7 +52,7 @@ impl Default for TransactionOptions {
 
 impl<E: NetEnv> Hosted<E> for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
-    // Who lacks a decision must not lead, whatever the cluster allows its other topics.
+    // A replica that lacks a decision must not lead, whatever the cluster allows its other topics.
     const OVERRIDES: &'static [(&'static str, &'static str)] =
         &[("unclean.leader.election.enable", "false")];
 

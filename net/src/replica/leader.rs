@@ -75,7 +75,7 @@ pub struct Wait {
 
 /// Partitions to read on their shard for a follower.
 pub struct ReplicaRead {
-    /// Who reads.
+    /// The replica that reads.
     pub replica: BrokerId,
     /// What, in the order in which the limit is spent.
     pub reads: Vec<Read>,

@@ -20,6 +20,7 @@ use crate::wire::fetch::{
 
 use crate::wire::produce::{LeaderIdAndEpoch, NodeEndpoint, ProduceResponse};
 
+mod log_dirs;
 mod world;
 
 use world::{CLIENTS, PEERS, World, call};
@@ -109,6 +110,35 @@ fn replicas_become_even_whatever_happens_to_their_connections() {
 fn the_same_seed_is_the_same_story() {
     assert_eq!(story(3), story(3));
     assert_ne!(story(3), story(4));
+}
+
+#[test]
+fn a_busy_broker_sees_who_has_fallen_behind_at_rest() {
+    let lag_max = Duration::from_secs(2);
+    for seed in seeds() {
+        let world = World::new(seed, |options| options.broker.replication.lag_max = lag_max);
+        world.sim.run_until(async {
+            let ids = world.create(12).await;
+            let [first, second, third] = BROKERS;
+            produce_to_all(&world, &ids, -1, b"all have this").await;
+            let led_by = |leader| -> Vec<_> {
+                ids.iter().copied().filter(|&id| world.leader(id) == Some(leader)).collect()
+            };
+            world.end(third, End::Kill);
+            let at_rest = led_by(first);
+            produce_to_all(&world, &at_rest, 1, b"the third has not").await;
+            // The first follows all the time: it always has something to promise.
+            let busy = led_by(second);
+            let writing = async {
+                loop {
+                    produce_to_all(&world, &busy, 1, b"more").await;
+                    world.sleep(10).await;
+                }
+            };
+            let left = || at_rest.iter().all(|&id| !world.isr(id).contains(&third));
+            future::or(world.until("whoever is behind has left", left), writing).await;
+        });
+    }
 }
 
 #[test]
@@ -418,7 +448,7 @@ fn reassign(world: &World, id: TopicPartition, replicas: Vec<BrokerId>) {
     assert!(done[0].2.is_ok(), "{done:?}");
 }
 
-/// The end of a reassignment begins a new term. Who leads on has what it took in the last one.
+/// The end of a reassignment begins a new term. A broker that leads on has what it took in the last one.
 #[test]
 fn a_leader_that_leads_on_acknowledges_what_it_had_taken() {
     for seed in seeds() {
@@ -483,7 +513,7 @@ fn replicas_that_are_throttled_are_made_at_the_rate_that_was_set() {
             set_of_topic(&world, &format!("{side}.replication.throttled.replicas"), "*");
             let began = world.env.now();
             reassign(&world, id, vec![leader, others[0], others[1]]);
-            // Who is in sync is not throttled.
+            // A replica in sync is not throttled.
             produce_to_all(&world, &ids, -1, b"last").await;
             assert!(world.env.now().since(began) < Duration::from_secs(1));
             world.until("the new replica is in sync", || world.isr(id).len() == 3).await;
@@ -554,4 +584,34 @@ fn settings_that_change_while_a_partition_is_opened_are_not_lost() {
             assert_eq!(longest(), Some(value));
         }
     });
+}
+
+#[test]
+fn a_replica_that_is_taken_away_and_given_back_at_once_follows_again() {
+    for seed in seeds() {
+        let world = World::new(seed, |_| ());
+        world.sim.run_until(async {
+            let random = world.sim.workload(2);
+            let ids = world.create(6).await;
+            produce_to_all(&world, &ids, -1, b"first").await;
+            world.settle(&ids).await;
+            for _ in 0..10 {
+                let away = BROKERS[random.below(3) as usize];
+                let others: Vec<_> = BROKERS.into_iter().filter(|&b| b != away).collect();
+                ids.iter().for_each(|&id| reassign(&world, id, others.clone()));
+                world.sleep(random.below(4)).await;
+                ids.iter().for_each(|&id| reassign(&world, id, BROKERS.to_vec()));
+                world.sleep(random.below(30)).await;
+            }
+            world.settle(&ids).await;
+            for &id in &ids {
+                let log = world.bytes(BROKERS[0], id).await;
+                assert!(log.windows(5).any(|bytes| bytes == b"first"), "seed {seed}: {id}");
+            }
+            for broker in BROKERS {
+                let failed = world.disk_failure(broker);
+                assert_eq!(failed, None, "seed {seed}: a race is no failure of a device");
+            }
+        });
+    }
 }

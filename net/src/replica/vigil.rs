@@ -25,7 +25,7 @@ struct Rung(Mutex<Heard>);
 #[derive(Default)]
 struct Heard {
     ids: Vec<TopicPartition>,
-    /// Who waits for the next one.
+    /// Wakes the one that waits for the next.
     waiter: Option<Waker>,
 }
 

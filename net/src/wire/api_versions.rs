@@ -13,7 +13,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Who asks.
+    /// The client that asks.
     pub struct ApiVersionsRequest<'a>:
         request 18 -> ApiVersionsResponse<'r>, versions 0..=5, flexible 3;
     {

@@ -52,7 +52,7 @@ message! {
         stream_seq: i64 [12.., tag 10_000] = -1,
     }
 
-    /// Who the replica is.
+    /// The replica.
     pub struct ReplicaState {
         /// Its broker; -1 for a consumer.
         replica_id: i32 = -1,
@@ -147,7 +147,7 @@ message! {
         log_start_offset: i64 [5..] = -1,
         /// Where the replica's log parts from this one.
         diverging_epoch: EpochEndOffset [12.., tag 0],
-        /// Who leads now, when it is not this broker.
+        /// The leader, when it is not this broker.
         current_leader: LeaderIdAndEpoch [12.., tag 1],
         /// The snapshot to fetch instead (metadata log only).
         snapshot_id: SnapshotId [12.., tag 2],

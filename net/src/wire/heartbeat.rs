@@ -6,7 +6,7 @@ use super::ErrorCode;
 use super::message::message;
 
 message! {
-    /// Who is alive.
+    /// A member that is alive.
     pub struct HeartbeatRequest<'a>:
         request 12 -> HeartbeatResponse, versions 0..=4, flexible 4;
     {

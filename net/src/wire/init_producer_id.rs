@@ -8,7 +8,7 @@ use super::ErrorCode;
 use super::message::message;
 
 message! {
-    /// Who wants an identity.
+    /// A producer that wants an identity.
     pub struct InitProducerIdRequest<'a>:
         request 22 -> InitProducerIdResponse, versions 0..=5, flexible 2;
     {

@@ -10,7 +10,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Who wants to join, and what it can speak.
+    /// A member that wants to join, and what it can speak.
     pub struct JoinGroupRequest<'a>:
         request 11 -> JoinGroupResponse<'r>, versions 0..=9, flexible 6;
     {
@@ -54,7 +54,7 @@ message! {
         protocol_type: Option<Cow<'a, str>> [7..],
         /// The protocol that all speak.
         protocol_name: Option<Cow<'a, str>> [0.., nullable 7..],
-        /// Who is to assign.
+        /// The member that is to assign.
         leader: Cow<'a, str>,
         /// Whether the leader is not to assign after all.
         skip_assignment: bool [9..],

@@ -9,7 +9,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Who leaves.
+    /// The members that leave.
     pub struct LeaveGroupRequest<'a>:
         request 13 -> LeaveGroupResponse<'r>, versions 0..=5, flexible 4;
     {
@@ -31,7 +31,7 @@ message! {
         reason: Option<&'a str> [5..],
     }
 
-    /// Who has left.
+    /// The members that have left.
     pub struct LeaveGroupResponse<'a>: response 13, versions 0..=5, flexible 4;
     {
         /// Milliseconds for which the client is throttled.

@@ -21,7 +21,7 @@ message! {
     {
         /// Of the transaction that the batches belong to, if they do.
         transactional_id: Option<&'a str>,
-        /// Who must have them before the answer: 0 nobody (and there is no answer), 1 the leader,
+        /// How many replicas must have them before the answer: 0 none (and there is no answer), 1 the leader,
         /// -1 every in-sync replica.
         acks: i16,
         /// Milliseconds until the broker gives up waiting for replicas.
@@ -85,7 +85,7 @@ message! {
         record_errors: Array<'a, RecordError<'a>> [8..],
         /// What is wrong, in words, about the batch as a whole.
         error_message: Option<Cow<'a, str>> [8..],
-        /// Who leads now, when it is not this broker.
+        /// The leader, when it is not this broker.
         current_leader: LeaderIdAndEpoch [10.., tag 0],
     }
 

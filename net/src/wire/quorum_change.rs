@@ -10,13 +10,13 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Who comes and who goes, in one step.
+    /// The coordinators that come and go, in one step.
     pub struct QuorumChangeRequest<'a>:
         request 10_003 -> QuorumChangeResponse<'r>, versions 0..=0, flexible 0;
     {
-        /// Who shall vote.
+        /// Those that shall vote.
         add: Array<'a, NewVoter<'a>>,
-        /// Who shall not any more.
+        /// Those that shall not any more.
         remove: Array<'a, i32>,
     }
 

@@ -9,7 +9,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Who asks, and from the leader what each member gets.
+    /// A member that asks; the leader also says what each member gets.
     pub struct SyncGroupRequest<'a>:
         request 14 -> SyncGroupResponse<'r>, versions 0..=5, flexible 4;
     {

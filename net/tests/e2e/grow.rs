@@ -168,7 +168,7 @@ pub fn metadata<T>(client: &mut Client, look: impl FnOnce(&MetadataResponse<'_>)
 }
 
 fn commit(client: &mut Client) {
-    // Who asks for it, brings about the topic of the offsets.
+    // The first to ask for it brings about the topic of the offsets.
     let find = FindCoordinatorRequest { key: GROUP, ..Default::default() };
     until("the group has a coordinator", || {
         let answer = client.call_in(&find, 3).expect("an answer");

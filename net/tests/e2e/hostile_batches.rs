@@ -1,6 +1,7 @@
 //! Batches that are small on the wire and large behind their codec.
 
-use engine::batch::Codec;
+use engine::batch::{Codec, Producer, Sequence};
+use engine::ids::{ProducerEpoch, ProducerId};
 use net::wire::encode_request;
 
 use super::hostile::{MIB, WAIT_MAX, connect, longest_wait};
@@ -72,4 +73,43 @@ fn batches_that_inflate_keep_nobody_waiting() {
     let longest = longest_wait(&mut good, "good");
     println!("beside {} bombs: {longest:?}", 4 * 2_000);
     assert!(longest < WAIT_MAX, "{longest:?}");
+}
+
+/// A batch of one record, as an idempotent producer numbers it.
+fn numbered(id: i64, sequence: i32) -> Vec<u8> {
+    let (id, epoch) = (ProducerId(id), ProducerEpoch(0));
+    let producer = Producer { id, epoch, base_sequence: Sequence::from_wire(sequence) };
+    let mut builder = BatchBuilder::new(1 << 10).producer(producer);
+    let record = NewRecord { timestamp: Timestamp(1), value: Some(b"v"), ..Default::default() };
+    builder.push(&record).expect("it has room");
+    builder.build().expect("uncompressed")
+}
+
+#[test]
+fn thousands_of_producers_push_out_nobody_who_may_try_again() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start(data.path());
+    let mut good = broker.client();
+    create(&mut good, "t");
+    let write = |client: &mut Client, batch: &[u8]| {
+        let records = Some(Records::Here(batch));
+        let partitions = [produce::RequestPartition { index: 0, records }];
+        let partitions = (&partitions).into();
+        let topics = [produce::RequestTopic { name: "t", partitions, ..Default::default() }];
+        let request = ProduceRequest { acks: 1, ..request(&topics) };
+        let response = client.call_in(&request, 9).expect("an answer");
+        let topic = response.topics.first().expect("one");
+        let partition = topic.partitions.first().expect("one");
+        (partition.error_code, partition.base_offset)
+    };
+    let mine = numbered(1, 0);
+    assert_eq!(write(&mut good, &mine), (ErrorCode::None, 0));
+    let mut others = broker.client();
+    // As many as a partition remembers, this one included.
+    for id in 2..=10_000 {
+        assert_eq!(write(&mut others, &numbered(id, 0)).0, ErrorCode::None, "{id}");
+    }
+    assert_eq!(write(&mut others, &numbered(10_001, 0)).0, ErrorCode::KafkaStorageError);
+    assert_eq!(write(&mut good, &mine), (ErrorCode::None, 0), "its retry is no second record");
+    assert_eq!(write(&mut good, &numbered(1, 1)), (ErrorCode::None, 10_000));
 }

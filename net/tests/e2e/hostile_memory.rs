@@ -4,7 +4,10 @@
 use std::io::Write;
 use std::time::Instant;
 
-use super::hostile::{MIB, connect, fetch, fill, longest_wait};
+use net::wire::describe_configs::{DescribeConfigsRequest, RESOURCE_TOPIC, RequestResource};
+use net::wire::encode_request;
+
+use super::hostile::{MIB, WAIT_MAX, connect, fetch, fill, longest_wait};
 use super::*;
 
 /// What one shard may hold for its connections in these tests, in MiB.
@@ -41,7 +44,7 @@ fn answers_that_nobody_reads_are_bounded_together() {
     let grown = peak.saturating_sub(before);
     println!("40 answers of 50 MiB, never read: {} MiB more", grown / MIB);
     assert!(grown < (2 * SHARDS * SHARD_MIB + 100) * MIB, "{} MiB more", grown / MIB);
-    // Who reads is served all the same, if slowly: those who do not read make room.
+    // A client that reads is served all the same, if slowly: those that do not read make room.
     let begun = Instant::now();
     let mut records = 0;
     while records == 0 {
@@ -81,5 +84,45 @@ fn requests_that_do_not_end_are_bounded_together() {
         produce_bytes(&mut broker.client(), "t", &vec![1; 900 << 10], -1);
     }
     println!("large requests beside them: {:?}", begun.elapsed());
+    drop(hostile);
+}
+
+#[test]
+fn long_answers_that_nobody_reads_are_not_made_again_and_again() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    let mut good = broker.client();
+    create(&mut good, "t");
+    longest_wait(&mut good, "t");
+    let before = broker.resident_bytes();
+    // All settings of a topic with their documentation, again and again: about 30 MiB.
+    let topic =
+        RequestResource { resource_type: RESOURCE_TOPIC, resource_name: "t", ..Default::default() };
+    let request = DescribeConfigsRequest {
+        resources: vec![topic; 1_500].into(),
+        include_synonyms: true,
+        include_documentation: true,
+    };
+    let frame = encode_request(&request, 3, 1, None).into_bytes();
+    let hostile: Vec<_> = (0..40)
+        .map(|_| {
+            let mut stream = connect(&broker);
+            stream.write_all(&frame).expect("it reads");
+            stream
+        })
+        .collect();
+    let (mut peak, mut longest) = (0, Duration::ZERO);
+    for _ in 0..20 {
+        let begun = Instant::now();
+        // Metadata needs no room.
+        create(&mut good, "t");
+        longest = longest.max(begun.elapsed());
+        peak = peak.max(broker.resident_bytes());
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    let grown = peak.saturating_sub(before);
+    println!("40 long answers, never read: {} MiB more; metadata {longest:?}", grown / MIB);
+    assert!(grown < (2 * SHARDS * SHARD_MIB + 200) * MIB, "{} MiB more", grown / MIB);
+    assert!(longest < WAIT_MAX, "{longest:?}");
     drop(hostile);
 }

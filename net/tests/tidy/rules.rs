@@ -121,6 +121,20 @@ fn clocks(source: &Source) -> Vec<usize> {
     uses.map(|(at, _)| at + 1).collect()
 }
 
+/// Comments with a sentence whose subject has to be guessed.
+fn riddles(source: &Source) -> Vec<usize> {
+    let is_riddle = |line: &str| {
+        let Some((_, comment)) = line.split_once("//") else { return false };
+        let comment = comment.trim_start_matches(['/', '!']).trim_start();
+        let sentences = comment.split(". ").map(str::trim_start);
+        sentences
+            .map(|sentence| sentence.split(' ').next())
+            .any(|word| matches!(word, Some("Who" | "Whoever")))
+    };
+    let lines = source.text.lines().enumerate().filter(|(_, line)| is_riddle(line));
+    lines.map(|(at, _)| at + 1).collect()
+}
+
 fn unexplained_todos(source: &Source) -> Vec<usize> {
     // Words of prose, so of the text and not of the code; this file has to name them in parts.
     let marks = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("HA", "CK")];
@@ -281,6 +295,16 @@ pub const RULES: &[Rule] = &[
             ("net/src/y.rs", "//!\n//! Late."),
         ],
         good: &[("net/src/x.rs", "//! A thing.\nuse std::io;")],
+    },
+    Rule {
+        name: "a sentence names its subject: none begins with Who or Whoever",
+        applies: |_| true,
+        find: riddles,
+        bad: &[
+            ("net/src/x.rs", concat!("/// W", "ho leads.")),
+            ("net/src/x.rs", concat!("    // It ends. W", "hoever waits is told.")),
+        ],
+        good: &[("net/src/x.rs", "/// The leader, and who follows it.\nlet text = \"Who?\";")],
     },
     Rule {
         name: "what is to be done is in an issue, not in the code",

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::system::Prepared;
 use crate::error::{PerfError, system};
 
 /// Options of its Java machine: those of `kafka-server-start.sh`, but for the size of the log.
@@ -18,51 +19,64 @@ const JAVA: [&str; 5] = [
 /// Any id of a cluster.
 const CLUSTER: &str = "cmluZ2JvbHQtcGVyZi1ydQ";
 
-/// How to start it.
-pub struct Kafka {
-    /// What it is.
-    pub about: String,
-    /// The command line.
-    pub line: Vec<OsString>,
+/// Writes the settings of its nodes into `dir`, and formats their data directories there. `given` is a
+/// folder with its jars, if there is one. `ports`: for each node those of its clients (and replicas) and of
+/// its controller.
+pub fn prepare(
+    given: Option<&Path>,
+    dir: &Path,
+    ports: &[[u16; 2]],
+) -> Result<Prepared, PerfError> {
+    let jars = jars(given)?;
+    let voter = |(id, ports): (usize, &[u16; 2])| format!("{}@127.0.0.1:{}", id + 1, ports[1]);
+    let voters: Vec<_> = ports.iter().enumerate().map(voter).collect();
+    let (voters, replicas, in_sync) = (voters.join(","), ports.len(), ports.len().min(2));
+    let mut lines = Vec::new();
+    for (id, [clients, controller]) in ports.iter().enumerate() {
+        let settings = dir.join(format!("kafka-{}.properties", id + 1));
+        let text = format!(
+            "process.roles=broker,controller\nnode.id={}\n\
+             controller.quorum.voters={voters}\ncontroller.listener.names=CONTROLLER\n\
+             listeners=PLAINTEXT://127.0.0.1:{clients},CONTROLLER://127.0.0.1:{controller}\n\
+             advertised.listeners=PLAINTEXT://127.0.0.1:{clients}\n\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+             default.replication.factor={replicas}\nmin.insync.replicas={in_sync}\n\
+             offsets.topic.replication.factor={replicas}\n\
+             transaction.state.log.replication.factor={replicas}\n\
+             transaction.state.log.min.isr={in_sync}\nlog.segment.delete.delay.ms=1000\nlog.dirs={}\n",
+            id + 1,
+            dir.join(format!("data-{}", id + 1)).display()
+        );
+        fs::write(&settings, text).map_err(system("writing Kafka's settings"))?;
+        format(&jars, &settings)?;
+        let mut line = java(&jars, "kafka.Kafka");
+        line.push(settings.into());
+        lines.push(line);
+    }
+    let about = format!("Apache Kafka {}, G1, 1 GiB of heap, as it comes", version(&jars));
+    Ok(Prepared { about, lines })
 }
 
-/// Writes its settings into `dir`, and formats its data directory there. `given` is a folder with its
-/// jars, if there is one.
-pub fn prepare(given: Option<&Path>, dir: &Path, ports: &[u16]) -> Result<Kafka, PerfError> {
-    let jars = jars(given)?;
-    let (clients, controller) = (ports[0], ports[1]);
-    let settings = dir.join("server.properties");
-    let text = format!(
-        "process.roles=broker,controller\nnode.id=1\n\
-         controller.quorum.voters=1@127.0.0.1:{controller}\ncontroller.listener.names=CONTROLLER\n\
-         listeners=PLAINTEXT://127.0.0.1:{clients},CONTROLLER://127.0.0.1:{controller}\n\
-         advertised.listeners=PLAINTEXT://127.0.0.1:{clients}\n\
-         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
-         log.dirs={}\noffsets.topic.replication.factor=1\nlog.segment.delete.delay.ms=1000\n",
-        dir.join("data").display()
-    );
-    fs::write(&settings, text).map_err(system("writing Kafka's settings"))?;
-    let java = |class: &str| {
-        let mut line: Vec<OsString> = vec!["java".into()];
-        line.extend(JAVA.map(OsString::from));
-        line.extend(["-cp".into(), jars.join("*").into(), class.into()]);
-        line
-    };
-    let format = java("kafka.tools.StorageTool");
+fn java(jars: &Path, class: &str) -> Vec<OsString> {
+    let mut line: Vec<OsString> = vec!["java".into()];
+    line.extend(JAVA.map(OsString::from));
+    line.extend(["-cp".into(), jars.join("*").into(), class.into()]);
+    line
+}
+
+fn format(jars: &Path, settings: &Path) -> Result<(), PerfError> {
+    let format = java(jars, "kafka.tools.StorageTool");
     let formatted = Command::new(&format[0])
         .args(&format[1..])
         .args(["format", "--cluster-id", CLUSTER, "--config"])
-        .arg(&settings)
+        .arg(settings)
         .output()
         .map_err(system("running java"))?;
     if !formatted.status.success() {
         let said = String::from_utf8_lossy(&formatted.stderr);
         return Err(PerfError::Broker(format!("Kafka formats no directory:\n{}", said.trim())));
     }
-    let mut line = java("kafka.Kafka");
-    line.push(settings.into());
-    let about = format!("Apache Kafka {}, G1, 1 GiB of heap, as it comes", version(&jars));
-    Ok(Kafka { about, line })
+    Ok(())
 }
 
 /// The version that the name of a jar tells.

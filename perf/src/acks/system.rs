@@ -8,15 +8,24 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use net::client::Client;
+use net::wire::metadata::MetadataRequest;
 
-use super::kafka;
-use crate::broker::{DataDir, binary, connect, free_ports};
+use super::stages::Scrape;
+use super::{kafka, ringbolt};
+use crate::broker::{DataDir, connect, free_ports};
 use crate::error::{PerfError, system};
+use crate::summary::Spread;
 
 /// How long a system may take until it accepts connections.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Between two looks at one that begins.
 const LOOK: Duration = Duration::from_millis(10);
+/// A system is warm when this many seconds in a row were equally fast …
+const WARM_SECONDS: usize = 3;
+/// … to within this share of the fastest …
+const WARM_SHARE: f64 = 0.07;
+/// … or after this many.
+const WARM_SECONDS_MAX: usize = 25;
 
 /// What is asked for, before it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,16 +63,28 @@ pub fn parse(text: &str) -> Result<Wanted, String> {
 }
 
 /// What is needed to start them.
-#[derive(Clone, Debug, Default)]
+#[derive(clap::Args, Clone, Debug, Default)]
 pub struct Ways {
-    /// Ringbolt's binary, if not the one beside this program.
+    /// Ringbolt's binary [default: ringbolt beside perf, built if cargo runs perf]
+    #[arg(long = "broker", value_name = "FILE")]
     pub ringbolt: Option<PathBuf>,
-    /// Ringbolt's shards, if not its own choice.
+    /// Ringbolt's shards [default: its own choice]
+    #[arg(long, value_name = "N")]
     pub shards: Option<usize>,
-    /// Kafka's jars, if not those that the tests install.
+    /// Folder with Kafka's jars [default: they are installed as for the tests]
+    #[arg(long, value_name = "DIR")]
     pub kafka: Option<PathBuf>,
-    /// Where to make data directories.
+    /// Directory in which to make the data directories [default: one for temporary files]
+    #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
+}
+
+/// How to start a system.
+pub struct Prepared {
+    /// Its version and settings, in words.
+    pub about: String,
+    /// The command line of each node.
+    pub lines: Vec<Vec<OsString>>,
 }
 
 /// A system that runs. Killed when dropped.
@@ -72,8 +93,12 @@ pub struct System {
     pub name: String,
     /// What it is, and how it was started.
     pub about: String,
-    address: String,
-    process: Option<Process>,
+    /// Where its nodes listen.
+    addresses: Vec<String>,
+    /// Where they tell how they are.
+    admins: Vec<String>,
+    /// Those that were started here.
+    nodes: Vec<Process>,
     pids: Vec<u32>,
     // After the process, so that it ends before its data goes.
     data: Option<DataDir>,
@@ -82,14 +107,19 @@ pub struct System {
 /// A process that can be started again.
 struct Process {
     line: Vec<OsString>,
+    environment: Vec<(&'static str, String)>,
     output: PathBuf,
     child: Child,
 }
 
 impl Process {
-    fn start(line: Vec<OsString>, output: PathBuf) -> Result<Process, PerfError> {
-        let child = spawn(&line, &output)?;
-        Ok(Process { line, output, child })
+    fn start(
+        line: Vec<OsString>,
+        environment: Vec<(&'static str, String)>,
+        output: PathBuf,
+    ) -> Result<Process, PerfError> {
+        let child = spawn(&line, &environment, &output)?;
+        Ok(Process { line, environment, output, child })
     }
 
     fn end(&mut self) {
@@ -105,59 +135,94 @@ impl Drop for Process {
     }
 }
 
-fn spawn(line: &[OsString], output: &Path) -> Result<Child, PerfError> {
+fn spawn(
+    line: &[OsString],
+    environment: &[(&'static str, String)],
+    output: &Path,
+) -> Result<Child, PerfError> {
     let log = File::options().create(true).append(true).open(output);
     let log = log.map_err(system("making a file"))?;
     let both = log.try_clone().map_err(system("making a file"))?;
     let mut command = Command::new(&line[0]);
+    command.envs(environment.iter().map(|(name, value)| (name, value)));
     command.args(&line[1..]).stdin(Stdio::null()).stdout(log).stderr(both);
     command.spawn().map_err(system(format!("starting {}", line[0].display())))
 }
 
 impl System {
-    /// Starts it, and waits until it accepts connections.
-    pub fn start(wanted: &Wanted, ways: &Ways) -> Result<System, PerfError> {
+    /// Starts it with so many `nodes`, and waits until they serve.
+    pub fn start(wanted: &Wanted, ways: &Ways, nodes: usize) -> Result<System, PerfError> {
         if let Wanted::Running { address, pids } = wanted {
             let (name, about) = ("broker".to_owned(), format!("runs already at {address}"));
-            let (address, pids) = (address.clone(), pids.clone());
-            return Ok(System { name, about, address, process: None, pids, data: None });
+            let (addresses, pids) = (vec![address.clone()], pids.clone());
+            let (admins, nodes, data) = (Vec::new(), Vec::new(), None);
+            return Ok(System { name, about, addresses, admins, nodes, pids, data });
         }
         let data = DataDir::new(ways.data.as_deref())?;
-        let ports = free_ports(2)?;
-        let (name, about, line) = match wanted {
+        let dir = data.path();
+        let ports = free_ports(4 * nodes)?;
+        let ports: Vec<&[u16]> = ports.chunks(4).collect();
+        let (name, prepared) = match wanted {
             Wanted::Kafka => {
-                let kafka = kafka::prepare(ways.kafka.as_deref(), data.path(), &ports)?;
-                ("kafka".to_owned(), kafka.about, kafka.line)
+                let ports: Vec<_> = ports.iter().map(|ports| [ports[0], ports[1]]).collect();
+                ("kafka".to_owned(), kafka::prepare(ways.kafka.as_deref(), dir, &ports)?)
+            }
+            Wanted::Line { name, .. } if nodes > 1 => {
+                return Err(PerfError::Usage(format!("{name} has one node: no --nodes")));
             }
             Wanted::Line { name, line } => {
-                let (port, dir) = (ports[0].to_string(), data.path().join("data"));
+                let (port, dir) = (ports[0][0].to_string(), dir.join("data"));
                 fs::create_dir(&dir).map_err(system("making a directory"))?;
                 let dir = dir.display().to_string();
                 let word =
                     |word: &str| word.replace("{port}", &port).replace("{data}", &dir).into();
-                (name.clone(), line.clone(), line.split_whitespace().map(word).collect())
+                let lines = vec![line.split_whitespace().map(word).collect()];
+                (name.clone(), Prepared { about: line.clone(), lines })
             }
             _ => {
-                let (about, line) = ringbolt(ways, data.path(), ports[0])?;
-                ("ringbolt".to_owned(), about, line)
+                let ports: Vec<_> = ports.iter().map(|p| [p[0], p[1], p[2]]).collect();
+                ("ringbolt".to_owned(), ringbolt::prepare(ways, dir, &ports)?)
             }
         };
-        let process = Process::start(line, data.path().join("output.log"))?;
-        let (address, pids) = (format!("127.0.0.1:{}", ports[0]), vec![process.child.id()]);
-        let (process, data) = (Some(process), Some(data));
-        let mut system = System { name, about, address, process, pids, data };
+        let address = |port: &u16| format!("127.0.0.1:{port}");
+        let addresses = ports.iter().map(|ports| address(&ports[0])).collect();
+        let (mut processes, mut admins) = (Vec::new(), Vec::new());
+        for (number, (line, ports)) in prepared.lines.into_iter().zip(&ports).enumerate() {
+            let mut environment = Vec::new();
+            if *wanted == Wanted::Ringbolt {
+                admins.push(address(&ports[3]));
+                environment.push(("RINGBOLT_ADMIN_LISTENER", address(&ports[3])));
+            }
+            let output = dir.join(format!("output-{}.log", number + 1));
+            processes.push(Process::start(line, environment, output)?);
+        }
+        let about = match nodes {
+            1 => prepared.about,
+            nodes => format!("{nodes} nodes of {}", prepared.about),
+        };
+        let pids = processes.iter().map(|node| node.child.id()).collect();
+        let (nodes, data) = (processes, Some(data));
+        let mut system = System { name, about, addresses, admins, nodes, pids, data };
         system.wait()?;
         Ok(system)
     }
 
     /// A new connection to it.
     pub fn connect(&self) -> Result<Client, PerfError> {
-        connect(&self.address)
+        connect(&self.addresses[0])
     }
 
     /// Where it listens.
     pub fn address(&self) -> &str {
-        &self.address
+        &self.addresses[0]
+    }
+
+    /// What it has counted until now, if it tells.
+    pub fn scrape(&self) -> Result<Option<Scrape>, PerfError> {
+        match &self.admins[..] {
+            [] => Ok(None),
+            admins => Scrape::of(admins).map(Some),
+        }
     }
 
     /// Its processes, as far as they are known.
@@ -170,31 +235,41 @@ impl System {
         self.data.as_ref().map_or_else(std::env::temp_dir, |data| data.path().to_owned())
     }
 
-    /// Ends it with SIGKILL; errs if it was not started here.
+    /// Ends all its nodes with SIGKILL; errs if it was not started here.
     pub fn kill(&mut self) -> Result<(), PerfError> {
-        let usage = || PerfError::Usage(format!("{} was not started here: no --kill", self.name));
-        self.process.as_mut().ok_or_else(usage)?.end();
+        if self.nodes.is_empty() {
+            return Err(PerfError::Usage(format!("{} was not started here: no --kill", self.name)));
+        }
+        self.nodes.iter_mut().for_each(Process::end);
         Ok(())
     }
 
-    /// Starts it again after [`System::kill`], and waits until it accepts connections.
+    /// Starts it again after [`System::kill`], and waits until it serves.
     pub fn restart(&mut self) -> Result<(), PerfError> {
-        if let Some(process) = &mut self.process {
-            process.child = spawn(&process.line, &process.output)?;
-            self.pids = vec![process.child.id()];
+        for node in &mut self.nodes {
+            node.child = spawn(&node.line, &node.environment, &node.output)?;
+        }
+        if !self.nodes.is_empty() {
+            self.pids = self.nodes.iter().map(|node| node.child.id()).collect();
         }
         self.wait()
     }
 
+    /// Waits until each node accepts connections and knows all others.
     fn wait(&mut self) -> Result<(), PerfError> {
         let begun = Instant::now();
         loop {
-            let Err(error) = self.connect() else { return Ok(()) };
-            let Some(process) = &mut self.process else { return Err(error) };
-            if let Ok(Some(status)) = process.child.try_wait() {
-                let said = fs::read_to_string(&process.output).unwrap_or_default();
-                let why = format!("{} ended ({status}):\n{}", self.name, said.trim());
-                return Err(PerfError::Broker(why));
+            let Err(error) =
+                self.addresses.iter().try_for_each(|one| knows(one, self.addresses.len()))
+            else {
+                return Ok(());
+            };
+            for node in &mut self.nodes {
+                if let Ok(Some(status)) = node.child.try_wait() {
+                    let said = fs::read_to_string(&node.output).unwrap_or_default();
+                    let why = format!("{} ended ({status}):\n{}", self.name, said.trim());
+                    return Err(PerfError::Broker(why));
+                }
             }
             if begun.elapsed() > PATIENCE {
                 return Err(error);
@@ -204,18 +279,32 @@ impl System {
     }
 }
 
-fn ringbolt(ways: &Ways, dir: &Path, port: u16) -> Result<(String, Vec<OsString>), PerfError> {
-    let binary = binary(ways.ringbolt.as_deref())?;
-    let version = Command::new(&binary).arg("--version").output();
-    let version = version.map_err(system(format!("running {}", binary.display())))?;
-    let about = String::from_utf8_lossy(&version.stdout).trim().to_owned();
-    let mut line = vec![binary.into(), "broker".into(), "--listen".into()];
-    line.push(format!("127.0.0.1:{port}").into());
-    line.extend(["--data".into(), dir.join("data").into()]);
-    if let Some(shards) = ways.shards {
-        line.extend(["--shards".into(), shards.to_string().into()]);
+/// Whether a node accepts connections, and serves clients beside so many others.
+fn knows(address: &str, nodes: usize) -> Result<(), PerfError> {
+    let mut client = connect(address)?;
+    if nodes == 1 {
+        return Ok(());
     }
-    Ok((format!("{about}, as it comes"), line))
+    let request = MetadataRequest { topics: Some(Vec::new().into()), ..Default::default() };
+    match client.call(&request)?.brokers.len() {
+        known if known == nodes => Ok(()),
+        known => Err(PerfError::Broker(format!("{address} knows {known} of {nodes} nodes"))),
+    }
+}
+
+/// Drives a system at its maximum until its rate stands still: a Java machine compiles what is used often, and
+/// a new file system knows no free blocks yet. `second` does so for a second, and answers the rate.
+pub fn warm_up(mut second: impl FnMut() -> Result<f64, PerfError>) -> Result<(), PerfError> {
+    let mut rates: Vec<f64> = Vec::new();
+    while rates.len() < WARM_SECONDS_MAX {
+        rates.push(second()?);
+        let newest = &rates[rates.len().saturating_sub(WARM_SECONDS)..];
+        let spread = Spread::of(newest).expect("one was added");
+        if newest.len() == WARM_SECONDS && spread.max - spread.min < spread.max * WARM_SHARE {
+            break;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

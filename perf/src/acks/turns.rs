@@ -6,30 +6,22 @@ use std::time::Duration;
 use net::client::Client;
 
 use super::promise::Promise;
-use super::system::System;
+use super::system::{System, warm_up};
 use crate::error::PerfError;
 use crate::histogram::Encoded;
 use crate::latency::Latencies;
 use crate::machine::Noise;
 use crate::produce::{Acks, LoadArgs, Measured, measure};
 use crate::recording::{Point, Recording, Turn};
-use crate::summary::Spread;
 use crate::template::now;
 use crate::topic::{self, Topic};
 use crate::units::{self, Rate};
-
-/// A system is warm when this many seconds in a row were equally fast …
-const WARM_SECONDS: usize = 3;
-/// … to within this share of the fastest …
-const WARM_SHARE: f64 = 0.07;
-/// … or after this many.
-const WARM_SECONDS_MAX: usize = 25;
 
 /// What is measured, on what, and what has been found so far.
 pub struct Bench {
     /// What is written.
     pub load: LoadArgs,
-    /// Who takes it.
+    /// The system that takes it.
     pub systems: Vec<System>,
     /// Processes of all of them.
     pub subjects: Vec<u32>,
@@ -42,21 +34,12 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// Drives a system at its maximum until its rate stands still: a Java machine compiles what is
-    /// used often, and a new file system knows no free blocks yet.
+    /// Warms a system up, and goes once through every promise.
     pub fn warm_up(&self, system: usize) -> Result<(), PerfError> {
         let load = LoadArgs { seconds: Duration::from_secs(1), ..self.load.clone() };
         let answered = self.promises.iter().find(|promise| promise.acks != Acks::None);
         let promise = answered.unwrap_or(&self.promises[0]);
-        let mut rates: Vec<f64> = Vec::new();
-        while rates.len() < WARM_SECONDS_MAX {
-            rates.push(self.drive(&load, system, promise, Rate::Max)?.rate());
-            let newest = &rates[rates.len().saturating_sub(WARM_SECONDS)..];
-            let spread = Spread::of(newest).expect("one was added");
-            if newest.len() == WARM_SECONDS && spread.max - spread.min < spread.max * WARM_SHARE {
-                break;
-            }
-        }
+        warm_up(|| Ok(self.drive(&load, system, promise, Rate::Max)?.rate()))?;
         self.promises
             .iter()
             .try_for_each(|promise| self.drive(&load, system, promise, Rate::Max).map(drop))
@@ -71,9 +54,19 @@ impl Bench {
         rate: Rate,
     ) -> Result<String, PerfError> {
         let promise = self.promises[promise];
+        // Turns without flushes leave gigabytes in memory, and every flush waits for what the device is given of
+        // them, whoever wrote them. The others have that beside them, as brokers that run for long have.
+        if promise.flushed {
+            nix::unistd::sync();
+        }
+        let before = self.systems[system].scrape()?;
         let noise = Noise::watch(&self.subjects);
         let measured = self.drive(&self.load, system, &promise, rate)?;
         let noise = noise.since();
+        let stages = match (before, self.systems[system].scrape()?) {
+            (Some(before), Some(after)) => after.since(&before),
+            _ => Vec::new(),
+        };
         measured.verify()?;
         let outcome = &measured.outcome;
         let requests = outcome.done.max(1) as f64;
@@ -93,6 +86,7 @@ impl Bench {
             broker_micros: outcome.cost.cpu.map(micros),
             client_micros: micros(outcome.client),
             broker_calls: outcome.cost.calls.map(|calls| calls as f64 / requests),
+            stages,
             acknowledged: (promise.acks != Acks::None).then(|| Encoded::new(answers)),
             consumed: measured.delivered.as_ref().map(|d| Encoded::new(&d.latencies)),
             seconds: outcome.seconds.all(),

@@ -90,6 +90,7 @@ fn load(args: &Args, topic: &Topic) -> Result<Timings, PerfError> {
         warm_up: Duration::from_millis(200),
         arrivals: Arrivals::Uniform,
         seed: 1,
+        read_committed: false,
     };
     let measured = measure(&load, topic, Rate::PerSecond(args.rate), Acks::All, false, &[])?;
     measured.verify()?;

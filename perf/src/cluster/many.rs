@@ -20,7 +20,7 @@ use crate::{machine, row, units};
 const TARGET_BACK: Duration = Duration::from_secs(10);
 /// The broker that is restarted.
 const RESTARTED: i32 = 3;
-/// Who is asked meanwhile.
+/// The broker that is asked meanwhile.
 const WITNESS: i32 = 1;
 /// How long a broker may take to be back.
 const PATIENCE: Duration = Duration::from_secs(180);

@@ -82,7 +82,7 @@ fn move_once(
     topic: &Topic,
     way: Way,
 ) -> Result<((Instant, Instant), Acked), PerfError> {
-    // Whoever asks is not the one that ends.
+    // The one that is asked is not the one that ends.
     let mut client = nodes.connect(BROKERS[0])?;
     let before = leader_of(&mut client, topic)?;
     let mut client = nodes.connect(other_than(before))?;

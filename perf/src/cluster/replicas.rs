@@ -83,6 +83,7 @@ fn measure_one(
         warm_up: Duration::ZERO,
         arrivals: Arrivals::Uniform,
         seed: 1,
+        read_committed: false,
     };
     let cpu = |id: i32| {
         let pid = nodes.pid(id).ok_or_else(|| PerfError::Broker(format!("{id} has ended")))?;

@@ -85,6 +85,7 @@ fn load(args: &Args, side: &Side) -> Result<Timings, PerfError> {
         warm_up: Duration::from_millis(200),
         arrivals: Arrivals::Uniform,
         seed: 1,
+        read_committed: false,
     };
     let measured = measure(&load, &side.topic, Rate::PerSecond(args.rate), Acks::All, false, &[])?;
     measured.verify()?;

@@ -25,9 +25,9 @@ const TIMEOUT_MS: i32 = 60_000;
 /// One partition as a broker tells it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Who leads; -1: nobody.
+    /// The leader; -1: none.
     pub leader: i32,
-    /// Who is in sync.
+    /// The replicas in sync.
     pub isr: Vec<i32>,
 }
 

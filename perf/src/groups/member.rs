@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use net::client::Client;
 use net::wire::ErrorCode;
-use net::wire::find_coordinator::{FindCoordinatorRequest, GROUP};
+use net::wire::find_coordinator::GROUP;
 use net::wire::heartbeat::HeartbeatRequest;
 use net::wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use net::wire::leave_group::{LeaveGroupRequest, MemberIdentity};
@@ -14,6 +14,7 @@ use net::wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 
 use super::share::{assigned, assignment, round_robin, subscription};
 use crate::broker::{self, Target};
+use crate::coordinator;
 use crate::error::{PerfError, accepted};
 use crate::topic::Topic;
 
@@ -21,7 +22,7 @@ use crate::topic::Topic;
 const SESSION_MS: i32 = 600_000;
 /// How long a rebalance waits for each; less than an answer may take.
 const REBALANCE_MS: i32 = 25_000;
-/// How long a coordinator may take to be found.
+/// How long a coordinator may not be ready.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// What all members speak.
 const PROTOCOL: &str = "perf";
@@ -40,32 +41,8 @@ pub struct Group {
 impl Group {
     /// Finds its coordinator.
     pub fn find(target: &Target, name: &str, topic: &Topic) -> Result<Arc<Group>, PerfError> {
-        let (mut client, begun) = (target.connect()?, Instant::now());
-        loop {
-            let keys = [name];
-            let request = FindCoordinatorRequest {
-                key: name,
-                key_type: GROUP,
-                coordinator_keys: (&keys).into(),
-            };
-            // Version 4 and those after it have a list.
-            let version = client.versions().highest::<FindCoordinatorRequest<'_>>()?;
-            let found = client.call_in(&request, version)?;
-            let one = found.coordinators.first();
-            let (error, host, port) = match &one {
-                Some(one) => (one.error_code, &one.host, one.port),
-                None => (found.error_code, &found.host, found.port),
-            };
-            if error == ErrorCode::None {
-                let coordinator = format!("{host}:{port}");
-                let (name, topic) = (name.to_owned(), topic.clone());
-                return Ok(Arc::new(Group { name, topic, coordinator }));
-            }
-            if begun.elapsed() > PATIENCE {
-                accepted(format!("finding the coordinator of {name}"), error)?;
-            }
-            thread::sleep(Duration::from_millis(5));
-        }
+        let coordinator = coordinator::find(&mut target.connect()?, GROUP, name)?;
+        Ok(Arc::new(Group { name: name.to_owned(), topic: topic.clone(), coordinator }))
     }
 
     /// A connection to its coordinator.
@@ -82,7 +59,7 @@ pub struct Member {
     pub id: String,
     /// The generation that it joined last; -1 before.
     pub generation: i32,
-    /// Who is in that, if it leads.
+    /// The members of that, if it leads.
     followers: Vec<String>,
 }
 

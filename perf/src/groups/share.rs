@@ -1,4 +1,4 @@
-//! Who gets which partitions, and the bytes in which consumers of the classic protocol say so
+//! Which member gets which partitions, and the bytes in which consumers of the classic protocol say so
 //! (Kafka's `ConsumerProtocol`, version 0). The broker does not look into them.
 
 /// A subscription to `topic`. Another `round` makes other bytes: whoever joins again with them

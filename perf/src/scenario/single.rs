@@ -92,6 +92,7 @@ fn load(args: &Args) -> LoadArgs {
         warm_up: Duration::from_millis(500),
         arrivals: Arrivals::Poisson,
         seed: 1,
+        read_committed: false,
     }
 }
 

@@ -138,7 +138,7 @@ impl Leader {
         }
     }
 
-    /// Who should be in sync: members that are not too late, and whoever has caught up.
+    /// The replicas that should be in sync: members that are not too late, and whoever has caught up.
     fn wanted(&self, now: Instant) -> BTreeSet<BrokerId> {
         let stays = |id: &BrokerId| match self.peers.get(id) {
             Some(peer) => {
@@ -163,9 +163,6 @@ impl Leader {
     }
 
     pub(super) fn isr_deadline(&self) -> Option<Instant> {
-        if self.spent {
-            return Some(self.quiet_until.unwrap_or(Instant::ZERO));
-        }
         match self.proposal.as_ref().map(|proposal| proposal.stage) {
             Some(Stage::Asked | Stage::Voiding | Stage::Outdated) => return None,
             Some(Stage::Again(at) | Stage::Void(at)) => return Some(at),

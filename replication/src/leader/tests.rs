@@ -131,7 +131,6 @@ fn a_replica_under_steady_load_is_not_late_while_it_keeps_up() {
     let due = two.deadline().expect("it lacks something");
     assert!(due > last && due <= last.after(ReplicationConfig::default().lag_max));
     let asked = two.ask(due).expect("it fetches no more");
-    let Ask::AlterIsr(asked) = asked else { panic!("{asked:?}") };
     assert_eq!(asked.isr, [(ME, None)]);
     assert_eq!(two.deadline(), None, "one at a time");
 }

@@ -17,7 +17,7 @@ pub(super) const NEWCOMERS_MAX: usize = 256;
 /// forgets producers only after days, and then any sequence must do.
 pub(super) const NEWCOMER_AGE_MAX: Duration = Duration::from_secs(600);
 
-/// Who came to one partition.
+/// The new producers of one partition.
 #[derive(Default)]
 pub(super) struct Newcomers(VecDeque<Newcomer>);
 

@@ -60,7 +60,6 @@ impl<E: Env> Partition<E> {
     /// of one stream in their order.
     pub fn on_replica_fetch(&self, fetch: &ReplicaFetch) -> Result<Verdict, FetchFault> {
         let partition = &self.0;
-        partition.notice_given_up();
         let now = partition.env.now();
         let verdict = partition.view(|replica, view| match replica.leader_mut() {
             Some(leader) => leader.on_fetch(fetch, view, now),
@@ -90,13 +89,11 @@ impl<E: Env> Partition<E> {
         // Another term may have begun meanwhile.
         self.may_show(replica, epoch)?;
         let chunk = read.map_err(|error| self.fault(&error))?;
-        self.0.lead_with(|leader| leader.on_shown(chunk.next));
         Ok(chunk)
     }
 
     /// Whether a replica that believes in this term may read.
     pub fn may_show(&self, replica: BrokerId, epoch: LeaderEpoch) -> Result<(), FetchFault> {
-        self.0.notice_given_up();
         let known = self.0.replica.borrow();
         let leader = known.leader().ok_or(FetchFault::NotLeader)?;
         if leader.epoch() != epoch {
@@ -138,7 +135,6 @@ impl<E: Env> Partition<E> {
     pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
         let partition = &self.0;
         let _turn = partition.turn.take().await;
-        partition.notice_given_up();
         let (epoch, answer) = (delivery.leader_epoch, &delivery.answer);
         let step = partition.view(|replica, view| replica.on_answer(epoch, answer, view));
         let accepted = match step {
@@ -186,7 +182,6 @@ impl<E: Env> Partition<E> {
             appending = self.0.append_replicated(bytes);
         }
         let end = self.log().end();
-        self.0.known_end.set(end);
         match appending {
             Appending::Done => {
                 self.0.follow_with(|follower| {
@@ -216,7 +211,6 @@ impl<E: Env> Partition<E> {
 
     fn truncated(&self, cut: Result<(), engine::log::TruncateError>) -> Accepted {
         let (start, end) = (self.log().start(), self.log().end());
-        self.0.known_end.set(end);
         let pause = self.0.follow_with(|follower| {
             follower.on_truncated(start, end);
             if cut.is_err() { follower.on_not_appended() } else { Duration::ZERO }

@@ -50,10 +50,10 @@ pub(super) struct End {
 /// The batch is not known to become durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Lost {
-    /// It will not: the device was full or failed, or the log was closed.
+    /// It will not: the device failed, or the log was closed.
     #[error("the batch was given up before it was durable")]
     GivenUp,
-    /// This broker stopped leading. Whoever leads now may have the batch or not.
+    /// This broker stopped leading. The next leader may have the batch or not.
     #[error("the leadership ended before the batch was durable; it may become so yet")]
     NotLeader,
 }
@@ -66,7 +66,7 @@ impl Commit {
 
     /// Waits until everything below `end`, which was appended before this was taken, is committed.
     pub async fn reach(&self, end: Offset) -> Result<(), Lost> {
-        // What is written is not given up any more, and the high watermark will be this batch's.
+        // The high watermark is this batch's.
         self.reach_written(end).await?;
         self.high_watermark.reach(end.value()).await.map_err(|_| self.lost())
     }
@@ -106,7 +106,7 @@ impl Ticket {
                     let (Err(Lost::NotLeader), Some(next)) = (reached, next) else {
                         return reached;
                     };
-                    // The watch of the time when it was appended knows if it was given up.
+                    // The watch of the time when it was appended knows if it was taken back.
                     commit = Commit { written: commit.written, ..next };
                 }
             }

@@ -16,7 +16,7 @@ use engine::time::Instant;
 use engine::wait::{Watch, any};
 use futures_lite::future;
 use replication::Partition;
-use replication::ask::{AnswerPart, Ask, FetchFault, IsrAnswer, Outcome};
+use replication::ask::{AnswerPart, FetchFault, IsrAnswer, Outcome};
 use replication::config::ReplicationConfig;
 use replication::fetcher::Fetcher;
 use replication::partition::{Accepted, Notices};
@@ -231,12 +231,6 @@ fn ask(shared: &Rc<Shared>, life: &Rc<Life>, partition: &Partition<SimEnv>) {
     let (shared, partition, id, epoch) = (shared.clone(), partition.clone(), life.id, life.epoch);
     life.env.spawn(Queue::Background, async move {
         shared.pause(shared.random.between(100, 3_000)).await;
-        let asked = match asked {
-            Ask::AlterIsr(asked) => asked,
-            Ask::NewTerm { leader_epoch } => {
-                return shared.controller.borrow_mut().new_term(PART, leader_epoch);
-            }
-        };
         let member = shared.controller.borrow().members[&id];
         let answer = match member.epoch == epoch && !member.fenced {
             true => shared.controller.borrow_mut().alter_isr(id, PART, &asked),

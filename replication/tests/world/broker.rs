@@ -81,7 +81,6 @@ impl Broker {
             let entries = part.log.read(at(read.from), budget);
             budget -= entries.len();
             let next = read.from.plus(entries.len() as u64);
-            leader.on_shown(next);
             if stream.on_read(&read, next, head) {
                 let base = at(read.from);
                 let records = (!entries.is_empty()).then_some(Records { base, entries });
@@ -228,7 +227,7 @@ impl World {
         let Some(leader) = state.replica.leader_mut() else { return Ok(()) };
         // Every third is acks=1: it is appended whatever the ISR.
         let acks = if value.is_multiple_of(3) && !self.calm { Acks::Leader } else { Acks::All };
-        if leader.is_spent() || leader.admit(acks).is_err() {
+        if leader.admit(acks).is_err() {
             return Ok(());
         }
         let (epoch, offset) = (leader.epoch(), state.log.end());
@@ -263,33 +262,6 @@ impl World {
             }
             Role::Standby => {}
         }
-        self.settle(id, part)
-    }
-
-    /// The log gives up batches: the device is full.
-    pub fn give_up(&mut self, id: BrokerId, part: TopicPartition) -> Checked {
-        let broker = self.brokers.get_mut(&id).expect("exists");
-        if !broker.works() {
-            return Ok(());
-        }
-        let Some(state) = broker.parts.get_mut(&part) else { return Ok(()) };
-        if state.cutting.is_some() || state.log.durable == state.log.end() {
-            return Ok(());
-        }
-        let to = self.random.between(state.log.durable, state.log.end() - 1);
-        state.log.truncate_to(to);
-        state.tickets.retain(|(_, offset, _)| *offset < to);
-        let to = Offset::new(to);
-        if let Some(leader) = state.replica.leader_mut() {
-            leader.on_given_up(to);
-        }
-        if let Some(follower) = state.replica.follower_mut() {
-            follower.on_given_up(to);
-            let leader = follower.leader();
-            let standing = follower.standing(part, &state.log.view());
-            broker.fetchers.get_mut(&leader).expect("it follows").place(standing);
-        }
-        state.told = state.told.min(at(to));
         self.settle(id, part)
     }
 

@@ -26,7 +26,7 @@ pub struct State {
 }
 
 pub struct Controller {
-    /// Who of several is elected.
+    /// Which of several is elected.
     luck: Random,
     pub members: BTreeMap<BrokerId, Member>,
     pub parts: BTreeMap<TopicPartition, State>,
@@ -116,7 +116,7 @@ impl Controller {
         }
     }
 
-    /// Whoever leaves while too few stay remains eligible (KIP-966), unless its disk is empty.
+    /// A replica that leaves while too few stay remains eligible (KIP-966), unless its disk is empty.
     fn set_isr(&mut self, part: TopicPartition, isr: Vec<BrokerId>, empty: Option<BrokerId>) {
         let state = self.parts.get_mut(&part).expect("exists");
         let needed = state.min_in_sync.min(state.current.replicas.len());
@@ -206,14 +206,5 @@ impl Controller {
         self.publish(part);
         let partition_epoch = self.parts[&part].current.partition_epoch;
         IsrAnswer::Accepted { partition_epoch, isr }
-    }
-
-    /// Somebody other than the present leader, if there is one (a spent term, a rebalance).
-    pub fn new_term(&mut self, part: TopicPartition, epoch: LeaderEpoch) {
-        let current = &self.parts[&part].current;
-        if current.leader_epoch == epoch {
-            let leader = current.leader;
-            self.elect(part, leader);
-        }
     }
 }

@@ -11,7 +11,7 @@ use engine::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
 use engine::time::Instant;
-use replication::ask::{AlterIsr, AnswerPart, Ask, FetchAsk, IsrAnswer};
+use replication::ask::{AlterIsr, AnswerPart, FetchAsk, IsrAnswer};
 use replication::config::ReplicationConfig;
 use replication::fetcher::{Delivery, Fetcher};
 use replication::mutant::Mutant;
@@ -88,7 +88,7 @@ pub enum Letter {
         from: BrokerId,
         epoch: BrokerEpoch,
         part: TopicPartition,
-        ask: Ask,
+        ask: AlterIsr,
         ghost: bool,
     },
     Answer {
@@ -111,7 +111,6 @@ pub struct Faults {
     pub cut: u64,
     pub pause: u64,
     pub fence: u64,
-    pub give_up: u64,
     pub delete: u64,
     pub replace: u64,
     pub elect: u64,
@@ -126,7 +125,6 @@ impl Faults {
         cut: 0,
         pause: 0,
         fence: 0,
-        give_up: 0,
         delete: 0,
         replace: 0,
         elect: 0,
@@ -135,12 +133,11 @@ impl Faults {
 
     pub const USUAL: Faults = Faults {
         crash: 8,
-        blackout: 3,
+        blackout: 8,
         wipe: 2,
         cut: 10,
         pause: 5,
         fence: 6,
-        give_up: 4,
         delete: 3,
         replace: 10,
         elect: 10,
@@ -159,7 +156,6 @@ impl Faults {
             cut: some(self.cut),
             pause: some(self.pause),
             fence: some(self.fence),
-            give_up: some(self.give_up),
             delete: some(self.delete),
             replace: some(self.replace),
             elect: some(self.elect),
@@ -174,6 +170,8 @@ pub struct World {
     /// How much is produced, and how soon followers carry answers out, in quarters.
     pub busy: u64,
     pub eager: u64,
+    /// How slow the devices are.
+    pub slow: u64,
     pub now: Instant,
     pub config: ReplicationConfig,
     pub brokers: BTreeMap<BrokerId, Broker>,
@@ -223,15 +221,17 @@ impl World {
             ..ReplicationConfig::default()
         };
         let (busy, eager) = (random.between(1, 4), random.between(1, 4));
-        let (eager, faults) = match random.below(7) {
-            0 | 1 => (1, Faults { elect: 25, fence: 15, pause: 15, cut: 2, ..Faults::NONE }),
-            2 => (eager, Faults { replace: 40, fence: 20, elect: 8, cut: 4, ..Faults::NONE }),
-            _ => (eager, Faults::USUAL.mixed(&random)),
+        let (eager, slow, faults) = match random.below(7) {
+            0 | 1 => (1, 0, Faults { elect: 25, fence: 15, pause: 15, cut: 2, ..Faults::NONE }),
+            2 => (eager, 0, Faults { replace: 40, fence: 20, elect: 8, cut: 4, ..Faults::NONE }),
+            6 => (eager, 15, Faults::USUAL.mixed(&random)),
+            _ => (eager, 0, Faults::USUAL.mixed(&random)),
         };
         let mut world = World {
             random,
             busy,
             eager,
+            slow,
             now: Instant::from_nanos(1_000_000_000),
             config,
             brokers: BTreeMap::new(),
@@ -309,6 +309,9 @@ impl World {
             0..=1 if self.calm && self.random.chance(9, 10) => self.tick(id),
             0..=1 if !self.calm && !self.random.chance(self.busy, 4) => self.tick(id),
             0..=1 => self.with_one(|part| part.replica.leader().is_some(), Self::produce),
+            2..=4 if self.slow > 0 && !self.calm && self.random.chance(self.slow, 16) => {
+                self.tick(id)
+            }
             2..=4 => self.with_one(|part| part.log.durable < part.log.end(), Self::persist),
             5..=8 => self.deliver(),
             9..=11 => self.answer(),
@@ -387,9 +390,6 @@ impl World {
         }
         if self.chance(faults.fence) {
             self.controller.fence(id);
-        }
-        if self.chance(faults.give_up) {
-            self.give_up(id, part)?;
         }
         if self.chance(faults.delete) {
             self.delete(id, part);
@@ -708,23 +708,16 @@ impl World {
         from: BrokerId,
         epoch: BrokerEpoch,
         part: TopicPartition,
-        ask: Ask,
+        asked: AlterIsr,
         ghost: bool,
         loses: bool,
     ) {
-        let asked = match ask {
-            Ask::NewTerm { leader_epoch } => {
-                self.controller.new_term(part, leader_epoch);
-                return;
-            }
-            Ask::AlterIsr(asked) => asked,
-        };
         let (term, attempt) = (asked.leader_epoch, asked.attempt);
         let answer = match loses && !ghost {
             true => {
                 if self.random.chance(2, 3) {
-                    let ask = Ask::AlterIsr(asked);
-                    self.letters.push(Letter::Ask { from, epoch, part, ask, ghost: true });
+                    let ghost = Letter::Ask { from, epoch, part, ask: asked, ghost: true };
+                    self.letters.push(ghost);
                 }
                 IsrAnswer::Unknown
             }

@@ -117,7 +117,7 @@ public class ClusterJava {
                 "linger.ms", 5,
                 "request.timeout.ms", 2_000,
                 "delivery.timeout.ms", 120_000,
-                "max.block.ms", 10_000,
+                "max.block.ms", 120_000,
                 "reconnect.backoff.max.ms", 500),
             new StringSerializer(),
             new StringSerializer());

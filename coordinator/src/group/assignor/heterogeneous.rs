@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::ids::{PartitionIndex, TopicId};
 
-use super::{Consumer, Partitions, by_id, count, give, take, unassigned};
+use super::{Consumer, Partitions, Subscribed, by_id, count, give, take, unassigned};
 
 /// Rounds of levelling over all topics. Where subscriptions overlap without being equal, levelling
 /// one topic may unbalance another; each round about halves what is uneven (as in Kafka's
@@ -14,14 +14,14 @@ const ROUNDS_MAX: usize = 16;
 /// Makes `owned`, what members keep, whole and as even as subscriptions allow.
 pub(super) fn assign(
     members: &[Consumer<'_>],
-    subscribed: &[BTreeSet<TopicId>],
+    subscribed: &[Subscribed],
     topics: &BTreeMap<TopicId, i32>,
     owned: &mut [Partitions],
 ) {
     // Subscribers of each topic, in the order of ids.
     let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for at in by_id(members) {
-        for topic in &subscribed[at] {
+        for topic in subscribed[at].iter() {
             subscribers.entry(*topic).or_default().push(at);
         }
     }

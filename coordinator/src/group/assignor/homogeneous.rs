@@ -1,17 +1,17 @@
 //! The uniform assignor where everybody is subscribed to the same.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use engine::ids::TopicId;
 
-use super::{Consumer, Partitions, by_id, count, give, take, unassigned};
+use super::{Consumer, Partitions, Subscribed, by_id, count, give, take, unassigned};
 
 /// Makes `owned`, what members keep, whole and even. Kafka hands the odd partitions to whichever
 /// members come first; here to those that have one too many already, so that nothing moves only to
 /// make room for the order.
 pub(super) fn assign(
     members: &[Consumer<'_>],
-    subscribed: &[BTreeSet<TopicId>],
+    subscribed: &[Subscribed],
     topics: &BTreeMap<TopicId, i32>,
     owned: &mut [Partitions],
 ) {

@@ -1,16 +1,16 @@
 //! The range assignor.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use engine::ids::{PartitionIndex, TopicId};
 
-use super::{Consumer, Partitions};
+use super::{Consumer, Partitions, Subscribed};
 
 /// Deals each topic in ranges to its subscribers, in one order for all topics: static members by
 /// instance id, so that one that comes back has the same ranges, then the others by id.
 pub(super) fn assign(
     members: &[Consumer<'_>],
-    subscribed: &[BTreeSet<TopicId>],
+    subscribed: &[Subscribed],
     topics: &BTreeMap<TopicId, i32>,
 ) -> Vec<Partitions> {
     let mut order: Vec<usize> = (0..members.len()).collect();
@@ -20,7 +20,7 @@ pub(super) fn assign(
     });
     let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for at in order {
-        for topic in &subscribed[at] {
+        for topic in subscribed[at].iter() {
             subscribers.entry(*topic).or_default().push(at);
         }
     }

@@ -121,7 +121,7 @@ impl Live {
                 let mut generation = self.generation(may_skip.then_some(&*id));
                 generation.skip_assignment = may_skip && leads;
                 if !may_skip {
-                    // Who does not know that it may leave the assignments alone must not lead.
+                    // A client that does not know to leave the assignments alone must not lead.
                     generation.leader = led.as_deref().unwrap_or_default().into();
                 }
                 let member = self.members.member_mut(&id).expect("it is a member");

@@ -62,7 +62,7 @@ pub fn session(millis: i32) -> Duration {
 }
 
 impl Member {
-    /// Who joins.
+    /// The member that joins.
     pub fn new(join: Join, from: Token) -> Member {
         Member {
             instance: join.instance,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Most such ids that one group keeps. Who comes back later than so many others is not known any
+/// Most such ids that one group keeps. A member that comes back later than so many others is not known any
 /// more, and asks for another id.
 pub const PENDING_IDS_MAX: usize = 1_000;
 

@@ -216,7 +216,7 @@ impl Live {
             self.remove(id);
             return self.complete_if_all_joined(desk);
         }
-        // Who waits for an answer need not say that it lives; its session begins anew with it.
+        // A member that waits for an answer need not say that it lives; its session begins anew with it.
         if self.members.get(id).is_none_or(|member| member.is_excused()) {
             return;
         }

@@ -17,7 +17,7 @@ pub const SUBSCRIBED_MAX: usize = 100_000;
 pub struct Topics {
     /// How many they are.
     count: usize,
-    /// Of their names. Who makes two subscriptions that share one deceives its own group.
+    /// Of their names. A client that makes two subscriptions share one deceives its own group.
     hash: u64,
 }
 

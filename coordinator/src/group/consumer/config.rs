@@ -1,7 +1,5 @@
 //! What consumer groups go by. `net` fills it from the operator's settings.
 
-use std::time::Duration;
-
 use super::mutant::Mutant;
 use super::times::Bounds;
 use crate::group::assignor::Assignor;
@@ -66,7 +64,3 @@ impl Default for ConsumerConfig {
         }
     }
 }
-
-/// Least time between two looks for new topics that regular expressions stand for: they cost time
-/// in proportion to all topics. Kafka's `REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`.
-pub const PATTERN_PAUSE: Duration = Duration::from_secs(10);

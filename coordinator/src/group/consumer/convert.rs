@@ -20,7 +20,7 @@ pub struct ClassicGroup {
     pub generation: i32,
     /// The protocol (an assignor's name) that its members agreed on, if they did yet.
     pub protocol: Option<String>,
-    /// Who assigns; of one that was a consumer group until now, who will.
+    /// The member that assigns; of a group that was a consumer group until now, the one that will.
     pub leader: Option<String>,
     /// Its members, by id.
     pub members: Vec<ClassicConsumer>,

@@ -81,7 +81,7 @@ impl ConsumerGroup {
                 client_id: value.client_id.clone(),
                 client_host: value.client_host.clone(),
                 epoch: current.epoch,
-                topics: value.topics.clone(),
+                topics: (*value.topics).clone(),
                 pattern: value.pattern.as_deref().map(String::from),
                 is_classic: value.classic.is_some(),
                 assignment: current.partitions(),

@@ -1,12 +1,15 @@
 //! A decision in the making: the group as it will be when the records so far are applied.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::convert::ClassicGroup;
+use super::names::GROUP_NAMES_MAX;
+use super::patterns::{Amount, Found};
 use super::records::{Change, Current, GroupValue, MemberValue, PatternValue};
 use super::soft::Soft;
 use super::topics::{Topics, UNKNOWN};
-use super::{ConsumerConfig, ConsumerGroup, Fault, Mutant, Record, Times, patterns};
+use super::{ConsumerConfig, ConsumerGroup, Fault, Mutant, Record, Times};
 use crate::group::assignor::Partitions;
 use crate::machine::Moment;
 
@@ -19,6 +22,8 @@ pub struct Scene<'a> {
     pub times: Times,
     /// The topics of the cluster.
     pub topics: &'a dyn Topics,
+    /// How much its regular expressions may be.
+    pub patterns_max: Amount,
     /// The moment.
     pub at: Moment,
 }
@@ -113,65 +118,55 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Looks for the topics of patterns that are new or that may stand for others by now.
-    /// Whether the present topics are now taken into account.
-    fn resolve_patterns(&mut self, soft: &mut Soft) -> bool {
-        let (version, now) = (self.scene.topics.version(), self.scene.at.now);
-        let rested = |at| now.since(at) >= super::config::PATTERN_PAUSE;
-        let again = soft.topics_version != Some(version) && soft.patterns_at.is_none_or(rested);
-        let mut used: Vec<Rc<str>> =
-            self.group().members().filter_map(|(_, m)| m.pattern.clone()).collect();
-        used.sort_unstable();
-        used.dedup();
-        soft.compiled.retain(|text, _| used.contains(text));
-        let has_none = used.is_empty();
+    /// Takes over what is known of the patterns that members use, as far as there is room.
+    fn resolve_patterns(&mut self, soft: &mut Soft) {
+        let patterns = self.group().members().filter_map(|(_, member)| member.pattern.clone());
+        let used: BTreeSet<Rc<str>> = patterns.collect();
         for text in used {
+            let Some(Found { version, topics: Ok(topics) }) = self.scene.topics.matching(&text)
+            else {
+                continue;
+            };
             let before = self.group().patterns.get(&text).cloned();
-            if before.is_some() && !again {
+            let is_known =
+                |before: &Rc<PatternValue>| before.version >= version || before.topics == topics;
+            if before.as_ref().is_some_and(is_known) {
                 continue;
             }
-            let compiled = match soft.compiled.get(&text) {
-                Some(compiled) => compiled,
-                None => match patterns::compile(&text) {
-                    Ok(compiled) => soft.compiled.entry(text.clone()).or_insert(compiled),
-                    // It was checked when it came; a release that can do less finds nothing.
-                    Err(error) => {
-                        tracing::warn!(group = %self.name, %text, %error, "not an expression");
-                        continue;
-                    }
-                },
-            };
-            let topics = patterns::resolve(compiled, self.scene.topics);
-            if before.is_none_or(|before| before.topics != topics) {
-                let value = PatternValue { topics, version, resolved: self.scene.at.wall };
-                self.put(Change::Pattern(text, Some(Rc::new(value))));
+            let (most, now) = (self.scene.patterns_max, self.group().patterns());
+            let names = now.names - before.as_ref().map_or(0, |before| before.topics.len());
+            let patterns = now.patterns + usize::from(before.is_none());
+            if patterns > most.patterns || names + topics.len() > most.names {
+                // A member that brings a new one is told.
+                if before.is_some() {
+                    tracing::warn!(group = %self.name, %text, names = topics.len(), ?most,
+                        "there is no room for all that a regular expression stands for");
+                }
+                continue;
             }
+            let value = PatternValue { topics, version, resolved: self.scene.at.wall };
+            self.put(Change::Pattern(text, Some(Rc::new(value))));
         }
-        if again {
-            soft.patterns_at = Some(now);
-        }
-        again || has_none
+        soft.patterns = self.group().patterns();
     }
 
     /// Begins a new epoch if `bump` says so or the topics are others than the present epoch knows,
     /// and makes a new target if the present one is of an older epoch and has stood long enough.
     pub(super) fn advance(&mut self, soft: &mut Soft, bump: bool) {
-        let version = self.scene.topics.version();
-        if bump || soft.topics_version != Some(version) {
-            let is_current = self.resolve_patterns(soft);
+        let seen = Some((self.scene.topics.changed(), self.scene.topics.looks()));
+        if bump || soft.topics_seen != seen {
+            self.resolve_patterns(soft);
             let hash = self.group().hash_of_topics(self.scene.topics);
             if bump || hash != self.group().topics_hash {
                 let value = GroupValue::next(self.group(), hash, self.scene.at.wall);
                 self.put(Change::Group(Some(value)));
             }
-            if is_current {
-                soft.topics_version = Some(version);
-            }
+            soft.topics_seen = seen;
         }
         let rested = |at| self.scene.at.now.since(at) >= self.scene.times.assignment_interval;
         let is_old = self.group().epoch() > self.group().target_epoch();
         let is_due = soft.assigned_at.is_none_or(rested);
-        // Whoever brings more than the log can hold is told so itself, and not those who come by
+        // A member that brings more than the log can hold is told so itself, and not those who come by
         // when the target is due.
         if !is_old || !(is_due || (bump && self.may_be_too_large())) {
             return;
@@ -219,20 +214,35 @@ impl<'a> Draft<'a> {
         changes.iter().map(|change| record(change).bytes()).sum()
     }
 
-    /// Refuses what the log cannot hold in one batch. Nothing of it is to be kept then.
-    pub(super) fn check_size(&self, soft: &mut Soft) -> Result<(), Fault> {
+    /// Whether members have come to name more topics than they may together.
+    fn names_too_much(&self) -> bool {
+        let names = |group: &ConsumerGroup| group.names();
+        let is_member = |change: &Change| matches!(change, Change::Member(_, Some(_)));
+        self.changes.iter().any(is_member)
+            && names(self.group()) > self.before.map_or(0, names).max(GROUP_NAMES_MAX)
+    }
+
+    /// Refuses what the log cannot hold in one batch, more topics than members may name, and a `pattern` that a member brings if there
+    /// was no room for it. Nothing of it is to be kept then.
+    pub(super) fn check_size(&self, soft: &mut Soft, pattern: Option<&str>) -> Result<(), Fault> {
         let most = self.scene.config.records_bytes_max;
-        if !self.is_too_large && self.bytes(&self.changes) <= most {
+        let fault = if pattern.is_some_and(|text| !self.group().patterns.contains_key(text)) {
+            Fault::TooManyPatterns
+        } else if self.names_too_much() {
+            Fault::TooManyTopics
+        } else if self.is_too_large || self.bytes(&self.changes) > most {
+            Fault::GroupTooLarge
+        } else {
             return Ok(());
-        }
-        tracing::warn!(group = %self.name, most, "a member wants more than a batch holds");
+        };
+        tracing::warn!(group = %self.name, %fault, "what a member wants is refused");
         // What was looked at has to be looked at again, and whoever was to go is still there.
-        (soft.topics_version, soft.assigned_at) = (None, None);
+        soft.look_again(self.before);
         let forgets = self.scene.config.mutant == Some(Mutant::RefusedPlaceForgotten);
         if let Some(group) = self.before.filter(|_| !forgets) {
             soft.watch_again(group, &self.scene.times, self.scene.at.now);
         }
-        Err(Fault::GroupTooLarge)
+        Err(fault)
     }
 
     /// Leads a member one step towards its target. `owned` is what it says that it has; `None` if
@@ -266,12 +276,13 @@ impl<'a> Draft<'a> {
     pub(super) fn settle(mut self, soft: &mut Soft, out: &mut Effects) {
         if !self.downgrade(soft, out) {
             let hash = match self.scene.topics.version() {
-                // Before anybody has asked in this term. Who asks first looks again.
+                // Before anybody has asked in this term. The first to ask looks again.
                 UNKNOWN => self.group().topics_hash,
                 _ => self.group().hash_of_topics(self.scene.topics),
             };
             let value = GroupValue::next(self.group(), hash, self.scene.at.wall);
             self.put(Change::Group(Some(value)));
+            soft.patterns = self.group().patterns();
         }
         self.finish(out);
     }

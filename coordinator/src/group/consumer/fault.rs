@@ -1,5 +1,8 @@
 //! Why a consumer group does not do what it is asked.
 
+use super::names::GROUP_NAMES_MAX;
+use super::patterns::{GROUP_MAX, MACHINE_MAX};
+
 /// The names are Kafka's errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
@@ -42,6 +45,22 @@ pub enum Fault {
     /// INVALID_REGULAR_EXPRESSION.
     #[error("not a regular expression: {0}")]
     InvalidRegularExpression(String),
+    /// INVALID_REGULAR_EXPRESSION: there is no room for it.
+    #[error(
+        "no room for another regular expression: a group may use {}, which stand for up to {} \
+         topics, and many groups share a limit of {} and {}",
+        GROUP_MAX.patterns, GROUP_MAX.names, MACHINE_MAX.patterns, MACHINE_MAX.names
+    )]
+    TooManyPatterns,
+    /// INVALID_REQUEST: the members of the group would name too many different topics.
+    #[error(
+        "the members of a group may name up to {GROUP_NAMES_MAX} topics, equal lists counted once"
+    )]
+    TooManyTopics,
+    /// COORDINATOR_NOT_AVAILABLE: nobody has looked yet what the regular expression stands for among
+    /// the present topics. The asker does, and asks again ([`super::patterns`]).
+    #[error("it is not known yet what the regular expression stands for")]
+    PatternUnknown,
     /// GROUP_MAX_SIZE_REACHED: no room for another member.
     #[error("the group is full")]
     GroupMaxSizeReached,

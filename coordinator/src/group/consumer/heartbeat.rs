@@ -11,7 +11,6 @@ use super::draft::Draft;
 use super::records::{Change, Current, MemberState, MemberValue};
 use super::{
     AWAY_EPOCH, ConsumerGroup, Effects, Fault, JOIN_EPOCH, LEAVE_EPOCH, Mutant, Scene, Soft,
-    patterns,
 };
 use crate::group::assignor::{Assignor, Partitions};
 
@@ -155,7 +154,10 @@ fn join_or_stay(
     };
     let known = draft.group().member(predecessor.as_ref().unwrap_or(&id)).cloned();
     let member = merge(known.as_deref(), beat);
-    check_pattern(draft.group(), soft, &member)?;
+    let brought = member.pattern.clone().filter(|_| beat.pattern.is_some());
+    if let Some(text) = &brought {
+        check_pattern(draft.group(), scene, text)?;
+    }
 
     if let Some(old) = &predecessor {
         replace(&mut draft, soft, old, &id);
@@ -165,10 +167,10 @@ fn join_or_stay(
     draft.advance(soft, bump);
     let Some(after) = draft.reconcile(soft, &id, beat.owned.as_ref()) else {
         // Nothing of this is kept, so what was looked at has to be looked at again.
-        (soft.topics_version, soft.assigned_at) = (None, None);
+        soft.look_again(group);
         return Err(Fault::FencedMemberEpoch { epoch: before.epoch, received: beat.epoch });
     };
-    draft.check_size(soft)?;
+    draft.check_size(soft, brought.as_deref())?;
     let member = draft.group().member(&id).cloned().expect("it was just put there");
     soft.watch(&id, &member, &scene.times, scene.at.now);
 
@@ -186,17 +188,16 @@ fn join_or_stay(
 
 /// Refuses an expression before anything else is decided, so that a member with a good one is
 /// never told of another's.
-fn check_pattern(
-    group: &ConsumerGroup,
-    soft: &mut Soft,
-    member: &MemberValue,
-) -> Result<(), Fault> {
-    let Some(text) = &member.pattern else { return Ok(()) };
-    if !group.patterns.contains_key(text) && !soft.compiled.contains_key(text) {
-        let compiled = patterns::compile(text).map_err(Fault::InvalidRegularExpression)?;
-        soft.compiled.insert(text.clone(), compiled);
+fn check_pattern(group: &ConsumerGroup, scene: Scene<'_>, text: &str) -> Result<(), Fault> {
+    if group.patterns.contains_key(text) {
+        return Ok(());
     }
-    Ok(())
+    match scene.topics.matching(text) {
+        Some(found) if found.version >= scene.topics.changed() => {
+            found.topics.map(|_| ()).map_err(Fault::InvalidRegularExpression)
+        }
+        _ => Err(Fault::PatternUnknown),
+    }
 }
 
 /// The present state of a member that says that it is one.

@@ -19,7 +19,7 @@ pub enum Mutant {
     SessionsNotTakenUp,
     /// A member that arrives at its target keeps its old epoch.
     EpochNotBumped,
-    /// Who has left goes on to be among those that the target assignment is made for.
+    /// A member that has left goes on to be among those that the target assignment is made for.
     LeaversAssigned,
     /// A static member that comes back is given what it had without writing that down
     /// (KAFKA-10284).

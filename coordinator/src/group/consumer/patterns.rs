@@ -1,10 +1,16 @@
 //! Subscriptions by regular expression (KIP-848, in RE2's syntax, which the `regex` crate shares).
+//!
+//! To compare an expression with the names of all topics may take seconds. So a group never does
+//! that itself: it takes over what was found elsewhere ([`Topics::matching`](super::topics::Topics::matching)). A member that brings
+//! an expression of which nothing is known is told so ([`super::Fault::PatternUnknown`]); whoever
+//! asked for it does a [`Search`] and asks again. When topics come, all expressions in use are looked
+//! for anew, each once, however many groups use it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
-
-use super::topics::Topics;
 
 /// Most memory that one compiled expression may take, in bytes. What a client may write is longer
 /// than that quickly: `(a{1000}){1000}`.
@@ -13,8 +19,77 @@ pub const COMPILED_BYTES_MAX: usize = 128 << 10;
 /// Longest expression, in bytes; it is part of a key in the log.
 pub const PATTERN_BYTES_MAX: usize = 4096;
 
+/// Bytes of names that a search looks at in one step, and one name more: a hundred names of topics. The
+/// worst expression takes milliseconds for one of those, and longer for what is not a topic's name.
+const STEP_BYTES_MAX: usize = 25_000;
+
+/// Least time between two looks for new topics that expressions stand for. Kafka's
+/// `REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`.
+pub const LOOK_PAUSE: Duration = Duration::from_secs(10);
+
+/// So many expressions, and names that they stand for together.
+#[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
+pub struct Amount {
+    /// Expressions.
+    pub patterns: usize,
+    /// Names of topics, each as often as an expression stands for it.
+    pub names: usize,
+}
+
+/// Most that one group may use. All of it is looked at when a member joins.
+pub const GROUP_MAX: Amount = Amount { patterns: 20, names: 50_000 };
+
+/// Most that the groups of one partition of `__consumer_offsets` may use.
+pub const MACHINE_MAX: Amount = Amount { patterns: 1_000, names: 1_000_000 };
+
+/// The topics that an expression stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    /// The version of the topics in which it was looked for ([`super::topics::Topics::version`]).
+    pub version: i64,
+    /// Their names; or why it is no expression.
+    pub topics: Result<Arc<BTreeSet<String>>, String>,
+}
+
+/// A search for the names that an expression stands for, step by step.
+#[derive(Debug)]
+pub struct Search {
+    pattern: Regex,
+    names: BTreeSet<String>,
+    /// How many names were looked at.
+    seen: usize,
+}
+
+impl Search {
+    /// Has looked at nothing yet. The error says in words why this is no expression.
+    pub fn new(text: &str) -> Result<Search, String> {
+        Ok(Search { pattern: compile(text)?, names: BTreeSet::new(), seen: 0 })
+    }
+
+    /// Looks at some more of these names, which are the same at each step. Whether those were all.
+    pub fn step<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> bool {
+        let mut left = STEP_BYTES_MAX;
+        for name in names.skip(self.seen) {
+            if left == 0 {
+                return false;
+            }
+            self.seen += 1;
+            left = left.saturating_sub(name.len().max(1));
+            if self.pattern.is_match(name) {
+                self.names.insert(name.to_owned());
+            }
+        }
+        true
+    }
+
+    /// The names that were found.
+    pub fn into_names(self) -> Arc<BTreeSet<String>> {
+        Arc::new(self.names)
+    }
+}
+
 /// Compiles an expression that has to match whole names. The error says in words what is wrong.
-pub fn compile(text: &str) -> Result<Regex, String> {
+fn compile(text: &str) -> Result<Regex, String> {
     if text.len() > PATTERN_BYTES_MAX {
         return Err(format!("longer than {PATTERN_BYTES_MAX} bytes"));
     }
@@ -24,11 +99,6 @@ pub fn compile(text: &str) -> Result<Regex, String> {
     };
     // By itself first: what is wrong only without the frame, such as `a)(b`, is wrong.
     build(text).and_then(|_| build(&format!(r"\A(?:{text})\z"))).map_err(|error| error.to_string())
-}
-
-/// The names that an expression stands for, of all that there are.
-pub fn resolve(compiled: &Regex, topics: &dyn Topics) -> BTreeSet<String> {
-    topics.names().filter(|name| compiled.is_match(name)).map(String::from).collect()
 }
 
 #[cfg(test)]
@@ -48,6 +118,16 @@ mod tests {
         assert!(!matches("a|b", "ab"));
         assert!(matches(r"[a-z]+\d", "x9"));
         assert!(matches("(?i)FOO", "foo"));
+    }
+
+    #[test]
+    fn a_step_is_as_long_as_its_names() {
+        let names = ["a".repeat(STEP_BYTES_MAX), "b".into(), "a".into()];
+        let mut search = Search::new("a+").expect("valid");
+        assert!(!search.step(names.iter().map(String::as_str)));
+        assert_eq!(search.seen, 1);
+        assert!(search.step(names.iter().map(String::as_str)));
+        assert_eq!(search.into_names().len(), 2);
     }
 
     #[test]

@@ -9,11 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{PartitionIndex, TopicId};
 use engine::time::Timestamp;
 
 use super::bytes::{BytesError, Reader, Writer};
+use super::names::Names;
 use crate::group::assignor::Partitions;
 
 /// What a record takes in a batch beyond its key and value, in bytes; more than it does.
@@ -85,7 +87,7 @@ pub struct MemberValue {
     /// Where it connects from.
     pub client_host: String,
     /// The topics that it is subscribed to, by name.
-    pub topics: BTreeSet<String>,
+    pub topics: Names,
     /// The same by a regular expression; never empty.
     pub pattern: Option<Rc<str>>,
     /// How long it may take to give up partitions, in milliseconds.
@@ -159,8 +161,8 @@ impl MemberState {
 /// The topics that a regular expression stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PatternValue {
-    /// Their names.
-    pub topics: BTreeSet<String>,
+    /// Their names; shared by groups that use the same expression.
+    pub topics: Arc<BTreeSet<String>>,
     /// The version of the image that they were looked for in.
     pub version: i64,
     /// When they were.
@@ -500,7 +502,7 @@ impl PatternValue {
     fn load(bytes: &[u8]) -> Result<PatternValue, BytesError> {
         let mut value = Reader::flexible(bytes, VERSION)?;
         let read = PatternValue {
-            topics: value.list(1, |topic| topic.string().map(String::from))?,
+            topics: Arc::new(value.list(1, |topic| topic.string().map(String::from))?),
             version: value.i64()?,
             resolved: Timestamp(value.i64()?),
         };

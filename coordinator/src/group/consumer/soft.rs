@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::time::Instant;
-use regex::Regex;
 
+use super::patterns::Amount;
 use super::records::{Current, MemberState, MemberValue};
 use super::{ConsumerConfig, ConsumerGroup, Mutant, Times};
 
@@ -29,14 +29,13 @@ pub(super) enum Alarm {
 pub struct Soft {
     by_time: BTreeSet<(Instant, Alarm, Rc<str>)>,
     by_alarm: BTreeMap<(Rc<str>, Alarm), Instant>,
-    /// The version of the topics that the group's epoch takes into account.
-    pub(super) topics_version: Option<i64>,
-    /// When patterns were last looked for.
-    pub(super) patterns_at: Option<Instant>,
+    /// The state that the group's epoch takes into account: when topics last changed, and how often it was
+    /// looked what patterns stand for.
+    pub(super) topics_seen: Option<(i64, u64)>,
     /// When the target was last made.
     pub(super) assigned_at: Option<Instant>,
-    /// Expressions that members use, compiled.
-    pub(super) compiled: BTreeMap<Rc<str>, Regex>,
+    /// The expressions that members use.
+    pub(super) patterns: Amount,
 }
 
 impl Soft {
@@ -52,6 +51,7 @@ impl Soft {
         if config.mutant == Some(Mutant::SessionsNotTakenUp) {
             return;
         }
+        self.patterns = group.patterns();
         for (id, member) in group.members() {
             self.watch(id, member, times, now);
             self.watch_revocation(id, member, &group.current(id), config, now);
@@ -69,6 +69,12 @@ impl Soft {
         }
     }
 
+    /// A decision comes to nothing that had looked at topics for the group.
+    pub(super) fn look_again(&mut self, group: Option<&ConsumerGroup>) {
+        (self.topics_seen, self.assigned_at) = (None, None);
+        self.patterns = group.map(ConsumerGroup::patterns).unwrap_or_default();
+    }
+
     /// A decision comes to nothing that had stopped watching members: they are watched again.
     pub(super) fn watch_again(&mut self, group: &ConsumerGroup, times: &Times, now: Instant) {
         for (id, member) in group.members() {
@@ -76,6 +82,11 @@ impl Soft {
                 self.watch(id, member, times, now);
             }
         }
+    }
+
+    /// The regular expressions that members use.
+    pub fn patterns(&self) -> Amount {
+        self.patterns
     }
 
     /// When [`super::expiry::expire`] wants to be called next.

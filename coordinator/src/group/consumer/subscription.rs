@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use engine::ids::TopicId;
 
+use super::names::Names;
 use super::records::{Change, MemberValue};
 use super::topics::Topics;
 use super::{ConsumerConfig, ConsumerGroup, Mutant};
@@ -22,17 +23,28 @@ impl ConsumerGroup {
     /// stands for none.
     pub(super) fn wanted(&self, member: &MemberValue, topics: &dyn Topics) -> BTreeSet<TopicId> {
         let resolved = member.pattern.as_ref().and_then(|text| self.patterns.get(text));
-        let by_pattern = resolved.iter().flat_map(|pattern| &pattern.topics);
+        let by_pattern = resolved.iter().flat_map(|pattern| pattern.topics.iter());
         let names = member.topics.iter().chain(by_pattern);
         names.filter_map(|name| topics.by_name(name)).map(|(id, _)| id).collect()
     }
 
     /// The topics that anybody wants and that exist, in order of their names.
     pub(super) fn wanted_by_any(&self, topics: &dyn Topics) -> Vec<(TopicId, i32)> {
-        let patterns = self.patterns.values().flat_map(|pattern| &pattern.topics);
-        let names = self.members.values().flat_map(|member| &member.topics).chain(patterns);
-        let names: BTreeSet<&str> = names.map(String::as_str).collect();
-        names.into_iter().filter_map(|name| topics.by_name(name)).collect()
+        let patterns = self.patterns.values().flat_map(|pattern| pattern.topics.iter());
+        let names = self.lists().into_iter().flat_map(|list| list.iter()).chain(patterns);
+        let exists = |name: &String| Some((name.clone(), topics.by_name(name)?));
+        names.filter_map(exists).collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// The lists of names that members bring, each list once.
+    fn lists(&self) -> BTreeSet<&Names> {
+        self.members.values().map(|member| &member.topics).collect()
+    }
+
+    /// How many names there are in these lists; [`GROUP_NAMES_MAX`](super::names::GROUP_NAMES_MAX)
+    /// bounds it.
+    pub(super) fn names(&self) -> usize {
+        self.lists().into_iter().map(|list| list.len()).sum()
     }
 
     /// A hash of the topics that anybody wants and that exist, with their partitions. Compared
@@ -75,12 +87,19 @@ impl ConsumerGroup {
         }
         let nothing = MemberValue::nothing();
         let of = |id: &Rc<str>| self.members.get(id).map_or(&nothing, |member| &**member);
-        let wanted: Vec<BTreeSet<TopicId>> = if config.mutant == Some(Mutant::LeaversAssigned) {
-            let all: BTreeSet<TopicId> =
-                self.members.values().flat_map(|member| self.wanted(member, topics)).collect();
-            vec![all; ids.len()]
+        let wanted: Vec<Rc<BTreeSet<TopicId>>> = if config.mutant == Some(Mutant::LeaversAssigned) {
+            let all = self.members.values().flat_map(|member| self.wanted(member, topics));
+            let all = Rc::new(all.collect());
+            ids.iter().map(|_| Rc::clone(&all)).collect()
         } else {
-            ids.iter().map(|id| self.wanted(of(id), topics)).collect()
+            // Many members may want many topics, and mostly they want the same.
+            let mut known = BTreeMap::new();
+            let wanted = ids.iter().map(|id| {
+                let member = of(id);
+                let wanted = known.entry((&member.topics, &member.pattern));
+                wanted.or_insert_with(|| Rc::new(self.wanted(member, topics))).clone()
+            });
+            wanted.collect()
         };
         let before: Vec<Rc<Partitions>> = ids.iter().map(|id| self.target(id)).collect();
         let consumers: Vec<Consumer<'_>> = (ids.iter().zip(&wanted).zip(&before))
@@ -91,11 +110,7 @@ impl ConsumerGroup {
                 before,
             })
             .collect();
-        let sizes: BTreeMap<TopicId, i32> = wanted
-            .iter()
-            .flatten()
-            .filter_map(|id| Some((*id, topics.by_name(topics.name(*id)?)?.1)))
-            .collect();
+        let sizes: BTreeMap<TopicId, i32> = self.wanted_by_any(topics).into_iter().collect();
 
         let target = self.assignor(config).assign(&consumers, &sizes);
         let mut changes = Vec::new();
@@ -117,7 +132,7 @@ impl MemberValue {
             rack: None,
             client_id: String::new(),
             client_host: String::new(),
-            topics: BTreeSet::new(),
+            topics: Names::default(),
             pattern: None,
             rebalance_ms: -1,
             assignor: None,

@@ -1,10 +1,12 @@
 //! The topics of the cluster, and the settings of groups, as groups look at them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use engine::ids::TopicId;
 
+use super::patterns::Found;
 use super::times::Own;
 use crate::image::Image;
 
@@ -12,6 +14,10 @@ use crate::image::Image;
 pub trait Topics {
     /// Grows whenever anything changes.
     fn version(&self) -> i64;
+    /// The version in which a topic last came, grew or went.
+    fn changed(&self) -> i64 {
+        self.version()
+    }
     /// The topic of this name: its identity and how many partitions it has.
     fn by_name(&self, name: &str) -> Option<(TopicId, i32)>;
     /// The name of the topic with this identity.
@@ -20,12 +26,30 @@ pub trait Topics {
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
     /// What a group goes by instead of the broker's settings.
     fn own(&self, group: &str) -> Own;
+    /// The topics that a regular expression stands for, as far as somebody has looked.
+    fn matching(&self, _pattern: &str) -> Option<Found> {
+        None
+    }
+    /// How often somebody has looked for all of them.
+    fn looks(&self) -> u64 {
+        0
+    }
 }
+
+/// The topics that were found, by expression.
+pub type Matches = BTreeMap<Arc<str>, Found>;
 
 /// The topics as whoever asks sees them. Shared, and crosses lanes; the newest that a machine was
 /// shown is the one that it goes by. By default nothing is known.
 #[derive(Clone, Default)]
-pub struct View(Option<Arc<dyn Topics + Send + Sync>>);
+pub struct View {
+    topics: Option<Arc<dyn Topics + Send + Sync>>,
+    /// Of the last look for all regular expressions in use.
+    matches: Arc<Matches>,
+    looks: u64,
+    /// Of the one that somebody brings along.
+    brought: Option<(Arc<str>, Found)>,
+}
 
 /// The version of a view in which nothing is known.
 pub const UNKNOWN: i64 = -1;
@@ -33,7 +57,28 @@ pub const UNKNOWN: i64 = -1;
 impl View {
     /// What is seen through `topics`, whose version is not negative.
     pub fn new(topics: Arc<dyn Topics + Send + Sync>) -> View {
-        View(Some(topics))
+        View { topics: Some(topics), ..View::default() }
+    }
+
+    /// The same, and what a regular expression was found to stand for.
+    pub fn with(self, pattern: Arc<str>, found: Found) -> View {
+        View { brought: Some((pattern, found)), ..self }
+    }
+
+    /// Takes over what somebody brings along, in place of what was brought before.
+    pub(crate) fn take_brought(&mut self, from: &mut View) {
+        self.brought = from.brought.take();
+    }
+
+    /// Sees what `newer` shows. What is known of regular expressions stays.
+    pub(crate) fn see(&mut self, newer: View) {
+        self.topics = newer.topics;
+    }
+
+    /// Somebody has looked for all regular expressions in use.
+    pub(crate) fn on_look(&mut self, matches: Arc<Matches>) {
+        self.matches = matches;
+        self.looks += 1;
     }
 }
 
@@ -45,32 +90,49 @@ impl fmt::Debug for View {
 
 impl Topics for View {
     fn version(&self) -> i64 {
-        self.0.as_ref().map_or(UNKNOWN, |topics| topics.version())
+        self.topics.as_ref().map_or(UNKNOWN, |topics| topics.version())
+    }
+
+    fn changed(&self) -> i64 {
+        self.topics.as_ref().map_or(UNKNOWN, |topics| topics.changed())
     }
 
     fn by_name(&self, name: &str) -> Option<(TopicId, i32)> {
-        self.0.as_ref()?.by_name(name)
+        self.topics.as_ref()?.by_name(name)
     }
 
     fn name(&self, id: TopicId) -> Option<&str> {
-        self.0.as_ref()?.name(id)
+        self.topics.as_ref()?.name(id)
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        match &self.0 {
+        match &self.topics {
             Some(topics) => topics.names(),
             None => Box::new(std::iter::empty()),
         }
     }
 
     fn own(&self, group: &str) -> Own {
-        self.0.as_ref().map(|topics| topics.own(group)).unwrap_or_default()
+        self.topics.as_ref().map(|topics| topics.own(group)).unwrap_or_default()
+    }
+
+    fn matching(&self, pattern: &str) -> Option<Found> {
+        let brought = self.brought.as_ref().filter(|(text, _)| **text == *pattern);
+        brought.map(|(_, found)| found).or_else(|| self.matches.get(pattern)).cloned()
+    }
+
+    fn looks(&self) -> u64 {
+        self.looks
     }
 }
 
 impl Topics for Image {
     fn version(&self) -> i64 {
         self.offset().to_wire()
+    }
+
+    fn changed(&self) -> i64 {
+        self.cluster().topics_changed().to_wire()
     }
 
     fn by_name(&self, name: &str) -> Option<(TopicId, i32)> {

@@ -7,6 +7,7 @@ use crate::group::classic::desk::Desk;
 use crate::group::consumer::ConsumerGroup;
 use crate::group::consumer::topics::{Topics, View};
 use crate::group::mutant::Mutant;
+use crate::group::offsets::sweep::TOMBSTONE_BYTES;
 use crate::group::records::bytes::STRING_BYTES_MAX;
 use crate::group::records::{OffsetKey, OffsetValue, Record};
 use crate::group::request::{CommitOffsets, DeleteOffsets, GroupFault, Outcomes, Reply, expiry};
@@ -53,7 +54,7 @@ fn admit<'h>(
     request: &CommitOffsets,
 ) -> Result<Option<&'h ConsumerGroup>, GroupFault> {
     match (hard.groups.get(&request.group), live) {
-        // Who uses no membership needs no group beforehand.
+        // A client without membership needs no group beforehand.
         (None, _) if request.generation < 0 => Ok(None),
         (None, _) => Err(GroupFault::GroupIdNotFound),
         (Some(Group::Consumer(group)), _) => {
@@ -124,12 +125,14 @@ fn is_too_long(metadata: &str, max: usize) -> bool {
         || (metadata.len() > max && metadata.encode_utf16().count() > max)
 }
 
-/// Decides which offsets are forgotten at a user's wish.
+/// Decides which offsets are forgotten at a user's wish. Where that takes more than `room` bytes of
+/// records, the first of them are, and the client asks again.
 pub(in crate::group) fn delete(
     hard: &Hard,
     live: Option<&Live>,
     request: DeleteOffsets,
     records: &mut Vec<Record>,
+    mut room: usize,
 ) -> Result<Vec<Outcomes>, GroupFault> {
     let group = hard.groups.get(&request.group).ok_or(GroupFault::GroupIdNotFound)?;
     if live.is_some_and(Live::refuses_delete) {
@@ -144,6 +147,8 @@ pub(in crate::group) fn delete(
         let fault = subscribed.then_some(GroupFault::GroupSubscribedToTopic);
         for &partition in &partitions {
             if !subscribed && hard.offsets.get(&request.group, &topic, partition).is_some() {
+                let bytes = request.group.len() + topic.len() + TOMBSTONE_BYTES;
+                room = room.checked_sub(bytes).ok_or(GroupFault::AnswerFull)?;
                 let group = request.group.clone();
                 let key = OffsetKey { group, topic: topic.clone(), partition };
                 records.push(Record::Offset(key, None));

@@ -21,7 +21,7 @@ use crate::group::{Group, Groups, Soft};
 use crate::machine::Seen;
 
 /// What a tombstone takes in the log beyond its names, in bytes; more than it does.
-const TOMBSTONE_BYTES: usize = 64;
+pub(in crate::group) const TOMBSTONE_BYTES: usize = 64;
 
 /// What is to be swept.
 #[derive(Default)]

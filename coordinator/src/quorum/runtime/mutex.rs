@@ -14,7 +14,7 @@ pub struct Lock<T> {
     waiting: RefCell<Vec<Waker>>,
 }
 
-/// Whoever has passed the door. It closes the way for others until it is dropped.
+/// A task that has passed the door. It closes the way for others until it is dropped.
 pub struct Guard<'a, T> {
     lock: &'a Lock<T>,
     /// Taken when it is dropped, before others are woken.

@@ -12,7 +12,7 @@ use openraft::async_runtime::{Oneshot, OneshotSender};
 #[derive(Debug)]
 pub struct Oneshots;
 
-/// Whoever was to send is gone.
+/// The sender is gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the sender is gone")]
 pub struct Dropped;

@@ -44,7 +44,7 @@ fn batch(base: u64, rows: &[Row]) -> Vec<u8> {
 }
 
 /// A map that was told of all of these.
-fn map_of(batches: &[&[u8]], bytes: usize) -> KeyMap {
+fn map_of(batches: &[&[u8]], bytes: usize) -> Arc<KeyMap> {
     let mut map = KeyMap::new(bytes, [5, 6], Offset::ZERO);
     let mut scratch = Scratch::default();
     for bytes in batches {
@@ -54,18 +54,18 @@ fn map_of(batches: &[&[u8]], bytes: usize) -> KeyMap {
             break;
         }
     }
-    map
+    Arc::new(map)
 }
 
 /// None was aborted.
-static NONE: LazyLock<Aborts> = LazyLock::new(Aborts::default);
+static NONE: LazyLock<Arc<Aborts>> = LazyLock::new(Arc::default);
 
-fn filter(map: &KeyMap, now: i64) -> Filter<'_> {
+fn filter(map: &Arc<KeyMap>, now: i64) -> Filter {
     Filter::new(map, &NONE, Timestamp(now), RETENTION, BTreeMap::new())
 }
 
 /// What a filter leaves of a batch, which is whole; nothing where it goes.
-fn left(filter: &mut Filter<'_>, bytes: &[u8], is_last: bool) -> Option<Vec<u8>> {
+fn left(filter: &mut Filter, bytes: &[u8], is_last: bool) -> Option<Vec<u8>> {
     let mut scratch = Scratch::default();
     let batch = Batch::first(bytes).unwrap();
     let bytes = match filter.judge(&batch, Place { is_last }, &mut scratch).unwrap() {
@@ -251,6 +251,7 @@ fn what_was_aborted_pushes_nothing_out_and_goes() {
         (map.newest(b"a"), map.newest(b"b")),
         (Some(Offset::new(100)), Some(Offset::new(91)))
     );
+    let (map, aborts) = (Arc::new(map), Arc::new(aborts));
     let round = |now| Filter::new(&map, &aborts, Timestamp(now), RETENTION, BTreeMap::new());
     let mut first = round(NOW);
     let kept = left(&mut first, &committed, false).unwrap();

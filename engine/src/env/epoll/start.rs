@@ -1,8 +1,10 @@
 //! The executor of a shard on epoll.
 
 use std::cell::Cell;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
+use std::pin::Pin;
+use std::task::Poll;
 
 use nix::sched::{sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
@@ -14,9 +16,10 @@ use crate::env::pulse::Tracked;
 use crate::env::random::Random;
 use crate::env::threads::{self, Executor, Seat, ShardOptions, Shards, StartError};
 
-/// Threads per shard for calls that may wait for a device. More than one, so that the flushes of many
-/// files share journal commits of the file system.
-const BLOCKING_THREADS: usize = 4;
+/// Threads per shard for calls that may wait for a device: two for flushes, which then share journal commits
+/// of the file system, one that begins to write back, three for long work ([`crate::log::Aside`]), and two for
+/// the journal and for what is short.
+const BLOCKING_THREADS: usize = 8;
 
 thread_local! {
     /// How often this thread has slept.
@@ -54,13 +57,16 @@ impl Executor for Runtime {
     ) -> Fut::Output {
         let pulse = seat.pulse.clone();
         pulse.begin();
-        let outcome = LocalSet::new().block_on(
-            self,
-            Tracked::new(pulse.clone(), async move {
-                // In the task, so that a panic here, too, is a panic of the shard.
-                body(EpollEnv::new(seat, random)).await
-            }),
-        );
+        let mut body = Tracked::new(pulse.clone(), async move {
+            // In the task, so that a panic here, too, is a panic of the shard.
+            body(EpollEnv::new(seat, random)).await
+        });
+        // The runtime polls it whenever any task of the shard is woken.
+        let if_woken = poll_fn(|cx| match body.is_woken(cx.waker()) {
+            true => Pin::new(&mut body).poll(cx),
+            false => Poll::Pending,
+        });
+        let outcome = LocalSet::new().block_on(self, if_woken);
         pulse.end();
         outcome
     }

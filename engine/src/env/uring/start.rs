@@ -16,8 +16,8 @@ use crate::env::threads::{self, Executor, Seat, ShardOptions, Shards, StartError
 const IO_MEMORY_BYTES: usize = 256 << 10;
 
 /// Threads per shard for the calls that io_uring has no operation for (rename, unlink, fsync of a
-/// directory …). More than one, so that the fsyncs of many directories share journal commits.
-const BLOCKING_THREADS: usize = 4;
+/// directory …), and for long work: as many as on epoll.
+const BLOCKING_THREADS: usize = 8;
 
 impl Executor for LocalExecutor {
     type Env = UringEnv;

@@ -39,6 +39,15 @@ impl EpollStream {
     }
 }
 
+impl EpollStream {
+    /// There was less than was asked for: nothing is left, and the next read need not try. What comes from
+    /// now on is an event of its own (epoll(7), edge-triggered).
+    fn note_drained(&self) {
+        let nothing = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
+        let _ = self.socket.try_io(Interest::READABLE, nothing);
+    }
+}
+
 /// Whether it is to be tried again at once, and if not now, when the socket is ready.
 fn waits(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
@@ -52,7 +61,13 @@ impl Stream for EpollStream {
         loop {
             match self.socket.try_read(into) {
                 Err(error) if waits(&error) => self.socket.readable().await?,
-                read => return read,
+                Ok(read) => {
+                    if 0 < read && read < into.len() {
+                        self.note_drained();
+                    }
+                    return Ok(read);
+                }
+                error => return error,
             }
         }
     }

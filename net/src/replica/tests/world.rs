@@ -21,8 +21,7 @@ use engine::batch::{BatchBuilder, NewRecord};
 use engine::env::sim::{End, Node, Sim, SimEnv};
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
-use engine::journal;
-use engine::log::{Limit, Shared};
+use engine::log::Limit;
 use engine::time::Timestamp;
 use engine::wait::Watch;
 use replication::Partition;
@@ -33,6 +32,7 @@ use crate::duties;
 use crate::env::sim::SimNet;
 use crate::env::{LANE_LEN_MAX, mesh};
 use crate::link::{Answer, Link};
+use crate::log_dirs::{LogDir, LogDirs};
 use crate::mesh::Ends;
 use crate::node;
 use crate::replica::follower;
@@ -138,15 +138,22 @@ impl World {
 
     /// One life of a broker's process.
     pub fn begin(&self, id: BrokerId) {
+        let options = &self.options[id.0 as usize - 1];
+        let all = options.dirs.all.iter().map(|dir| LogDir::new(&dir.path, false));
+        self.begin_with(id, LogDirs::new(all.collect()));
+    }
+
+    /// One that finds these log directories.
+    pub fn begin_with(&self, id: BrokerId, dirs: LogDirs) {
         let (machine, options) = (self.machine(id), &self.options[id.0 as usize - 1]);
+        let options = Arc::new(Options { dirs: Arc::new(dirs), ..(**options).clone() });
         let calls = mesh::<SimEnv, _>(SHARDS, LANE_LEN_MAX);
         let answers = mesh::<SimEnv, _>(SHARDS, LANE_LEN_MAX);
         let ends = calls.into_iter().zip(answers).enumerate();
         let shards: Vec<_> = ends
             .map(|(index, (calls, answers))| {
-                let shared = Shared::new(options.bounds);
                 let ends = Ends { calls, answers };
-                Shard::new(&machine.env(), index, SHARDS, options.clone(), shared, ends)
+                Shard::new(&machine.env(), index, SHARDS, options.clone(), ends)
             })
             .collect();
         let [clients, peers] =
@@ -158,7 +165,7 @@ impl World {
             .collect();
         let (decider, lives) = (self.decider.clone(), self.lives.clone());
         machine.env().spawn(Queue::Request, async move {
-            journal::recover(shards[0].env(), &shards[0].options().data).await.expect("it works");
+            node::recover(&shards[0]).await.expect("it works");
             for shard in &shards {
                 shard.prepare().await.expect("there is room");
             }
@@ -168,6 +175,10 @@ impl World {
                 shard.env().spawn(Queue::Background, node::open_own(shard.clone()));
                 shard.env().spawn(Queue::Replication, follower::run(shard.clone()));
                 shard.env().spawn(Queue::Replication, duties::carry_asks(shard.clone()));
+                let losing = shard.clone();
+                shard.env().spawn(Queue::Background, async move {
+                    node::lose_log_dirs(&losing, &|| {}).await;
+                });
             }
             lives.borrow_mut().insert(id, shards);
         });
@@ -225,6 +236,18 @@ impl World {
         let lives = self.lives.borrow();
         let shards = lives.get(&broker)?;
         shards[shards[0].owner(id)].0.partitions.opened(id)
+    }
+
+    /// Whether a broker knows that it misses no partition.
+    pub fn is_whole(&self, broker: BrokerId) -> bool {
+        let lives = self.lives.borrow();
+        lives.get(&broker).is_some_and(|shards| shards[0].options().dirs.is_whole(SHARDS))
+    }
+
+    /// The reason why a broker takes its device for failed.
+    pub fn disk_failure(&self, broker: BrokerId) -> Option<String> {
+        let lives = self.lives.borrow();
+        lives.get(&broker)?.iter().find_map(|shard| shard.0.stores.shared(0).disk.failed())
     }
 
     pub async fn sleep(&self, millis: u64) {

@@ -51,7 +51,7 @@ fn members_of_both_protocols() {
         rack: None,
         client_id: "c".into(),
         client_host: "/h".into(),
-        topics: ["a".to_owned(), "bc".to_owned()].into(),
+        topics: ["a".to_owned(), "bc".to_owned()].into_iter().collect(),
         pattern: Some("x*".into()),
         rebalance_ms: 300_000,
         assignor: Some("range".into()),
@@ -142,7 +142,7 @@ fn what_releases_before_wrote_without_epochs_is_read() {
 #[test]
 fn patterns_and_the_topics_of_old() {
     let pattern = PatternValue {
-        topics: ["a".to_owned(), "b".to_owned()].into(),
+        topics: Arc::new(["a".to_owned(), "b".to_owned()].into()),
         version: 8,
         resolved: Timestamp(9),
     };

@@ -1,0 +1,79 @@
+//! The topics that members name. Mostly all of them name the same, and often thousands: such lists are told
+//! apart by a hash, and looked through once.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Deref;
+use std::rc::Rc;
+
+/// Names that the members of one group may give together, each list counted once. A member that would
+/// have more is refused: all of them are looked at when a member joins.
+pub const GROUP_NAMES_MAX: usize = 100_000;
+
+/// Names of topics. Cheap to clone, and to compare with others.
+#[derive(Clone, Debug)]
+pub struct Names {
+    hash: u64,
+    all: Rc<BTreeSet<String>>,
+}
+
+impl FromIterator<String> for Names {
+    fn from_iter<I: IntoIterator<Item = String>>(names: I) -> Names {
+        let all: BTreeSet<String> = names.into_iter().collect();
+        let mut hasher = DefaultHasher::new();
+        all.hash(&mut hasher);
+        Names { hash: hasher.finish(), all: Rc::new(all) }
+    }
+}
+
+impl Default for Names {
+    fn default() -> Names {
+        Names::from_iter([])
+    }
+}
+
+impl Deref for Names {
+    type Target = BTreeSet<String>;
+
+    fn deref(&self) -> &BTreeSet<String> {
+        &self.all
+    }
+}
+
+impl PartialEq for Names {
+    fn eq(&self, other: &Names) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Names {}
+
+impl PartialOrd for Names {
+    fn partial_cmp(&self, other: &Names) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Names {
+    /// Any order, the same for equal lists.
+    fn cmp(&self, other: &Names) -> Ordering {
+        if Rc::ptr_eq(&self.all, &other.all) {
+            return Ordering::Equal;
+        }
+        self.hash.cmp(&other.hash).then_with(|| self.all.cmp(&other.all))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_are_equal_whatever_the_order_of_their_names() {
+        let names = |all: &[&str]| all.iter().map(|name| (*name).to_owned()).collect::<Names>();
+        assert_eq!(names(&["a", "b"]), names(&["b", "a", "a"]));
+        assert_ne!(names(&["a", "b"]), names(&["a"]));
+        assert_eq!(names(&[]), Names::default());
+    }
+}

@@ -1,0 +1,115 @@
+//! The timers of a shard, behind one timer of the runtime. That one wakes its own thread by a system call
+//! whenever a timer is set that ends before all others, which every long poll does; and most timers never
+//! end, because what they guard comes earlier.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use crate::time::Instant;
+
+/// Longest time that the runtime's timer is set to: it wakes at least so often while anybody waits.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
+
+/// All waits of a shard, by their ends.
+#[derive(Default)]
+pub(super) struct Timers {
+    waiting: RefCell<BTreeMap<(Instant, u64), Waker>>,
+    next: Cell<u64>,
+    /// When the runtime's timer ends, if it is set. It may end earlier than anybody needs.
+    set: Cell<Option<Instant>>,
+    /// Wakes the [`Keeper`], once it waits.
+    keeper: RefCell<Option<Waker>>,
+    /// Whether there is one.
+    is_kept: Cell<bool>,
+}
+
+/// One wait. Ends when it is dropped, too.
+struct Waiting<'t> {
+    timers: &'t Timers,
+    key: (Instant, u64),
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.timers.waiting.borrow_mut().remove(&self.key);
+    }
+}
+
+impl Timers {
+    /// Waits until `at`; `now` is the shard's clock.
+    pub(super) async fn wait(
+        self: &Rc<Self>,
+        at: Instant,
+        now: impl Fn() -> Instant + Copy + 'static,
+    ) {
+        if !self.is_kept.replace(true) {
+            drop(tokio::task::spawn_local(keep(Rc::downgrade(self), now)));
+        }
+        let number = self.next.get();
+        self.next.set(number + 1);
+        let waiting = Waiting { timers: self, key: (at, number) };
+        poll_fn(|cx| {
+            if now() >= at {
+                return Poll::Ready(());
+            }
+            let mut all = self.waiting.borrow_mut();
+            match all.get_mut(&waiting.key) {
+                Some(waker) => waker.clone_from(cx.waker()),
+                None => drop(all.insert(waiting.key, cx.waker().clone())),
+            }
+            drop(all);
+            if self.set.get().is_none_or(|set| at < set)
+                && let Some(keeper) = self.keeper.take()
+            {
+                keeper.wake();
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Wakes those whose time has come; when the next one's comes.
+    fn wake(&self, now: Instant) -> Option<Instant> {
+        loop {
+            let mut all = self.waiting.borrow_mut();
+            let first = all.first_entry()?;
+            let at = first.key().0;
+            if at > now {
+                return Some(at);
+            }
+            let waker = first.remove();
+            drop(all);
+            waker.wake();
+        }
+    }
+}
+
+/// Sets the runtime's timer for the next of `timers`, as long as there are any.
+async fn keep(timers: Weak<Timers>, now: impl Fn() -> Instant) {
+    let mut timer: Pin<Box<tokio::time::Sleep>> = Box::pin(tokio::time::sleep(Duration::ZERO));
+    poll_fn(|cx| {
+        let Some(timers) = timers.upgrade() else { return Poll::Ready(()) };
+        loop {
+            let at = now();
+            let next = timers.wake(at);
+            if let Some(next) = next
+                && timers.set.get().is_none_or(|set| next < set)
+            {
+                let wait = next.since(at).min(WAIT_MAX);
+                timer.as_mut().reset(tokio::time::Instant::now() + wait);
+                timers.set.set(Some(at.after(wait)));
+            }
+            if timers.set.get().is_none() || timer.as_mut().poll(cx).is_pending() {
+                *timers.keeper.borrow_mut() = Some(cx.waker().clone());
+                return Poll::Pending;
+            }
+            timers.set.set(None);
+        }
+    })
+    .await;
+}

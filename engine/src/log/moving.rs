@@ -1,0 +1,192 @@
+//! A log goes to another directory, and works nearly all the time (Kafka's AlterReplicaLogDirs, KIP-113).
+//!
+//! ```text
+//!  it works        its segments are copied to `N.moving`, again and again, until little is left
+//!  it is closed    the rest is copied and flushed; `N.moving` gets a mark, and becomes `N`
+//!  it is opened    in its new place, when the old one is gone
+//! ```
+//! Whatever ends the process, one of the two places has all of it: the old one until there is a copy with
+//! the mark ([`has_mark`]), then that one. Saved indexes are not copied; they are made again when they are
+//! needed.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use super::{Log, Shared};
+use crate::checkpoint::SLOTS;
+use crate::env::{Env, File, Open, Paged, Persist, block_of};
+use crate::ids::Offset;
+use crate::segment::{Segment, log_path};
+
+/// Says that a copy has everything, and that no other counts.
+const MARK: &str = "moved";
+/// Ends the name of a directory that is not a copy yet.
+const MOVING: &str = "moving";
+/// So much is read at a time …
+const PART_BYTES: u64 = 1 << 20;
+/// … and flushed together.
+const FLUSH_BYTES: u64 = 32 << 20;
+
+/// The path of the copy that is being made of the log that is to stand in `to`.
+pub fn unfinished(to: &Path) -> PathBuf {
+    to.with_extension(MOVING)
+}
+
+/// Whether the log in `dir` was moved there, and its old place may still exist.
+pub async fn has_mark<E: Env>(env: &E, dir: &Path) -> io::Result<bool> {
+    Ok(env.list(dir).await?.iter().any(|entry| entry.name == MARK))
+}
+
+/// The old place is gone.
+pub async fn remove_mark<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
+    match env.remove(&dir.join(MARK)).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => {
+            removed?;
+            env.sync_dir(dir).await
+        }
+    }
+}
+
+/// How far a copy is; may be looked at while it is made.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// Bytes of batches that were copied.
+    pub bytes: Cell<u64>,
+    /// Everything below this offset was.
+    pub end: Cell<u64>,
+    /// It is not wanted any more: copying ends with [`io::ErrorKind::Interrupted`].
+    pub is_cancelled: Cell<bool>,
+}
+
+/// A copy that is being made.
+pub struct Moving<E: Env> {
+    log: Log<E>,
+    to: PathBuf,
+    /// The bytes that the copy has of each segment.
+    copied: BTreeMap<Offset, (Rc<Segment<E>>, u64)>,
+    /// How often the log had been truncated.
+    truncations: u64,
+    progress: Rc<Progress>,
+}
+
+impl<E: Env> Log<E> {
+    /// Begins a copy that is to stand in `to`. Nothing may be in the way there.
+    pub async fn begin_moving(&self, to: &Path, progress: Rc<Progress>) -> io::Result<Moving<E>> {
+        // Two marks would tell nothing.
+        remove_mark(&self.0.env, &self.0.dir).await?;
+        let unfinished = unfinished(to);
+        self.0.env.create_dir(&unfinished).await?;
+        let (log, truncations) = (self.clone(), self.0.truncations());
+        Ok(Moving { log, to: unfinished, copied: BTreeMap::new(), truncations, progress })
+    }
+}
+
+impl<E: Env> Moving<E> {
+    /// Copies what the log has and the copy has not; says how many bytes that were.
+    pub async fn catch_up(&mut self) -> io::Result<u64> {
+        let inner = self.log.0.clone();
+        let (segments, end): (Vec<_>, _) = {
+            let state = inner.state.borrow();
+            (state.segments.iter().cloned().collect(), state.end)
+        };
+        let is_cut =
+            std::mem::replace(&mut self.truncations, inner.truncations()) != self.truncations;
+        let known: Vec<Offset> = self.copied.keys().copied().collect();
+        for base in known {
+            // Removed, compacted or cut: all of it is copied again, if there is still something.
+            let is_same = |one: &Rc<Segment<E>>| Rc::ptr_eq(one, &self.copied[&base].0);
+            if is_cut || !segments.iter().any(is_same) {
+                inner.env.remove(&log_path(&self.to, base)).await?;
+                let (_, bytes) = self.copied.remove(&base).expect("it is known");
+                self.progress.bytes.set(self.progress.bytes.get() - bytes);
+            }
+        }
+        let mut copied = 0;
+        for (at, segment) in segments.iter().enumerate() {
+            copied += self.copy(segment).await?;
+            let next = segments.get(at + 1).map_or(end, |next| next.base);
+            self.progress.end.set(next.value());
+        }
+        Ok(copied)
+    }
+
+    async fn copy(&mut self, segment: &Rc<Segment<E>>) -> io::Result<u64> {
+        let (env, dir) = (&self.log.0.env, &self.log.0.dir);
+        let known = self.copied.get(&segment.base).map(|(_, bytes)| *bytes);
+        let (begun, end) = (known.unwrap_or(0), segment.size.get());
+        if known == Some(end) {
+            return Ok(0);
+        }
+        let from = segment.file(env, dir)?;
+        let how = if known.is_some() { Open::Write } else { Open::Create };
+        let into = env.open_paged(&log_path(&self.to, segment.base), how)?;
+        // Also of what is not finished, so that it is removed where it is of no use.
+        self.copied.insert(segment.base, (segment.clone(), begun));
+        let (mut at, mut flushed) = (begun, begun);
+        while at < end {
+            if self.progress.is_cancelled.get() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            let part = from.read_at(at, (end - at).min(PART_BYTES) as usize).await?;
+            if part.is_empty() {
+                // It was cut meanwhile, which the next round finds out.
+                break;
+            }
+            into.put(&part, at)?;
+            into.begin_write_back();
+            at += part.len() as u64;
+            self.copied.insert(segment.base, (segment.clone(), at));
+            self.progress.bytes.set(self.progress.bytes.get() + part.len() as u64);
+            if at - flushed >= FLUSH_BYTES {
+                into.sync().await?;
+                flushed = at;
+            }
+            env.turn().await;
+        }
+        into.sync().await?;
+        Ok(at - begun)
+    }
+
+    /// Copies the rest of the log, which was closed in good order, and puts the copy in its place `to`, where
+    /// logs share `shared`. Durable when it returns. After an error there may be a copy all the same.
+    pub async fn finish(mut self, to: &Path, shared: &Shared<E>) -> io::Result<()> {
+        self.catch_up().await?;
+        let (env, dir) = (&self.log.0.env, &self.log.0.dir);
+        for slot in SLOTS {
+            copy_small(env, &dir.join(slot), &self.to.join(slot)).await?;
+        }
+        env.open(&self.to.join(MARK), Open::Create).await?.sync().await?;
+        env.sync_dir(&self.to).await?;
+        if let Some(journal) = shared.journal()
+            && let Some(name) = journal.name_of(to)
+        {
+            // It may have stood there before.
+            journal.forget(&name, Offset::MAX).await?;
+        }
+        env.rename(&self.to, to).await?;
+        for above in to.ancestors().skip(1).take(2) {
+            env.sync_dir(above).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Copies a file of a few blocks, if it is there.
+async fn copy_small<E: Env>(env: &E, from: &Path, to: &Path) -> io::Result<()> {
+    let from = match env.open(from, Open::Read).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        from => from?,
+    };
+    let len = from.len().await?;
+    let bytes = from.read_at(0, len as usize).await?;
+    let into = env.open(to, Open::Create).await?;
+    if !bytes.is_empty() {
+        into.write_at(Rc::new(block_of(env, &bytes)), 0, Persist::Written).await?;
+        into.truncate(bytes.len() as u64).await?;
+    }
+    into.sync().await
+}

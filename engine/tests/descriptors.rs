@@ -1,0 +1,73 @@
+//! A client can have a segment begun with each batch. What that takes of the process is bounded, and being
+//! out of descriptors is no end of a device.
+
+use std::path::Path;
+use std::rc::Rc;
+
+use engine::batch::{BatchBuilder, NewRecord, check_trusted};
+use engine::config::LogConfig;
+use engine::env::sim::{Fault, Node, OpKind, Sim, SimEnv};
+use engine::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+use engine::journal::{Journal, Limits};
+use engine::log::{Bounds, Log, Shared};
+use engine::time::Timestamp;
+
+async fn open(env: &SimEnv, index: i32, config: LogConfig, shared: &Shared<SimEnv>) -> Log<SimEnv> {
+    let id = TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(index) };
+    let dir = Path::new("/data").join(index.to_string());
+    Log::open(env, &dir, id, Rc::new(config), shared).await.expect("it is new").0
+}
+
+fn append(log: &Log<SimEnv>, timestamp: i64) {
+    let mut builder = BatchBuilder::new(1 << 20);
+    let value = Some(&[7; 1_000][..]);
+    let record = NewRecord { timestamp: Timestamp(timestamp), value, ..NewRecord::default() };
+    builder.push(&record).expect("it has room");
+    let batch = builder.build().expect("uncompressed");
+    log.append(&check_trusted(&batch).expect("sound"), LeaderEpoch(0)).expect("taken");
+}
+
+fn segments(node: &Node) -> usize {
+    node.disk().files().iter().filter(|path| path.ends_with(".log")).count()
+}
+
+#[test]
+fn a_segment_ends_for_its_age_when_the_one_before_has_its_name() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let config = LogConfig { segment_ms: 1, ..LogConfig::default() };
+        let log = open(&env, 0, config, &Shared::new(Bounds::default())).await;
+        (0..100).for_each(|at| append(&log, at * 10));
+        assert_eq!(segments(&node), 2);
+        log.flush().await.expect("a healthy disk");
+        append(&log, 2_000);
+        assert_eq!(segments(&node), 3);
+    })
+    .expect("it runs");
+}
+
+#[test]
+fn a_journal_waits_until_there_is_a_descriptor_for_the_volume() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let shared = Shared::new(Bounds::default());
+        let limits = Limits { part_bytes: 64 << 10, ..Limits::default() };
+        let journal = Journal::open(&env, Path::new("/data"), 0, &shared.disk, limits).await;
+        shared.set_journal(journal.expect("there is room"));
+        node.disk().fail(Fault::emfile(OpKind::SyncVolume).times(2));
+        let mut logs = Vec::new();
+        for index in 0..20 {
+            logs.push(open(&env, index, LogConfig::default(), &shared).await);
+        }
+        for _ in 0..50 {
+            logs.iter().for_each(|log| append(log, 1));
+            logs[0].flush().await.expect("the journal goes on");
+        }
+        assert!(!shared.disk.has_failed());
+    })
+    .expect("it runs");
+}

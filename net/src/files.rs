@@ -1,0 +1,80 @@
+//! Removing the files of partitions so that a crash leaves nothing that looks like a log.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use engine::env::Env;
+
+/// The name of a partition's directory while its files are being removed.
+pub(crate) fn discarded(dir: &Path) -> PathBuf {
+    dir.with_extension("discarded")
+}
+
+/// Removes the files of a partition that may come back. Whatever a crash leaves of them has another
+/// name: a log without its oldest segments would be taken for one whose records were deleted.
+pub(crate) async fn discard<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
+    let discarded = discarded(dir);
+    remove_files(env, &discarded).await?;
+    match env.rename(dir, &discarded).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        renamed => renamed?,
+    }
+    if let Some(above) = dir.parent() {
+        env.sync_dir(above).await?;
+    }
+    remove_files(env, &discarded).await
+}
+
+/// Removes a directory of files (one level deep); that it is not there is fine.
+pub(crate) async fn remove_files<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
+    let entries = match env.list(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        env.remove(&dir.join(entry.name)).await?;
+        env.turn().await;
+    }
+    env.remove_dir(dir).await
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::env::Open;
+    use engine::env::sim::{Cut, End, Side, Sim};
+
+    use super::*;
+
+    #[test]
+    fn a_crash_leaves_a_copy_whole_or_not_at_all() {
+        let dir = Path::new("/t/3");
+        let (mut whole, mut gone) = (0, 0);
+        for (seed, step) in (0..10).flat_map(|seed| (0..7).map(move |step| (seed, step))) {
+            let sim = Sim::new(seed);
+            let node = sim.node();
+            let env = node.env();
+            let made = node.run(async {
+                env.create_dir(dir).await?;
+                for name in ["0.log", "1.log", "2.log"] {
+                    env.open(&dir.join(name), Open::Create).await?;
+                }
+                for dir in ["/t/3", "/t", "/"] {
+                    env.sync_dir(Path::new(dir)).await?;
+                }
+                io::Result::Ok(())
+            });
+            made.expect("it runs").expect("a healthy disk");
+            let step = node.disk().steps() + step;
+            node.disk().cut_at(Cut { step, side: Side::After, end: End::PowerCut });
+            node.run(async { discard(&env, dir).await });
+            node.end(End::PowerCut);
+            let env = node.env();
+            match node.run(async { env.list(dir).await }).expect("it runs") {
+                Ok(entries) if entries.len() == 3 => whole += 1,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => gone += 1,
+                other => panic!("seed {seed}, step {step}: {other:?}"),
+            }
+        }
+        assert!(whole > 3 && gone > 3, "{whole} whole, {gone} gone");
+    }
+}

@@ -1,0 +1,125 @@
+//! Which names regular expressions stand for, mostly those of topics for consumer groups.
+//!
+//! Names are compared on another thread, some at a time: the worst expression takes milliseconds for
+//! each. A member that brings a new one waits for that, and nobody else does. When topics come, every
+//! expression that groups of the shard use is looked for once.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::group::consumer::patterns::{Found, LOOK_PAUSE, Search};
+use coordinator::group::consumer::topics::{Matches, Topics, View};
+use coordinator::group::request::{Reply, Request};
+use engine::env::Queue;
+use engine::time::Instant;
+use engine::wait::Turns;
+
+use crate::env::NetEnv;
+use crate::shard::Shard;
+
+/// How long the names of all topics may be compared with one expression.
+const SEARCH_MAX: Duration = Duration::from_secs(1);
+
+/// What a shard knows of its searches.
+#[derive(Default)]
+pub struct Searches {
+    /// The right to compare names.
+    steps: Turns,
+    /// The right to look for all expressions.
+    looks: Turns,
+    /// Somebody waits to do that.
+    is_due: Cell<bool>,
+    /// When it was done last.
+    last: Cell<Option<Instant>>,
+}
+
+/// Searches for the topics that an expression stands for.
+pub async fn search<E: NetEnv>(shard: &Shard<E>, text: &str) -> Found {
+    let image = shard.image();
+    let version = image.version();
+    Found { version, topics: among(shard, text, image, |image| image.names()).await }
+}
+
+/// Which of these names an expression stands for; or in words why it is none.
+pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
+    shard: &Shard<E>,
+    text: &str,
+    of: Arc<N>,
+    names: impl Fn(&N) -> Box<dyn Iterator<Item = &str> + '_> + Copy + Send + 'static,
+) -> Result<Arc<BTreeSet<String>>, String> {
+    let text = text.to_owned();
+    let (mut search, mut spent) =
+        (apart(shard, move || Search::new(&text)).await.0?, Duration::ZERO);
+    loop {
+        let of = of.clone();
+        let step = move || {
+            let is_done = search.step(names(&of));
+            (search, is_done)
+        };
+        let ((stepped, is_done), took) = apart(shard, step).await;
+        if is_done {
+            return Ok(stepped.into_names());
+        }
+        (search, spent) = (stepped, spent + took);
+        if spent > SEARCH_MAX {
+            return Err("it takes too long to compare it with all names".into());
+        }
+    }
+}
+
+/// Does one step of a search when it is its turn, and says how long it took.
+async fn apart<E: NetEnv, T: Send + 'static>(
+    shard: &Shard<E>,
+    step: impl FnOnce() -> T + Send + 'static,
+) -> (T, Duration) {
+    let env = shard.env();
+    let _turn = shard.0.searches.steps.take().await;
+    let begun = env.now();
+    let done = env.apart(step).await;
+    (done, env.now().since(begun))
+}
+
+/// Topics have come, or groups: soon, but not too often, it is looked what expressions stand for.
+pub fn look_soon<E: NetEnv>(shard: &Shard<E>) {
+    if shard.0.groups.all().is_empty() || shard.0.searches.is_due.replace(true) {
+        return;
+    }
+    let shard = shard.clone();
+    shard.env().clone().spawn(Queue::Background, async move {
+        let (env, searches) = (shard.env(), &shard.0.searches);
+        let _turn = searches.looks.take().await;
+        if let Some(last) = searches.last.get() {
+            env.sleep_until(last.after(LOOK_PAUSE)).await;
+        }
+        searches.is_due.set(false);
+        searches.last.set(Some(env.now()));
+        look(&shard).await;
+    });
+}
+
+async fn look<E: NetEnv>(shard: &Shard<E>) {
+    let (machines, view) = (shard.0.groups.all(), View::new(shard.image()));
+    let mut used = BTreeSet::new();
+    for (_, machine) in &machines {
+        // One that is not loaded yet has it looked again.
+        if let Ok(answer) = machine.request(Request::Patterns(view.clone())).await
+            && let Reply::Patterns(patterns) = answer.reply
+        {
+            used.extend(patterns);
+        }
+    }
+    if used.is_empty() {
+        return;
+    }
+    let mut matches = Matches::new();
+    for text in used {
+        let found = search(shard, &text).await;
+        matches.insert(text, found);
+    }
+    let matches = Arc::new(matches);
+    for (_, machine) in machines {
+        let _ = machine.request(Request::Matches(matches.clone())).await;
+    }
+}

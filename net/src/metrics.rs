@@ -1,0 +1,197 @@
+//! What a broker counts about itself. Each shard counts for itself, without a lock and without being
+//! asked: [`text`] adds up on the thread that answers a scrape, so that no shard is disturbed by one.
+//!
+//! Requests are timed as Kafka's `RequestMetrics` times them, by API and stage ([`Stage`]).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use coordinator::image::Image;
+use engine::histogram::{Counted, Histogram, raise};
+use engine::ids::BrokerId;
+
+use crate::api::APIS;
+
+pub mod listener;
+pub mod text;
+
+/// A part of the time that a request takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    /// From its last byte until this broker has done its own part: a Produce is appended, a Fetch is
+    /// taken in, any other request comes up for its turn (Kafka: `RequestQueueTimeMs` and
+    /// `LocalTimeMs`).
+    Local,
+    /// From there until there is an answer: a Produce is as durable as its acks ask, a Fetch has found
+    /// enough or waited long enough (Kafka: `RemoteTimeMs`).
+    Remote,
+    /// From there until the system has taken the answer (Kafka: `ResponseSendTimeMs`).
+    Send,
+}
+
+impl Stage {
+    /// All, in their order.
+    pub const ALL: [Stage; 3] = [Stage::Local, Stage::Remote, Stage::Send];
+
+    /// Its name in labels.
+    pub fn name(self) -> &'static str {
+        match self {
+            Stage::Local => "local",
+            Stage::Remote => "remote",
+            Stage::Send => "send",
+        }
+    }
+}
+
+/// Times of one API, by stage.
+type Times = [Histogram; Stage::ALL.len()];
+
+/// What one shard counts. Only its thread writes.
+#[derive(Debug)]
+pub struct ShardMetrics {
+    /// By place in [`APIS`].
+    requests: Vec<Times>,
+    /// Bytes of requests, their length prefixes not counted.
+    bytes_in: AtomicU64,
+    /// Bytes of answers.
+    bytes_out: AtomicU64,
+    /// Connections that are open.
+    connections: AtomicU64,
+    /// Memory that connections make the shard hold, in bytes.
+    held_bytes: AtomicU64,
+    /// Writes of the journals: one for each log directory.
+    journals: Mutex<Vec<Arc<Histogram>>>,
+}
+
+impl Default for ShardMetrics {
+    fn default() -> ShardMetrics {
+        ShardMetrics {
+            requests: APIS.iter().map(|_| Times::default()).collect(),
+            bytes_in: AtomicU64::new(0),
+            bytes_out: AtomicU64::new(0),
+            connections: AtomicU64::new(0),
+            held_bytes: AtomicU64::new(0),
+            journals: Mutex::default(),
+        }
+    }
+}
+
+impl ShardMetrics {
+    /// A stage of a request of this API took so long.
+    pub fn took(&self, api: i16, stage: Stage, time: Duration) {
+        // Those of other nodes are not counted.
+        if let Ok(at) = APIS.binary_search_by_key(&api, |api| api.key) {
+            self.requests[at][stage as usize].note(time);
+        }
+    }
+
+    /// A request of so many bytes has come.
+    pub fn received(&self, bytes: usize) {
+        raise(&self.bytes_in, bytes as u64);
+    }
+
+    /// An answer of so many bytes has gone.
+    pub fn sent(&self, bytes: usize) {
+        raise(&self.bytes_out, bytes as u64);
+    }
+
+    /// The shard has so many connections at the moment, and holds so many bytes for them.
+    pub fn has(&self, connections: usize, held_bytes: usize) {
+        self.connections.store(connections as u64, Ordering::Relaxed);
+        self.held_bytes.store(held_bytes as u64, Ordering::Relaxed);
+    }
+
+    /// The writes of a journal are counted here.
+    pub fn writes(&self, journal: Arc<Histogram>) {
+        self.journals.lock().unwrap_or_else(PoisonError::into_inner).push(journal);
+    }
+}
+
+/// What all shards of a broker count, and the picture of the cluster that they go by.
+#[derive(Debug)]
+pub struct Metrics {
+    /// By shard.
+    pub shards: Vec<ShardMetrics>,
+    image: Mutex<Arc<Image>>,
+}
+
+impl Metrics {
+    /// For so many shards.
+    pub fn new(shards: usize) -> Metrics {
+        let shards = (0..shards).map(|_| ShardMetrics::default()).collect();
+        Metrics { shards, image: Mutex::new(Arc::new(Image::empty())) }
+    }
+
+    /// Shard 0 goes by this picture from now on.
+    pub fn sees(&self, image: Arc<Image>) {
+        *self.image.lock().unwrap_or_else(PoisonError::into_inner) = image;
+    }
+
+    /// The picture that it goes by.
+    fn image(&self) -> Arc<Image> {
+        self.image.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn sum(&self, of: impl Fn(&ShardMetrics) -> &AtomicU64) -> u64 {
+        self.shards.iter().map(|shard| of(shard).load(Ordering::Relaxed)).sum()
+    }
+
+    /// Times by API and stage, of APIs that were asked for at all.
+    fn requests(&self) -> BTreeMap<(&'static str, Stage), Counted> {
+        let mut all = BTreeMap::new();
+        for (at, api) in APIS.iter().enumerate() {
+            for stage in Stage::ALL {
+                let mut counted = Counted::default();
+                self.shards
+                    .iter()
+                    .for_each(|shard| shard.requests[at][stage as usize].add_to(&mut counted));
+                if counted.count() > 0 {
+                    all.insert((api.name, stage), counted);
+                }
+            }
+        }
+        all
+    }
+
+    fn journal(&self) -> Counted {
+        let mut counted = Counted::default();
+        for shard in &self.shards {
+            let journals = shard.journals.lock().unwrap_or_else(PoisonError::into_inner);
+            journals.iter().for_each(|journal| journal.add_to(&mut counted));
+        }
+        counted
+    }
+}
+
+/// How the partitions are that one broker has a part in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Replicas {
+    /// Partitions that it leads.
+    pub led: u64,
+    /// Of those, how many have fewer replicas in sync than they are to have.
+    pub under_replicated: u64,
+    /// Partitions that nobody leads and of which it is to have a replica.
+    pub offline: u64,
+}
+
+impl Replicas {
+    /// Counts in the picture of the cluster.
+    pub fn of(image: &Image, me: BrokerId) -> Replicas {
+        let mut all = Replicas::default();
+        let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
+        for partition in partitions.filter(|partition| partition.replicas.contains(&me)) {
+            match partition.leader {
+                None => all.offline += 1,
+                Some(leader) if leader == me => {
+                    all.led += 1;
+                    let all_in_sync = partition.isr.len() >= partition.replicas.len();
+                    all.under_replicated += u64::from(!all_in_sync);
+                }
+                Some(_) => {}
+            }
+        }
+        all
+    }
+}

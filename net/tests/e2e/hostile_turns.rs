@@ -1,0 +1,210 @@
+//! What takes a broker long: batches of hundreds of thousands of records, records that are to be
+//! compressed anew, expressions that are compared with thousands of names. Their sender waits;
+//! nobody else does.
+
+use engine::batch::Codec;
+use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
+use net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use net::wire::create_topics::{CreateTopicsRequest, RequestTopic};
+use net::wire::describe_configs::RESOURCE_TOPIC;
+use net::wire::encode_request;
+use net::wire::heartbeat::HeartbeatRequest;
+use net::wire::list_offsets::{self, ListOffsetsRequest};
+
+use super::hostile::{MIB, connect};
+use super::hostile_answers::{create_with, find_groups};
+use super::*;
+
+/// How long a client may typically wait beside all that. A shard is one thread, and everybody's
+/// heartbeats are answered there.
+const TYPICAL_WAIT_MAX: Duration = Duration::from_millis(50);
+/// Clients that send what takes long.
+const HOSTILE: usize = 4;
+/// Partitions that one request names.
+const PARTITIONS: i32 = 8;
+
+/// Sends a heartbeat again and again, for a second; the middle one of the waits.
+fn typical_wait(client: &mut Client) -> Duration {
+    let request = HeartbeatRequest { group_id: "g", member_id: "m", ..Default::default() };
+    let mut waits: Vec<Duration> = (0..31)
+        .map(|_| {
+            std::thread::sleep(Duration::from_millis(30));
+            let begun = std::time::Instant::now();
+            client.call_in(&request, 4).expect("an answer");
+            begun.elapsed()
+        })
+        .collect();
+    waits.sort_unstable();
+    println!("{:?} typically, {:?} at most", waits[15], waits[30]);
+    waits[15]
+}
+
+/// Some clients send these frames, one after the other, for as long as the broker lives, and never
+/// read an answer.
+fn hammer(broker: &Broker, frame: impl Fn(usize) -> Vec<u8> + Clone + Send + 'static) {
+    for client in 0..HOSTILE {
+        let (mut stream, frame) = (connect(broker), frame.clone());
+        std::thread::spawn(move || {
+            let mut numbers = (client..).step_by(HOSTILE);
+            while stream.write_all(&frame(numbers.next().expect("no end"))).is_ok() {}
+        });
+    }
+}
+
+/// A Produce of one batch for each partition of a topic.
+fn produce_to_all(topic: &str, batch: &[u8]) -> Vec<u8> {
+    let records = Some(Records::Here(batch));
+    let each = (0..PARTITIONS).map(|index| produce::RequestPartition { index, records });
+    let topics =
+        [produce::RequestTopic { name: topic, partitions: each.collect(), ..Default::default() }];
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: 30_000,
+        topics: (&topics).into(),
+        ..Default::default()
+    };
+    encode_request(&request, 9, 1, Some("hostile")).into_bytes()
+}
+
+fn configure(client: &mut Client, topic: &str, settings: &[(&str, &str)]) {
+    let entries = settings.iter().map(|(name, value)| ChangedEntry {
+        name,
+        config_operation: SET,
+        value: Some(value),
+    });
+    let configs: Vec<_> = entries.collect();
+    let (resource_type, configs) = (RESOURCE_TOPIC, (&configs[..]).into());
+    let resources = [Change { resource_type, resource_name: topic, configs }];
+    let request =
+        IncrementalAlterConfigsRequest { resources: (&resources).into(), validate_only: false };
+    let response = client.call_in(&request, 1).expect("an answer");
+    assert_eq!(response.responses.first().expect("one").error_code, ErrorCode::None);
+}
+
+/// A batch of so many records with nothing in them. The last one is later than the others.
+fn empty_records(count: usize) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(16 << 20).codec(Codec::Gzip);
+    for at in 1..=count {
+        let timestamp = Timestamp(if at == count { 2 } else { 1 });
+        builder.push(&NewRecord { timestamp, ..Default::default() }).expect("it has room");
+    }
+    builder.build().expect("it compresses")
+}
+
+/// A broker, a client of it, and topic `t`.
+fn begin(data: &Path) -> (Broker, Client) {
+    let broker = Broker::start(data);
+    let mut good = broker.client();
+    create_with(&mut good, "t", PARTITIONS);
+    find_groups(&mut good);
+    (broker, good)
+}
+
+#[test]
+fn batches_of_nothing_but_records_keep_nobody_waiting() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut good) = begin(data.path());
+    let frame = produce_to_all("t", &empty_records(650_000));
+    hammer(&broker, move |_| frame.clone());
+    let wait = typical_wait(&mut good);
+    assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+}
+
+#[test]
+fn looking_for_a_time_among_them_keeps_nobody_waiting() {
+    const COUNT: usize = 650_000;
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut good) = begin(data.path());
+    let records = Some(Records::Here(&empty_records(COUNT)));
+    let partitions = [produce::RequestPartition { index: 0, records }];
+    let topics = [produce::RequestTopic {
+        name: "t",
+        partitions: (&partitions).into(),
+        ..Default::default()
+    }];
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: 30_000,
+        topics: (&topics).into(),
+        ..Default::default()
+    };
+    let response = good.call_in(&request, 9).expect("an answer");
+    let appended = response.topics.first().and_then(|topic| topic.partitions.first());
+    assert_eq!(appended.expect("one").error_code, ErrorCode::None);
+
+    let partitions = [list_offsets::RequestPartition { timestamp: 2, ..Default::default() }];
+    let topics = [list_offsets::RequestTopic { name: "t", partitions: (&partitions).into() }];
+    let request =
+        ListOffsetsRequest { replica_id: -1, topics: (&topics).into(), ..Default::default() };
+    let response = good.call_in(&request, 7).expect("an answer");
+    let found = response.topics.first().and_then(|topic| topic.partitions.first()).expect("one");
+    assert_eq!((found.error_code, found.offset), (ErrorCode::None, COUNT as i64 - 1));
+    let frame = encode_request(&request, 7, 1, Some("hostile")).into_bytes();
+    hammer(&broker, move |_| frame.clone());
+    let wait = typical_wait(&mut good);
+    assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+}
+
+#[test]
+fn records_that_are_compressed_anew_keep_nobody_waiting() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut good) = begin(data.path());
+    configure(
+        &mut good,
+        "t",
+        &[
+            ("compression.type", "gzip"),
+            ("compression.gzip.level", "9"),
+            ("max.message.bytes", "20000000"),
+        ],
+    );
+    // Text that repeats itself a little costs a codec most.
+    let mut state = 7u32;
+    let value: Vec<u8> = std::iter::repeat_with(|| {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        b"acgt"[(state >> 30) as usize]
+    })
+    .take(4 * MIB)
+    .collect();
+    let mut builder = BatchBuilder::new(8 << 20);
+    let record = NewRecord { timestamp: Timestamp(1), value: Some(&value), ..Default::default() };
+    builder.push(&record).expect("it has room");
+    let batch = builder.build().expect("it is a batch");
+    let frame = produce_to_all("t", &batch);
+    hammer(&broker, move |_| frame.clone());
+    let wait = typical_wait(&mut good);
+    assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+}
+
+#[test]
+fn expressions_that_are_hard_to_compare_keep_nobody_waiting() {
+    const TOPICS: usize = 500;
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut good) = begin(data.path());
+    let names: Vec<String> = (0..TOPICS).map(|at| format!("{}{at}", "a".repeat(240))).collect();
+    let each = names.iter().map(|name| RequestTopic {
+        name,
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    });
+    let request =
+        CreateTopicsRequest { topics: each.collect(), timeout_ms: 30_000, ..Default::default() };
+    let response = good.call_in(&request, 7).expect("an answer");
+    assert!(response.topics.iter().all(|topic| topic.error_code == ErrorCode::None));
+
+    hammer(&broker, |number| {
+        let (group, pattern) = (format!("g{number}"), format!("(a?){{250}}(.*a){{90}}b{number}"));
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: &group,
+            member_id: "somebody",
+            subscribed_topic_regex: Some(&pattern),
+            rebalance_timeout_ms: 60_000,
+            topic_partitions: Some(Default::default()),
+            ..Default::default()
+        };
+        encode_request(&request, 1, 1, Some("hostile")).into_bytes()
+    });
+    let wait = typical_wait(&mut good);
+    assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+}

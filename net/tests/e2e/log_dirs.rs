@@ -1,0 +1,137 @@
+//! A broker with two log directories: partitions are spread over them, and one can be away.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use engine::time::Timestamp;
+use net::client::Client;
+use net::wire::ErrorCode;
+use net::wire::alter_replica_log_dirs::{
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, RequestDir, RequestTopic,
+};
+use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use nix::sys::signal::Signal;
+
+use super::{Broker, create, fetch_all, offer, produce};
+
+/// By directory: what is wrong with it, and the topics there.
+fn describe(client: &mut Client) -> BTreeMap<String, (ErrorCode, Vec<String>)> {
+    let answer = client.call_in(&DescribeLogDirsRequest { topics: None }, 4).expect("an answer");
+    let response: &DescribeLogDirsResponse<'_> = &answer;
+    let each = response.results.iter().map(|dir| {
+        let topics = dir.topics.iter().map(|topic| topic.name.to_string());
+        let name = Path::new(&*dir.log_dir).file_name().expect("a name").to_string_lossy();
+        (name.into_owned(), (dir.error_code, topics.collect()))
+    });
+    each.collect()
+}
+
+/// Asks for a partition to go to a directory.
+fn send_to(client: &mut Client, path: &Path, name: &str) -> ErrorCode {
+    let partitions = [0];
+    let topics = [RequestTopic { name, partitions: (&partitions).into() }];
+    let path = path.to_str().expect("its name is text");
+    let dirs = [RequestDir { path, topics: (&topics).into() }];
+    let request = AlterReplicaLogDirsRequest { dirs: (&dirs).into() };
+    let answer = client.call(&request).expect("an answer");
+    let response: &AlterReplicaLogDirsResponse<'_> = &answer;
+    let topic = response.results.first().expect("one topic");
+    topic.partitions.first().expect("one partition").error_code
+}
+
+#[test]
+fn a_partition_goes_to_another_log_directory_while_it_is_written_to() {
+    let place = tempfile::tempdir().expect("a directory");
+    let dirs = ["first", "second"].map(|name| place.path().join(name));
+    let both = format!("{},{}", dirs[0].display(), dirs[1].display());
+    let mut broker = Broker::start(Path::new(&both));
+    let mut client = broker.client();
+    create(&mut client, "t");
+    for n in 0..50 {
+        assert_eq!(produce(&mut client, "t", &format!("before {n:03}."), -1), n);
+    }
+    let is_in = |client: &mut Client, at: usize| {
+        let dir = dirs[at].file_name().expect("a name").to_str().expect("text");
+        describe(client)[dir].1.contains(&"t".to_owned())
+    };
+    assert_eq!(send_to(&mut client, place.path(), "t"), ErrorCode::LogDirNotFound);
+    assert_eq!(send_to(&mut client, &dirs[0], "none"), ErrorCode::UnknownTopicOrPartition);
+    let mut written = 50;
+    for round in 0..4 {
+        let from = usize::from(is_in(&mut client, 1));
+        let to = 1 - from;
+        assert_eq!(send_to(&mut client, &dirs[to], "t"), ErrorCode::None);
+        while is_in(&mut client, from) {
+            // A record that is refused now is sent again: the leader begins a new term.
+            let value = format!("during {written:03}.");
+            match offer(&mut client, "t", (Timestamp(1), value.as_bytes()), -1) {
+                Ok(offset) => {
+                    assert_eq!(offset, written, "round {round}");
+                    written += 1;
+                }
+                Err(error) => assert!(error.is_retriable(), "{error:?}"),
+            }
+        }
+        assert!(is_in(&mut client, to));
+        if round == 2 {
+            broker.signal(Signal::SIGKILL);
+            broker = Broker::start(Path::new(&both));
+            client = broker.client();
+            assert!(is_in(&mut client, to) && !is_in(&mut client, from));
+        }
+    }
+    let all = fetch_all(&mut client, "t");
+    for n in 0..written {
+        let value = if n < 50 { format!("before {n:03}.") } else { format!("during {n:03}.") };
+        assert!(all.windows(value.len()).any(|bytes| bytes == value.as_bytes()), "{value}");
+    }
+}
+
+#[test]
+fn a_log_directory_that_is_away_takes_only_its_partitions_along() {
+    let place = tempfile::tempdir().expect("a directory");
+    let (first, second) = (place.path().join("first"), place.path().join("second"));
+    let both = format!("{},{}", first.display(), second.display());
+    let start = || Broker::start(Path::new(&both));
+    let names = ["a", "b", "c", "d"];
+
+    let mut broker = start();
+    let mut client = broker.client();
+    for name in names {
+        create(&mut client, name);
+        assert_eq!(produce(&mut client, name, name, -1), 0);
+    }
+    let spread = describe(&mut client);
+    assert_eq!(spread["first"].1.len() + spread["second"].1.len(), 4);
+    assert_eq!(spread["second"].1.len(), 2, "{spread:?}");
+
+    broker.signal(Signal::SIGKILL);
+    let away = place.path().join("away");
+    fs::rename(&second, &away).expect("it is moved");
+    // As where nothing is mounted.
+    fs::write(&second, "").expect("a file");
+    let mut broker = start();
+    let mut client = broker.client();
+    let seen = describe(&mut client);
+    assert_eq!(seen["first"], spread["first"]);
+    assert_eq!(seen["second"], (ErrorCode::KafkaStorageError, Vec::new()));
+    for name in &spread["first"].1 {
+        assert_eq!(produce(&mut client, name, "more", -1), 1);
+    }
+    for name in &spread["second"].1 {
+        let refused = offer(&mut client, name, (Timestamp(1), b"more"), -1);
+        assert_eq!(refused, Err(ErrorCode::KafkaStorageError));
+    }
+
+    broker.signal(Signal::SIGTERM);
+    fs::remove_file(&second).expect("it is there");
+    fs::rename(&away, &second).expect("it is moved back");
+    let broker = start();
+    let mut client = broker.client();
+    assert_eq!(describe(&mut client), spread);
+    for name in names {
+        let all = fetch_all(&mut client, name);
+        assert!(all.windows(name.len()).any(|bytes| bytes == name.as_bytes()), "{name}");
+    }
+}

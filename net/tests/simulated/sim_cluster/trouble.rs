@@ -1,0 +1,238 @@
+//! What goes wrong.
+
+use std::path::Path;
+use std::time::Duration;
+
+use engine::env::Env;
+use engine::env::sim::{End, Fault, OpKind};
+
+use super::machine::{Machine, Role};
+use super::world::World;
+
+impl World {
+    /// One thing after the other.
+    pub async fn trouble(&self) {
+        for _ in 0..self.random.between(3, 7) {
+            self.pause(20, 600).await;
+            if self.random.chance(1, 6) {
+                self.wrong_clock();
+            }
+            match self.random.below(23) {
+                0..3 => self.restart(self.some(Role::serves), End::Kill).await,
+                3..6 => self.restart(self.some(Role::serves), End::PowerCut).await,
+                6 => self.restart(self.some(Role::votes), End::Kill).await,
+                7 => self.restart(self.some(Role::votes), End::PowerCut).await,
+                8 => self.cut_all().await,
+                9 => self.empty().await,
+                10..12 => self.isolate(true).await,
+                12 => self.isolate(false).await,
+                13 => self.part_two().await,
+                14 => self.cut_connections(),
+                15 => self.slow_links(),
+                16 => self.fail_disk().await,
+                17 => self.fill_disk().await,
+                18 => self.hang_disk().await,
+                19 => self.rot().await,
+                20 | 21 => self.copy_back().await,
+                _ => self.leave().await,
+            }
+        }
+    }
+
+    async fn pause(&self, low: u64, high: u64) {
+        self.sim.sleep(Duration::from_millis(self.random.between(low, high))).await;
+    }
+
+    fn some(&self, is: impl Fn(Role) -> bool) -> &Machine {
+        let of: Vec<&Machine> = self.machines.iter().filter(|machine| is(machine.role)).collect();
+        of[self.random.below(of.len() as u64) as usize]
+    }
+
+    async fn restart(&self, machine: &Machine, end: End) {
+        self.event(&machine.name(), format_args!("ended by {end:?}"));
+        machine.end(end);
+        if self.random.chance(2, 3) {
+            self.pause(1, 1_500).await;
+        }
+        self.begin_one(machine);
+    }
+
+    async fn cut_all(&self) {
+        self.event("world", format_args!("the power goes for all"));
+        self.machines.iter().for_each(|machine| machine.end(End::PowerCut));
+        self.pause(1, 500).await;
+        self.begin();
+    }
+
+    /// A broker's directory is emptied: the one that all have is what others have, too, as long
+    /// as this happens to one only.
+    async fn empty(&self) {
+        let machine = self.machines.last().expect("there are some");
+        if machine.role != Role::Broker || machine.lives.get() > 100 {
+            return;
+        }
+        self.event(&machine.name(), format_args!("ended, its directory emptied"));
+        machine.end(End::PowerCut);
+        machine.empty();
+        self.pause(1, 1_000).await;
+        self.begin_one(machine);
+    }
+
+    /// One machine does not hear the others, is not heard by them, or both.
+    async fn isolate(&self, both: bool) {
+        let one = self.some(|_| true);
+        let outwards = self.random.chance(1, 2);
+        self.event(&one.name(), format_args!("isolated, both {both}, outwards {outwards}"));
+        let others = || self.machines.iter().filter(|other| other.id != one.id);
+        for other in others() {
+            if both || outwards {
+                self.net.block(&one.node, &other.node);
+            }
+            if both || !outwards {
+                self.net.block(&other.node, &one.node);
+            }
+        }
+        self.pause(100, 2_500).await;
+        for other in others() {
+            self.net.unblock(&one.node, &other.node);
+            self.net.unblock(&other.node, &one.node);
+        }
+        self.event(&one.name(), format_args!("reachable again"));
+    }
+
+    async fn part_two(&self) {
+        let (one, other) = (self.some(|_| true), self.some(|_| true));
+        self.event(&one.name(), format_args!("apart from {}", other.name()));
+        self.net.partition(&[&one.node], &[&other.node]);
+        self.pause(100, 2_500).await;
+        self.net.unblock(&one.node, &other.node);
+        self.net.unblock(&other.node, &one.node);
+    }
+
+    fn cut_connections(&self) {
+        let (one, other) = (self.some(|_| true), self.some(|_| true));
+        let count = self.net.reset(&one.node, &other.node);
+        self.event(&one.name(), format_args!("{count} connections to {} cut", other.name()));
+    }
+
+    fn slow_links(&self) {
+        let (one, other) = (self.some(|_| true), self.some(|_| true));
+        let low = Duration::from_millis(self.random.between(1, 30));
+        self.event(&one.name(), format_args!("{low:?} from {}", other.name()));
+        self.net.set_latency(&one.node, &other.node, low, low * 3);
+        self.net.set_latency(&other.node, &one.node, low, low * 3);
+    }
+
+    async fn fail_disk(&self) {
+        let machine = self.some(Role::serves);
+        let kinds = [OpKind::Put, OpKind::Write, OpKind::Sync, OpKind::SyncVolume];
+        let kind = kinds[self.random.below(4) as usize];
+        let skip = self.random.below(20);
+        self.event(&machine.name(), format_args!("EIO: {kind:?} after {skip}"));
+        machine.node.disk().fail(Fault::eio(kind).under("/").skip(skip).times(1));
+        self.pause(50, 800).await;
+        machine.node.disk().heal();
+    }
+
+    async fn fill_disk(&self) {
+        let machine = self.some(Role::serves);
+        let disk = machine.node.disk();
+        let left = self.random.below(8) * 4_096;
+        self.event(&machine.name(), format_args!("disk full but for {left} bytes"));
+        disk.set_capacity(Some(disk.used() + left));
+        self.pause(100, 1_000).await;
+        disk.set_capacity(None);
+    }
+
+    async fn hang_disk(&self) {
+        let machine = self.some(|_| true);
+        self.event(&machine.name(), format_args!("disk hangs"));
+        machine.node.disk().set_hang(true);
+        self.pause(10, 1_500).await;
+        machine.node.disk().set_hang(false);
+    }
+
+    /// A broker's directory is copied, and at another time put back: of the one broker whose
+    /// directory is emptied, too.
+    async fn copy_back(&self) {
+        let machine = self.machines.last().expect("there are some");
+        if machine.role != Role::Broker {
+            return;
+        }
+        machine.end(End::Kill);
+        if machine.restore() {
+            self.event(&machine.name(), format_args!("an older copy of its directory is back"));
+        } else {
+            machine.copy();
+            self.event(&machine.name(), format_args!("its directory is copied"));
+        }
+        self.begin_one(machine);
+    }
+
+    /// One machine's clock jumps by days, further than anything is kept. Others are right again.
+    fn wrong_clock(&self) {
+        self.right_clocks();
+        let machine = self.some(|_| true);
+        let days = self.random.between(8, 400) as i64;
+        let days = if self.random.chance(2, 3) { days } else { -days };
+        self.event(&machine.name(), format_args!("its clock jumps by {days} days"));
+        machine.node.set_wall_skew(days * 86_400_000);
+    }
+
+    fn right_clocks(&self) {
+        self.machines.iter().for_each(|machine| machine.node.set_wall_skew(0));
+    }
+
+    /// A bit of a log flips where it is read at the next start. That is of the one broker whose
+    /// directory is emptied, too: what others have stays whole.
+    async fn rot(&self) {
+        let machine = self.machines.last().expect("there are some");
+        let files = machine.node.disk().files();
+        let data = machine.data();
+        let logs = files.iter().filter(|path| path.starts_with(&data) && path.ends_with(".log"));
+        let logs: Vec<&String> = logs.filter(|path| !path.contains("metadata")).collect();
+        if machine.role != Role::Broker || logs.is_empty() {
+            return;
+        }
+        machine.end(End::Kill);
+        let path = Path::new(logs[self.random.below(logs.len() as u64) as usize]);
+        let bit = 8 * self.random.between(61, 90);
+        let is_flipped = machine.node.disk().rot(path, bit);
+        self.event(&machine.name(), format_args!("{} rots: {is_flipped}", path.display()));
+        // Without its checkpoint all of the log is read.
+        let env = machine.node.env();
+        let dir = path.parent().expect("a partition's directory");
+        for entry in env.list(dir).await.unwrap_or_default() {
+            if entry.name.contains("checkpoint") {
+                let _ = env.remove(&dir.join(entry.name)).await;
+            }
+        }
+        machine.end(End::Kill);
+        self.begin_one(machine);
+    }
+
+    async fn leave(&self) {
+        let machine = self.some(Role::serves);
+        self.event(&machine.name(), format_args!("told to stop"));
+        machine.stop();
+        self.pause(10, 500).await;
+    }
+
+    /// Nothing is wrong any more.
+    pub fn heal(&self) {
+        self.event("world", format_args!("all is well again"));
+        self.net.heal();
+        self.right_clocks();
+        let (low, high) = (Duration::from_micros(60), Duration::from_micros(600));
+        for one in &self.machines {
+            for other in self.machines.iter().filter(|other| other.id != one.id) {
+                self.net.set_latency(&one.node, &other.node, low, high);
+            }
+            let disk = one.node.disk();
+            disk.heal();
+            disk.set_capacity(None);
+            disk.set_hang(false);
+        }
+        self.begin();
+    }
+}

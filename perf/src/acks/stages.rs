@@ -1,0 +1,114 @@
+//! Where the time of a request goes inside of the broker: its own histograms (`admin.listener`), read before
+//! and after a turn.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use crate::error::{PerfError, system};
+use crate::recording::StageTime;
+
+/// What is looked at: a name for it, the metric, and its labels.
+const STAGES: [(&str, &str, &str); 7] = [
+    ("append", "ringbolt_request_duration_seconds", "api=\"Produce\",stage=\"local\""),
+    (
+        "until as durable as asked",
+        "ringbolt_request_duration_seconds",
+        "api=\"Produce\",stage=\"remote\"",
+    ),
+    (
+        "send the acknowledgement",
+        "ringbolt_request_duration_seconds",
+        "api=\"Produce\",stage=\"send\"",
+    ),
+    ("write of the journal", "ringbolt_journal_write_duration_seconds", ""),
+    ("take a fetch in", "ringbolt_request_duration_seconds", "api=\"Fetch\",stage=\"local\""),
+    (
+        "until there are records",
+        "ringbolt_request_duration_seconds",
+        "api=\"Fetch\",stage=\"remote\"",
+    ),
+    ("send the records", "ringbolt_request_duration_seconds", "api=\"Fetch\",stage=\"send\""),
+];
+
+/// What a broker had counted at a moment: numbers by series.
+pub struct Scrape(BTreeMap<String, f64>);
+
+impl Scrape {
+    /// Reads the metrics of the nodes whose admin listeners are there, and adds them up.
+    pub fn of(addresses: &[String]) -> Result<Scrape, PerfError> {
+        let mut all = Scrape(BTreeMap::new());
+        for address in addresses {
+            for (series, number) in Scrape::of_one(address)?.0 {
+                *all.0.entry(series).or_default() += number;
+            }
+        }
+        Ok(all)
+    }
+
+    fn of_one(address: &str) -> Result<Scrape, PerfError> {
+        let failed = || system(format!("reading http://{address}/metrics"));
+        let mut stream = TcpStream::connect(address).map_err(failed())?;
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: perf\r\n\r\n").map_err(failed())?;
+        let mut page = String::new();
+        stream.read_to_string(&mut page).map_err(failed())?;
+        Ok(Scrape::read(&page))
+    }
+
+    fn read(page: &str) -> Scrape {
+        let series = |line: &str| {
+            let (name, value) = line.rsplit_once(' ')?;
+            Some((name.to_owned(), value.parse().ok()?))
+        };
+        Scrape(page.lines().filter(|line| !line.starts_with('#')).filter_map(series).collect())
+    }
+
+    fn number(&self, series: &str) -> f64 {
+        self.0.get(series).copied().unwrap_or(0.0)
+    }
+
+    /// What has been counted since `before`, stage by stage; of those that occurred.
+    pub fn since(&self, before: &Scrape) -> Vec<StageTime> {
+        let stage = |(stage, metric, labels): (&str, &str, &str)| {
+            let braced = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
+            let grown = |series: &str| self.number(series) - before.number(series);
+            let count = grown(&format!("{metric}_count{braced}"));
+            if count == 0.0 {
+                return None;
+            }
+            let micros = grown(&format!("{metric}_sum{braced}")) * 1e6 / count;
+            let comma = if labels.is_empty() { "" } else { "," };
+            let head = format!("{metric}_bucket{{{labels}{comma}le=\"");
+            let buckets = self.0.keys().filter_map(|series| {
+                let le: f64 = series.strip_prefix(&head)?.strip_suffix("\"}")?.parse().ok()?;
+                (le.is_finite() && grown(series) >= count * 0.99).then_some(le * 1e6)
+            });
+            let p99 = buckets.fold(f64::INFINITY, f64::min);
+            let p99_micros = p99.is_finite().then_some(p99);
+            Some(StageTime { stage: stage.to_owned(), count: count as u64, micros, p99_micros })
+        };
+        STAGES.into_iter().filter_map(stage).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_difference_of_two_scrapes_is_what_happened_between_them() {
+        let name = "ringbolt_journal_write_duration_seconds";
+        let page = |fast: u32, slow: u32, sum: f64| {
+            let all = fast + slow;
+            Scrape::read(&format!(
+                "# TYPE {name} histogram\n{name}_bucket{{le=\"0.0001\"}} {fast}\n{name}_bucket{{le=\"0.01\"}} {all}\n\
+                 {name}_bucket{{le=\"+Inf\"}} {all}\n{name}_sum {sum}\n{name}_count {all}\n"
+            ))
+        };
+        let since = page(109, 3, 0.012).since(&page(10, 2, 0.002));
+        let [stage] = &since[..] else { panic!("{since:?}") };
+        assert_eq!((stage.count, stage.p99_micros), (100, Some(100.0)));
+        assert!((stage.micros - 100.0).abs() < 0.01, "{stage:?}");
+        assert!(page(1, 1, 1.0).since(&page(1, 1, 1.0)).is_empty());
+    }
+}
