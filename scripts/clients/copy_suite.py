@@ -1,6 +1,6 @@
 """Lets copiers of one client copy a topic exactly once while they are killed, and judges what a reader of committed data sees.
 
-    copy_suite.py --bootstrap HOST:PORT --launcher PROGRAM --records N [--copiers N] [--disturb CMD …]   (see scripts/clients/copy)
+    copy_suite.py --bootstrap HOST:PORT --launcher PROGRAM --records N [--copiers N] [--hold FILE]   (see scripts/clients/copy)
 
 PROGRAM takes the arguments of copy_rule.py and stays the same process. Each record of the input must be in the output once, and
 those of a key in their order; and some that were aborted must be there for a reader that does not ask for committed data, or
@@ -13,6 +13,7 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 
 import confluent_kafka as ck
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -101,17 +102,27 @@ class Suite:
         if producer.flush(60):
             sys.exit("FAIL the input was not written")
 
+    def later(self):
+        """The second half of the input; then, with --hold, 50 records a second until the file is gone."""
+        yield from range(self.expected // 2, self.expected)
+        if self.options.hold:
+            Path(self.options.hold).touch()
+            while os.path.exists(self.options.hold):
+                self.expected += 1
+                yield self.expected - 1
+                time.sleep(0.02)
+
     def run(self):
         begin = time.monotonic()
         self.create()
-        records = self.options.records
+        records = self.expected = self.options.records
         self.produce(range(records // 2))
         readers = {isolation: Reader(self, isolation) for isolation in ("read_committed", "read_uncommitted")}
         committed = readers["read_committed"]
         copiers = [Copier(self, n) for n in range(self.options.copiers)]
-        disturb, next_disturb, killed = list(self.options.disturb), begin + 6, 0
-        rest = threading.Thread(target=self.produce, args=(range(records // 2, records),))
-        while len(committed.records) < records and time.monotonic() - committed.changed < PATIENCE:
+        killed = 0
+        rest = threading.Thread(target=self.produce, args=(self.later(),), daemon=True)
+        while (rest.is_alive() or len(committed.records) < self.expected) and time.monotonic() - committed.changed < PATIENCE:
             time.sleep(0.1)
             # One after the other, each in the middle of its work.
             if killed < 2 and len(committed.records) > (killed + 1) * records // 4:
@@ -119,11 +130,6 @@ class Suite:
                 killed += 1
                 if killed == 1:
                     rest.start()
-            if disturb and time.monotonic() > next_disturb:
-                command = disturb.pop(0)
-                print(f"     {command}", flush=True)
-                subprocess.run(command, shell=True, check=True, stdout=subprocess.DEVNULL)
-                next_disturb = time.monotonic() + 4
             for copier in copiers:
                 copier.look()
         if rest.is_alive():
@@ -134,7 +140,7 @@ class Suite:
         for reader in readers.values():
             reader.done.set()
             reader.join(20)
-        faults += judge(committed.records, records)
+        faults += judge(committed.records, self.expected)
         aborted = len(readers["read_uncommitted"].records) - len(committed.records)
         if aborted <= 0:
             faults.append("no aborted record was written: nothing was tried")
@@ -143,7 +149,7 @@ class Suite:
         if not faults:
             starts = sum(copier.starts for copier in copiers)
             seconds = time.monotonic() - begin
-            print(f"ok   {self.options.client}: {records} records exactly once, {aborted} aborted ones unseen, {starts} starts, {seconds:.0f} s")
+            print(f"ok   {self.options.client}: {self.expected} records exactly once, {aborted} aborted ones unseen, {starts} starts, {seconds:.0f} s")
         return bool(faults)
 
 
@@ -172,7 +178,7 @@ def main():
     parser.add_argument("--records", type=int, default=4000)
     parser.add_argument("--copiers", type=int, default=2)
     parser.add_argument("--replicas", type=int, default=1)
-    parser.add_argument("--disturb", action="append", default=[])
+    parser.add_argument("--hold")
     sys.exit(Suite(parser.parse_args()).run())
 
 

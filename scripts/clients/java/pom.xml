@@ -55,6 +55,15 @@
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
         <version>3.8.1</version>
+        <executions>
+          <!-- The last client that speaks transactions as they were before KIP-890. -->
+          <execution>
+            <id>v1</id>
+            <configuration>
+              <artifact>org.apache.kafka:kafka-clients:3.9.1</artifact>
+            </configuration>
+          </execution>
+        </executions>
       </plugin>
     </plugins>
   </build>

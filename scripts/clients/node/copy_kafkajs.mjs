@@ -26,6 +26,8 @@ function giveUp (error) {
 consumer.on(consumer.events.CRASH, ({ payload }) => giveUp(payload.error))
 try {
   await producer.connect()
+  // The first transaction ends what a killed copier left. That must come before the offsets are read: kafkajs does not ask for stable ones.
+  await (await producer.transaction()).abort()
   await consumer.connect()
   await consumer.subscribe({ topics: [source], fromBeginning: true })
 } catch (error) {
