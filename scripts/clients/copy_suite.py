@@ -103,14 +103,14 @@ class Suite:
             sys.exit("FAIL the input was not written")
 
     def later(self):
-        """The second half of the input; then, with --hold, 50 records a second until the file is gone."""
+        """The second half of the input; then, with --hold, 20 records a second until the file is gone."""
         yield from range(self.expected // 2, self.expected)
         if self.options.hold:
             Path(self.options.hold).touch()
             while os.path.exists(self.options.hold):
-                self.expected += 1
-                yield self.expected - 1
-                time.sleep(0.02)
+                self.expected += 5
+                yield from range(self.expected - 5, self.expected)
+                time.sleep(0.25)
 
     def run(self):
         begin = time.monotonic()
