@@ -15,7 +15,10 @@ mod partition;
 #[path = "transactions/world.rs"]
 mod world;
 
+use std::collections::BTreeSet;
+
 use coordinator::transaction::Mutant;
+use coordinator::transaction::state::State;
 use world::{Bug, World};
 
 const SEEDS: u64 = 300;
@@ -23,13 +26,18 @@ const SEEDS: u64 = 300;
 #[test]
 fn copies_are_exactly_once() {
     let (mut failovers, mut begun, mut ended) = (0, 0, 0);
+    let (mut states, mut of_groups) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..SEEDS {
         let world =
             World::new(seed, None).run().unwrap_or_else(|broken| panic!("{seed}: {broken}"));
         failovers += world.failovers;
         begun += world.transactions;
         ended += world.oracle.ended() as u64;
+        states.extend(world.taken_over);
+        of_groups.extend(world.groups_taken_over);
     }
+    assert_eq!(states, State::ALL.into(), "a failover in every state");
+    assert_eq!(of_groups, ["no transaction", "pending", "committed", "aborted"].into());
     println!("failovers, transactions begun, ended: {failovers} {begun} {ended}");
     // A simulation in which little happens proves little.
     assert!(failovers > 10 * SEEDS && ended > 10 * SEEDS && begun > ended + SEEDS);
@@ -52,7 +60,10 @@ fn every_mutant_is_caught() {
         let caught =
             (0..1_000).find_map(|seed| Some((seed, World::new(seed, Some(bug)).run().err()?)));
         match caught {
-            Some((seed, how)) => println!("FOUND {bug:?} seed {seed}: {how}"),
+            Some((seed, how)) => match bug {
+                Bug::Machine(mutant) => println!("FOUND {mutant:?} seed {seed}: {how}"),
+                _ => println!("FOUND {bug:?} seed {seed}: {how}"),
+            },
             None => escaped.push(bug),
         }
     }

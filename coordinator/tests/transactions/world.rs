@@ -112,6 +112,10 @@ pub struct World {
     /// How many transactions clients have begun.
     pub transactions: u64,
     pub failovers: u64,
+    /// The states in which new coordinators have found transactions.
+    pub taken_over: BTreeSet<State>,
+    /// The states in which new coordinators of groups have found the newest offsets.
+    pub groups_taken_over: BTreeSet<&'static str>,
     bug: Option<Bug>,
     config: TransactionConfig,
     events: BTreeMap<(u64, u64), Event>,
@@ -142,6 +146,8 @@ impl World {
             clients: Vec::new(),
             transactions: 0,
             failovers: 0,
+            taken_over: BTreeSet::new(),
+            groups_taken_over: BTreeSet::new(),
             bug,
             config: TransactionConfig { mutant, ..TransactionConfig::default() },
             events: BTreeMap::new(),
@@ -668,12 +674,20 @@ impl World {
                 let log = World::rest(&mut self.random, &self.coordinators[leader]);
                 self.depose(true, leader);
                 self.lead_transactions(log);
+                self.taken_over
+                    .extend(self.coordinators[leader + 1].hard.values().map(|one| one.state));
             }
             45..60 => {
                 self.failovers += 1;
                 let leader = self.groups.len() - 1;
                 let log = World::rest(&mut self.random, &self.groups[leader]);
                 self.depose(false, leader);
+                self.groups_taken_over.insert(match log.last() {
+                    None | Some(Entry::Plain(..)) => "no transaction",
+                    Some(Entry::Pending(..)) => "pending",
+                    Some(Entry::End(Mark { commit: true, .. })) => "committed",
+                    Some(Entry::End(_)) => "aborted",
+                });
                 let ready_at = self.now + self.random.below(200);
                 self.groups.push(Host::new(log, 0, ready_at));
             }
