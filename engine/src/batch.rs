@@ -500,14 +500,12 @@ pub fn stamp(bytes: &mut [u8], stamp: Stamp) {
     header.leader_epoch.set(stamp.leader_epoch.0);
 }
 
-/// Rewrites the times of a batch and the CRC over all of it. `bytes` are exactly one batch.
-fn stamp_times(bytes: &mut [u8], kind: TimestampType, max_timestamp: Timestamp) {
-    let (header, _) = Header::mut_from_prefix(bytes).expect("bytes begin with a batch");
+/// Rewrites the times of a batch, and the CRC over them and its `payload`.
+fn stamp_times(header: &mut Header, payload: &[u8], kind: TimestampType, max_timestamp: Timestamp) {
     header.attributes.set(header.attributes().with_timestamp_type(kind).0);
     header.max_timestamp.set(max_timestamp.0);
-    let crc = crc32c::crc32c(&bytes[CRC_FROM..]);
-    let (header, _) = Header::mut_from_prefix(bytes).expect("bytes begin with a batch");
-    header.crc.set(crc);
+    let crc = crc32c::crc32c(&header.as_bytes()[CRC_FROM..]);
+    header.crc.set(crc32c::crc32c_append(crc, payload));
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@
 //! only (`Log<E>`, `Partition<E>`, `Shard<E>`); cores have none.
 
 use std::future::Future;
-use std::io;
-use std::ops::Deref;
+use std::io::{self, IoSlice};
+use std::ops::{Deref, Range};
 use std::path::Path;
 use std::rc::Rc;
 
@@ -19,6 +19,7 @@ use crate::time::{Clock, Instant, Timestamp};
 
 mod calls;
 mod paged;
+mod piece;
 mod random;
 mod threads;
 mod trouble;
@@ -28,7 +29,8 @@ pub mod pulse;
 pub mod sim;
 pub mod uring;
 
-pub use paged::{PagedFile, PagedRead};
+pub use paged::PagedFile;
+pub use piece::{Gone, Piece, Region, Slice};
 pub use threads::{ShardOptions, Shards, StartError};
 pub use trouble::{Trouble, patiently};
 
@@ -94,18 +96,22 @@ pub trait File: 'static {
 /// data than it may.
 #[allow(clippy::len_without_is_empty)] // a length that can fail
 pub trait Paged: 'static {
-    /// The bytes that a read returns: cheap to clone, never changed.
-    type Read: Deref<Target = [u8]> + Clone + 'static;
-
     /// Puts `bytes` at `pos`, all or error: they survive the process, and the power after the next
     /// [`Paged::sync`]. After an error some of them may be there.
-    fn put(&self, bytes: &[u8], pos: u64) -> io::Result<()>;
-    /// Begins to write what was put to the device, where that is much, so that the next [`Paged::sync`] finds
-    /// little. What is not synced soon is better left to the system.
-    fn begin_write_back(&self) {}
+    fn put(&self, bytes: &[u8], pos: u64) -> io::Result<()> {
+        self.put_gathered(&mut [IoSlice::new(bytes)], pos)
+    }
+    /// The same for bytes that lie in several places. Uses `parts` up.
+    fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()>;
+    /// Begins to write the bytes that were put to the device, in whole steps of so many (not 0), so that the
+    /// next [`Paged::sync`] finds little.
+    fn begin_write_back(&self, _step_bytes: u64) {}
     /// Reads `len` bytes at `pos`; shorter only at the end of the file. What is in the page cache is
     /// there at the first poll.
-    fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Self::Read>>;
+    fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>>;
+    /// The bytes at `range` (not empty, inside the file), for a socket to take unless `gone` is set by then.
+    /// `None` unless the page cache is known to have them all.
+    fn cached(&self, range: Range<u64>, gone: &Gone) -> Option<Piece>;
     /// Makes everything that was put before this call survive power loss, the file's length included
     /// (`fdatasync`). An error is final for the file's device (never retried).
     fn sync(&self) -> impl Future<Output = io::Result<()>>;
@@ -242,8 +248,6 @@ pub trait Env: Clone + 'static {
 
 /// The block type of an environment's files.
 pub type BlockOf<E> = <<E as Env>::File as File>::Block;
-/// The read type of an environment's files in the page cache.
-pub type ReadOf<E> = <<E as Env>::Paged as Paged>::Read;
 
 /// A block that holds `bytes`, and zeros to its end.
 pub fn block_of<E: Env>(env: &E, bytes: &[u8]) -> BlockOf<E> {

@@ -201,7 +201,8 @@ impl<E: Env> Journal<E> {
     ) -> io::Result<Journal<E>> {
         assert!(limits.part_bytes.is_multiple_of(BLOCK_ALIGN as u64) && limits.part_bytes > 0);
         let file = open_file(env, data, index, limits.part_bytes).await?;
-        let header = Header { session: env.random(), part_bytes: limits.part_bytes };
+        let session = if limits.mutant == Some(Mutant::ReplayTwice) { 0 } else { env.random() };
+        let header = Header { session, part_bytes: limits.part_bytes };
         write_header(env, &file, header).await?;
         let state = State {
             filling: None,
@@ -290,24 +291,27 @@ impl<E: Env> Journal<E> {
         len <= self.0.limits.batch_bytes_max && HEAD_BYTES + entry_bytes(name, len) <= room
     }
 
-    /// Makes room for `len` bytes of batches, which `write` fills and puts into their segment. An
-    /// error of that leaves nothing here. The log is told with the mark when they are durable.
-    pub(crate) fn put<T>(
+    /// Takes `len` bytes of batches, in `parts`, which their segment has already. The log is told with the
+    /// mark when they are durable.
+    pub(crate) fn put<'b>(
         &self,
         place: &Rc<Place<E>>,
         at: At,
         mark: Mark,
         len: usize,
-        write: impl FnOnce(&mut [u8]) -> io::Result<T>,
-    ) -> io::Result<T> {
+        parts: impl Iterator<Item = &'b [u8]>,
+    ) {
         let journal = &self.0;
         let mut state = journal.state.borrow_mut();
         let total = entry_bytes(&place.name, len);
         let filling = journal.begin(&mut state, total);
         let put = Entry::Put { segment: at.segment, pos: at.pos, end: at.end, bytes: &[] };
         let entry = &mut filling.block.bytes_mut()[filling.used..filling.used + total];
-        let bytes_at = begin_entry(entry, &place.name, &put, len);
-        let written = write(&mut entry[bytes_at..])?;
+        let mut filled = begin_entry(entry, &place.name, &put, len);
+        for part in parts {
+            entry[filled..][..part.len()].copy_from_slice(part);
+            filled += part.len();
+        }
         filling.used += total;
         match filling.marks.last_mut() {
             Some((last, known)) if Rc::ptr_eq(last, place) => *known = mark,
@@ -320,7 +324,6 @@ impl<E: Env> Journal<E> {
         }
         journal.waiting.set(journal.waiting.get() + total);
         journal.wanted.raise(serial);
-        Ok(written)
     }
 
     /// What it knows of a log counts no more, as far as it ends at or below `below`. Durable when this
@@ -360,12 +363,12 @@ impl<E: Env> Journal<E> {
 impl<E: Env> Inner<E> {
     /// The frame that is filled, with room for `len` more bytes.
     fn begin<'s>(&self, state: &'s mut State<E>, len: usize) -> &'s mut Filling<E> {
-        let fits = |filling: &Filling<E>| filling.used + len <= filling.block.len();
+        let room = FRAME_BYTES_MAX.min(self.limits.part_bytes) as usize;
+        let fits = |filling: &Filling<E>| filling.used + len <= room;
         if !state.filling.as_ref().is_some_and(fits) {
             state.sealed.extend(state.filling.take());
             self.hurried.raise(state.serial);
             state.serial += 1;
-            let room = FRAME_BYTES_MAX.min(self.limits.part_bytes) as usize;
             // What comes while a frame is written shares the next one.
             let likely =
                 (state.last_used * 2).clamp(FILLING_BYTES_MIN, room.max(FILLING_BYTES_MIN));
@@ -378,7 +381,14 @@ impl<E: Env> Inner<E> {
                 named: Vec::new(),
             });
         }
-        state.filling.as_mut().expect("just made")
+        let filling = state.filling.as_mut().expect("just made");
+        if filling.used + len > filling.block.len() {
+            // A second frame would cost a second flush.
+            let mut larger = self.env.block((4 * (filling.used + len)).min(room));
+            larger.bytes_mut()[..filling.used].copy_from_slice(&filling.block[..filling.used]);
+            filling.block = larger;
+        }
+        filling
     }
 
     /// Whether a log is named on the device or on the way there.

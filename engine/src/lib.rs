@@ -6,6 +6,15 @@
 //! of it (process); what was truncated stays away; of each key of a compacted log the newest record
 //! is there. What it must not know: topics' names, leaders, clients, sockets.
 //!
+//! ## The way of a batch
+//!
+//! ```text
+//!  request ── pwritev ──► segment, in the page cache ── sendfile, or a checked copy ──► readers
+//!     │                   (acks=1 is answered)    └── written back in steps, flushed later ──► device
+//!     └─ copy ──► the shard's journal: one O_DSYNC write for all partitions ──► device
+//!                                      (acks=all is answered; consumers may read)
+//! ```
+//!
 //! ## What it promises
 //!
 //! | when this happens | this is left |
@@ -16,7 +25,7 @@
 //! | a write or sync fails | nothing is acknowledged any more, in the whole directory |
 //! | the device is full | an append is refused and leaves nothing behind; the log stays readable, and appending goes on when there is room |
 //! | any of these, while the end is taken back | a prefix of the old log, at least as long as the new one; once that has ended, the new one |
-//! | stored bits flip | the damage is reported with its position, never served and never cut; checkpoints and indexes are rebuilt |
+//! | stored bits flip | the damage is reported with its position, never served (checksums are verified when bytes come from the device: [`log::span`]) and never cut; checkpoints and indexes are rebuilt |
 //!
 //! And always: what was deleted stays deleted, a retry of an idempotent producer is recognised, a
 //! torn tail is cut and reported. Two things the format leaves open: a batch's checksum does not

@@ -42,6 +42,7 @@ pub mod read;
 pub mod recovery;
 pub mod replicated;
 pub mod retention;
+pub mod span;
 pub mod time;
 pub mod transactions;
 pub mod truncation;
@@ -59,9 +60,10 @@ mod writer;
 pub use compact::{Cleaner, CompactError, Compacted};
 pub use disk::Disk;
 pub use mutant::Mutant;
-pub use read::{Chunk, Limit, ReadError, Slice};
+pub use read::{Chunk, Limit, ReadError};
 pub use recovery::{OpenError, Recovered};
 pub use replicated::ReplicateError;
+pub use span::Span;
 pub use time::Timed;
 pub use transactions::Aborted;
 pub use truncation::TruncateError;
@@ -89,6 +91,8 @@ pub struct Bounds {
     /// Bytes that a log without the journal's help may have unflushed before a flush begins, so that
     /// the system never makes a shard wait for its limits.
     pub unflushed_bytes_max: u64,
+    /// Fewest bytes of a [`Span`]. Fewer cost less to copy than to send from the page cache.
+    pub span_bytes_min: u64,
     /// A bug, for the test of the crash test; `None` everywhere else.
     pub mutant: Option<Mutant>,
 }
@@ -101,7 +105,12 @@ impl Bounds {
 
 impl Default for Bounds {
     fn default() -> Bounds {
-        Bounds { checkpoint_bytes: 64 << 20, unflushed_bytes_max: 64 << 20, mutant: None }
+        Bounds {
+            checkpoint_bytes: 64 << 20,
+            unflushed_bytes_max: 64 << 20,
+            span_bytes_min: 48 << 10,
+            mutant: None,
+        }
     }
 }
 

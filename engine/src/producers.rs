@@ -21,7 +21,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::batch::{Batch, Header, Producer, Sequence};
+use crate::batch::{Batch, EndMarker, Header, Producer, Sequence};
 use crate::compaction::filter::LastWritten;
 use crate::ids::{Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
@@ -355,6 +355,16 @@ impl Producers {
     /// those without a producer, of followers and at replay (the log is the truth: nothing is
     /// refused). Returns the producer that had to go to make room, if one had.
     pub fn update(&mut self, batch: &Batch<'_>, now: Timestamp) -> Option<ProducerId> {
+        self.update_stamped(batch, batch.end_marker(), now)
+    }
+
+    /// The same for a batch whose stamped header lies apart from its records. `marker` is what those say.
+    pub(crate) fn update_stamped(
+        &mut self,
+        batch: &Header,
+        marker: Option<EndMarker>,
+        now: Timestamp,
+    ) -> Option<ProducerId> {
         self.end = batch.next_offset();
         let producer = batch.producer()?;
         let evicted = self.make_room_for(producer.id);
@@ -380,7 +390,7 @@ impl Producers {
         }
         let attributes = batch.attributes();
         if attributes.is_control() {
-            self.on_control(producer.id, batch);
+            self.on_control(producer.id, batch.base_offset(), marker);
             return evicted;
         }
         if let Some(base_sequence) = producer.base_sequence {

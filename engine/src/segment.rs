@@ -6,10 +6,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::env::{Env, Open};
+use crate::env::{Env, Gone, Open};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 
@@ -43,7 +44,9 @@ pub(crate) struct Segment<E: Env> {
     /// by time counts from.
     pub first_timestamp: Cell<Option<Timestamp>>,
     /// Not part of the log any more: its file is being cut or removed under whoever reads it.
-    pub gone: Cell<bool>,
+    pub gone: Gone,
+    /// The bytes that may be sent without another look at them.
+    pub checked: CheckedRanges,
     /// Its file is being replaced, or was: it keeps the descriptor that it has, for those who still
     /// read it, and has no saved index.
     pub replaced: Cell<bool>,
@@ -65,7 +68,8 @@ impl<E: Env> Segment<E> {
             indexing: Cell::new(false),
             latest: Cell::new((0, None)),
             first_timestamp: Cell::new(None),
-            gone: Cell::new(false),
+            gone: Gone::default(),
+            checked: CheckedRanges::default(),
             replaced: Cell::new(false),
             touched: Cell::new(false),
         })
@@ -97,12 +101,50 @@ impl<E: Env> Segment<E> {
 
     /// Closes the file if nobody used it since the last call (readers in flight keep theirs).
     pub fn rest(&self) {
+        self.checked.forget();
         if !self.touched.replace(false) && !self.replaced.get() && !self.dirty.get() {
             *self.file.borrow_mut() = None;
             *self.index.borrow_mut() = None;
             self.indexed.set(0);
         }
     }
+}
+
+/// Positions in a segment whose checksums were true in the page cache, since the last round of
+/// housekeeping: the newest run of appended batches, and one run of batches that were read.
+#[derive(Default)]
+pub(crate) struct CheckedRanges {
+    appended: Cell<(u64, u64)>,
+    read: Cell<(u64, u64)>,
+}
+
+impl CheckedRanges {
+    pub fn on_append(&self, range: Range<u64>) {
+        self.appended.update(|run| extend(run, range));
+    }
+
+    pub fn on_read(&self, range: Range<u64>) {
+        // Readers at the end of the log leave the run of a backlog alone.
+        if self.end_from(range.start).is_none() {
+            self.read.update(|run| extend(run, range));
+        }
+    }
+
+    /// The end of the run that holds `pos`.
+    pub fn end_from(&self, pos: u64) -> Option<u64> {
+        let runs = [self.appended.get(), self.read.get()];
+        runs.into_iter().find(|&(from, to)| (from..to).contains(&pos)).map(|(_, to)| to)
+    }
+
+    pub fn forget(&self) {
+        self.appended.take();
+        self.read.take();
+    }
+}
+
+/// The run with `range` behind it; `range` alone if that does not follow.
+fn extend((from, to): (u64, u64), range: Range<u64>) -> (u64, u64) {
+    (if to == range.start { from } else { range.start }, range.end)
 }
 
 /// Path of the data file of the segment at `base`.

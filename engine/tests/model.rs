@@ -105,6 +105,7 @@ impl World {
         let bounds = Bounds {
             checkpoint_bytes: random.between(1_000, 50_000),
             unflushed_bytes_max: random.between(1_000, 50_000),
+            span_bytes_min: 1,
             mutant: None,
         };
         let shared = Shared::new(bounds);

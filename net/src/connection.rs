@@ -6,6 +6,9 @@
 //! Fetch is carried out by the writer when its turn comes, and a Produce is not started while such
 //! a request is ahead of it: a topic that is created on a connection exists for what follows.
 //!
+//! A Produce that is done at once, with nothing ahead of it or behind it, is answered by the reader in the
+//! same poll. Answers that are ready together leave in one write.
+//!
 //! Memory is bounded: so many requests, so many bytes, per connection; and what all connections make
 //! their shard hold is drawn from one [`Budget`](crate::budget::Budget). Small requests never wait
 //! for it, so that nobody can keep others from their heartbeats; large requests and answers do. No
@@ -21,16 +24,15 @@ use std::io::{self, IoSlice};
 use std::net::Shutdown;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use engine::env::Queue;
 use engine::time::Instant;
 use engine::wait::{Pass, Watch};
-use futures_lite::future;
+use futures_lite::{FutureExt, future};
 
 use crate::api::admin;
 use crate::api::append;
-use crate::api::fetch::{self, Bytes, Fetch};
+use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
 use crate::api::verification::{self, Verified};
 use crate::budget::{self, Account, Held};
@@ -44,23 +46,25 @@ use crate::wire::fetch::FetchRequest;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{
     DecodeError, DecodeErrorKind, HeaderError, Message, Outgoing, RESPONSE_BYTES_MAX, Reader,
-    RequestHeader,
+    RequestHeader, Run,
 };
 
+mod affinity;
 pub(crate) mod guard;
 pub(crate) mod inbox;
 
+use affinity::Affinity;
 use guard::Times;
 use inbox::{Inbox, InboxError};
 
-/// Slices that are given to the system in one call.
-const SLICES_PER_WRITE_MAX: usize = 256;
+/// Answers that are ready together leave in one write, up to about so many bytes.
+const TOGETHER_BYTES_MAX: usize = 16 << 10;
 /// What is set aside for an answer of unknown length while it is made, in bytes.
 const ANSWER_BYTES: usize = 4 << 20;
 
 /// A request that was started.
 enum Pending<E: NetEnv> {
-    Produce(Produce<E>),
+    Produce(Produce<E>, Held),
     Fetch(Fetch, Held),
     Replica(ReplicaRequest<E>),
     /// Decoded when its turn comes.
@@ -74,6 +78,13 @@ struct Started<E: NetEnv> {
     key: i16,
     /// When this broker had done its own part; for one that is carried out in its turn, when it came.
     since: Instant,
+}
+
+impl<E: NetEnv> Started<E> {
+    /// Whether it is a Produce that waits for nothing.
+    fn is_ready(&self) -> bool {
+        matches!(&self.pending, Pending::Produce(produce, _) if produce.is_ready())
+    }
 }
 
 /// What both tasks see.
@@ -103,6 +114,8 @@ pub(crate) struct Connection<E: NetEnv> {
     goes_on: Cell<bool>,
     /// How many requests were answered when it was last looked at.
     looked_at: Cell<u64>,
+    /// Another shard has the socket now.
+    has_moved: Cell<bool>,
 }
 
 /// Why a connection ends. One log line each; the others never notice.
@@ -110,8 +123,6 @@ pub(crate) struct Connection<E: NetEnv> {
 enum End {
     #[error("the peer closed it")]
     Closed,
-    #[error("nothing happened for too long")]
-    Idle,
     #[error("the broker is stopping")]
     Stopping,
     #[error(transparent)]
@@ -131,8 +142,14 @@ enum End {
 }
 
 /// Serves a connection that came by `listener` until it ends. `pass` keeps the shard from stopping
-/// before that.
-pub async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, listener: Rc<str>, pass: Pass) {
+/// before that. One that comes from another shard brings the bytes that have `arrived` there.
+pub async fn serve<E: NetEnv>(
+    shard: Shard<E>,
+    stream: E::Stream,
+    listener: Rc<str>,
+    pass: Pass,
+    arrived: Option<Vec<u8>>,
+) {
     let connection = Rc::new(Connection {
         number: shard.0.connections.number(),
         shard: shard.clone(),
@@ -148,6 +165,7 @@ pub async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, listener: Rc<s
         times: Times::new(shard.env().now()),
         goes_on: Cell::new(false),
         looked_at: Cell::new(u64::MAX),
+        has_moved: Cell::new(false),
     });
     shard.0.connections.enter(&connection);
     let writer = connection.clone();
@@ -161,11 +179,13 @@ pub async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, listener: Rc<s
         // What is still queued lets go of its memory.
         writer.queue.borrow_mut().clear();
         writer.left.raise(1);
-        writer.stream.shutdown(Shutdown::Both);
+        if !writer.has_moved.get() {
+            writer.stream.shutdown(Shutdown::Both);
+        }
         writer.shard.0.connections.leave(writer.number);
         writer.shard.0.budget.look_again();
     });
-    let end = connection.read_all().await;
+    let end = connection.read_all(arrived).await;
     if let Err(end) = end {
         connection.log(&end);
         // The writer answers what was started, then ends. It waits for nothing new, except where
@@ -181,7 +201,7 @@ impl<E: NetEnv> Connection<E> {
     fn log(&self, end: &End) {
         let peer = self.stream.peer();
         match end {
-            End::Closed | End::Idle | End::Stopping => {
+            End::Closed | End::Stopping => {
                 tracing::debug!(%peer, "connection closed: {end}");
             }
             End::Io(error) if error.kind() != io::ErrorKind::InvalidData => {
@@ -194,13 +214,32 @@ impl<E: NetEnv> Connection<E> {
         }
     }
 
-    async fn read_all(&self) -> Result<(), End> {
+    async fn read_all(&self, arrived: Option<Vec<u8>>) -> Result<(), End> {
         let bytes_max = self.shard.options().broker.request_bytes_max;
         let mut inbox = Inbox::counted(bytes_max, &self.account);
+        let mut affinity = Affinity::default();
+        if let Some(arrived) = arrived {
+            inbox.resume(arrived);
+            affinity = Affinity::settled();
+        }
         loop {
             self.admit().await?;
             let frame = self.next_frame(&mut inbox).await?;
-            self.start(frame).await?;
+            if let Some(to) = self.better_shard(&mut affinity, &frame)
+                && Box::pin(self.move_to(to, || inbox.arrived_from(&frame))).await
+            {
+                return Ok(());
+            }
+            let started = self.start(frame).await?;
+            let count = self.started.value();
+            // The first request is always counted: it says whether this is a follower.
+            if count > 0 && count == self.answered.value() && inbox.is_empty() && started.is_ready()
+            {
+                self.answer_produces(started).await?;
+            } else {
+                self.queue.borrow_mut().push_back(started);
+                self.started.raise(count + 1);
+            }
             self.shard.env().turn().await;
         }
     }
@@ -225,9 +264,15 @@ impl<E: NetEnv> Connection<E> {
     }
 
     async fn next_frame(&self, inbox: &mut Inbox) -> Result<Frame, End> {
+        let mut begun = None;
         let frame = loop {
             if let Some(frame) = inbox.take()? {
                 break frame;
+            }
+            if !inbox.is_empty() {
+                let now = self.shard.env().now();
+                self.times.active.set(now);
+                begun.get_or_insert(now);
             }
             let growth = inbox.growth();
             if growth > 0 {
@@ -240,6 +285,9 @@ impl<E: NetEnv> Connection<E> {
             }
             inbox.filled(read);
         };
+        if let Some(begun) = begun {
+            self.shard.took(i16::from_be_bytes([frame[0], frame[1]]), Stage::Receive, begun);
+        }
         self.times.arrived(self.shard.env().now());
         self.goes_on.set(false);
         Ok(frame)
@@ -279,50 +327,17 @@ impl<E: NetEnv> Connection<E> {
         self.account.hold(ANSWER_BYTES)
     }
 
+    /// Reads, unless the shard stops. The guard ends a connection that is idle: a read needs no timer.
     async fn read_some(&self, room: &mut [u8]) -> Result<usize, End> {
-        let mut read = std::pin::pin!(self.stream.read(room));
-        let read = match future::poll_once(&mut read).await {
-            Some(read) => read,
-            // Only who really waits needs the timer.
-            None => self.or_end(self.shard.options().broker.connection_idle_max, read).await?,
+        let stopping = async {
+            let _ = self.shard.0.stopping.reach(1).await;
+            Err(End::Stopping)
         };
-        Ok(read?)
-    }
-
-    /// Waits for a read, unless the shard stops or nothing happens for too long.
-    async fn or_end<T>(
-        &self,
-        idle_max: Option<Duration>,
-        read: impl Future<Output = T>,
-    ) -> Result<T, End> {
-        let env = self.shard.env();
-        let mut read = std::pin::pin!(read);
-        loop {
-            let (started, since) = (self.started.value(), env.now());
-            let stopping = async {
-                let _ = self.shard.0.stopping.reach(1).await;
-                Some(End::Stopping)
-            };
-            let idle = async {
-                match idle_max {
-                    Some(max) => env.sleep_until(since.after(max)).await,
-                    None => future::pending().await,
-                }
-                None
-            };
-            let ended = future::or(stopping, idle);
-            match future::or(async { Ok(read.as_mut().await) }, async { Err(ended.await) }).await {
-                Ok(read) => return Ok(read),
-                Err(Some(end)) => return Err(end),
-                // Waiting for an answer is not idling.
-                Err(None) if started > self.answered.value() => {}
-                Err(None) => return Err(End::Idle),
-            }
-        }
+        future::or(async { Ok(self.stream.read(room).await?) }, stopping).await
     }
 
     /// Begins one request.
-    async fn start(&self, frame: Frame) -> Result<(), End> {
+    async fn start(&self, frame: Frame) -> Result<Started<E>, End> {
         let shard = &self.shard;
         let mut reader = Reader::of_request(&frame);
         let header = RequestHeader::decode(&mut reader)?;
@@ -345,7 +360,9 @@ impl<E: NetEnv> Connection<E> {
                     None => Verified::new(),
                 };
                 let (by, at) = (self.number, (version, number));
-                Pending::Produce(produce::start(shard, by, &frame, &request, at, &verified).await)
+                let produce = produce::start(shard, by, &frame, &request, at, &verified).await;
+                let held = self.account.hold(produce.size());
+                Pending::Produce(produce, held)
             }
             FetchRequest::KEY => {
                 let request = FetchRequest::decode(&mut reader, version).map_err(malformed)?;
@@ -366,20 +383,13 @@ impl<E: NetEnv> Connection<E> {
                 Pending::Other(frame.clone())
             }
         };
-        let (arrived, metrics) = (self.times.asked.get(), shard.metrics());
-        metrics.received(frame.len());
+        let arrived = self.times.asked.get();
+        shard.metrics().received(frame.len());
         let since = match pending {
             Pending::Other(_) => arrived,
-            _ => {
-                let now = shard.env().now();
-                metrics.took(header.api.key, Stage::Local, now.since(arrived));
-                now
-            }
+            _ => shard.took(header.api.key, Stage::Local, arrived),
         };
-        let started = Started { pending, key: header.api.key, since };
-        self.queue.borrow_mut().push_back(started);
-        self.started.raise(self.started.value() + 1);
-        Ok(())
+        Ok(Started { pending, key: header.api.key, since })
     }
 
     /// The stream of which a request is: only on the brokers' own listener is there one.
@@ -407,91 +417,133 @@ impl<E: NetEnv> Connection<E> {
     }
 
     /// Finishes requests in their order until the reader has ended and all are answered.
-    async fn write_all(&self) -> Result<(), End> {
-        loop {
-            if self.started.reach(self.answered.value() + 1).await.is_err() {
-                return Ok(());
-            }
+    async fn write_all(self: &Rc<Self>) -> Result<(), End> {
+        let shard = &self.shard;
+        while self.started.reach(self.answered.value() + 1).await.is_ok() {
             let next = self.queue.borrow_mut().pop_front();
             let Started { pending, key, mut since } = next.expect("what was started is queued");
-            let (env, metrics) = (self.shard.env(), self.shard.metrics());
-            if let Pending::Other(_) = pending {
-                let now = env.now();
-                metrics.took(key, Stage::Local, now.since(since));
-                since = now;
-            }
-            if let Some(answer) = self.finish(pending).await? {
-                if answer.is_too_large() {
-                    return Err(End::Answer(answer.len()));
+            let answer = match pending {
+                Pending::Produce(..) => {
+                    let count = self.answer_produces(Started { pending, key, since }).await?;
+                    self.answered.raise(self.answered.value() + count);
+                    continue;
                 }
-                let _held = self.account.hold(answer.len());
-                let ready = env.now();
-                metrics.took(key, Stage::Remote, ready.since(since));
-                self.times.sends.set(Some(ready));
-                self.send(&answer).await?;
-                self.times.sends.set(None);
-                metrics.took(key, Stage::Send, env.now().since(ready));
-                metrics.sent(answer.len());
-            }
+                Pending::Fetch(fetch, _held) => {
+                    Some(fetch.finish(shard, &self.listener, (&self.account, &self.left)).await)
+                }
+                Pending::Replica(request) => Some(request.finish(shard).await),
+                Pending::Other(frame) => {
+                    since = shard.took(key, Stage::Local, since);
+                    // Boxed: the state of all other APIs would be part of every connection.
+                    self.clone().carry_out(frame).boxed_local().await?
+                }
+            };
+            self.send(key, shard.took(key, Stage::Remote, since), answer.as_slice()).await?;
             self.answered.raise(self.answered.value() + 1);
-            self.shard.0.budget.look_again();
-        }
-    }
-
-    async fn finish(&self, pending: Pending<E>) -> Result<Option<Outgoing<Bytes<E>>>, End> {
-        let shard = &self.shard;
-        match pending {
-            Pending::Produce(produce) => {
-                let answer =
-                    produce.finish(shard, &self.listener).await.map_err(End::Unacknowledged)?;
-                Ok(answer.map(Outgoing::from))
-            }
-            Pending::Fetch(fetch, _held) => {
-                let caller = (&self.account, &self.left);
-                Ok(Some(fetch.finish(shard, &self.listener, caller).await))
-            }
-            Pending::Replica(request) => Ok(Some(request.finish(shard).await)),
-            Pending::Other(frame) => {
-                let mut reader = Reader::of_request(&frame);
-                let header = RequestHeader::decode(&mut reader)?;
-                let key = header.api.key;
-                let held = match admin::is_answered_at_length(key) {
-                    true => Some(self.set_aside().await),
-                    false => None,
-                };
-                self.times.works.set(Some(shard.env().now()));
-                let from = (&*self.listener, self.stream.peer());
-                let answer = admin::answer(shard, from, &header, reader);
-                let answer = async { Some(answer.await) };
-                // Nobody joins others for a client that has left.
-                let left = async {
-                    if !admin::waits_for_others(key) {
-                        future::pending::<()>().await;
-                    }
-                    let _ = self.left.reach(1).await;
-                    None
-                };
-                let answer = future::or(answer, left).await;
-                self.times.works.set(None);
-                let malformed = |error| End::Body { api: header.api.name, error };
-                let answer = answer.transpose().map_err(malformed)?;
-                drop(held);
-                match &answer {
-                    Some(answer) if !self.takes(answer.len()) => Err(End::NoRoom(answer.len())),
-                    _ => Ok(answer.map(Outgoing::from)),
-                }
-            }
-        }
-    }
-
-    async fn send(&self, answer: &Outgoing<Bytes<E>>) -> Result<(), End> {
-        let mut slices = answer.slices().map(IoSlice::new).peekable();
-        let mut parts = Vec::new();
-        while slices.peek().is_some() {
-            parts.clear();
-            parts.extend(slices.by_ref().take(SLICES_PER_WRITE_MAX));
-            self.stream.write_all(&parts).await?;
         }
         Ok(())
     }
+
+    /// Answers a Produce, and with the same write those behind it that are ready. Says how many.
+    async fn answer_produces(&self, first: Started<E>) -> Result<u64, End> {
+        let (mut answers, mut bytes, mut count) = (Vec::new(), 0, 0);
+        let (key, mut ready, mut next) = (first.key, first.since, Some(first));
+        let mut ended = Ok(());
+        while let Some(Started { pending: Pending::Produce(produce, _held), since, .. }) =
+            next.take()
+        {
+            match produce.finish(&self.shard, &self.listener).await {
+                Ok(Some(answer)) if !self.takes(answer.len()) => {
+                    ended = Err(End::NoRoom(answer.len()))
+                }
+                Ok(Some(answer)) => {
+                    bytes += answer.len();
+                    answers.push(answer.into());
+                }
+                Ok(None) => {}
+                Err(code) => ended = Err(End::Unacknowledged(code)),
+            }
+            (ready, count) = (self.shard.took(key, Stage::Remote, since), count + 1);
+            if ended.is_ok() && bytes < TOGETHER_BYTES_MAX {
+                next = self.queue.borrow_mut().pop_front_if(|next| next.is_ready());
+            }
+        }
+        self.send(key, ready, &answers).await?;
+        ended.map(|()| count)
+    }
+
+    /// Carries out a request other than Produce and Fetch. `None`: its client has left.
+    async fn carry_out(self: Rc<Self>, frame: Frame) -> Result<Option<Outgoing>, End> {
+        let shard = &self.shard;
+        let mut reader = Reader::of_request(&frame);
+        let header = RequestHeader::decode(&mut reader)?;
+        let key = header.api.key;
+        let held = match admin::is_answered_at_length(key) {
+            true => Some(self.set_aside().await),
+            false => None,
+        };
+        self.times.works.set(Some(shard.env().now()));
+        let from = (&*self.listener, self.stream.peer());
+        let answer = admin::answer(shard, from, &header, reader);
+        let answer = async { Some(answer.await) };
+        // Nobody joins others for a client that has left.
+        let left = async {
+            if !admin::waits_for_others(key) {
+                future::pending::<()>().await;
+            }
+            let _ = self.left.reach(1).await;
+            None
+        };
+        let answer = future::or(answer, left).await;
+        self.times.works.set(None);
+        let malformed = |error| End::Body { api: header.api.name, error };
+        let answer = answer.transpose().map_err(malformed)?;
+        drop(held);
+        match &answer {
+            Some(answer) if !self.takes(answer.len()) => Err(End::NoRoom(answer.len())),
+            _ => Ok(answer.map(Outgoing::from)),
+        }
+    }
+
+    /// Sends answers of one API, which have been `ready` since then.
+    async fn send(&self, key: i16, ready: Instant, answers: &[Outgoing]) -> Result<(), End> {
+        if let Some(answer) = answers.iter().find(|answer| answer.is_too_large()) {
+            return Err(End::Answer(answer.len()));
+        }
+        if !answers.is_empty() {
+            let bytes = answers.iter().map(Outgoing::len).sum();
+            let _held = self.account.hold(bytes);
+            self.times.sends.set(Some(ready));
+            write(&self.stream, answers).await?;
+            self.times.sends.set(None);
+            self.times.active.set(self.shard.took(key, Stage::Send, ready));
+            self.shard.metrics().sent(bytes);
+        }
+        self.shard.0.budget.look_again();
+        Ok(())
+    }
+}
+
+/// Writes frames from where their bytes lie.
+async fn write(stream: &impl Stream, frames: &[Outgoing]) -> io::Result<()> {
+    let (mut parts, mut is_corked) = (Vec::new(), false);
+    for run in frames.iter().flat_map(Outgoing::runs) {
+        match run {
+            Run::Memory(bytes) => parts.push(IoSlice::new(bytes)),
+            Run::File(region) => {
+                // Without it each header would be a packet, and wake the client.
+                if !std::mem::replace(&mut is_corked, true) {
+                    stream.cork(true);
+                }
+                stream.write_all(&parts).await?;
+                parts.clear();
+                stream.write_region(region).await?;
+            }
+        }
+    }
+    stream.write_all(&parts).await?;
+    if is_corked {
+        stream.cork(false);
+    }
+    Ok(())
 }

@@ -9,7 +9,7 @@ use std::future::Future;
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr};
 
-use engine::env::Env;
+use engine::env::{Env, Region};
 
 pub mod epoll;
 pub mod lane;
@@ -32,6 +32,9 @@ pub const LANE_LEN_MAX: usize = 1_024;
 /// Dropping it closes it: what was written is still delivered, unless bytes of the peer lie here
 /// unread (then, as TCP has it, the connection is reset).
 pub trait Stream: 'static {
+    /// The connection on its way to another shard. Dropping it closes the connection.
+    type Detached: Send + 'static;
+
     /// Reads what is there, at least one byte, into the front of `into` (which is not empty);
     /// waits if there is nothing. 0 means that the peer has finished. A read that is dropped has
     /// taken nothing.
@@ -39,6 +42,14 @@ pub trait Stream: 'static {
     /// Writes all of `parts` in order, from where they lie. A write that is dropped may have sent
     /// any prefix: the stream is of no use then but to be closed.
     fn write_all(&self, parts: &[IoSlice<'_>]) -> impl Future<Output = io::Result<()>>;
+    /// Writes a region of a file straight from the page cache, like [`Stream::write_all`]. An error, too,
+    /// if the file was cut meanwhile.
+    fn write_region(&self, region: &Region) -> impl Future<Output = io::Result<()>>;
+    /// Holds half-filled packets back, or lets them go (`TCP_CORK`).
+    fn cork(&self, _holds: bool) {}
+    /// Gives the connection away, for [`NetEnv::attach`]. This stream is only to be dropped then, which
+    /// closes nothing. After an error (no descriptor) it is as it was.
+    fn detach(&self) -> io::Result<Self::Detached>;
     /// The other side.
     fn peer(&self) -> SocketAddr;
     /// Whether the peer has finished or the connection is broken, also while bytes of the peer lie
@@ -125,6 +136,8 @@ pub trait NetEnv: Env {
     fn resolve(&self, address: &str) -> impl Future<Output = io::Result<SocketAddr>>;
     /// Connects to a peer.
     fn connect(&self, to: SocketAddr) -> impl Future<Output = io::Result<Self::Stream>>;
+    /// Takes over a connection that another shard has detached.
+    fn attach(&self, detached: <Self::Stream as Stream>::Detached) -> io::Result<Self::Stream>;
     /// Makes a lane of at most `len_max` values (at least 1), before the shards start.
     fn lane<T: Send + 'static>(len_max: usize) -> (Self::LaneTx<T>, Self::LaneRx<T>);
 }

@@ -22,7 +22,7 @@ use replication::Partition;
 
 use crate::api::{admin, produce};
 use crate::env::NetEnv;
-use crate::shard::{Answer, Call, Shard};
+use crate::shard::Shard;
 use crate::wire::ErrorCode;
 
 pub mod groups;
@@ -61,7 +61,7 @@ impl Default for InternalTopic {
 }
 
 /// A kind of machine that lives on the partitions of an internal topic.
-pub trait Hosted<E: NetEnv>: Machine {
+pub trait Hosted<E: NetEnv>: Machine<Request: Send, Reply: Send> {
     /// Name of the topic.
     const TOPIC: &'static str;
     /// Settings that it has beyond those of every internal topic.
@@ -77,10 +77,6 @@ pub trait Hosted<E: NetEnv>: Machine {
     fn waits(_request: &Self::Request) -> bool {
         false
     }
-    /// The request as a message to the shard that runs the machine.
-    fn call(id: TopicPartition, request: Self::Request) -> Call;
-    /// The reply in the answer to that message.
-    fn answer(answer: Answer) -> Result<Self::Reply, ErrorCode>;
 }
 
 /// Where the machine of a key is.
@@ -229,7 +225,7 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
     if owner == shard.0.index {
         return serve::<E, M>(shard, id, request).await;
     }
-    M::answer(shard.mesh().call(shard.env(), owner, M::call(id, request)).answer().await)
+    shard.call(owner, async move |shard| serve::<E, M>(shard, id, request).await).answer().await
 }
 
 /// The machine of one partition of this shard.

@@ -15,7 +15,7 @@
 //!   order. [`fetch_session`] remembers what a client reads, [`budget`] counts the memory that
 //!   connections make a shard hold.
 //! * [`shard`]: a whole broker for the partitions that it owns ([`partitions`]). [`mesh`] carries
-//!   calls between shards as data; [`ask`] are the small questions. [`log_dirs`]: on which device a
+//!   [`calls`] between shards; [`ask`] are the small questions. [`log_dirs`]: on which device a
 //!   partition is; [`moves`]: how it gets to another one.
 //! * [`metadata`]: shard 0 keeps what the cluster agrees on and gives everybody pictures of it.
 //!   [`membership`]: this broker registers, beats, takes its leave. [`duties`]: what pictures ask of
@@ -48,6 +48,7 @@ mod abreast;
 pub mod api;
 pub mod ask;
 pub mod budget;
+pub mod calls;
 pub mod checks;
 pub mod cli;
 pub mod client;

@@ -18,7 +18,7 @@ use futures_lite::future;
 
 use crate::env::NetEnv;
 use crate::metadata::{Council, StartError};
-use crate::shard::{Call, Shard};
+use crate::shard::Shard;
 
 /// How long a broker that cannot reach the controller at its start tries again.
 const REGISTER_PAUSE: Duration = Duration::from_millis(200);
@@ -248,7 +248,7 @@ impl<E: NetEnv> Membership<E> {
         let (inner, env) = (&self.0, self.0.shard.env());
         let clock = Clock::Agreed(Agreed { at: env.now(), wall });
         env.set_clock(clock);
-        inner.shard.tell_others(|| Call::Clock(clock));
+        inner.shard.call_others(move |shard| shard.env().set_clock(clock));
         let is_apart = env.wall() != env.own_wall();
         if inner.is_apart.replace(is_apart) != is_apart {
             let ahead_secs = (env.own_wall().0.saturating_sub(wall.0)) / 1_000;

@@ -29,11 +29,30 @@ pub enum Stage {
     Remote,
     /// From there until the system has taken the answer (Kafka: `ResponseSendTimeMs`).
     Send,
+    /// Before [`Stage::Local`], for a request that takes several reads: from the first to the last.
+    Receive,
+    /// Part of a Produce's local time, for each batch: checksum and records are looked through.
+    Check,
+    /// Part of a Produce's local time, for each batch: it goes into the page cache and the journal's frame.
+    Write,
+    /// Part of a Fetch's remote time: one look at all its partitions.
+    Read,
+    /// Part of a Fetch's remote time: one wait for more records.
+    Parked,
 }
 
 impl Stage {
     /// All, in their order.
-    pub const ALL: [Stage; 3] = [Stage::Local, Stage::Remote, Stage::Send];
+    pub const ALL: [Stage; 8] = [
+        Stage::Local,
+        Stage::Remote,
+        Stage::Send,
+        Stage::Receive,
+        Stage::Check,
+        Stage::Write,
+        Stage::Read,
+        Stage::Parked,
+    ];
 
     /// Its name in labels.
     pub fn name(self) -> &'static str {
@@ -41,6 +60,11 @@ impl Stage {
             Stage::Local => "local",
             Stage::Remote => "remote",
             Stage::Send => "send",
+            Stage::Receive => "receive",
+            Stage::Check => "check",
+            Stage::Write => "write",
+            Stage::Read => "read",
+            Stage::Parked => "parked",
         }
     }
 }

@@ -14,13 +14,14 @@ use coordinator::quorum::Refusal;
 use engine::env::{Queue, Trouble};
 use engine::ids::{TopicId, TopicPartition};
 use engine::journal::{self, Journal};
-use engine::log::{Cleaner, CompactError, ReadError};
+use engine::log::{Cleaner, CompactError, Mutant, ReadError};
 use engine::wait::Watch;
 use futures_lite::future;
 use nix::libc;
 use replication::Partition;
 
 use crate::abreast::{abreast, together};
+use crate::calls::ShardEnds;
 use crate::connection;
 use crate::duties;
 use crate::env::{Listener, NetEnv};
@@ -29,7 +30,7 @@ use crate::log_dirs::topic_dir;
 use crate::membership::Membership;
 use crate::metadata::{self, Council, StartError};
 use crate::replica;
-use crate::shard::{Answer, Call, Options, Shard, ShardEnds};
+use crate::shard::{Options, Shard};
 use crate::voter;
 
 /// Partitions that a shard opens at the same time when it starts: they wait for the device, and
@@ -209,7 +210,9 @@ pub async fn run_shard<E: NetEnv>(
 pub(crate) async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
     let stores = &shard.0.stores;
     for (at, dir) in stores.dirs.all.iter().enumerate().filter(|(_, dir)| !dir.has_failed()) {
-        match journal::recover(shard.env(), &dir.path).await {
+        let mutant = shard.options().journal.mutant;
+        let dir = if mutant == Some(Mutant::ReplayOtherDevice) { &stores.dirs.all[0] } else { dir };
+        match journal::recover(shard.env(), &dir.path, mutant).await {
             Ok(replayed) if replayed.lacked_bytes > 0 => {
                 let (dir, bytes) = (dir.path.display(), replayed.lacked_bytes);
                 tracing::info!(%dir, bytes, "the logs have back what a power cut took");
@@ -233,7 +236,7 @@ pub(crate) async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Pr
             let dir = stores.dirs.all[at].path.display();
             tracing::error!(%dir, why, "a log directory has failed: its partitions are offline");
             process.log_dir_failed(at);
-            shard.tell_others(|| Call::LogDirFailed(at, why.clone()));
+            shard.call_others(move |shard| shard.0.stores.fail(at, &why));
         }
         shard.0.partitions.lose(shard, lost);
     });
@@ -353,14 +356,7 @@ impl<E: NetEnv> Shard<E> {
     /// its leaderships away, all of them serve.
     fn release(&self) {
         self.0.released.raise(1);
-        self.tell_others(|| Call::Release);
-    }
-
-    /// Tells the other shards something that none of them answers: one that has ended cannot.
-    pub(crate) fn tell_others(&self, call: impl Fn() -> Call) {
-        for other in (0..self.0.count).filter(|&shard| shard != self.0.index) {
-            drop(self.mesh().call(self.env(), other, call()));
-        }
+        self.call_others(|shard| shard.0.released.raise(1));
     }
 
     /// Ends in good order: no new connections, no new requests, answers for those begun, logs
@@ -383,7 +379,7 @@ impl<E: NetEnv> Shard<E> {
             let left = self.0.gate.inside();
             tracing::warn!(shard = self.0.index, left, "connections were cut off");
         }
-        self.tell_others(|| Call::Drained);
+        self.call_others(|shard| shard.0.drained.raise(shard.0.drained.value() + 1));
         let others = self.0.count as u64 - 1;
         let all = async {
             let _ = self.0.drained.reach(others).await;
@@ -421,7 +417,7 @@ async fn accept_all<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name: Rc<
             shard.0.connections.make_way();
         }
         let Some(pass) = shard.0.gate.enter() else { return };
-        let serving = connection::serve(shard.clone(), stream, name.clone(), pass);
+        let serving = connection::serve(shard.clone(), stream, name.clone(), pass, None);
         shard.env().spawn(Queue::Request, serving);
         shard.env().turn().await;
     }
@@ -605,14 +601,11 @@ pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
             .map(|(id, _)| id)
             .collect();
         for &topic in &topics {
-            let calls: Vec<_> = (1..shard.0.count)
-                .map(|other| shard.mesh().call(shard.env(), other, Call::Purge(topic)))
-                .collect();
-            shard.0.partitions.purge(&shard, topic).await;
-            for mut call in calls {
-                let Answer::Done = call.answer().await else {
-                    unreachable!("an answer is of its call's kind")
-                };
+            let purge = async move |shard: &Shard<E>| shard.0.partitions.purge(shard, topic).await;
+            let calls: Vec<_> = shard.others().map(|other| shard.call(other, purge)).collect();
+            purge(&shard).await;
+            for call in calls {
+                call.answer().await;
             }
             for (data, _) in shard.0.stores.usable() {
                 remove_topic(&shard, data, topic).await;

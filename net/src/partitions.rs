@@ -199,7 +199,8 @@ impl<E: NetEnv> Partitions<E> {
                     // Closed when the topic was deleted meanwhile; look again either way.
                     let _ = opening.reach(1).await;
                 }
-                None => self.open(shard, id).await?,
+                // Boxed: every read and append would carry its memory otherwise.
+                None => Box::pin(self.open(shard, id)).await?,
             }
         }
     }

@@ -11,6 +11,7 @@ use coordinator::cluster::ClusterId;
 use engine::env::{ShardOptions, Shards};
 use nix::sys::statvfs::statvfs;
 
+use crate::calls::ShardEnds;
 use crate::checks::{
     self, DataLock, Identity, Note, OtherDirs, Reserve, Session, check_identity, ensure_first,
     keep_identity,
@@ -20,10 +21,10 @@ use crate::env::epoll::EpollEnv;
 use crate::env::port::{Door, bind};
 use crate::env::uring::UringEnv;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, Threads, mesh};
-use crate::mesh::{Ends, Numbered};
+use crate::mesh::Ends;
 use crate::metrics;
 use crate::node::{self, NodeError, Process};
-use crate::shard::{Answer, Call, Options, QuorumOptions};
+use crate::shard::{Options, QuorumOptions};
 use crate::stop::StopSignals;
 use crate::watchdog::Watchdog;
 
@@ -53,7 +54,7 @@ struct Directory {
 
 /// What a shard is given before it exists.
 struct Seat<E: Threads> {
-    ends: Ends<E, Call, Answer>,
+    ends: ShardEnds<E>,
     doors: Vec<(String, Door)>,
     stop: E::LaneRx<()>,
     /// Says that the data directory knows of the registration.
@@ -236,8 +237,8 @@ struct ToShard<E: Threads> {
 
 fn seats<E: Threads>(doors: Doors, news: &mpsc::Sender<News>) -> (Vec<Seat<E>>, Vec<ToShard<E>>) {
     let shards = doors.len();
-    let calls: Vec<LaneEnds<E, Numbered<Call>>> = mesh(shards, LANE_LEN_MAX);
-    let answers: Vec<LaneEnds<E, Numbered<Answer>>> = mesh(shards, LANE_LEN_MAX);
+    let calls: Vec<LaneEnds<E, _>> = mesh(shards, LANE_LEN_MAX);
+    let answers: Vec<LaneEnds<E, _>> = mesh(shards, LANE_LEN_MAX);
     let mut to_shards = Vec::with_capacity(shards);
     let seats = calls.into_iter().zip(answers).zip(doors).map(|((calls, answers), doors)| {
         let (stop_tx, stop) = E::lane::<()>(1);

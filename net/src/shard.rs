@@ -16,52 +16,40 @@ use std::time::Duration;
 
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation, Overrides, Topic};
 use coordinator::controller::{Loss, Reply, Request};
-use coordinator::group::request::CommitOffsets;
-use coordinator::group::{self, Groups};
+use coordinator::group::Groups;
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
 use coordinator::quorum::Status;
-use coordinator::transaction::{self, Transactions};
+use coordinator::transaction::Transactions;
 use engine::config::{EngineLimits, LogConfig, LogOverrides};
-use engine::env::Queue;
-use engine::ids::{BrokerId, TopicId, TopicPartition};
+use engine::ids::{BrokerId, TopicPartition};
 use engine::journal;
 use engine::log::Bounds;
-use engine::time::Clock;
+use engine::time::{Clock, Instant};
 use engine::wait::{Gate, Turns, Watch};
-use futures_lite::future;
 use nix::sys::resource::{Resource, getrlimit};
-use replication::ask::{FetchFault, ReplicaFetch};
 use replication::config::ReplicationConfig;
-use replication::leader::Verdict;
-use replication::partition::{Marker, Notices, Verification};
+use replication::partition::Notices;
 
-use crate::api::append::{self, Lines, ProduceCall};
-use crate::api::produce::Outcome;
+use crate::api::append::Lines;
 use crate::api::producers::ProducerIds;
-use crate::api::read::{Growth, ReadCall, ReadPart};
-use crate::api::verification::Begin;
 use crate::ask::{self, Ask, Told};
 use crate::budget::Budget;
+use crate::calls::{self, ShardEnds, ShardMesh};
 use crate::config::dynamic::Dynamic;
 use crate::config::{BrokerConfig, Resolved, Shown};
 use crate::connection::guard::Connections;
 use crate::duties;
 use crate::env::NetEnv;
-use crate::fetch_session::{Session, Sessions};
-use crate::hosted::groups::InTransaction;
+use crate::fetch_session::Sessions;
 use crate::hosted::{self, Host};
 use crate::log_dirs::{LogDir, LogDirs, Stores};
-use crate::mesh::{Answering, Ends, Mesh};
-use crate::metrics::{Metrics, ShardMetrics};
+use crate::metrics::{Metrics, ShardMetrics, Stage};
 use crate::moves::Moves;
 use crate::partitions::Partitions;
 use crate::peers::Peers;
-use crate::replica;
-use crate::replica::leader::{ReadOne, ReplicaRead, Wait};
 use crate::replica::throttle::{Throttle, Throttled};
 use crate::topic_config;
-use crate::wire::ErrorCode;
 
 /// What shards go by: what the operator chose, and what follows from it for each of them. The same
 /// for the life of the process.
@@ -180,94 +168,6 @@ fn connections_max(shards: usize) -> usize {
     share.clamp(1, CONNECTIONS_MAX)
 }
 
-/// One call from shard to shard.
-pub enum Call {
-    /// Append batches.
-    Produce(ProduceCall),
-    /// Read batches.
-    Read(ReadCall),
-    /// Say when one of these partitions has grown.
-    Park(Growth),
-    /// Give up a fetch session: its client goes on at the sender.
-    TakeSession(i32),
-    /// Look at partitions.
-    Ask(Vec<Ask>),
-    /// Decide (shard 0 only).
-    Control(Box<Request>),
-    /// Describe the quorum (shard 0 only).
-    QuorumStatus,
-    /// Take this picture of the cluster.
-    Image(Arc<Image>),
-    /// Remove what is left of a deleted topic.
-    Purge(TopicId),
-    /// Take a follower's promises.
-    ReplicaFetch(Vec<ReplicaFetch>),
-    /// Read for a follower.
-    ReplicaRead(ReplicaRead),
-    /// Say when one of these partitions has news for a follower.
-    ReplicaPark(Vec<Wait>, Duration),
-    /// Nothing of this broker is needed any more: stop when told to. Has no answer.
-    Release,
-    /// The sender has answered all its connections: it needs no other shard any more. Has no
-    /// answer.
-    Drained,
-    /// The nodes of the cluster agree on the time. Has no answer.
-    Clock(Clock),
-    /// Say whether the device of the first log directory has failed.
-    Disk,
-    /// The device of another one has, as the sender has noticed: which, and why. Has no answer.
-    LogDirFailed(usize, String),
-    /// Ask the machine that keeps the groups of a partition.
-    Group(TopicPartition, Box<group::request::Request>),
-    /// Commit offsets of a group as part of a transaction; answered as `Group`.
-    CommitInTransaction(TopicPartition, Box<(InTransaction, CommitOffsets)>),
-    /// Ask the machine that keeps the transactions of a partition.
-    Transaction(TopicPartition, Box<transaction::request::Request>),
-    /// Look whether transactions are open.
-    Verify(Vec<Begin>),
-    /// Write the markers of transactions that have ended, and wait until they are committed.
-    Markers(Vec<(TopicPartition, Marker)>),
-}
-
-/// The answer to a [`Call`], variant by variant.
-pub enum Answer {
-    /// To `Produce`: one per part.
-    Produced(Vec<Outcome>),
-    /// To `Read`: one per part, with the bytes copied once into memory that may cross.
-    Read(Vec<ReadPart<Vec<u8>>>),
-    /// To `Park` and `ReplicaPark`.
-    Grew,
-    /// To `TakeSession`, if it was there.
-    Session(Option<Box<Session>>),
-    /// To `ReplicaFetch`: one each.
-    ReplicaVerdicts(Vec<Result<Verdict, FetchFault>>),
-    /// To `ReplicaRead`: of the first ones, until the limit was spent; copied once into memory that
-    /// may cross.
-    ReplicaRead(Vec<ReadOne<Vec<u8>>>),
-    /// To `Ask`: one each.
-    Told(Vec<Told>),
-    /// To `Control`; `None` while the process is stopping.
-    Controlled(Option<Box<Reply>>),
-    /// To `QuorumStatus`; `None` where this node has no vote.
-    QuorumStatus(Option<Box<Status>>),
-    /// To `Image` and `Purge`.
-    Done,
-    /// To `Disk`: what has failed, if something has.
-    Disk(Option<String>),
-    /// To `Group` and `CommitInTransaction`.
-    Group(Result<Box<group::request::Reply>, ErrorCode>),
-    /// To `Transaction`.
-    Transaction(Result<Box<transaction::request::Reply>, ErrorCode>),
-    /// To `Verify`: one each.
-    Verified(Vec<Result<Verification, ErrorCode>>),
-    /// To `Markers`: one each.
-    Markers(Vec<ErrorCode>),
-}
-
-/// The mesh of this process.
-pub type ShardMesh<E> = Mesh<E, Call, Answer>;
-/// One shard's lane ends.
-pub type ShardEnds<E> = Ends<E, Call, Answer>;
 /// What asks the controller; lives on shard 0.
 pub type Control = Box<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Option<Reply>>>>>;
 /// What tells how the quorum is; lives on shard 0.
@@ -397,11 +297,7 @@ impl<E: NetEnv> Shard<E> {
             connections: Connections::default(),
             budget,
         }));
-        let serving = shard.clone();
-        let mesh = Mesh::start(env, ends, move |_from, call, answering| {
-            let shard = serving.clone();
-            async move { shard.serve(call, answering).await }
-        });
+        let mesh = calls::serve(&shard, ends);
         *shard.0.mesh.borrow_mut() = Some(mesh);
         shard
     }
@@ -419,6 +315,13 @@ impl<E: NetEnv> Shard<E> {
     /// What this shard counts.
     pub fn metrics(&self) -> &ShardMetrics {
         &self.0.options.metrics.shards[self.0.index]
+    }
+
+    /// Notes that a stage of a request of this API has lasted from `since` until now, which it returns.
+    pub fn took(&self, api: i16, stage: Stage, since: Instant) -> Instant {
+        let now = self.env().now();
+        self.metrics().took(api, stage, now.since(since));
+        now
     }
 
     /// Whether anything may be deleted because of its age: in a cluster only when its nodes have
@@ -472,176 +375,42 @@ impl<E: NetEnv> Shard<E> {
 
     /// Asks the controller, wherever it lives. `None`: the process is stopping.
     pub async fn control(&self, request: Request) -> Option<Reply> {
-        if self.0.index != 0 {
-            let call = Call::Control(Box::new(request));
-            return match self.mesh().call(&self.0.env, 0, call).answer().await {
-                Answer::Controlled(reply) => reply.map(|reply| *reply),
-                _ => unreachable!("an answer is of its call's kind"),
-            };
-        }
-        let decided = self.0.control.borrow().as_ref().map(|control| control(request));
-        decided?.await
+        let ask = async move |shard: &Shard<E>| {
+            let decided = shard.0.control.borrow().as_ref().map(|control| control(request));
+            decided?.await
+        };
+        if self.0.index == 0 { ask(self).await } else { self.call(0, ask).answer().await }
     }
 
     /// The quorum as this node sees it. `None`: it has no vote.
     pub async fn quorum_status(&self) -> Option<Status> {
-        if self.0.index != 0 {
-            return match self.mesh().call(&self.0.env, 0, Call::QuorumStatus).answer().await {
-                Answer::QuorumStatus(status) => status.map(|status| *status),
-                _ => unreachable!("an answer is of its call's kind"),
-            };
-        }
-        self.0.quorum_status.borrow().as_ref().map(|status| status())
+        let look =
+            |shard: &Shard<E>| shard.0.quorum_status.borrow().as_ref().map(|status| status());
+        if self.0.index == 0 { look(self) } else { self.call_now(0, look).answer().await }
     }
 
     /// Looks at partitions of any shard, one message per shard; answers in the order asked.
     pub async fn ask(&self, asks: Vec<Ask>) -> Vec<Told> {
-        let mut told: Vec<Option<Told>> = asks.iter().map(|_| None).collect();
-        let mut by_shard: Vec<Vec<(usize, Ask)>> = (0..self.0.count).map(|_| Vec::new()).collect();
-        for (at, ask) in asks.into_iter().enumerate() {
-            by_shard[self.owner(ask.partition())].push((at, ask));
-        }
-        let mut calls = Vec::new();
-        let mut own = Vec::new();
-        for (shard, asks) in by_shard.into_iter().enumerate() {
-            if shard == self.0.index {
-                own = asks;
-            } else if !asks.is_empty() {
-                let (places, asks): (Vec<_>, Vec<_>) = asks.into_iter().unzip();
-                calls.push((places, self.mesh().call(&self.0.env, shard, Call::Ask(asks))));
+        let tell = async |shard: &Shard<E>, asks: Vec<Ask>| {
+            let mut told = Vec::with_capacity(asks.len());
+            for ask in asks {
+                told.push(ask::tell(shard, ask).await);
+                shard.env().turn().await;
             }
-        }
-        for (at, ask) in own {
-            told[at] = Some(ask::tell(self, ask).await);
-            self.env().turn().await;
-        }
-        for (places, mut call) in calls {
-            let Answer::Told(answers) = call.answer().await else {
-                unreachable!("an answer is of its call's kind")
-            };
-            for (at, answer) in places.into_iter().zip(answers) {
-                told[at] = Some(answer);
-            }
-        }
-        told.into_iter().map(|told| told.expect("each was asked of one shard")).collect()
+            told
+        };
+        self.scatter(asks, |ask| ask.partition(), tell).await
     }
 
     /// What has failed first on the device of the first log directory, as far as any shard has noticed:
     /// each finds out by itself, from its own writes.
     pub async fn disk_failure(&self) -> Option<String> {
-        let others = (0..self.0.count).filter(|&shard| shard != self.0.index);
-        let calls: Vec<_> =
-            others.map(|shard| self.mesh().call(&self.0.env, shard, Call::Disk)).collect();
-        let mut failure = self.0.stores.shared(0).disk.failed();
-        for mut call in calls {
-            let Answer::Disk(failed) = call.answer().await else {
-                unreachable!("an answer is of its call's kind")
-            };
-            failure = failure.or(failed);
+        let look = |shard: &Shard<E>| shard.0.stores.shared(0).disk.failed();
+        let mut failure = look(self);
+        for call in self.call_others(look) {
+            failure = failure.or(call.answer().await);
         }
         failure
-    }
-
-    /// Serves one call of another shard. Returns when the next of the same sender may be served.
-    async fn serve(&self, call: Call, answering: Answering<E, Call, Answer>) {
-        let shard = self.clone();
-        match call {
-            Call::Produce(call) => append::serve(&shard, call, answering).await,
-            Call::Read(call) => self.later(async move {
-                let parts = crate::api::read::read(&shard, &call).await;
-                answering.answer(Answer::Read(crate::api::read::copied(parts)));
-            }),
-            Call::Park(growth) => self.park(answering, async move {
-                crate::api::read::grew(&shard, &growth).await;
-            }),
-            Call::TakeSession(id) => {
-                let session = self.0.sessions.borrow_mut().take(id);
-                answering.answer(Answer::Session(session.map(Box::new)));
-            }
-            Call::Ask(asks) => self.later(async move {
-                let mut told = Vec::with_capacity(asks.len());
-                for ask in asks {
-                    told.push(ask::tell(&shard, ask).await);
-                    shard.env().turn().await;
-                }
-                answering.answer(Answer::Told(told));
-            }),
-            Call::Control(request) => self.later(async move {
-                let reply = shard.control(*request).await;
-                answering.answer(Answer::Controlled(reply.map(Box::new)));
-            }),
-            Call::QuorumStatus => {
-                let status = self.0.quorum_status.borrow().as_ref().map(|status| status());
-                answering.answer(Answer::QuorumStatus(status.map(Box::new)));
-            }
-            Call::Image(image) => {
-                self.take_image(image);
-                answering.answer(Answer::Done);
-            }
-            Call::Disk => answering.answer(Answer::Disk(self.0.stores.shared(0).disk.failed())),
-            Call::LogDirFailed(at, why) => _ = self.0.stores.fail(at, &why),
-            Call::ReplicaFetch(fetches) => {
-                answering.answer(Answer::ReplicaVerdicts(replica::leader::judge(&shard, &fetches)));
-            }
-            Call::ReplicaRead(call) => self.later(async move {
-                let found = replica::leader::read(&shard, &call).await;
-                answering.answer(Answer::ReplicaRead(replica::leader::copied(found)));
-            }),
-            Call::ReplicaPark(waits, wait_max) => self.park(answering, async move {
-                replica::leader::grew(&shard, &waits, wait_max).await;
-            }),
-            Call::Group(id, request) => self.later(async move {
-                let reply = hosted::serve::<E, Groups>(&shard, id, *request).await;
-                answering.answer(Answer::Group(reply.map(Box::new)));
-            }),
-            Call::CommitInTransaction(id, asked) => self.later(async move {
-                let (by, commit) = *asked;
-                let reply = hosted::groups::commit_here(&shard, id, by, commit).await;
-                answering.answer(Answer::Group(reply.map(Box::new)));
-            }),
-            Call::Transaction(id, request) => self.later(async move {
-                let reply = hosted::serve::<E, Transactions>(&shard, id, *request).await;
-                answering.answer(Answer::Transaction(reply.map(Box::new)));
-            }),
-            Call::Verify(begins) => self.later(async move {
-                let found = crate::api::verification::look(&shard, &begins).await;
-                answering.answer(Answer::Verified(found));
-            }),
-            Call::Markers(markers) => self.later(async move {
-                let written = hosted::markers::write_own(&shard, markers).await;
-                answering.answer(Answer::Markers(written));
-            }),
-            Call::Clock(clock) => self.0.env.set_clock(clock),
-            Call::Release => self.0.released.raise(1),
-            Call::Drained => self.0.drained.raise(self.0.drained.value() + 1),
-            Call::Purge(topic) => self.later(async move {
-                shard.0.partitions.purge(&shard, topic).await;
-                answering.answer(Answer::Done);
-            }),
-        }
-    }
-
-    /// Waits for another shard, as long as somebody there waits for the answer.
-    fn park(
-        &self,
-        answering: Answering<E, Call, Answer>,
-        growth: impl Future<Output = ()> + 'static,
-    ) {
-        let forgotten = answering.forgotten();
-        self.later(async move {
-            let grew = async {
-                growth.await;
-                true
-            };
-            let is_awaited = future::or(grew, async { forgotten.reach(1).await.is_err() }).await;
-            if is_awaited {
-                answering.answer(Answer::Grew);
-            }
-        });
-    }
-
-    fn later(&self, task: impl Future<Output = ()> + 'static) {
-        self.0.env.spawn(Queue::Request, task);
     }
 
     /// Takes over a newer picture, and does what it asks of this shard's partitions.
@@ -711,11 +480,7 @@ impl<E: NetEnv> Shard<E> {
     /// that a topic exists can use it on any connection.
     pub async fn publish(&self, image: Arc<Image>) {
         self.take_image(image.clone());
-        let others = (0..self.0.count).filter(|&shard| shard != self.0.index);
-        let calls: Vec<_> = others
-            .map(|shard| self.mesh().call(&self.0.env, shard, Call::Image(image.clone())))
-            .collect();
-        for mut call in calls {
+        for call in self.call_others(|shard| shard.take_image(image)) {
             call.answer().await;
         }
     }
@@ -723,6 +488,9 @@ impl<E: NetEnv> Shard<E> {
 
 /// The shard, of `count`, that owns a partition.
 pub fn owner(of: TopicPartition, count: usize) -> usize {
+    if count == 1 {
+        return 0;
+    }
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     let index = of.partition.0.to_be_bytes();
     for &byte in of.topic.bytes().iter().chain(&index) {

@@ -1,4 +1,4 @@
-//! The watchdog: one plain thread per process that looks at every shard ten times a second.
+//! The watchdog: one plain thread per process that looks at every busy shard ten times a second.
 //!
 //! A shard whose tasks are runnable while its thread sleeps has fallen into the executor's trap
 //! (see `engine::env::uring`). Neither a timer nor another thread's wake-up gets it out, but an
@@ -24,6 +24,12 @@ use engine::env::pulse::Pulse;
 
 /// How often it looks. A shard that stands still for a whole interval is interrupted.
 const INTERVAL: Duration = Duration::from_millis(100);
+
+/// When all shards have been idle for so long, it looks only so often: its own wake-ups would be most of
+/// what an idle broker costs.
+const IDLE: Duration = Duration::from_secs(2);
+/// Polls between two looks with which a shard is still idle.
+const IDLE_POLLS_MAX: u64 = 50;
 
 /// The signal that interrupts: one that is ignored by default, so that it cannot hurt.
 const INTERRUPT: Signal = Signal::SIGURG;
@@ -71,8 +77,16 @@ impl<'a> Watchdog<'a> {
         let (stop, stopped) = mpsc::channel();
         let shared = counts.clone();
         let thread = std::thread::Builder::new().name("watchdog".into()).spawn(move || {
-            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let mut busy_at = Instant::now();
+            let interval =
+                |busy_at: Instant| if busy_at.elapsed() < IDLE { INTERVAL } else { IDLE };
+            while stopped.recv_timeout(interval(busy_at)) == Err(RecvTimeoutError::Timeout) {
                 for (shard, watch) in watches.iter_mut().enumerate() {
+                    let polls = watch.pulse.polls().wrapping_sub(watch.polls);
+                    if polls > IDLE_POLLS_MAX || watch.pulse.runnable() > 0 || watch.pulse.polling()
+                    {
+                        busy_at = Instant::now();
+                    }
                     watch.look(shard, &shared);
                 }
             }

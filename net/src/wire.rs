@@ -108,8 +108,8 @@ mod writer;
 
 pub use array::{Array, Iter};
 pub use encoded::{
-    Encoded, FRAME_LEN_BYTES, Outgoing, Part, RESPONSE_BYTES_MAX, decode_response, encode_request,
-    encode_response,
+    Encoded, FRAME_LEN_BYTES, Outgoing, Part, RESPONSE_BYTES_MAX, Run, decode_response,
+    encode_request, encode_response,
 };
 pub use error_code::ErrorCode;
 pub use header::{HeaderError, RequestHeader};

@@ -41,6 +41,8 @@ mod hostile_waits;
 mod lives;
 #[path = "e2e/log_dirs.rs"]
 mod log_dirs;
+#[path = "e2e/paths.rs"]
+mod paths;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -11,7 +11,7 @@ use crate::start::write_to_each;
 use crate::{machine, row, topic, units};
 
 /// Processor time that an idle broker may use, in percent of a core.
-const TARGET_CPU: f64 = 0.5;
+const TARGET_CPU: f64 = 0.1;
 /// Memory that it may have resident.
 const TARGET_BYTES: u64 = 64 << 20;
 

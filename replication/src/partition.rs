@@ -15,7 +15,9 @@ use engine::env::{Env, Queue};
 use engine::epochs::EpochEnd;
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::retention::DeleteError;
-use engine::log::{AppendError, Appended, Chunk, Cleaner, CompactError, Compacted, Limit, Log};
+use engine::log::{
+    AppendError, Appended, Chunk, Cleaner, CompactError, Compacted, Limit, Log, Span,
+};
 use engine::log::{ReadError, Timed};
 use engine::time::{Instant, Timestamp};
 use engine::wait::Watch;
@@ -334,13 +336,25 @@ impl<E: Env> Partition<E> {
         bytes_max: usize,
         at_least_one: bool,
         isolation: Isolation,
-    ) -> Result<Chunk<E>, ReadError> {
+    ) -> Result<Chunk, ReadError> {
         let mut limit = self.limit(bytes_max, at_least_one, isolation);
         if self.0.has(Mutant::WatermarkTwice) && limit.bound == self.high_watermark() {
             self.0.env.turn().await;
             limit.bound = self.high_watermark();
         }
         self.0.log.read(from, limit).await
+    }
+
+    /// The same batches without a copy, where the log can give them so ([`Log::span`]). Batches of
+    /// transactions are not among them for [`Isolation::Committed`]: their headers say which were aborted.
+    pub async fn span(&self, from: Offset, bytes_max: usize, isolation: Isolation) -> Option<Span> {
+        let mut limit = self.limit(bytes_max, false, isolation);
+        if isolation == Isolation::Committed
+            && let Some(since) = self.0.log.with_producers(|all| all.transactions_since())
+        {
+            limit.bound = limit.bound.min(since);
+        }
+        self.0.log.span(from, limit).await
     }
 
     /// The high watermark is looked at once: a transaction that began behind it is undecided

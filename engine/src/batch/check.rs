@@ -11,6 +11,8 @@
 
 use std::ops::{ControlFlow, Deref};
 
+use zerocopy::IntoBytes;
+
 use super::compress::{Inflate, foreign};
 use super::records::{Cursor, Entry, RecordFault, WalkError, walk};
 use super::{
@@ -267,16 +269,22 @@ impl<'a> Checked<'a> {
         self.batch.bytes()
     }
 
-    /// Copies the batch and stamps the copy: offset and term, and where the topic or a wrong
-    /// header asks for it times and CRC (a second pass over the bytes while they are hot).
-    ///
-    /// `into` has exactly [`Header::size`] bytes.
-    pub fn copy_stamped(&self, into: &mut [u8], at: Stamp) {
-        into.copy_from_slice(self.batch.bytes());
-        stamp(into, at);
+    /// The header with which a log stores the batch: offset and leader epoch are stamped. Where the topic
+    /// or a wrong header asks for it, times and CRC are, too (a second pass over the records).
+    pub fn stamped(&self, at: Stamp) -> Header {
+        let mut header: Header = *self.batch;
+        stamp(header.as_mut_bytes(), at);
         if let Some((kind, max)) = self.times {
-            stamp_times(into, kind, max);
+            stamp_times(&mut header, self.payload(), kind, max);
         }
+        header
+    }
+
+    /// Copies the batch as a log stores it. `into` has exactly [`Header::size`] bytes.
+    pub fn copy_stamped(&self, into: &mut [u8], at: Stamp) {
+        let (header, payload) = into.split_at_mut(size_of::<Header>());
+        header.copy_from_slice(self.stamped(at).as_bytes());
+        payload.copy_from_slice(self.payload());
     }
 }
 

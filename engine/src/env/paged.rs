@@ -4,9 +4,9 @@
 
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, IoSlice};
 use std::marker::PhantomData;
-use std::ops::Deref;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -16,15 +16,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::errno::Errno;
 use nix::libc;
+use nix::sys::uio::pwritev;
+use nix::unistd::{SysconfVar, sysconf};
 
 use super::calls::Apart;
-use super::{Open, Paged};
+use super::{Gone, Open, Paged, Piece, Region, Slice};
 use crate::wait::Turns;
-
-/// So many bytes that were put one behind the other begin their way to the device. What a sync finds
-/// all at once, it writes in one go, and every other write waits behind that: 16 MiB kept the journal
-/// waiting for 35 ms.
-const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 /// Files that a shard flushes at the same time. The journal, for which producers wait, shares the blocking
 /// threads with them.
@@ -52,17 +49,6 @@ pub struct PagedFile<A> {
     apart: PhantomData<A>,
 }
 
-/// The bytes that a read returned; a clone is a pointer.
-#[derive(Clone)]
-pub struct PagedRead(Rc<Vec<u8>>);
-
-impl Deref for PagedRead {
-    type Target = [u8];
-    fn deref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
 impl<A: Apart> PagedFile<A> {
     pub(super) fn open(path: &Path, how: Open) -> io::Result<PagedFile<A>> {
         let mut options = OpenOptions::new();
@@ -79,24 +65,39 @@ impl<A: Apart> PagedFile<A> {
 }
 
 impl<A: Apart> Paged for PagedFile<A> {
-    type Read = PagedRead;
-
-    fn put(&self, bytes: &[u8], pos: u64) -> io::Result<()> {
-        self.file.write_all_at(bytes, pos)?;
-        let (from, to) = match self.waiting.get() {
-            (from, to) if to == pos => (from, to + bytes.len() as u64),
-            _ => (pos, pos + bytes.len() as u64),
-        };
-        self.waiting.set((from, to));
+    fn put_gathered(&self, mut parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()> {
+        let mut end = pos;
+        IoSlice::advance_slices(&mut parts, 0);
+        while !parts.is_empty() {
+            let at = libc::off_t::try_from(end).map_err(|_| Errno::EFBIG)?;
+            match pwritev(&self.file, &parts[..parts.len().min(libc::UIO_MAXIOV as usize)], at) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(written) => {
+                    IoSlice::advance_slices(&mut parts, written);
+                    end += written as u64;
+                }
+                Err(Errno::EINTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let (from, to) = self.waiting.get();
+        self.waiting.set((if to == pos { from } else { pos }, end));
         Ok(())
     }
 
-    fn begin_write_back(&self) {
-        let (from, to) = self.waiting.get();
-        if to - from >= WRITE_BACK_BYTES {
+    fn cached(&self, range: Range<u64>, gone: &Gone) -> Option<Piece> {
+        is_cached(&self.file, &range)
+            .then(|| Piece::File(Region { file: self.file.clone(), gone: gone.clone(), range }))
+    }
+
+    fn begin_write_back(&self, step_bytes: u64) {
+        let (from, end) = self.waiting.get();
+        // Whole steps only: the next put goes into the last page, and must not find it locked.
+        let to = end - end % step_bytes;
+        if to > from {
             let busy = WRITES_BACK.with(Arc::clone);
             if !busy.swap(true, Ordering::AcqRel) {
-                self.waiting.set((to, to));
+                self.waiting.set((to, end));
                 let file = self.file.clone();
                 A::begin(move || {
                     write_back(&file, from, to - from);
@@ -106,7 +107,7 @@ impl<A: Apart> Paged for PagedFile<A> {
         }
     }
 
-    async fn read_at(&self, pos: u64, len: usize) -> io::Result<PagedRead> {
+    async fn read_at(&self, pos: u64, len: usize) -> io::Result<Slice> {
         let mut bytes = Vec::with_capacity(len);
         if read_cached(&self.file, pos, &mut bytes, len)? < len {
             // The rest is on the device, or behind the end.
@@ -119,7 +120,7 @@ impl<A: Apart> Paged for PagedFile<A> {
             };
             bytes = self.apart(rest).await?;
         }
-        Ok(PagedRead(Rc::new(bytes)))
+        Ok(bytes.into())
     }
 
     async fn sync(&self) -> io::Result<()> {
@@ -146,6 +147,18 @@ fn write_back(file: &File, from: u64, len: u64) {
     let (Ok(from), Ok(len)) = range else { return };
     // SAFETY: no memory is involved.
     unsafe { libc::sync_file_range(file.as_raw_fd(), from, len, libc::SYNC_FILE_RANGE_WRITE) };
+}
+
+/// Whether the page cache has all of a range, by `cachestat(2)`. Linux before 6.5 cannot tell.
+#[allow(unsafe_code)]
+fn is_cached(file: &File, range: &Range<u64>) -> bool {
+    /// Its number on x86-64, Arm and RISC-V.
+    const CACHESTAT: libc::c_long = 451;
+    let Ok(Some(page)) = sysconf(SysconfVar::PAGE_SIZE) else { return false };
+    let (asked, mut counts) = ([range.start, range.end - range.start], [0u64; 5]);
+    // SAFETY: the arrays have the layouts of `cachestat_range` and `cachestat`, and outlive the call.
+    let done = unsafe { libc::syscall(CACHESTAT, file.as_raw_fd(), &asked, &mut counts, 0) };
+    done == 0 && counts[0] == range.end.div_ceil(page as u64) - range.start / page as u64
 }
 
 /// Reads up to `len` bytes that need no device into `bytes`, which has room for them; says how many.

@@ -12,6 +12,7 @@ use super::frame::{Entry, HEAD_BYTES, Head, Header, PARTS, entries};
 use super::{DIR, write_header};
 use crate::env::{BLOCK_ALIGN, Env, File, Open, Paged, align_up, patiently};
 use crate::ids::Offset;
+use crate::log::Mutant;
 use crate::segment::log_path;
 
 /// The amount that the journals of a data directory put back.
@@ -42,8 +43,8 @@ struct Piece<'a> {
 ///
 /// [`io::ErrorKind::StorageFull`]: there is no room for what has to be put back.
 /// [`io::ErrorKind::InvalidData`]: the header of a journal is damaged, or of another version; nothing was
-/// changed. A damaged frame cannot be told from a torn one: it ends the journal.
-pub async fn recover<E: Env>(env: &E, data: &Path) -> io::Result<Replayed> {
+/// changed. A damaged frame cannot be told from a torn one: it ends the journal. `mutant` is for tests.
+pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io::Result<Replayed> {
     let dir = data.join(DIR);
     let found = match env.list(&dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Replayed::default()),
@@ -63,15 +64,17 @@ pub async fn recover<E: Env>(env: &E, data: &Path) -> io::Result<Replayed> {
             }
             _ => return Err(unreadable(&path)),
         };
-        let frames = live_frames::<E>(&file, header).await?;
+        let frames = live_frames::<E>(&file, header, mutant).await?;
         let mut bodies = Vec::with_capacity(frames.len());
         for frame in &frames {
             let read = file.read_at(frame.pos, frame.head.size()).await?;
             bodies.push(read);
             env.turn().await;
         }
-        let each =
-            bodies.iter().zip(&frames).filter_map(|(read, frame)| frame.head.body(&read[..]));
+        let each = bodies.iter().zip(&frames).filter_map(|(read, frame)| match mutant {
+            Some(Mutant::ReplayTorn) => read.get(HEAD_BYTES..),
+            _ => frame.head.body(read),
+        });
         let one = replay(env, data, each.flat_map(entries)).await?;
         replayed.bytes += one.bytes;
         replayed.lacked_bytes += one.lacked_bytes;
@@ -107,11 +110,15 @@ impl Header {
 }
 
 /// The frames whose batches may not be in the segments yet, in order.
-async fn live_frames<E: Env>(file: &E::File, header: Header) -> io::Result<Vec<Found>> {
+async fn live_frames<E: Env>(
+    file: &E::File,
+    header: Header,
+    mutant: Option<Mutant>,
+) -> io::Result<Vec<Found>> {
     let mut parts = Vec::new();
     for part in 0..PARTS as u64 {
         let from = BLOCK_ALIGN as u64 + part * header.part_bytes;
-        let frames = frames_of::<E>(file, header, from).await?;
+        let frames = frames_of::<E>(file, header, from, mutant).await?;
         parts.extend(frames.first().map(|first| first.head.number).map(|first| (first, frames)));
     }
     parts.sort_by_key(|(first, _)| *first);
@@ -129,7 +136,12 @@ async fn live_frames<E: Env>(file: &E::File, header: Header) -> io::Result<Vec<F
 }
 
 /// The whole frames that follow each other from the start of a part.
-async fn frames_of<E: Env>(file: &E::File, header: Header, from: u64) -> io::Result<Vec<Found>> {
+async fn frames_of<E: Env>(
+    file: &E::File,
+    header: Header,
+    from: u64,
+    mutant: Option<Mutant>,
+) -> io::Result<Vec<Found>> {
     let mut frames: Vec<Found> = Vec::new();
     let (mut pos, end) = (from, from + header.part_bytes);
     while pos + BLOCK_ALIGN as u64 <= end {
@@ -144,7 +156,7 @@ async fn frames_of<E: Env>(file: &E::File, header: Header, from: u64) -> io::Res
             true => head.body(&first).is_some(),
             false => head.body(&file.read_at(pos, head.size()).await?).is_some(),
         };
-        if !whole {
+        if !whole && mutant != Some(Mutant::ReplayTorn) {
             break;
         }
         frames.push(Found { head, pos });
@@ -215,20 +227,20 @@ mod tests {
             let limits = Limits { part_bytes: 1 << 16, ..Limits::default() };
             let journal = Journal::open(&env, data, 0, &Disk::default(), limits).await.unwrap();
             journal.close().await.unwrap();
-            assert_eq!(recover(&env, data).await.unwrap(), Replayed::default());
+            assert_eq!(recover(&env, data, None).await.unwrap(), Replayed::default());
             let file = env.open(path, Open::Write).await.unwrap();
             let mut header = file.read_at(0, BLOCK_ALIGN).await.unwrap().to_vec();
             header[4] += 1;
             let newer = Rc::new(block_of(&env, &header));
             file.write_at(newer, 0, Persist::Synced).await.unwrap();
             for _ in 0..2 {
-                let refused = recover(&env, data).await.unwrap_err();
+                let refused = recover(&env, data, None).await.unwrap_err();
                 assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{refused}");
             }
             // One that was being made when the process ended has no header.
             let nothing = Rc::new(block_of(&env, &vec![0; BLOCK_ALIGN]));
             file.write_at(nothing, 0, Persist::Synced).await.unwrap();
-            recover(&env, data).await.unwrap();
+            recover(&env, data, None).await.unwrap();
             env.open(path, Open::Read).await.map(drop).expect_err("it is gone");
         })
         .expect("nobody ends the node");

@@ -455,7 +455,7 @@ impl<E: Env> Round<'_, E> {
     }
 }
 
-async fn write<E: Env>(output: &mut Output<E>, found: &Found<E>, fate: Fate<'_>) -> io::Result<()> {
+async fn write<E: Env>(output: &mut Output<E>, found: &Found, fate: Fate<'_>) -> io::Result<()> {
     match fate {
         Fate::Whole => output.push(found.batch().bytes()).await,
         Fate::Anew(bytes) => output.push(&bytes).await,

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use crate::batch::{Batch, HEADER_BYTES, Header, ShapeError};
-use crate::env::{Env, Paged, ReadOf};
+use crate::env::{Env, Paged, Slice};
 
 /// Largest piece that is read at once while walking, in bytes (one larger batch is read whole).
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -18,14 +18,14 @@ pub(crate) struct Cursor<E: Env> {
     file: Rc<E::Paged>,
     pos: u64,
     end: u64,
-    chunk: Option<(u64, ReadOf<E>)>,
+    chunk: Option<(u64, Slice)>,
     chunk_bytes: usize,
 }
 
 /// What stands at a position.
-pub(crate) enum Step<E: Env> {
+pub(crate) enum Step {
     /// A whole batch with a true CRC.
-    Batch(Found<E>),
+    Batch(Found),
     /// The end that was given, or of the file.
     End,
     /// No batch: what is there is no header, is cut short, or has a wrong CRC.
@@ -41,14 +41,14 @@ pub(crate) struct Fault {
 }
 
 /// A batch in the memory of a read.
-pub(crate) struct Found<E: Env> {
+pub(crate) struct Found {
     /// Its position in the file.
     pub pos: u64,
-    pub read: ReadOf<E>,
+    pub read: Slice,
     pub range: Range<usize>,
 }
 
-impl<E: Env> Found<E> {
+impl Found {
     /// The batch itself.
     pub fn batch(&self) -> Batch<'_> {
         Batch::first(&self.read[self.range.clone()]).expect("the cursor has looked at it")
@@ -85,7 +85,7 @@ impl<E: Env> Cursor<E> {
     }
 
     /// Takes the batch at the present position and moves behind it. Does not move on `Bad`.
-    pub async fn next(&mut self) -> io::Result<Step<E>> {
+    pub async fn next(&mut self) -> io::Result<Step> {
         let left = usize::try_from(self.end.saturating_sub(self.pos)).unwrap_or(usize::MAX);
         if left == 0 {
             return Ok(Step::End);

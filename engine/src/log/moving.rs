@@ -137,7 +137,7 @@ impl<E: Env> Moving<E> {
                 break;
             }
             into.put(&part, at)?;
-            into.begin_write_back();
+            into.begin_write_back(super::writer::WRITE_BACK_SYNCED_BYTES);
             at += part.len() as u64;
             self.copied.insert(segment.base, (segment.clone(), at));
             self.progress.bytes.set(self.progress.bytes.get() + part.len() as u64);

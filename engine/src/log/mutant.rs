@@ -18,6 +18,12 @@ pub enum Mutant {
     ForgetNothing,
     /// A part of the journal is written over before the segments have what is in it.
     ReuseUnsettled,
+    /// Each run of the journal has the same session, so that frames of an earlier run are replayed again.
+    ReplayTwice,
+    /// The last frame of the journal is replayed though it is torn.
+    ReplayTorn,
+    /// The journal of the first log directory is replayed in place of each other one's.
+    ReplayOtherDevice,
     /// A checkpoint speaks of data that is not synced yet.
     CheckpointEarly,
     /// Segments are removed before the new start of the log is durable.
@@ -73,14 +79,16 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// All of them.
-    pub const ALL: [Mutant; 32] = [
+    /// All that one log can show: [`Mutant::ReplayOtherDevice`] needs a broker.
+    pub const ALL: [Mutant; 34] = [
         Mutant::SkipSync,
         Mutant::AnswerEarly,
         Mutant::IgnoreFailedSync,
         Mutant::ForgetDirSync,
         Mutant::ForgetNothing,
         Mutant::ReuseUnsettled,
+        Mutant::ReplayTwice,
+        Mutant::ReplayTorn,
         Mutant::CheckpointEarly,
         Mutant::RemoveEarly,
         Mutant::CutDamage,

@@ -2,65 +2,38 @@
 //! does not have them. A slice keeps alive what it points into.
 
 use std::io;
-use std::ops::{Deref, Range};
 use std::rc::Rc;
 
 use super::cursor::{Cursor, Fault, Found, Step};
 use super::holes::Holes;
 use super::{Inner, Log, Mutant};
 use crate::batch::RecordFault;
-use crate::env::{Env, ReadOf};
+use crate::env::{Env, Slice};
 use crate::ids::Offset;
 use crate::segment::Segment;
 
-/// Immutable bytes of a log: one or more whole batches. Cloning clones a pointer.
-pub struct Slice<E: Env> {
-    read: ReadOf<E>,
-    range: Range<usize>,
-}
-
-impl<E: Env> Clone for Slice<E> {
-    fn clone(&self) -> Self {
-        Slice { read: self.read.clone(), range: self.range.clone() }
-    }
-}
-
-impl<E: Env> Deref for Slice<E> {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.read[self.range.clone()]
-    }
-}
-
 /// What a read found: whole batches in offset order. The first may begin before the offset that
 /// was asked for (clients skip), none reaches the bound.
-pub struct Chunk<E: Env> {
+pub struct Chunk {
     /// The bytes, piece by piece.
-    pub slices: Vec<Slice<E>>,
+    pub slices: Vec<Slice>,
     /// Sum of their lengths.
     pub bytes: usize,
     /// Where to read on.
     pub next: Offset,
 }
 
-impl<E: Env> Chunk<E> {
-    fn empty(at: Offset) -> Chunk<E> {
+impl Chunk {
+    fn empty(at: Offset) -> Chunk {
         Chunk { slices: Vec::new(), bytes: 0, next: at }
     }
 
-    fn push(&mut self, slice: Slice<E>, next: Offset) {
+    fn push(&mut self, slice: Slice, next: Offset) {
         self.bytes += slice.len();
         self.next = next;
         // Batches that follow each other in the same memory leave as one piece.
-        match self.slices.last_mut() {
-            Some(Slice { read, range })
-                if std::ptr::eq(read.as_ptr(), slice.read.as_ptr())
-                    && range.end == slice.range.start =>
-            {
-                range.end = slice.range.end;
-            }
-            _ => self.slices.push(slice),
+        if !self.slices.last_mut().is_some_and(|last| last.join(&slice)) {
+            self.slices.push(slice);
         }
     }
 }
@@ -111,7 +84,7 @@ pub enum ReadError {
 impl<E: Env> Log<E> {
     /// Reads whole batches from the one that holds `from` on. What is in the page cache is there at the
     /// first poll.
-    pub async fn read(&self, from: Offset, limit: Limit) -> Result<Chunk<E>, ReadError> {
+    pub async fn read(&self, from: Offset, limit: Limit) -> Result<Chunk, ReadError> {
         loop {
             let (start, end) = (self.start(), self.end());
             if from < start || from > end {
@@ -146,7 +119,7 @@ pub(super) struct Walk<E: Env> {
     at: Offset,
     holes: Holes,
     /// Already taken from the cursor.
-    ahead: Option<Found<E>>,
+    ahead: Option<Found>,
 }
 
 impl<E: Env> Walk<E> {
@@ -167,7 +140,7 @@ impl<E: Env> Walk<E> {
 }
 
 impl<E: Env> Inner<E> {
-    async fn read(&self, from: Offset, limit: Limit) -> Result<Chunk<E>, ReadError> {
+    async fn read(&self, from: Offset, limit: Limit) -> Result<Chunk, ReadError> {
         let mut chunk = Chunk::empty(from);
         let mut after = None;
         // The one that holds `from`; where nothing of it is left, the next.
@@ -181,7 +154,11 @@ impl<E: Env> Inner<E> {
     }
 
     /// The segment that follows another one, or the one in which `from` belongs.
-    fn segment_after(&self, after: Option<Offset>, from: Offset) -> Option<Rc<Segment<E>>> {
+    pub(super) fn segment_after(
+        &self,
+        after: Option<Offset>,
+        from: Offset,
+    ) -> Option<Rc<Segment<E>>> {
         let state = self.state.borrow();
         let at = match after {
             Some(base) => state.segments.partition_point(|segment| segment.base <= base),
@@ -196,7 +173,7 @@ impl<E: Env> Inner<E> {
         segment: &Rc<Segment<E>>,
         from: Offset,
         limit: Limit,
-        chunk: &mut Chunk<E>,
+        chunk: &mut Chunk,
     ) -> Result<bool, ReadError> {
         let want = limit.bytes_max.saturating_add(self.interval() as usize);
         let mut walk = self.enter(segment, from, want).await?;
@@ -214,6 +191,7 @@ impl<E: Env> Inner<E> {
                 Err(error) => return Err(error),
             };
             let (last, len) = (found.batch().last_offset(), found.range.len());
+            segment.checked.on_read(found.pos..found.pos + len as u64);
             if last < from {
                 continue;
             }
@@ -221,7 +199,7 @@ impl<E: Env> Inner<E> {
             if last >= limit.bound || (over && !(chunk.bytes == 0 && limit.at_least_one)) {
                 return Ok(true);
             }
-            chunk.push(Slice { read: found.read, range: found.range }, last.plus(1));
+            chunk.push(found.read.part(found.range), last.plus(1));
             if chunk.bytes >= limit.bytes_max {
                 return Ok(true);
             }
@@ -296,7 +274,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// The next batch of data that must be whole: anything else is damage.
-    pub(super) async fn step(&self, walk: &mut Walk<E>) -> Result<Option<Found<E>>, ReadError> {
+    pub(super) async fn step(&self, walk: &mut Walk<E>) -> Result<Option<Found>, ReadError> {
         if let Some(found) = walk.ahead.take() {
             walk.at = found.batch().next_offset();
             return Ok(Some(found));

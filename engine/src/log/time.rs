@@ -200,7 +200,7 @@ impl<E: Env> Inner<E> {
     /// turn if that is enough for it, else on another thread.
     async fn look_into<T: Send + 'static>(
         &self,
-        found: &Found<E>,
+        found: &Found,
         look: impl Fn(&Batch<'_>, u64) -> Result<T, RecordFault> + Send + 'static,
     ) -> Result<T, RecordFault> {
         let batch = found.batch();

@@ -64,7 +64,7 @@ impl<E: Env> Log<E> {
     /// it was read below the last stable offset, and `high_watermark` is not lower than it was then.
     pub async fn aborted(
         &self,
-        chunk: &Chunk<E>,
+        chunk: &Chunk,
         high_watermark: Offset,
     ) -> Result<Vec<Aborted>, ReadError> {
         let since = self.with_producers(|producers| producers.transactions_since());
@@ -88,7 +88,7 @@ impl<E: Env> Log<E> {
 
 /// The transactions of which batches are in `chunk`: those that were aborted in it, and of those
 /// that go on behind it the first offset, by producer.
-fn decide<E: Env>(chunk: &Chunk<E>) -> (Vec<Aborted>, BTreeMap<ProducerId, Offset>) {
+fn decide(chunk: &Chunk) -> (Vec<Aborted>, BTreeMap<ProducerId, Offset>) {
     let (mut aborted, mut open) = (Vec::new(), BTreeMap::new());
     for batch in chunk.slices.iter().flat_map(|slice| batches(slice)).map_while(Result::ok) {
         if !batch.attributes().is_transactional() {

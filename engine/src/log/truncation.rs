@@ -390,7 +390,7 @@ impl<E: Env> Inner<E> {
         rest(state);
         let kept = state.segments.partition_point(|segment| segment.base < from);
         let gone: Vec<_> = state.segments.drain(kept..).collect();
-        gone.iter().for_each(|segment| segment.gone.set(true));
+        gone.iter().for_each(|segment| segment.gone.set());
         state.reached = Reached::all(state.end, active.base);
         state.segments.push_back(active);
         let limits = state.config.producer_limits();

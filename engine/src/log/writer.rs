@@ -7,11 +7,13 @@
 //!
 //! [`Trouble`] tells them apart.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::rc::Rc;
 
+use zerocopy::IntoBytes;
+
 use super::{AppendError, Durability, Inner, Mutant, State, Status, checkpoints};
-use crate::batch::{Checked, Stamp, batches};
+use crate::batch::{Checked, Header, Stamp};
 use crate::env::{Env, Paged, Queue, Trouble, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::journal::At;
@@ -23,6 +25,13 @@ use crate::wait::Watch;
 
 /// Batches of one fetch that are put together, in bytes at most.
 const PUT_BYTES_MAX: usize = 256 << 10;
+
+/// A segment goes to the device in steps of so many bytes. A flush writes all that it finds in one go, and
+/// appends wait behind that: at the highest rate for 120 ms without these steps, for 20 ms with them.
+const WRITE_BACK_BYTES: u64 = 2 << 20;
+/// The step where producers wait for the journal, which shares the device. Their p99 at 20 MB/s was 19 ms
+/// with the larger step, and 4 ms with this one.
+pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
 
 /// Why batches were not put into their segment.
 pub(super) enum PutError {
@@ -89,39 +98,11 @@ impl<E: Env> Inner<E> {
         let end = at.base_offset.plus(u64::from(last.last_offset_delta()) + 1);
         let file = segment.file(&self.env, &self.dir)?;
         let pos = segment.size.get();
-        let fill = |mut bytes: &mut [u8]| {
-            for (batch, at) in run {
-                let (here, behind) = bytes.split_at_mut(batch.size());
-                batch.copy_stamped(here, *at);
-                bytes = behind;
-            }
-        };
-        let synced = state.required() == Durability::Synced;
-        let mark = state.mark_after(end, len);
-        let journal = self.shared.journal().zip(self.place.as_ref());
-        let journal = journal.filter(|(journal, place)| synced && journal.takes(&place.name, len));
-        let put = match journal {
-            Some((journal, place)) => {
-                let at = At { segment: segment.base, pos, end };
-                journal.put(place, at, mark, len, |bytes| {
-                    fill(bytes);
-                    file.put(bytes, pos)?;
-                    state.note(segment, bytes, now);
-                    Ok(())
-                })
-            }
-            None => {
-                let mut bytes = vec![0; len];
-                fill(&mut bytes);
-                file.put(&bytes, pos).map(|()| {
-                    state.note(segment, &bytes, now);
-                    state.reached.loose = end.value();
-                })
-            }
-        };
-        if synced {
-            file.begin_write_back();
-        }
+        // The records go from the request to the page cache. Only their headers are made anew.
+        let headers: Vec<Header> = run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
+        let stamped = || headers.iter().zip(run.iter().map(|(batch, _)| *batch));
+        let parts = || stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
+        let put = file.put_gathered(&mut parts().map(IoSlice::new).collect::<Vec<_>>(), pos);
         if let Err(error) = put {
             if file.len()? > pos && !self.shared.bounds.has(Mutant::KeepRefused) {
                 // What is left of it must not stand behind the next one, nor come back.
@@ -132,6 +113,16 @@ impl<E: Env> Inner<E> {
             }
             return Err(error.into());
         }
+        let synced = state.required() == Durability::Synced;
+        match self.shared.journal().zip(self.place.as_ref()) {
+            Some((journal, place)) if synced && journal.takes(&place.name, len) => {
+                let at = At { segment: segment.base, pos, end };
+                journal.put(place, at, state.mark_after(end, len), len, parts());
+            }
+            _ => state.reached.loose = end.value(),
+        }
+        stamped().for_each(|(header, batch)| state.note(segment, header, batch, now));
+        file.begin_write_back(if synced { WRITE_BACK_SYNCED_BYTES } else { WRITE_BACK_BYTES });
         Ok(())
     }
 
@@ -255,32 +246,26 @@ impl<E: Env> Inner<E> {
 }
 
 impl<E: Env> State<E> {
-    /// Batches stand at the end of the active segment now: everything that is derived from them.
-    fn note(&mut self, segment: &Segment<E>, bytes: &[u8], now: Timestamp) {
-        let mut index = segment.index.borrow_mut();
-        let mut index = index.as_mut().filter(|_| segment.indexed.get() == segment.size.get());
-        let mut pos = segment.size.get();
-        for batch in batches(bytes).map(|batch| batch.expect("it was just stamped")) {
-            assert!(self.holes.admit(self.end, batch.base_offset()), "batches follow each other");
-            let noted = self.epochs.assign(batch.leader_epoch(), batch.base_offset());
-            noted.expect("there is room for it");
-            self.producers.update(&batch, now);
-            if let Some(index) = &mut index {
-                let len = batch.size() as u32;
-                index.on_batch(batch.base_offset(), pos as u32, len, batch.max_timestamp());
-                Ended::by(&batch).into_iter().for_each(|ended| index.on_marker(ended));
-            }
-            self.end = batch.next_offset();
-            self.counters.batches += 1;
-            pos += batch.size() as u64;
+    /// A batch stands at the end of the active segment now, under this header: notes all that follows.
+    fn note(&mut self, segment: &Segment<E>, header: &Header, batch: &Checked<'_>, now: Timestamp) {
+        let (at, pos, len) = (header.base_offset(), segment.size.get(), header.size() as u64);
+        assert!(self.holes.admit(self.end, at), "batches follow each other");
+        self.epochs.assign(header.leader_epoch(), at).expect("there is room for it");
+        self.producers.update_stamped(header, batch.end_marker(), now);
+        if let Some(index) = &mut *segment.index.borrow_mut()
+            && segment.indexed.get() == pos
+        {
+            index.on_batch(at, pos as u32, len as u32, header.max_timestamp());
+            Ended::by(batch).into_iter().for_each(|ended| index.on_marker(Ended { at, ..ended }));
+            segment.indexed.set(pos + len);
         }
-        if index.is_some() {
-            segment.indexed.set(pos);
-        }
-        segment.size.set(pos);
+        self.end = header.next_offset();
+        segment.checked.on_append(pos..pos + len);
+        segment.size.set(pos + len);
         segment.dirty.set(true);
         segment.touched.set(true);
-        self.put_bytes += bytes.len() as u64;
-        self.counters.batch_bytes += bytes.len() as u64;
+        self.put_bytes += len;
+        self.counters.batches += 1;
+        self.counters.batch_bytes += len;
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ProducerError, Producers};
-use crate::batch::{Batch, EndMarker};
+use crate::batch::EndMarker;
 use crate::ids::{Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
 
@@ -146,11 +146,10 @@ impl Producers {
     }
 
     /// A control batch stands in the log, from a producer that has an entry.
-    pub(super) fn on_control(&mut self, id: ProducerId, batch: &Batch<'_>) {
-        let at = batch.base_offset();
+    pub(super) fn on_control(&mut self, id: ProducerId, at: Offset, marker: Option<EndMarker>) {
         self.transactions.since.get_or_insert(at);
         self.transactions.last_marker = Some(at);
-        let Some(EndMarker { coordinator_epoch, .. }) = batch.end_marker() else { return };
+        let Some(EndMarker { coordinator_epoch, .. }) = marker else { return };
         let entry = self.entries.get_mut(&id).expect("it was made for this batch");
         entry.coordinator_epoch = Some(coordinator_epoch);
         if let Some(first) = entry.transaction.take() {

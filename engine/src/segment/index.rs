@@ -107,6 +107,14 @@ impl Index {
         Some((entry.pos, entry.offset))
     }
 
+    /// Position and base offset of the last indexed batch that begins neither behind `pos` nor behind
+    /// `offset`.
+    pub fn last_within(&self, pos: u64, offset: Offset) -> Option<(u32, Offset)> {
+        let is_within = |entry: &Entry| u64::from(entry.pos) <= pos && entry.offset <= offset;
+        let entry = self.entries[..self.entries.partition_point(is_within)].last()?;
+        Some((entry.pos, entry.offset))
+    }
+
     /// Where to start scanning for the first batch whose largest timestamp is at least `at`.
     pub fn for_time(&self, at: Timestamp) -> Option<(u32, Offset)> {
         let after = self.entries.partition_point(|entry| entry.max_before < at);

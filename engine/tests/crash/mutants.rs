@@ -23,6 +23,9 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::ForgetDirSync
         | Mutant::ForgetNothing
         | Mutant::ReuseUnsettled
+        | Mutant::ReplayTwice
+        | Mutant::ReplayTorn
+        | Mutant::ReplayOtherDevice
         | Mutant::CheckpointEarly
         | Mutant::RemoveEarly
         | Mutant::KeepCutBytes

@@ -72,6 +72,7 @@ impl World {
             checkpoint_bytes: random.between(1_000, 9_000),
             unflushed_bytes_max: random.between(1_000, 9_000),
             mutant,
+            ..Bounds::default()
         };
         let journal = random.chance(3, 4).then(|| journal::Limits {
             part_bytes: random.between(1, 6) * 4_096,
@@ -126,7 +127,7 @@ impl World {
     pub async fn shared(&self, env: &SimEnv) -> Result<Shared<SimEnv>, OpenError> {
         let (data, shared) = (Path::new("/data"), Shared::new(self.bounds));
         if let Some(limits) = self.journal {
-            journal::recover(env, data).await?;
+            journal::recover(env, data, limits.mutant).await?;
             let opened = Journal::open(env, data, 0, &shared.disk, limits).await;
             shared.set_journal(opened?);
         }

@@ -1,5 +1,6 @@
 //! Comparing what a log answers with the list of its batches.
 
+use engine::env::Piece;
 use engine::ids::{LeaderEpoch, Offset};
 use engine::log::{Limit, ReadError, Timed};
 use engine::time::Timestamp;
@@ -31,11 +32,23 @@ impl World {
             },
             at_least_one: self.random.chance(1, 2),
         };
+        self.compare_span(from, limit).await;
         self.read_one(from, limit).await;
+        self.compare_span(from, limit).await;
         if self.start > 0 {
             self.expect_out_of_range(self.start - 1, limit).await;
         }
         self.expect_out_of_range(self.end() + 1, limit).await;
+    }
+
+    /// A span has exactly the batches from `from` to its `next`, and keeps to the limit.
+    async fn compare_span(&self, from: u64, limit: Limit) {
+        let Some(span) = self.log.span(Offset::new(from), limit).await else { return };
+        let Piece::Memory(bytes) = span.piece else { panic!("the simulator has no files") };
+        let inside =
+            self.visible.iter().filter(|one| from < one.end && one.base < span.next.value());
+        assert_eq!(*bytes, inside.flat_map(|one| one.bytes.clone()).collect::<Vec<_>>(), "{from}");
+        assert!(span.next <= limit.bound && bytes.len() <= limit.bytes_max, "{limit:?}");
     }
 
     async fn expect_out_of_range(&self, from: u64, limit: Limit) {

@@ -101,7 +101,7 @@ pub fn check_stable(all: &[Stored], log: &Log<SimEnv>, high_watermark: u64) -> R
 pub async fn check_aborted(
     all: &[Stored],
     log: &Log<SimEnv>,
-    chunk: &Chunk<SimEnv>,
+    chunk: &Chunk,
     high_watermark: u64,
 ) -> Result<(), String> {
     let found = match log.aborted(chunk, Offset::new(high_watermark)).await {

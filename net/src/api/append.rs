@@ -19,11 +19,13 @@ use replication::partition::Guard;
 use replication::{Acks, Partition, Ticket};
 
 use super::produce::{Done, Failure, Outcome};
+use crate::calls::Reply;
 use crate::env::NetEnv;
 use crate::frame::Frame;
-use crate::mesh::Answering;
-use crate::shard::{Answer, Call, Shard};
-use crate::wire::ErrorCode;
+use crate::metrics::Stage;
+use crate::shard::Shard;
+use crate::wire::produce::ProduceRequest;
+use crate::wire::{ErrorCode, Message};
 
 /// How many bytes all compressed batches of one request may inflate to for each byte of it, beyond
 /// what a single batch may. Text that is written by machines has a tenth of this.
@@ -120,7 +122,7 @@ impl Appending {
     pub async fn finish<E: NetEnv>(mut self, shard: &Shard<E>) -> Appended {
         while self.is_held_up || !self.begin(shard).await {
             let part = &self.call.parts[self.appended.len()];
-            let done = aside(shard, &self.call, part, &mut self.inflatable).await;
+            let done = Box::pin(aside(shard, &self.call, part, &mut self.inflatable)).await;
             self.appended.push(done);
             self.is_held_up = false;
         }
@@ -181,6 +183,7 @@ fn in_turn<E: NetEnv>(
     }
     let most = IN_TURN_BYTES_MAX.min(*inflatable);
     let mut left = most;
+    let begun = shard.env().now();
     let checked = check_within(bytes, &rules, &mut left);
     let inflated = most - left;
     let is_long = match &checked {
@@ -198,7 +201,10 @@ fn in_turn<E: NetEnv>(
         None => Ok(checked),
     });
     let stored = stored.map_err(Failure::from);
-    Some(stored.and_then(|stored| append(&partition, &stored, call.acks, part.guard)))
+    let checked = shard.took(ProduceRequest::KEY, Stage::Check, begun);
+    let ticket = stored.and_then(|stored| append(&partition, &stored, call.acks, part.guard));
+    shard.took(ProduceRequest::KEY, Stage::Write, checked);
+    Some(ticket)
 }
 
 /// The same on another thread, however long it takes.
@@ -269,7 +275,7 @@ pub(super) async fn done(ticket: Result<Ticket, Failure>) -> Outcome {
     })
 }
 
-type Called<E> = (ProduceCall, Answering<E, Call, Answer>);
+type Called<E> = (ProduceCall, Reply<E, Vec<Outcome>>);
 type Line<E> = VecDeque<Called<E>>;
 
 /// What other shards have sent on and is not looked at yet, because something before it on the same
@@ -283,41 +289,37 @@ impl<E: NetEnv> Default for Lines<E> {
 }
 
 /// Appends what another shard has sent on. Returns when the next call of that shard may be served.
-pub async fn serve<E: NetEnv>(
-    shard: &Shard<E>,
-    call: ProduceCall,
-    answering: Answering<E, Call, Answer>,
-) {
+pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<E, Vec<Outcome>>) {
     let connection = call.connection;
     if let Some(line) = shard.0.lines.0.borrow_mut().get_mut(&connection) {
-        return line.push_back((call, answering));
+        return line.push_back((call, reply));
     }
     let is_open = |part: &Part| shard.0.partitions.opened(part.id).is_some();
     let is_open = call.parts.iter().all(is_open);
     let mut appending = Appending::new(shard, call);
     if is_open && appending.begin(shard).await {
-        return answer(shard, Appended(appending.appended), answering);
+        return answer(shard, Appended(appending.appended), reply);
     }
     shard.0.lines.0.borrow_mut().insert(connection, VecDeque::new());
     let of = shard.clone();
     shard.env().spawn(Queue::Request, async move {
-        let mut next = Some((appending, answering));
-        while let Some((appending, answering)) = next {
+        let mut next = Some((appending, reply));
+        while let Some((appending, reply)) = next {
             open_all(&of, appending.call.parts.iter().map(|part| part.id)).await;
-            answer(&of, appending.finish(&of).await, answering);
+            answer(&of, appending.finish(&of).await, reply);
             let mut lines = of.0.lines.0.borrow_mut();
             let called = lines.get_mut(&connection).and_then(VecDeque::pop_front);
             if called.is_none() {
                 lines.remove(&connection);
             }
-            next = called.map(|(call, answering)| (Appending::new(&of, call), answering));
+            next = called.map(|(call, reply)| (Appending::new(&of, call), reply));
         }
     });
 }
 
 /// Answers when all is as durable as asked.
-fn answer<E: NetEnv>(shard: &Shard<E>, appended: Appended, answering: Answering<E, Call, Answer>) {
+fn answer<E: NetEnv>(shard: &Shard<E>, appended: Appended, reply: Reply<E, Vec<Outcome>>) {
     shard.env().spawn(Queue::Request, async move {
-        answering.answer(Answer::Produced(appended.done().await));
+        reply.send(appended.done().await);
     });
 }

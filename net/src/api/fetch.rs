@@ -8,31 +8,34 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::Deref;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use coordinator::controller::TOPIC_NAME_BYTES_MAX;
 use coordinator::image::Image;
+use engine::env::Piece;
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
-use engine::log::{Aborted, Slice};
+use engine::log::Aborted;
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Isolation;
 
 use super::leaders::Leaders;
-use super::read::{self, Fault, Found, Growth, ReadCall, ReadPart, ReadSpec};
+use super::read::{self, Fault, Found, Growth, ReadPart, ReadSpec};
 use super::{admin, errors};
 use crate::budget::{self, Account, Held};
 use crate::env::NetEnv;
 use crate::fetch_session::{Key, Plan, Seen, SessionError, TopicKey, Want};
+use crate::metrics::Stage;
 use crate::partitions::Unavailable;
-use crate::shard::{Answer, Call, Shard};
+use crate::shard::Shard;
 use crate::wire::fetch::{
     AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, ResponsePartition,
     ResponseTopic,
 };
-use crate::wire::{Encoded, ErrorCode, Outgoing, Records, encode_response};
+use crate::wire::{Encoded, ErrorCode, Message, Outgoing, Records, encode_response};
 
 /// First version in which a reader is told who leads instead (KIP-951).
 const LEADERS_VERSION_MIN: i16 = 16;
@@ -46,25 +49,6 @@ const ROOM_BYTES_MIN: usize = 64 << 10;
 /// much for each MiB, so that a client that wants very much at once does not keep the shard reading.
 const LOOK_PAUSE_PER_MIB: Duration = Duration::from_millis(10);
 
-/// Record bytes of an answer: in place on this shard, or copied on another.
-pub enum Bytes<E: NetEnv> {
-    /// Of this shard.
-    Here(Slice<E>),
-    /// Of another shard.
-    There(Vec<u8>),
-}
-
-impl<E: NetEnv> Deref for Bytes<E> {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        match self {
-            Bytes::Here(slice) => slice,
-            Bytes::There(bytes) => bytes,
-        }
-    }
-}
-
 /// A Fetch on its way.
 pub struct Fetch {
     version: i16,
@@ -77,13 +61,13 @@ pub struct Fetch {
 }
 
 /// One partition's outcome.
-struct Part<E: NetEnv> {
+struct Part {
     high_watermark: i64,
     last_stable: i64,
     log_start: i64,
     error: ErrorCode,
     diverging: Option<(LeaderEpoch, Offset)>,
-    slices: Vec<Bytes<E>>,
+    pieces: Vec<Piece>,
     bytes: usize,
     aborted: Vec<Aborted>,
 }
@@ -95,14 +79,9 @@ pub async fn find_session<E: NetEnv>(shard: &Shard<E>, request: &FetchRequest<'_
     if id == 0 || shard.0.sessions.borrow().has(id) {
         return;
     }
-    let others = (0..shard.0.count).filter(|&other| other != shard.0.index);
-    let calls: Vec<_> =
-        others.map(|other| shard.mesh().call(shard.env(), other, Call::TakeSession(id))).collect();
-    for mut call in calls {
-        match call.answer().await {
-            Answer::Session(Some(session)) => shard.0.sessions.borrow_mut().put(id, *session),
-            Answer::Session(None) => {}
-            _ => unreachable!("an answer is of its call's kind"),
+    for call in shard.call_others(move |shard| shard.0.sessions.borrow_mut().take(id)) {
+        if let Some(session) = call.answer().await {
+            shard.0.sessions.borrow_mut().put(id, session);
         }
     }
 }
@@ -194,7 +173,7 @@ impl Fetch {
         shard: &Shard<E>,
         listener: &str,
         (account, left): (&Arc<Account>, &Watch),
-    ) -> Outgoing<Bytes<E>> {
+    ) -> Outgoing {
         let plan = match std::mem::replace(&mut self.plan, Err((ErrorCode::None, String::new()))) {
             Ok(plan) => plan,
             Err((code, why)) => {
@@ -205,6 +184,7 @@ impl Fetch {
         let deadline = shard.env().now().after(self.max_wait);
         loop {
             let (room, held) = self.room(shard, account, left).await;
+            let begun = shard.env().now();
             let (targets, parts) = self.read(shard, &plan, room).await;
             drop(held);
             let bytes: usize = parts.iter().map(|part| part.bytes).sum();
@@ -215,7 +195,7 @@ impl Fetch {
                 || parts
                     .iter()
                     .any(|part| part.error != ErrorCode::None || part.diverging.is_some());
-            let now = shard.env().now();
+            let now = shard.took(FetchRequest::KEY, Stage::Read, begun);
             let over = now >= deadline || left.value() > 0 || shard.0.gate.is_closed();
             if enough || over || parts.is_empty() {
                 return self.encode(shard, listener, &plan, parts);
@@ -238,6 +218,7 @@ impl Fetch {
                 let _ = left.reach(1).await;
             };
             future::or(growth, left).await;
+            shard.took(FetchRequest::KEY, Stage::Parked, now);
         }
     }
 
@@ -269,50 +250,20 @@ impl Fetch {
         shard: &Shard<E>,
         plan: &Plan,
         bytes_max: usize,
-    ) -> (Vec<Option<TopicPartition>>, Vec<Part<E>>) {
+    ) -> (Vec<Option<TopicPartition>>, Vec<Part>) {
         let image = shard.image();
-        let mut targets = Vec::with_capacity(plan.wants.len());
-        let mut parts: Vec<Option<Part<E>>> = Vec::with_capacity(plan.wants.len());
-        let mut shares: BTreeMap<usize, (Vec<usize>, Vec<ReadSpec>)> = BTreeMap::new();
-        for (at, (key, want)) in plan.wants.iter().enumerate() {
-            match find(&image, shard, key, want, self.isolation) {
-                Ok(spec) => {
-                    let share = shares.entry(shard.owner(spec.id)).or_default();
-                    share.0.push(at);
-                    share.1.push(spec);
-                    targets.push(Some(spec.id));
-                    parts.push(None);
-                }
-                Err(error) => {
-                    targets.push(None);
-                    parts.push(Some(Part::failed(error)));
-                }
-            }
-        }
-        let own = shares.remove(&shard.0.index);
-        let calls: Vec<_> = shares
-            .into_iter()
-            .map(|(owner, (places, specs))| {
-                let call = Call::Read(ReadCall { parts: specs, bytes_max });
-                (places, shard.mesh().call(shard.env(), owner, call))
-            })
-            .collect();
-        if let Some((places, specs)) = own {
-            let call = ReadCall { parts: specs, bytes_max };
-            for (at, part) in places.into_iter().zip(read::read(shard, &call).await) {
-                parts[at] = Some(Part::found(part, Bytes::Here));
-            }
-        }
-        for (places, mut call) in calls {
-            let Answer::Read(found) = call.answer().await else {
-                unreachable!("an answer is of its call's kind")
-            };
-            for (at, part) in places.into_iter().zip(found) {
-                parts[at] = Some(Part::found(part, Bytes::There));
-            }
-        }
-        let mut parts: Vec<_> =
-            parts.into_iter().map(|part| part.expect("each was read")).collect();
+        let find = |(key, want): &(Key, Want)| find(&image, shard, key, want, self.isolation);
+        let wanted: Vec<_> = plan.wants.iter().map(find).collect();
+        let read = async move |shard: &Shard<E>, specs: Vec<ReadSpec>| {
+            read::read(shard, &specs, bytes_max).await
+        };
+        let specs = wanted.iter().flatten().copied().collect();
+        let mut found = shard.scatter(specs, |spec| spec.id, read).await.into_iter();
+        let part = |wanted: Result<ReadSpec, ErrorCode>| match wanted {
+            Ok(spec) => (Some(spec.id), Part::found(found.next().expect("each was read"))),
+            Err(error) => (None, Part::failed(error)),
+        };
+        let (targets, mut parts): (_, Vec<_>) = wanted.into_iter().map(part).unzip();
         keep_within(&mut parts, bytes_max);
         (targets, parts)
     }
@@ -327,13 +278,13 @@ impl Fetch {
         shard: &Shard<E>,
         listener: &str,
         plan: &Plan,
-        parts: Vec<Part<E>>,
-    ) -> Outgoing<Bytes<E>> {
+        parts: Vec<Part>,
+    ) -> Outgoing {
         let image = shard.image();
         let mut leaders = Leaders::new(&image, listener);
         let mut topics: Vec<ResponseTopic<'_>> = Vec::new();
         let mut partitions: Vec<ResponsePartition<'_>> = Vec::new();
-        let mut records: Vec<Vec<Bytes<E>>> = Vec::new();
+        let mut records: Vec<Vec<Piece>> = Vec::new();
         let mut current: Option<&TopicKey> = None;
         for ((key, _), part) in plan.wants.iter().zip(parts) {
             let seen = Seen { high_watermark: part.high_watermark, log_start: part.log_start };
@@ -352,7 +303,7 @@ impl Fetch {
                 response.current_leader = leaders.of(part.error, id_of(&image, key));
             }
             partitions.push(response);
-            records.push(part.slices);
+            records.push(part.pieces);
         }
         if !partitions.is_empty() {
             topics.push(topic_of(current, partitions));
@@ -414,11 +365,11 @@ fn find<E: NetEnv>(
 
 /// Several shards each kept to the limit; together they may not have. In request order, what does
 /// not fit any more is left for the next request; the first batches always fit.
-fn keep_within<E: NetEnv>(parts: &mut [Part<E>], bytes_max: usize) {
+fn keep_within(parts: &mut [Part], bytes_max: usize) {
     let mut total = 0;
     for part in parts {
         if total > 0 && total + part.bytes > bytes_max {
-            part.slices.clear();
+            part.pieces.clear();
             part.bytes = 0;
         }
         total += part.bytes;
@@ -441,32 +392,26 @@ async fn wait_for_growth<E: NetEnv>(
     let mut calls: Vec<_> = shares
         .into_iter()
         .map(|(owner, partitions)| {
-            let call = Call::Park(growth(partitions));
-            shard.mesh().call(shard.env(), owner, call)
+            let growth = growth(partitions);
+            shard.park(owner, async move |shard| read::grew(shard, &growth).await)
         })
         .collect();
-    let mut first_of_others = Box::pin(async {
-        let mut answers: Vec<_> = calls.iter_mut().map(|call| Box::pin(call.answer())).collect();
-        std::future::poll_fn(|cx| {
-            match answers.iter_mut().any(|answer| answer.as_mut().poll(cx).is_ready()) {
-                true => std::task::Poll::Ready(()),
-                false => std::task::Poll::Pending,
-            }
-        })
-        .await;
+    let elsewhere = poll_fn(|cx| match calls.iter_mut().any(|call| call.poll_answered(cx)) {
+        true => Poll::Ready(()),
+        false => Poll::Pending,
     });
-    future::or(read::grew(shard, &own), first_of_others.as_mut()).await;
+    future::or(read::grew(shard, &own), elsewhere).await;
 }
 
-impl<E: NetEnv> Part<E> {
-    fn failed(error: ErrorCode) -> Part<E> {
+impl Part {
+    fn failed(error: ErrorCode) -> Part {
         Part {
             high_watermark: -1,
             last_stable: -1,
             log_start: -1,
             error,
             diverging: None,
-            slices: Vec::new(),
+            pieces: Vec::new(),
             bytes: 0,
             aborted: Vec::new(),
         }
@@ -480,15 +425,15 @@ impl<E: NetEnv> Part<E> {
         }
     }
 
-    fn found<S>(part: ReadPart<S>, wrap: impl Fn(S) -> Bytes<E>) -> Part<E> {
+    fn found(part: ReadPart) -> Part {
         match part.read {
-            Ok(Found { slices, bytes, diverging, aborted }) => Part {
+            Ok(Found { pieces, bytes, diverging, aborted }) => Part {
                 high_watermark: part.high_watermark.to_wire(),
                 last_stable: part.last_stable.to_wire(),
                 log_start: part.log_start.to_wire(),
                 error: ErrorCode::None,
                 diverging,
-                slices: slices.into_iter().map(wrap).collect(),
+                pieces,
                 bytes,
                 aborted,
             },

@@ -19,18 +19,18 @@ use engine::batch::BatchError;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use engine::time::Instant;
 use futures_lite::future;
-use replication::Acks;
 use replication::partition::Refused;
+use replication::{Acks, Ticket};
 
-use super::append::{Appended, Appending, Part, ProduceCall, done};
+use super::append::{self, Appended, Appending, Part, ProduceCall, done};
 use super::leaders::Leaders;
 use super::verification::Verified;
 use super::{admin, errors};
+use crate::calls::Awaited;
 use crate::env::NetEnv;
 use crate::frame::Frame;
-use crate::mesh::Awaited;
 use crate::partitions::Unavailable;
-use crate::shard::{Answer, Call, Shard};
+use crate::shard::Shard;
 use crate::wire::produce::{
     ProduceRequest, ProduceResponse, RecordError, ResponsePartition, ResponseTopic,
 };
@@ -106,7 +106,7 @@ pub struct Produce<E: NetEnv> {
 }
 
 /// A call to another shard: where its outcomes belong, and the answer on its way.
-type Sent<E> = (Vec<(usize, usize)>, Awaited<E, Call, Answer>);
+type Sent<E> = (Vec<(usize, usize)>, Awaited<E, Vec<Outcome>>);
 
 struct Topic {
     name: String,
@@ -168,7 +168,9 @@ pub async fn start<E: NetEnv>(
     let connection = (shard.0.index, connection);
     let call = |parts| ProduceCall { connection, frame: frame.clone(), version, acks, parts };
     for (owner, (places, parts)) in shares {
-        let call = shard.mesh().call(shard.env(), owner, Call::Produce(call(parts)));
+        let call = call(parts);
+        let call = shard
+            .call_in_order(owner, async |shard, reply| append::serve(&shard, call, reply).await);
         produce.calls.push((places, call));
     }
     if let Some((places, parts)) = own {
@@ -198,6 +200,20 @@ impl<E: NetEnv> Produce<E> {
     /// Whether the client waits for an answer.
     pub fn is_answered(&self) -> bool {
         self.acks != Acks::None
+    }
+
+    /// Whether [`Produce::finish`] has nothing to wait for.
+    pub fn is_ready(&self) -> bool {
+        let mut tickets = self.own.iter().flat_map(|(_, appended)| appended.0.iter().flatten());
+        tickets.all(Ticket::is_done) && self.calls.iter().all(|(_, call)| call.is_answered())
+    }
+
+    /// About how many bytes it takes while it waits.
+    pub fn size(&self) -> usize {
+        let partition = size_of::<(i32, Option<Outcome>)>() + size_of::<Ticket>();
+        let size =
+            |of: &Topic| size_of::<Topic>() + of.name.len() + of.partitions.len() * partition;
+        self.topics.iter().map(size).sum()
     }
 
     fn resolve(
@@ -284,10 +300,9 @@ impl<E: NetEnv> Produce<E> {
                 self.topics[topic].partitions[partition].1 = Some(outcome);
             }
         }
-        for (places, mut call) in std::mem::take(&mut self.calls) {
+        for (places, call) in std::mem::take(&mut self.calls) {
             let outcomes = match in_time(shard, deadline, call.answer()).await {
-                Some(Answer::Produced(outcomes)) => outcomes,
-                Some(_) => unreachable!("an answer is of its call's kind"),
+                Some(outcomes) => outcomes,
                 None => places.iter().map(|_| Err(Failure::TimedOut)).collect(),
             };
             for ((topic, partition), outcome) in places.into_iter().zip(outcomes) {

@@ -1,11 +1,11 @@
 //! Reading partitions for Fetch, on the shard that owns them: what is hot without waiting, the
 //! rest from the device, and the wait for growth without polling.
 
-use std::ops::Deref;
 use std::time::Duration;
 
+use engine::env::Piece;
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
-use engine::log::{Aborted, ReadError, Slice};
+use engine::log::{Aborted, ReadError, Span};
 use engine::wait;
 use futures_lite::future;
 use replication::Isolation;
@@ -14,14 +14,6 @@ use replication::leader::EpochMismatch;
 use crate::env::NetEnv;
 use crate::partitions::Unavailable;
 use crate::shard::Shard;
-
-/// What to read on one shard.
-pub struct ReadCall {
-    /// Which partitions, in the order in which the byte limit is spent.
-    pub parts: Vec<ReadSpec>,
-    /// About how many bytes to answer at most; the first batch found is always given.
-    pub bytes_max: usize,
-}
 
 /// What to read of one partition.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +39,7 @@ pub fn isolation(level: i8) -> Isolation {
 
 /// What was found in one partition.
 #[derive(Debug)]
-pub struct ReadPart<S> {
+pub struct ReadPart {
     /// Exclusive end of what is committed; 0 where the partition is unavailable.
     pub high_watermark: Offset,
     /// Exclusive end of what no open transaction can change any more.
@@ -55,14 +47,14 @@ pub struct ReadPart<S> {
     /// First readable offset.
     pub log_start: Offset,
     /// Pieces of whole batches, or why there are none.
-    pub read: Result<Found<S>, Fault>,
+    pub read: Result<Found, Fault>,
 }
 
 /// Whole batches.
-#[derive(Debug)]
-pub struct Found<S> {
+#[derive(Debug, Default)]
+pub struct Found {
     /// In order.
-    pub slices: Vec<S>,
+    pub pieces: Vec<Piece>,
     /// Their length.
     pub bytes: usize,
     /// Where the client's log parts from this one, if it does: the epoch and its end.
@@ -98,17 +90,19 @@ pub struct Growth {
     pub wait_max: Duration,
 }
 
-/// Reads what a call asks for.
-pub async fn read<E: NetEnv>(shard: &Shard<E>, call: &ReadCall) -> Vec<ReadPart<Slice<E>>> {
-    let mut left = call.bytes_max;
-    let mut first = true;
-    let mut parts = Vec::with_capacity(call.parts.len());
-    for spec in &call.parts {
-        let part = read_one(shard, spec, left.min(spec.bytes_max), first).await;
-        if let Ok(found) = &part.read {
-            left = left.saturating_sub(found.bytes);
-            first &= found.bytes == 0;
-        }
+/// Reads partitions of this shard, in this order, up to about `bytes_max` in all. The first batch found is
+/// always given.
+pub async fn read<E: NetEnv>(
+    shard: &Shard<E>,
+    specs: &[ReadSpec],
+    bytes_max: usize,
+) -> Vec<ReadPart> {
+    let mut taken = 0;
+    let mut parts = Vec::with_capacity(specs.len());
+    for spec in specs {
+        let left = bytes_max.saturating_sub(taken);
+        let part = read_one(shard, spec, left.min(spec.bytes_max), taken == 0).await;
+        taken += part.read.as_ref().map_or(0, |found| found.bytes);
         parts.push(part);
         shard.env().turn().await;
     }
@@ -120,7 +114,7 @@ async fn read_one<E: NetEnv>(
     spec: &ReadSpec,
     bytes_max: usize,
     at_least_one: bool,
-) -> ReadPart<Slice<E>> {
+) -> ReadPart {
     let partition = match shard.0.partitions.get(shard, spec.id).await {
         Ok(partition) if partition.is_leader() => partition,
         Ok(_) => return ReadPart::unavailable(Unavailable::NotLeader),
@@ -138,7 +132,14 @@ async fn read_one<E: NetEnv>(
         && (end.epoch < epoch || end.end < spec.from)
     {
         let diverging = Some((end.epoch, end.end));
-        return answer(Ok(Found { slices: Vec::new(), bytes: 0, diverging, aborted: Vec::new() }));
+        return answer(Ok(Found { diverging, ..Found::default() }));
+    }
+    // Most partitions of a consumer that keeps up have nothing new.
+    if spec.from == partition.log().end() {
+        return answer(Ok(Found::default()));
+    }
+    if let Some(Span { piece, .. }) = partition.span(spec.from, bytes_max, spec.isolation).await {
+        return answer(Ok(Found { bytes: piece.size(), pieces: vec![piece], ..Found::default() }));
     }
     let read = partition.read(spec.from, bytes_max, at_least_one, spec.isolation).await;
     let chunk = match read {
@@ -158,11 +159,12 @@ async fn read_one<E: NetEnv>(
             }
         },
     };
-    answer(Ok(Found { slices: chunk.slices, bytes: chunk.bytes, diverging: None, aborted }))
+    let pieces = chunk.slices.into_iter().map(Piece::Memory).collect();
+    answer(Ok(Found { pieces, bytes: chunk.bytes, diverging: None, aborted }))
 }
 
-impl<S> ReadPart<S> {
-    fn unavailable(why: Unavailable) -> ReadPart<S> {
+impl ReadPart {
+    fn unavailable(why: Unavailable) -> ReadPart {
         let nothing = Offset::ZERO;
         ReadPart {
             high_watermark: nothing,
@@ -171,22 +173,6 @@ impl<S> ReadPart<S> {
             read: Err(why.into()),
         }
     }
-}
-
-/// The same in memory that may cross a lane: device memory is bound to its thread. One copy.
-pub fn copied<S: Deref<Target = [u8]>>(parts: Vec<ReadPart<S>>) -> Vec<ReadPart<Vec<u8>>> {
-    let each = parts.into_iter().map(|part| {
-        let ReadPart { high_watermark, last_stable, log_start, read } = part;
-        let read = read.map(|found| {
-            let mut bytes = Vec::with_capacity(found.bytes);
-            found.slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
-            let slices = if bytes.is_empty() { Vec::new() } else { vec![bytes] };
-            let Found { bytes, diverging, aborted, .. } = found;
-            Found { slices, bytes, diverging, aborted }
-        });
-        ReadPart { high_watermark, last_stable, log_start, read }
-    });
-    each.collect()
 }
 
 /// Waits until one of the partitions has more than was seen, or the time is up, or the shard

@@ -16,7 +16,7 @@ use replication::partition::{Guard, Verification};
 use super::errors;
 use crate::env::NetEnv;
 use crate::hosted::transactions::{Confirm, confirm};
-use crate::shard::{Answer, Call, Shard};
+use crate::shard::Shard;
 use crate::wire::ErrorCode;
 use crate::wire::produce::ProduceRequest;
 
@@ -165,25 +165,11 @@ type Found = Result<Verification, ErrorCode>;
 
 /// Looks whether the transactions are open, on the shards that own the partitions.
 async fn look_all<E: NetEnv>(shard: &Shard<E>, begins: Vec<Begin>) -> Vec<(Begin, Found)> {
-    let mut by_owner: BTreeMap<usize, Vec<Begin>> = BTreeMap::new();
-    for begin in begins {
-        by_owner.entry(shard.owner(begin.id)).or_default().push(begin);
-    }
-    let own = by_owner.remove(&shard.0.index).unwrap_or_default();
-    let calls = by_owner.into_iter().map(|(owner, share)| {
-        let call = shard.mesh().call(shard.env(), owner, Call::Verify(share.clone()));
-        (share, call)
-    });
-    let calls: Vec<_> = calls.collect();
-    let found = look(shard, &own).await;
-    let mut all: Vec<_> = own.into_iter().zip(found).collect();
-    for (share, mut call) in calls {
-        let Answer::Verified(found) = call.answer().await else {
-            unreachable!("an answer is of its call's kind")
-        };
-        all.extend(share.into_iter().zip(found));
-    }
-    all
+    let look = async |shard: &Shard<E>, begins: Vec<Begin>| {
+        let found = look(shard, &begins).await;
+        begins.into_iter().zip(found).collect()
+    };
+    shard.scatter(begins, |begin| begin.id, look).await
 }
 
 /// Looks whether the transactions are open in partitions of this shard.

@@ -1,5 +1,5 @@
 //! Looks after the connections of a shard once a second: notices clients that have left while the
-//! broker waits for them, and ends those that keep memory from the others.
+//! broker waits for them, and ends those that are idle or keep memory from the others.
 //!
 //! Memory that a connection holds is its own affair until somebody else waits for it. Then a
 //! connection whose present request or answer has taken longer than [`HOLD_MAX`] is ended, those
@@ -111,6 +111,8 @@ fn host_of(ip: IpAddr) -> IpAddr {
 pub(super) struct Times {
     /// When its last request had arrived; when it was opened, if there was none.
     pub asked: Cell<Instant>,
+    /// When bytes last came or went.
+    pub active: Cell<Instant>,
     /// A large request arrives.
     arrives: Cell<Option<Instant>>,
     /// A request is carried out, other than Produce and Fetch.
@@ -122,7 +124,13 @@ pub(super) struct Times {
 impl Times {
     pub fn new(now: Instant) -> Times {
         let (asked, nothing) = (Cell::new(now), || Cell::new(None));
-        Times { asked, arrives: nothing(), works: nothing(), sends: nothing() }
+        Times {
+            asked,
+            active: Cell::new(now),
+            arrives: nothing(),
+            works: nothing(),
+            sends: nothing(),
+        }
     }
 
     /// More of a large request arrives.
@@ -133,6 +141,7 @@ impl Times {
     /// A request is there.
     pub fn arrived(&self, now: Instant) {
         self.asked.set(now);
+        self.active.set(now);
         self.arrives.set(None);
     }
 
@@ -150,6 +159,9 @@ impl<E: NetEnv> Connection<E> {
 
     /// Ends it from outside.
     fn end(&self, why: &str) {
+        if self.has_moved.get() {
+            return;
+        }
         let peer = self.stream.peer();
         match self.shard.0.connections.may_complain() {
             true => tracing::warn!(%peer, held = self.account.held(), "connection closed: {why}"),
@@ -171,6 +183,12 @@ impl<E: NetEnv> Connection<E> {
         let sends = self.times.sends.get().map(|since| now.since(since));
         if sends.zip(idle_max).is_some_and(|(sends, max)| sends > max) {
             self.end("its client does not read the answer");
+        }
+        // Waiting for an answer is not idling.
+        let is_silent = idle_max.is_some_and(|max| now.since(self.times.active.get()) > max);
+        if is_silent && self.started.value() == answered {
+            tracing::debug!(peer = %self.stream.peer(), "connection closed: it was idle for too long");
+            self.stream.shutdown(Shutdown::Both);
         }
     }
 }

@@ -81,6 +81,17 @@ impl Inbox {
         Inbox { account, ..Inbox::new(frame_bytes_max) }
     }
 
+    /// All that has arrived from `last` on, which was taken last: for [`Inbox::resume`] on another shard.
+    pub fn arrived_from(&self, last: &[u8]) -> Vec<u8> {
+        [&(last.len() as u32).to_be_bytes(), last, &self.buffer[self.start..self.end]].concat()
+    }
+
+    /// Begins with bytes that arrived elsewhere.
+    pub fn resume(&mut self, arrived: Vec<u8>) {
+        (self.start, self.end, self.buffer) = (0, arrived.len(), arrived);
+        self.count();
+    }
+
     /// Whether nothing of another frame has arrived.
     pub fn is_empty(&self) -> bool {
         self.start == self.end
@@ -149,11 +160,14 @@ impl Inbox {
         }
         let fits = (READ_BYTES..=READ_BYTES_LARGE).contains(&(LEN_BYTES + bytes));
         self.read_bytes = if fits { READ_BYTES_LARGE } else { READ_BYTES };
-        let frame = if self.end == from + bytes && bytes >= READ_BYTES {
-            // A large frame that fills the buffer leaves with it, without a copy.
-            let mut buffer = std::mem::take(&mut self.buffer);
-            buffer.truncate(self.end);
-            (self.start, self.end) = (0, 0);
+        let frame = if bytes >= READ_BYTES && self.end - from < 2 * bytes {
+            // A large frame leaves with the buffer, without a copy. The start of the next one stays.
+            let behind = &self.buffer[from + bytes..self.end];
+            let mut next = Vec::with_capacity(if behind.is_empty() { 0 } else { self.read_bytes });
+            next.extend_from_slice(behind);
+            (self.start, self.end) = (0, next.len());
+            let mut buffer = std::mem::replace(&mut self.buffer, next);
+            buffer.truncate(from + bytes);
             let held = self.hold(buffer.len());
             self.count();
             Frame::new(buffer, from, held)

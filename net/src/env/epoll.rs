@@ -9,7 +9,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::NetEnv;
 use super::lane::{LaneRx, LaneTx, lane};
-use super::port::{Door, PortListener, Sockets};
+use super::port::{Accepted, Door, PortListener, Sockets};
 
 mod stream;
 
@@ -58,6 +58,10 @@ impl NetEnv for EpollEnv {
 
     async fn connect(&self, to: SocketAddr) -> io::Result<EpollStream> {
         EpollStream::connect(self, to).await
+    }
+
+    fn attach(&self, (socket, peer): Accepted) -> io::Result<EpollStream> {
+        self.accepted(socket, peer)
     }
 
     fn lane<T: Send + 'static>(len_max: usize) -> (LaneTx<T>, LaneRx<T>) {

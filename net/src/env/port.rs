@@ -47,7 +47,8 @@ pub struct Door {
     dealer: Option<Dealer>,
 }
 
-type Accepted = (TcpStream, SocketAddr);
+/// A connection that no shard serves yet, and its other side.
+pub type Accepted = (TcpStream, SocketAddr);
 
 /// Binds a port for `shards` shards (at least 1) and begins to listen; connections wait in the
 /// kernel until shard 0 opens its door. `AddrInUse` if anyone has the port.

@@ -237,6 +237,10 @@ impl NetEnv for SimEnv {
         port::connect(SimNet::of(self.executor()).0, self.node(), to).await
     }
 
+    fn attach(&self, detached: connection::SimDetached) -> io::Result<SimStream> {
+        Ok(detached.take().expect("it is attached once"))
+    }
+
     fn lane<T: Send + 'static>(len_max: usize) -> (LaneTx<T>, LaneRx<T>) {
         lane(len_max)
     }

@@ -1,19 +1,26 @@
 //! Operations on a socket's descriptor that both real environments share.
 
 use std::io::{self, IoSlice};
-use std::net::Shutdown;
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::{BorrowedFd, RawFd};
 
+use engine::env::Region;
 use nix::errno::Errno;
+use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::sendfile::sendfile64;
 use nix::sys::socket::{MsgFlags, sendmsg, setsockopt, shutdown, sockopt};
 
 /// How many parts one system call sends; the kernel takes 1,024, but the list is on the stack.
 const PARTS_PER_SEND: usize = 64;
 
+/// Most bytes of one `sendfile`: about one turn of a shard.
+const REGION_BYTES_PER_SEND: u64 = 1 << 20;
+
 /// Makes a connection that was accepted one of a broker's.
-pub(super) fn prepare(socket: &std::net::TcpStream) -> io::Result<()> {
+pub(super) fn prepare(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
+    socket.set_nonblocking(true)?;
     // As Kafka does: a peer that vanished is noticed some day.
     Ok(setsockopt(socket, sockopt::KeepAlive, &true)?)
 }
@@ -28,12 +35,40 @@ pub(super) fn end(fd: RawFd, how: Shutdown) {
     let _ = shutdown(fd, how);
 }
 
-/// Asks the system for the socket's state.
 #[allow(unsafe_code)]
+fn borrow(fd: &RawFd) -> BorrowedFd<'_> {
+    // SAFETY: the stream that calls owns the descriptor, which is open until the stream is dropped.
+    unsafe { BorrowedFd::borrow_raw(*fd) }
+}
+
+/// Another descriptor of the same connection.
+pub(super) fn duplicate(fd: RawFd) -> io::Result<TcpStream> {
+    Ok(borrow(&fd).try_clone_to_owned()?.into())
+}
+
+/// Sets `TCP_CORK`. It fails only if the connection has ended, which the next write finds.
+#[allow(unsafe_code)]
+pub(super) fn cork(fd: RawFd, holds: bool) {
+    let (value, len) = (libc::c_int::from(holds), size_of::<libc::c_int>() as libc::socklen_t);
+    // SAFETY: the kernel reads one `int`, which outlives the call.
+    unsafe {
+        libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_CORK, (&raw const value).cast(), len)
+    };
+}
+
+/// Sends as much of a region as the socket takes now, from position `pos` of its file on.
+pub(super) fn send_region(fd: RawFd, region: &Region, pos: u64) -> io::Result<u64> {
+    let len = (region.range.end - pos).min(REGION_BYTES_PER_SEND) as usize;
+    match sendfile64(borrow(&fd), region.file()?, Some(&mut (pos as i64)), len)? {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        sent => Ok(sent as u64),
+    }
+}
+
+/// Asks the system for the socket's state.
 pub(super) fn is_left(fd: RawFd) -> bool {
-    // SAFETY: the stream that asks owns the descriptor, which is open until the stream is dropped.
-    let socket = unsafe { BorrowedFd::borrow_raw(fd) };
-    let finished = PollFlags::from_bits_retain(nix::libc::POLLRDHUP);
+    let socket = borrow(&fd);
+    let finished = PollFlags::from_bits_retain(libc::POLLRDHUP);
     let mut asked = [PollFd::new(socket, finished)];
     match poll(&mut asked, PollTimeout::ZERO) {
         // `revents` has no name for `POLLRDHUP` and says nothing then.
@@ -78,7 +113,7 @@ pub(super) fn send_some(fd: RawFd, parts: &[IoSlice<'_>], at: &Cursor) -> io::Re
     let mut flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
     if rest.len() > count {
         // More follows at once: no half-filled packet for the end of this window.
-        flags |= MsgFlags::from_bits_retain(nix::libc::MSG_MORE);
+        flags |= MsgFlags::from_bits_retain(libc::MSG_MORE);
     }
     sendmsg::<()>(fd, &window[..count], &[], flags, None).map_err(|errno: Errno| errno.into())
 }

@@ -12,7 +12,7 @@ use futures_lite::io::AsyncRead;
 
 use super::NetEnv;
 use super::lane::{LaneRx, LaneTx, lane};
-use super::port::{PortListener, Sockets};
+use super::port::{Accepted, PortListener, Sockets};
 
 mod stream;
 
@@ -66,6 +66,10 @@ impl NetEnv for UringEnv {
 
     async fn connect(&self, to: SocketAddr) -> io::Result<UringStream> {
         UringStream::connect(self, to).await
+    }
+
+    fn attach(&self, (socket, peer): Accepted) -> io::Result<UringStream> {
+        self.accepted(socket, peer)
     }
 
     fn lane<T: Send + 'static>(len_max: usize) -> (LaneTx<T>, LaneRx<T>) {

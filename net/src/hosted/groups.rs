@@ -14,7 +14,7 @@ use super::transactions::Confirm;
 use super::{Home, Host, Hosted, InternalTopic, code_of, machine, patterns};
 use crate::api::{produce, verification};
 use crate::env::NetEnv;
-use crate::shard::{Answer, Call, Shard};
+use crate::shard::Shard;
 use crate::wire::ErrorCode;
 
 /// Name of the topic that remembers groups (Kafka's `Topic.GROUP_METADATA_TOPIC_NAME`).
@@ -46,17 +46,6 @@ impl<E: NetEnv> Hosted<E> for Groups {
 
     fn waits(request: &Request) -> bool {
         matches!(request, Request::Join(_) | Request::Sync(_))
-    }
-
-    fn call(id: TopicPartition, request: Request) -> Call {
-        Call::Group(id, Box::new(request))
-    }
-
-    fn answer(answer: Answer) -> Result<Reply, ErrorCode> {
-        match answer {
-            Answer::Group(reply) => reply.map(|reply| *reply),
-            _ => unreachable!("an answer is of its call's kind"),
-        }
     }
 }
 
@@ -124,8 +113,10 @@ pub async fn commit_in_transaction<E: NetEnv>(
     if owner == shard.0.index {
         return commit_here(shard, home.partition, by, commit).await;
     }
-    let call = Call::CommitInTransaction(home.partition, Box::new((by, commit)));
-    <Groups as Hosted<E>>::answer(shard.mesh().call(shard.env(), owner, call).answer().await)
+    shard
+        .call(owner, async move |shard| commit_here(shard, home.partition, by, commit).await)
+        .answer()
+        .await
 }
 
 /// The same on the shard of the group: the partition of `__consumer_offsets` is part of the

@@ -23,7 +23,7 @@ use super::{Hosted, ask_partition, code_of, machine};
 use crate::abreast::together;
 use crate::api::{errors, produce};
 use crate::env::NetEnv;
-use crate::shard::{Answer, Call, Shard};
+use crate::shard::Shard;
 use crate::wire::ErrorCode;
 use crate::wire::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -47,8 +47,6 @@ pub const BUMPS_VERSION: i8 = 2;
 
 /// Partitions that have no marker yet, by topic and index.
 type Left = Vec<(String, i32)>;
-/// Markers, each for one partition of this broker.
-type Markers = Vec<(TopicPartition, Marker)>;
 
 /// The decisions of this shard's machines that are on their way.
 ///
@@ -216,29 +214,7 @@ pub async fn write<E: NetEnv>(
     shard: &Shard<E>,
     markers: Vec<(TopicPartition, Marker)>,
 ) -> Vec<ErrorCode> {
-    let mut codes = vec![ErrorCode::NotLeaderOrFollower; markers.len()];
-    let mut by_owner: BTreeMap<usize, (Vec<usize>, Markers)> = BTreeMap::new();
-    for (at, one) in markers.into_iter().enumerate() {
-        let share = by_owner.entry(shard.owner(one.0)).or_default();
-        share.0.push(at);
-        share.1.push(one);
-    }
-    let own = by_owner.remove(&shard.0.index);
-    let calls = by_owner.into_iter().map(|(owner, (places, share))| {
-        (places, shard.mesh().call(shard.env(), owner, Call::Markers(share)))
-    });
-    let calls: Vec<_> = calls.collect();
-    if let Some((places, share)) = own {
-        let written = write_own(shard, share).await;
-        places.into_iter().zip(written).for_each(|(at, code)| codes[at] = code);
-    }
-    for (places, mut call) in calls {
-        let Answer::Markers(written) = call.answer().await else {
-            unreachable!("an answer is of its call's kind")
-        };
-        places.into_iter().zip(written).for_each(|(at, code)| codes[at] = code);
-    }
-    codes
+    shard.scatter(markers, |(id, _)| *id, write_own).await
 }
 
 /// Writes markers to partitions of this shard.

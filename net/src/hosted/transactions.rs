@@ -16,7 +16,7 @@ use engine::ids::TopicPartition;
 use super::{Host, Hosted, InternalTopic, ask_partition, home, markers};
 use crate::api::errors;
 use crate::env::NetEnv;
-use crate::shard::{Answer, Call, Shard};
+use crate::shard::Shard;
 use crate::wire::ErrorCode;
 use crate::wire::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
@@ -72,17 +72,6 @@ impl<E: NetEnv> Hosted<E> for Transactions {
             sending.env().spawn(Queue::Request, sent);
         };
         Runtime::lead_with(shard.env(), journal, config, sink)
-    }
-
-    fn call(id: TopicPartition, request: Request) -> Call {
-        Call::Transaction(id, Box::new(request))
-    }
-
-    fn answer(answer: Answer) -> Result<Reply, ErrorCode> {
-        match answer {
-            Answer::Transaction(reply) => reply.map(|reply| *reply),
-            _ => unreachable!("an answer is of its call's kind"),
-        }
     }
 }
 

@@ -194,7 +194,9 @@ mod tests {
         let metrics = Metrics::new(1);
         for api in crate::api::APIS {
             let time = Duration::from_secs(1);
-            Stage::ALL.iter().for_each(|stage| metrics.shards[0].took(api.key, *stage, time));
+            // Only Produce and Fetch have the later ones.
+            let stages = if api.key < 2 { &Stage::ALL[..] } else { &Stage::ALL[..4] };
+            stages.iter().for_each(|stage| metrics.shards[0].took(api.key, *stage, time));
         }
         assert!(page(&metrics, BrokerId(1)).len() < 1 << 20);
     }

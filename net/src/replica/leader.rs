@@ -10,22 +10,21 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::env::Piece;
 use engine::ids::{BrokerEpoch, BrokerId, Offset, TopicPartition};
-use engine::log::Slice;
 use engine::time::Instant;
 use engine::wait::{self, Watch};
 use futures_lite::future;
-use replication::Partition;
 use replication::ask::{FetchFault, FetchPart, Outcome, ReplicaFetch};
 use replication::leader::Verdict;
 use replication::stream::{Head, Read, Stream};
+use replication::{Isolation, Partition};
 
 use super::vigil::Vigil;
 use super::{VERSION, decode_ask, encode_part, throttle};
-use crate::api::fetch::Bytes;
+use crate::calls::Awaited;
 use crate::env::NetEnv;
-use crate::mesh::Awaited;
-use crate::shard::{Answer, Call, Shard};
+use crate::shard::Shard;
 use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
 use crate::wire::{ErrorCode, Outgoing, encode_response};
 
@@ -57,7 +56,7 @@ pub struct Session<E: NetEnv> {
 /// than it knows.
 struct Parked<E: NetEnv> {
     waits: BTreeMap<TopicPartition, Wait>,
-    call: Option<Awaited<E, Call, Answer>>,
+    call: Option<Awaited<E, ()>>,
 }
 
 /// One partition that is waited for: until it reaches beyond `from`, or its head differs.
@@ -86,7 +85,7 @@ pub struct ReplicaRead {
 }
 
 /// What was read of one partition: batches, the offset after them, and what goes with them.
-pub type ReadOne<S> = Result<(Vec<S>, Offset, Head), FetchFault>;
+pub type ReadOne = Result<(Vec<Piece>, Offset, Head), FetchFault>;
 
 /// A request on its way to its answer.
 pub struct ReplicaRequest<E: NetEnv> {
@@ -210,16 +209,14 @@ async fn promise<E: NetEnv>(
         .into_iter()
         .map(|(owner, fetches)| {
             let parts: Vec<FetchPart> = fetches.iter().map(|fetch| fetch.part).collect();
-            (parts, shard.mesh().call(shard.env(), owner, Call::ReplicaFetch(fetches)))
+            (parts, shard.call_now(owner, move |shard| judge(shard, &fetches)))
         })
         .collect();
     for (fetch, verdict) in own.iter().zip(judge(shard, &own)) {
         session.stream.borrow_mut().on_verdict(seq, &fetch.part, verdict);
     }
-    for (parts, mut call) in calls {
-        let Answer::ReplicaVerdicts(verdicts) = call.answer().await else {
-            unreachable!("an answer is of its call's kind")
-        };
+    for (parts, call) in calls {
+        let verdicts = call.answer().await;
         let mut stream = session.stream.borrow_mut();
         for (part, verdict) in parts.iter().zip(verdicts) {
             stream.on_verdict(seq, part, verdict);
@@ -245,17 +242,17 @@ pub fn judge<E: NetEnv>(
 }
 
 /// One partition's part of an answer.
-struct Part<E: NetEnv> {
+struct Part {
     id: TopicPartition,
     high_watermark: Offset,
     log_start: Offset,
     outcome: Outcome<usize>,
-    slices: Vec<Bytes<E>>,
+    pieces: Vec<Piece>,
 }
 
 impl<E: NetEnv> ReplicaRequest<E> {
     /// Waits until there is something to say, and says it.
-    pub async fn finish(self, shard: &Shard<E>) -> Outgoing<Bytes<E>> {
+    pub async fn finish(self, shard: &Shard<E>) -> Outgoing {
         let seq = match self.seq {
             Ok(seq) => seq,
             Err(error_code) => {
@@ -278,7 +275,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
     }
 
     /// What there is to say now. Where that is nothing, it is waited for.
-    async fn compose(&self, shard: &Shard<E>, seq: u64) -> Vec<Part<E>> {
+    async fn compose(&self, shard: &Shard<E>, seq: u64) -> Vec<Part> {
         let reads = self.session.stream.borrow().reads(seq);
         let mut shares: BTreeMap<usize, Vec<Read>> = BTreeMap::new();
         for read in reads {
@@ -294,22 +291,24 @@ impl<E: NetEnv> ReplicaRequest<E> {
         let own = shares.remove(&shard.0.index).unwrap_or_default();
         let mut calls = Vec::new();
         for (owner, reads) in shares {
-            let asked = Call::ReplicaRead(call(reads.clone()));
-            calls.push((owner, reads, shard.mesh().call(shard.env(), owner, asked)));
+            let asked = call(reads.clone());
+            calls.push((
+                owner,
+                reads,
+                shard.call(owner, async move |shard| read(shard, &asked).await),
+            ));
         }
         let mut parts = Vec::new();
         let found = read(shard, &call(own.clone())).await;
         for (read, found) in own.iter().zip(found) {
-            if let Some(wait) = self.enter(read, found, Bytes::Here, &mut parts) {
+            if let Some(wait) = self.enter(read, found, &mut parts) {
                 self.session.vigil.borrow_mut().post(wait.id, watches(shard, &wait));
             }
         }
-        for (owner, reads, mut call) in calls {
-            let Answer::ReplicaRead(found) = call.answer().await else {
-                unreachable!("an answer is of its call's kind")
-            };
+        for (owner, reads, call) in calls {
+            let found = call.answer().await;
             for (read, found) in reads.iter().zip(found) {
-                if let Some(wait) = self.enter(read, found, Bytes::There, &mut parts) {
+                if let Some(wait) = self.enter(read, found, &mut parts) {
                     self.session.park(owner, wait);
                 }
             }
@@ -317,32 +316,25 @@ impl<E: NetEnv> ReplicaRequest<E> {
         for (id, trouble) in self.session.stream.borrow_mut().take_troubles(seq) {
             let outcome = trouble.into();
             let (high_watermark, log_start) = (Offset::ZERO, Offset::ZERO);
-            parts.push(Part { id, high_watermark, log_start, outcome, slices: Vec::new() });
+            parts.push(Part { id, high_watermark, log_start, outcome, pieces: Vec::new() });
         }
         parts
     }
 
     /// Enters what was read; answers what is to be waited for, if there were no batches.
-    fn enter<S>(
-        &self,
-        read: &Read,
-        found: ReadOne<S>,
-        wrap: impl Fn(S) -> Bytes<E>,
-        parts: &mut Vec<Part<E>>,
-    ) -> Option<Wait> {
+    fn enter(&self, read: &Read, found: ReadOne, parts: &mut Vec<Part>) -> Option<Wait> {
         let mut stream = self.session.stream.borrow_mut();
         match found {
             Err(fault) => {
                 stream.on_unreadable(read, fault);
                 None
             }
-            Ok((slices, next, head)) => {
+            Ok((pieces, next, head)) => {
                 if stream.on_read(read, next, head) {
-                    let slices: Vec<_> = slices.into_iter().map(wrap).collect();
-                    let len: usize = slices.iter().map(|slice| slice.len()).sum();
+                    let len: usize = pieces.iter().map(Piece::size).sum();
                     let outcome = Outcome::Records((len > 0).then_some(len));
                     let Head { high_watermark, log_start } = head;
-                    parts.push(Part { id: read.id, high_watermark, log_start, outcome, slices });
+                    parts.push(Part { id: read.id, high_watermark, log_start, outcome, pieces });
                 }
                 let replica = self.session.follower;
                 let wait = Wait { id: read.id, from: next, told: head, replica };
@@ -356,8 +348,8 @@ impl<E: NetEnv> ReplicaRequest<E> {
         let session = &self.session;
         for (owner, parked) in &mut *session.parked.borrow_mut() {
             parked.call.get_or_insert_with(|| {
-                let waits = parked.waits.values().copied().collect();
-                shard.mesh().call(shard.env(), *owner, Call::ReplicaPark(waits, wait_max))
+                let waits: Vec<_> = parked.waits.values().copied().collect();
+                shard.park(*owner, async move |shard| grew(shard, &waits, wait_max).await)
             });
         }
         let elsewhere = std::future::poll_fn(|cx| {
@@ -380,7 +372,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
         future::or(newer, future::or(here, elsewhere)).await;
     }
 
-    fn encode(&self, mut parts: Vec<Part<E>>) -> Outgoing<Bytes<E>> {
+    fn encode(&self, mut parts: Vec<Part>) -> Outgoing {
         parts.sort_by_key(|part| part.id);
         let mut topics: Vec<ResponseTopic<'_>> = Vec::new();
         let mut records = Vec::new();
@@ -389,9 +381,9 @@ impl<E: NetEnv> ReplicaRequest<E> {
             let mut partitions = Vec::new();
             while let Some(part) = rest.next_if(|part| part.id.topic == topic) {
                 let slot = records.len() as u32;
-                let Part { id, high_watermark, log_start, outcome, slices } = part;
+                let Part { id, high_watermark, log_start, outcome, pieces } = part;
                 partitions.push(encode_part(id, high_watermark, log_start, &outcome, slot));
-                records.push(slices);
+                records.push(pieces);
             }
             let partitions = partitions.into();
             topics.push(ResponseTopic { topic_id: topic, partitions, ..Default::default() });
@@ -407,7 +399,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
 
 /// Reads for a follower on the shard that owns the partitions; fewer than asked for where the limit
 /// is spent: their turn comes first in the next answer.
-pub async fn read<E: NetEnv>(shard: &Shard<E>, call: &ReplicaRead) -> Vec<ReadOne<Slice<E>>> {
+pub async fn read<E: NetEnv>(shard: &Shard<E>, call: &ReplicaRead) -> Vec<ReadOne> {
     let mut left = call.bytes_max;
     let mut found = Vec::with_capacity(call.reads.len());
     for read in &call.reads {
@@ -429,8 +421,8 @@ pub async fn read<E: NetEnv>(shard: &Shard<E>, call: &ReplicaRead) -> Vec<ReadOn
             }
             None => Err(FetchFault::NotLeader),
         };
-        if let Ok((slices, ..)) = &one {
-            let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
+        if let Ok((pieces, ..)) = &one {
+            let bytes: usize = pieces.iter().map(Piece::size).sum();
             left = left.saturating_sub(bytes);
         }
         found.push(one);
@@ -446,30 +438,25 @@ async fn read_one<E: NetEnv>(
     replica: BrokerId,
     read: &Read,
     bytes_max: usize,
-) -> ReadOne<Slice<E>> {
+) -> ReadOne {
     let (epoch, from) = (read.leader_epoch, read.from);
+    partition.may_show(replica, epoch)?;
     if bytes_max == 0 {
-        // Whether it may be shown is told nevertheless.
-        partition.may_show(replica, epoch)?;
         return Ok((Vec::new(), from, partition.head()));
     }
-    let chunk = partition.replica_read(replica, epoch, from, bytes_max, true).await?;
-    let bytes = chunk.slices.iter().map(|slice| slice.len()).sum();
+    // Only a replica that catches up gets a span: batches above the high watermark may be truncated.
+    let (pieces, next) = match partition.span(from, bytes_max, Isolation::Uncommitted).await {
+        Some(span) => (vec![span.piece], span.next),
+        None => {
+            let chunk = partition.replica_read(replica, epoch, from, bytes_max, true).await?;
+            (chunk.slices.into_iter().map(Piece::Memory).collect(), chunk.next)
+        }
+    };
+    let bytes = pieces.iter().map(Piece::size).sum();
     if bytes > 0 {
         throttle::spend(shard, partition, read.id, replica, bytes);
     }
-    Ok((chunk.slices, chunk.next, partition.head()))
-}
-
-/// The same in memory that may cross a lane. One copy.
-pub fn copied<S: std::ops::Deref<Target = [u8]>>(found: Vec<ReadOne<S>>) -> Vec<ReadOne<Vec<u8>>> {
-    let copy = |one: ReadOne<S>| {
-        one.map(|(slices, next, head)| {
-            let bytes: Vec<u8> = slices.iter().flat_map(|slice| slice.iter().copied()).collect();
-            (if bytes.is_empty() { Vec::new() } else { vec![bytes] }, next, head)
-        })
-    };
-    found.into_iter().map(copy).collect()
+    Ok((pieces, next, partition.head()))
 }
 
 /// What to watch of a partition until it has news; `None`: it has some.

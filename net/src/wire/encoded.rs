@@ -1,7 +1,7 @@
 //! A message ready to be sent: its own bytes, and the places where record bytes belong that are
 //! sent from where they are (shared blocks, disk reads), without a copy.
 
-use std::ops::Deref;
+use engine::env::{Piece, Region};
 
 use super::header::{read_response_header, write_request_header, write_response_header};
 use super::message::{Message, Request, Version};
@@ -101,10 +101,10 @@ impl Encoded {
 
     /// Joins the frame with the records that were announced as [`super::Records::Elsewhere`]:
     /// `records[slot]` are the slices of that slot, in order, in all exactly as long as announced.
-    pub fn with_records<S: Deref<Target = [u8]>>(self, records: Vec<Vec<S>>) -> Outgoing<S> {
+    pub fn with_records(self, records: Vec<Vec<Piece>>) -> Outgoing {
         for cut in &self.cuts {
             let slices = records.get(cut.slot as usize).map_or(&[][..], Vec::as_slice);
-            let len: usize = slices.iter().map(|slice| slice.len()).sum();
+            let len: usize = slices.iter().map(Piece::size).sum();
             assert_eq!(len, cut.len, "slot {} is as long as announced", cut.slot);
         }
         Outgoing { encoded: self, records }
@@ -130,15 +130,24 @@ fn write<'a, S: Sink>(
     message.write(sink, version);
 }
 
+/// A run of bytes of an [`Outgoing`].
+#[derive(Clone, Copy, Debug)]
+pub enum Run<'o> {
+    /// In memory.
+    Memory(&'o [u8]),
+    /// In the page cache.
+    File(&'o Region),
+}
+
 /// A frame together with its records: all that a connection needs to send it. What keeps the
 /// slices alive is freed with it, when the last byte is written.
 #[derive(Debug)]
-pub struct Outgoing<S> {
+pub struct Outgoing {
     encoded: Encoded,
-    records: Vec<Vec<S>>,
+    records: Vec<Vec<Piece>>,
 }
 
-impl<S: Deref<Target = [u8]>> Outgoing<S> {
+impl Outgoing {
     /// Bytes of the whole frame, its 4-byte length included.
     #[allow(clippy::len_without_is_empty)]
     pub const fn len(&self) -> usize {
@@ -150,19 +159,22 @@ impl<S: Deref<Target = [u8]>> Outgoing<S> {
         self.encoded.is_too_large()
     }
 
-    /// Everything to be sent, in order, for one vectored write. No slice is empty.
-    pub fn slices(&self) -> impl Iterator<Item = &[u8]> {
+    /// Everything to be sent, in order.
+    pub fn runs(&self) -> impl Iterator<Item = Run<'_>> {
         self.encoded.parts().flat_map(|part| {
             let (own, records) = match part {
                 Part::Bytes(bytes) => (Some(bytes), &[][..]),
                 Part::Records { slot, .. } => (None, &self.records[slot as usize][..]),
             };
-            own.into_iter().chain(records.iter().map(|slice| &**slice)).filter(|s| !s.is_empty())
+            own.into_iter().map(Run::Memory).chain(records.iter().map(|piece| match piece {
+                Piece::Memory(slice) => Run::Memory(slice),
+                Piece::File(region) => Run::File(region),
+            }))
         })
     }
 }
 
-impl<S> From<Encoded> for Outgoing<S> {
+impl From<Encoded> for Outgoing {
     /// A frame that has no records elsewhere.
     fn from(encoded: Encoded) -> Self {
         assert!(encoded.cuts.is_empty(), "records elsewhere need `with_records`");
@@ -215,6 +227,15 @@ mod tests {
         FetchResponse { topics: topics.into(), ..Default::default() }
     }
 
+    fn piece(bytes: &[u8]) -> Piece {
+        Piece::Memory(bytes.to_vec().into())
+    }
+
+    fn sent(outgoing: &Outgoing) -> Vec<u8> {
+        let bytes = |run| if let Run::Memory(bytes) = run { bytes } else { panic!("a file") };
+        outgoing.runs().flat_map(bytes).copied().collect()
+    }
+
     #[test]
     fn records_that_are_elsewhere_make_the_same_frame() {
         let here = [Some(&b"first"[..]), None, Some(b""), Some(b"last, and longer")];
@@ -235,10 +256,11 @@ mod tests {
                 let (a, b) = bytes.unwrap_or_default().split_at(bytes.map_or(0, |b| b.len() / 3));
                 vec![a, b]
             });
-            let outgoing = encoded.with_records(slices.to_vec());
+            let outgoing = encoded.with_records(
+                slices.iter().map(|of| of.iter().map(|one| piece(one)).collect()).collect(),
+            );
             assert_eq!(outgoing.len(), copied.len());
-            assert_eq!(outgoing.slices().collect::<Vec<_>>().concat(), copied);
-            assert!(outgoing.slices().all(|slice| !slice.is_empty()));
+            assert_eq!(sent(&outgoing), copied);
         }
     }
 
@@ -249,8 +271,8 @@ mod tests {
         let topics =
             [RequestTopic { name: "t", partitions: (&partitions).into(), ..Default::default() }];
         let request = ProduceRequest { topics: (&topics).into(), ..Default::default() };
-        let outgoing = request.encode(9, 1, None).with_records(vec![vec![&b"data"[..]]]);
-        let frame = outgoing.slices().collect::<Vec<_>>().concat();
+        let outgoing = request.encode(9, 1, None).with_records(vec![vec![piece(b"data")]]);
+        let frame = sent(&outgoing);
         let mut reader = Reader::new(&frame[FRAME_LEN_BYTES..]);
         super::super::RequestHeader::decode(&mut reader).expect("valid");
         let request = ProduceRequest::decode(&mut reader, 9).expect("valid");
@@ -262,7 +284,7 @@ mod tests {
     #[should_panic(expected = "slot 0 is as long as announced")]
     fn records_of_another_length_than_announced_are_a_bug() {
         let response = fetched([Some(Records::Elsewhere { slot: 0, len: 5 }), None, None, None]);
-        let _ = response.encode(12, 1).with_records(vec![vec![&b"four"[..]]]);
+        let _ = response.encode(12, 1).with_records(vec![vec![piece(b"four")]]);
     }
 
     #[test]

@@ -126,3 +126,22 @@ fn long_answers_that_nobody_reads_are_not_made_again_and_again() {
     assert!(longest < WAIT_MAX, "{longest:?}");
     drop(hostile);
 }
+
+#[test]
+fn outcomes_of_produces_that_nobody_reads_are_counted() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    let before = broker.resident_bytes();
+    let partitions = vec![produce::RequestPartition::default(); 130_000].into();
+    let topics = vec![produce::RequestTopic { name: "none", partitions, ..Default::default() }];
+    let request = ProduceRequest { acks: 1, topics: topics.into(), ..Default::default() };
+    let frames = encode_request(&request, 9, 1, None).into_bytes().repeat(60);
+    let mut hostile = [(); 2].map(|()| connect(&broker));
+    for stream in &mut hostile {
+        stream.set_write_timeout(Some(Duration::from_secs(1))).expect("it can be set");
+        // Until the broker reads no more.
+        let _ = stream.write_all(&frames);
+    }
+    let grown = broker.resident_bytes().saturating_sub(before);
+    assert!(grown < (2 * SHARDS * SHARD_MIB + 150) * MIB, "{} MiB more", grown / MIB);
+}

@@ -112,7 +112,9 @@ fn the_same_seed_is_the_same_story() {
 #[test]
 fn broken_brokers_are_seen() {
     let seeds: Vec<u64> = (0..MUTANT_SEEDS).collect();
-    for mutant in [Mutant::SkipSync, Mutant::AnswerEarly, Mutant::ForgetProducers] {
+    for mutant in
+        [Mutant::SkipSync, Mutant::AnswerEarly, Mutant::ForgetProducers, Mutant::ReplayOtherDevice]
+    {
         match first_failure(&seeds, Some(mutant), |_, _| {}) {
             Some((seed, how)) => println!("FOUND {mutant:?} seed {seed}: {how}"),
             None => panic!("{mutant:?} was not noticed within {MUTANT_SEEDS} seeds"),

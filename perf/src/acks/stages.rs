@@ -9,27 +9,20 @@ use crate::error::{PerfError, system};
 use crate::recording::StageTime;
 
 /// What is looked at: a name for it, the metric, and its labels.
-const STAGES: [(&str, &str, &str); 7] = [
-    ("append", "ringbolt_request_duration_seconds", "api=\"Produce\",stage=\"local\""),
-    (
-        "until as durable as asked",
-        "ringbolt_request_duration_seconds",
-        "api=\"Produce\",stage=\"remote\"",
-    ),
-    (
-        "send the acknowledgement",
-        "ringbolt_request_duration_seconds",
-        "api=\"Produce\",stage=\"send\"",
-    ),
-    ("write of the journal", "ringbolt_journal_write_duration_seconds", ""),
-    ("take a fetch in", "ringbolt_request_duration_seconds", "api=\"Fetch\",stage=\"local\""),
-    (
-        "until there are records",
-        "ringbolt_request_duration_seconds",
-        "api=\"Fetch\",stage=\"remote\"",
-    ),
-    ("send the records", "ringbolt_request_duration_seconds", "api=\"Fetch\",stage=\"send\""),
+const STAGES: [(&str, &str, &str); 11] = [
+    ("receive a request in parts", REQUESTS, r#"api="Produce",stage="receive""#),
+    ("append", REQUESTS, r#"api="Produce",stage="local""#),
+    ("… check a batch", REQUESTS, r#"api="Produce",stage="check""#),
+    ("… write it to the page cache", REQUESTS, r#"api="Produce",stage="write""#),
+    ("until synced and replicated as asked", REQUESTS, r#"api="Produce",stage="remote""#),
+    ("… sync the journal", "ringbolt_journal_write_duration_seconds", ""),
+    ("send the acknowledgement", REQUESTS, r#"api="Produce",stage="send""#),
+    ("take a fetch in", REQUESTS, r#"api="Fetch",stage="local""#),
+    ("wait for records", REQUESTS, r#"api="Fetch",stage="parked""#),
+    ("read the partitions", REQUESTS, r#"api="Fetch",stage="read""#),
+    ("send the records", REQUESTS, r#"api="Fetch",stage="send""#),
 ];
+const REQUESTS: &str = "ringbolt_request_duration_seconds";
 
 /// What a broker had counted at a moment: numbers by series.
 pub struct Scrape(BTreeMap<String, f64>);

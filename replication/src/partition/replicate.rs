@@ -82,7 +82,7 @@ impl<E: Env> Partition<E> {
         from: Offset,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<Chunk<E>, FetchFault> {
+    ) -> Result<Chunk, FetchFault> {
         self.may_show(replica, epoch)?;
         let limit = Limit { bytes_max, bound: self.log().end(), at_least_one };
         let read = self.log().read(from, limit).await;

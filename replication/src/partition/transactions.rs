@@ -152,7 +152,7 @@ impl<E: Env> Partition<E> {
 
     /// The aborted transactions of which batches are in `chunk`, which was read with
     /// [`Isolation::Committed`]; by first offset.
-    pub async fn aborted(&self, chunk: &Chunk<E>) -> Result<Vec<Aborted>, ReadError> {
+    pub async fn aborted(&self, chunk: &Chunk) -> Result<Vec<Aborted>, ReadError> {
         self.0.log.aborted(chunk, self.high_watermark()).await
     }
 }

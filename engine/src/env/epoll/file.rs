@@ -1,5 +1,6 @@
 //! Files past the page cache without a ring: each operation is a call on a blocking thread.
 
+use std::cell::RefCell;
 use std::fs::{File as Plain, OpenOptions};
 use std::io;
 use std::ops::{Deref, Range};
@@ -17,6 +18,16 @@ use super::Tokio;
 use crate::env::calls::{self, Apart};
 use crate::env::{BLOCK_ALIGN, Block, File, Open, Persist, align_down, align_up};
 
+/// Blocks that a thread keeps for use again: the journal fills one while it writes another.
+const SPARE_BLOCKS_MAX: usize = 2;
+/// Largest of them, in bytes.
+const SPARE_BYTES_MAX: usize = 2 << 20;
+
+thread_local! {
+    /// Memory of dropped blocks. New memory would have to be zeroed for each write.
+    static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+}
+
 /// Memory that begins at a multiple of [`BLOCK_ALIGN`].
 pub struct EpollBlock {
     memory: Arc<Vec<u8>>,
@@ -27,9 +38,24 @@ impl EpollBlock {
     /// Memory of `len` bytes, rounded up to [`BLOCK_ALIGN`].
     pub(super) fn new(len: usize) -> EpollBlock {
         let len = align_up(len);
-        let memory = vec![0; len + BLOCK_ALIGN];
+        let spare =
+            SPARE.with_borrow_mut(Vec::pop).filter(|spare| spare.len() >= len + BLOCK_ALIGN);
+        let memory = spare.unwrap_or_else(|| vec![0; len + BLOCK_ALIGN]);
         let start = memory.as_ptr().align_offset(BLOCK_ALIGN);
         EpollBlock { memory: Arc::new(memory), range: start..start + len }
+    }
+}
+
+impl Drop for EpollBlock {
+    fn drop(&mut self) {
+        let Some(memory) = Arc::get_mut(&mut self.memory) else { return };
+        // A thread that ends keeps nothing.
+        let _ = SPARE.try_with(|spare| {
+            let mut spare = spare.borrow_mut();
+            if spare.len() < SPARE_BLOCKS_MAX && memory.len() <= SPARE_BYTES_MAX {
+                spare.push(std::mem::take(memory));
+            }
+        });
     }
 }
 

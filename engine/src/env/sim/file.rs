@@ -2,8 +2,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
-use std::io;
-use std::ops::Deref;
+use std::io::{self, IoSlice};
+use std::ops::{Deref, Range};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -13,7 +13,7 @@ use nix::errno::Errno;
 use super::disk::{Done, FileId, Op};
 use super::executor::Group;
 use super::node::Node;
-use crate::env::{BLOCK_ALIGN, Block, File, Paged, Persist, align_up};
+use crate::env::{BLOCK_ALIGN, Block, File, Gone, Paged, Persist, Piece, Slice, align_up};
 
 /// Zeroed memory that begins at a multiple of [`BLOCK_ALIGN`], as a device would want it.
 pub struct SimBlock {
@@ -156,13 +156,23 @@ impl SimPaged {
 }
 
 impl Paged for SimPaged {
-    type Read = Rc<[u8]>;
-
-    fn put(&self, bytes: &[u8], pos: u64) -> io::Result<()> {
-        self.change(Op::Put { file: self.0.id, bytes: bytes.to_vec(), pos })
+    fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()> {
+        let bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
+        self.change(Op::Put { file: self.0.id, bytes, pos })
     }
 
-    fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Rc<[u8]>>> {
+    fn cached(&self, range: Range<u64>, _: &Gone) -> Option<Piece> {
+        let (pos, len) = (range.start, (range.end - range.start) as usize);
+        let read = || self.0.node.at_once(self.0.life, Op::Read { file: self.0.id, pos, len });
+        match self.0.node.is_cached().then(read)? {
+            Ok(Done::Bytes(bytes)) if bytes.len() == len => {
+                Some(Piece::Memory(bytes.to_vec().into()))
+            }
+            _ => None,
+        }
+    }
+
+    fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
         // Nobody knows what is still cached.
         let cached = self.0.node.is_cached();
         async move {
@@ -172,7 +182,7 @@ impl Paged for SimPaged {
                 false => self.0.start(read).await,
             };
             match read? {
-                Done::Bytes(bytes) => Ok(bytes),
+                Done::Bytes(bytes) => Ok(bytes.to_vec().into()),
                 other => unreachable!("a read ended as {other:?}"),
             }
         }

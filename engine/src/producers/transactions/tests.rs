@@ -1,7 +1,7 @@
 //! What opens and ends transactions, and what they hold back.
 
 use super::*;
-use crate::batch::{BatchBuilder, Marker, NewRecord, Producer, Sequence, Stamp, stamp};
+use crate::batch::{Batch, BatchBuilder, Marker, NewRecord, Producer, Sequence, Stamp, stamp};
 use crate::ids::LeaderEpoch;
 use crate::producers::{ProducerLimits, Truncated, Verdict};
 

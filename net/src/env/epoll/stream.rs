@@ -5,12 +5,13 @@ use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::AsRawFd;
 
-use engine::env::Env;
 use engine::env::epoll::EpollEnv;
+use engine::env::{Env, Region};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use crate::env::Stream;
+use crate::env::port::Accepted;
 use crate::env::socket::{self, Cursor, send_some};
 
 /// One connection. Reader and writer share it.
@@ -34,7 +35,6 @@ impl EpollStream {
         peer: SocketAddr,
     ) -> io::Result<EpollStream> {
         socket::prepare(&socket)?;
-        socket.set_nonblocking(true)?;
         Ok(EpollStream { env: env.clone(), socket: TcpStream::from_std(socket)?, peer })
     }
 }
@@ -54,6 +54,8 @@ fn waits(error: &io::Error) -> bool {
 }
 
 impl Stream for EpollStream {
+    type Detached = Accepted;
+
     async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         assert!(!into.is_empty(), "0 would look like the end");
         // A peer that is always faster must not keep the shard.
@@ -83,6 +85,27 @@ impl Stream for EpollStream {
             }
         }
         Ok(())
+    }
+
+    async fn write_region(&self, region: &Region) -> io::Result<()> {
+        let mut pos = region.range.start;
+        while pos < region.range.end {
+            self.env.turn().await;
+            let send = || socket::send_region(self.socket.as_raw_fd(), region, pos);
+            match self.socket.try_io(Interest::WRITABLE, send) {
+                Err(error) if waits(&error) => self.socket.writable().await?,
+                sent => pos += sent?,
+            }
+        }
+        Ok(())
+    }
+
+    fn cork(&self, holds: bool) {
+        socket::cork(self.socket.as_raw_fd(), holds);
+    }
+
+    fn detach(&self) -> io::Result<Accepted> {
+        Ok((socket::duplicate(self.socket.as_raw_fd())?, self.peer))
     }
 
     fn peer(&self) -> SocketAddr {

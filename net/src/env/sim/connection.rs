@@ -7,15 +7,17 @@
 //! ```
 //! The window bounds everything that was written and not yet read: a slow reader holds its writer.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::mem::ManuallyDrop;
 use std::net::{Shutdown, SocketAddr};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use engine::env::Region;
 use engine::time::Instant;
 
 use super::Network;
@@ -114,8 +116,8 @@ impl Connection {
             sides: RefCell::new([side(), side()]),
         });
         network.keep(&connection);
-        let near = SimStream { connection: connection.clone(), side: 0 };
-        (near, SimStream { connection, side: 1 })
+        let near = SimStream::new(connection.clone(), 0);
+        (near, SimStream::new(connection, 1))
     }
 
     pub(super) fn nodes_sorted(&self) -> [u64; 2] {
@@ -410,9 +412,35 @@ fn gather(parts: &[IoSlice<'_>], from: usize, count: usize) -> Vec<u8> {
 pub struct SimStream {
     connection: Rc<Connection>,
     side: usize,
+    is_detached: Cell<bool>,
+}
+
+thread_local! {
+    /// Streams between two shards. A lane takes only what may change threads, though simulated shards
+    /// share one. Those that outlive their simulation have no network left to be closed in.
+    static DETACHED: RefCell<ManuallyDrop<Vec<Option<SimStream>>>> = RefCell::default();
+}
+
+/// Stands for a stream between two shards.
+pub struct SimDetached(usize);
+
+impl SimDetached {
+    pub(super) fn take(&self) -> Option<SimStream> {
+        DETACHED.with_borrow_mut(|all| all[self.0].take())
+    }
+}
+
+impl Drop for SimDetached {
+    fn drop(&mut self) {
+        drop(self.take());
+    }
 }
 
 impl SimStream {
+    fn new(connection: Rc<Connection>, side: usize) -> SimStream {
+        SimStream { connection, side, is_detached: Cell::new(false) }
+    }
+
     /// Closes it with a reset instead of an end.
     pub(super) fn abort(self) {
         self.connection.abort(self.side);
@@ -420,6 +448,20 @@ impl SimStream {
 }
 
 impl Stream for SimStream {
+    type Detached = SimDetached;
+
+    async fn write_region(&self, _: &Region) -> io::Result<()> {
+        unreachable!("simulated files give their bytes in memory")
+    }
+
+    fn detach(&self) -> io::Result<SimDetached> {
+        self.is_detached.set(true);
+        DETACHED.with_borrow_mut(|all| {
+            all.push(Some(SimStream::new(self.connection.clone(), self.side)));
+            Ok(SimDetached(all.len() - 1))
+        })
+    }
+
     async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         assert!(!into.is_empty(), "a read into nothing");
         poll_fn(|cx| self.connection.poll_read(self.side, into, cx)).await
@@ -453,6 +495,8 @@ impl Stream for SimStream {
 
 impl Drop for SimStream {
     fn drop(&mut self) {
-        self.connection.close(self.side);
+        if !self.is_detached.get() {
+            self.connection.close(self.side);
+        }
     }
 }

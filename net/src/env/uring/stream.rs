@@ -4,20 +4,22 @@
 //! lie, both without waiting; glommio is asked only when the socket is not ready. (Its own
 //! vectored write sends the first part only.)
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, RawFd};
+use std::os::unix::fs::FileExt;
 use std::pin::Pin;
 use std::task::Poll;
 
-use engine::env::Env;
 use engine::env::uring::{UringEnv, os_error};
+use engine::env::{Env, Region};
 use futures_lite::io::{AsyncRead, AsyncWrite};
 use glommio::net::TcpStream;
 
 use crate::env::Stream;
+use crate::env::port::Accepted;
 use crate::env::socket::{self, Cursor, send_some};
 
 /// One connection. Reader and writer share it; glommio keeps the two directions apart.
@@ -25,6 +27,7 @@ pub struct UringStream {
     env: UringEnv,
     socket: RefCell<TcpStream>,
     fd: RawFd,
+    is_detached: Cell<bool>,
     peer: SocketAddr,
 }
 
@@ -47,7 +50,13 @@ impl UringStream {
 
     fn over(env: &UringEnv, socket: TcpStream, peer: SocketAddr) -> UringStream {
         let fd = socket.as_raw_fd();
-        UringStream { env: env.clone(), socket: RefCell::new(socket), fd, peer }
+        UringStream {
+            env: env.clone(),
+            socket: RefCell::new(socket),
+            fd,
+            is_detached: Cell::new(false),
+            peer,
+        }
     }
 }
 
@@ -59,6 +68,8 @@ pub(super) fn adopt(socket: impl IntoRawFd) -> TcpStream {
 }
 
 impl Stream for UringStream {
+    type Detached = Accepted;
+
     async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         assert!(!into.is_empty(), "0 would look like the end");
         // A peer that is always faster must not keep the shard.
@@ -94,6 +105,36 @@ impl Stream for UringStream {
         Ok(())
     }
 
+    /// Only for connections that were accepted: the others would block.
+    async fn write_region(&self, region: &Region) -> io::Result<()> {
+        let mut pos = region.range.start;
+        while pos < region.range.end {
+            self.env.turn().await;
+            pos += match socket::send_region(self.fd, region, pos) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    // glommio waits for room only inside a write.
+                    let mut bytes = vec![0; (region.range.end - pos).min(16 << 10) as usize];
+                    region.file()?.read_exact_at(&mut bytes, pos)?;
+                    self.write_all(&[IoSlice::new(&bytes)]).await?;
+                    bytes.len() as u64
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
+                sent => sent?,
+            };
+        }
+        Ok(())
+    }
+
+    fn cork(&self, holds: bool) {
+        socket::cork(self.fd, holds);
+    }
+
+    fn detach(&self) -> io::Result<Accepted> {
+        let socket = socket::duplicate(self.fd)?;
+        self.is_detached.set(true);
+        Ok((socket, self.peer))
+    }
+
     fn peer(&self) -> SocketAddr {
         self.peer
     }
@@ -111,6 +152,8 @@ impl Drop for UringStream {
     fn drop(&mut self) {
         // A poll in the ring keeps the socket open beyond its descriptor; the peer should not have
         // to wait for that.
-        Stream::shutdown(self, Shutdown::Both);
+        if !self.is_detached.get() {
+            Stream::shutdown(self, Shutdown::Both);
+        }
     }
 }

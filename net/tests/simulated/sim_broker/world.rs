@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use futures_lite::future;
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, mesh};
+use net::log_dirs::{LogDir, LogDirs};
 use net::mesh::Ends;
 use net::node::run_shard;
 use net::shard::Options;
@@ -128,6 +130,11 @@ impl World {
         options.journal.part_bytes = random.between(1, 12) * 4_096;
         options.bounds.unflushed_bytes_max = random.between(4_000, 40_000);
         options.bounds.checkpoint_bytes = random.between(4_000, 40_000);
+        options.bounds.span_bytes_min = 1;
+        if seed % 2 == 1 {
+            let dirs = ["/data", "/second"].map(|dir| LogDir::new(Path::new(dir), false));
+            options.dirs = Arc::new(LogDirs::new(dirs.into()));
+        }
         options.bounds.mutant = mutant;
         options.journal.mutant = mutant;
         options.journal.batch_bytes_max = random.below(60_000) as usize;
@@ -139,6 +146,15 @@ impl World {
         let limits = sim.workload(LIMITS);
         options.broker.shard_queued_bytes_max = limits.between(600_000, 2_000_000) as usize;
         options.connections_max = limits.between(60, 200) as usize;
+        if options.dirs.all.len() > 1 {
+            // As the checks of a process do.
+            let env = machine.env();
+            machine.run(async {
+                env.create_dir(Path::new("/second")).await.expect("nothing fails yet");
+                env.sync_dir(Path::new("/")).await.expect("nothing fails yet");
+            });
+            machine.end(End::Kill);
+        }
         let clients = (0..u64::from(PRODUCERS) + CONSUMERS + 1).map(|_| sim.node()).collect();
         World {
             machine,
@@ -180,10 +196,14 @@ impl World {
         let calls = mesh::<SimEnv, _>(shards, LANE_LEN_MAX);
         let answers = mesh::<SimEnv, _>(shards, LANE_LEN_MAX);
         self.event("broker", format_args!("life {} begins, {shards} shards", self.lives.get()));
+        // A process knows nothing of the directories yet.
+        let dirs = self.options.dirs.all.iter().map(|dir| LogDir::new(&dir.path, false));
+        let dirs = Arc::new(LogDirs::new(dirs.collect()));
+        let options = Arc::new(Options { dirs, ..Options::clone(&self.options) });
         for (index, ((calls, answers), door)) in
             calls.into_iter().zip(answers).zip(doors).enumerate()
         {
-            let (env, options) = (self.machine.env(), self.options.clone());
+            let (env, options) = (self.machine.env(), options.clone());
             let doors = vec![("PLAINTEXT".to_owned(), door)];
             let ends = Ends { calls, answers };
             let ended = self.ended.clone();

@@ -194,6 +194,7 @@ impl Machine {
     pub fn options(&self) -> Options {
         let numbers = &self.numbers;
         let mut options = Options::new(self.resolved(), ClusterId::new(CLUSTER), SHARDS);
+        options.bounds.span_bytes_min = 1;
         options.bounds.unflushed_bytes_max = 40_000;
         options.journal.part_bytes = numbers.block_bytes as u64 * 4;
         options.journal.batch_bytes_max = numbers.block_bytes;

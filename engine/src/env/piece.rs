@@ -1,0 +1,100 @@
+//! Stored bytes on their way to a socket. They cross threads without a copy.
+
+use std::fs::File;
+use std::io;
+use std::ops::{Deref, Range};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Immutable bytes that were read from a file. Cloning clones a pointer.
+#[derive(Clone, Debug)]
+pub struct Slice {
+    read: Arc<Vec<u8>>,
+    range: Range<usize>,
+}
+
+impl Slice {
+    /// The bytes at `range` of this slice, in the same memory.
+    pub fn part(&self, range: Range<usize>) -> Slice {
+        assert!(range.end <= self.len(), "the part lies inside");
+        let from = self.range.start;
+        Slice { read: self.read.clone(), range: from + range.start..from + range.end }
+    }
+
+    /// Grows by `next` if that follows in the same memory; says whether it did.
+    pub fn join(&mut self, next: &Slice) -> bool {
+        let follows = Arc::ptr_eq(&self.read, &next.read) && self.range.end == next.range.start;
+        if follows {
+            self.range.end = next.range.end;
+        }
+        follows
+    }
+}
+
+impl From<Vec<u8>> for Slice {
+    fn from(bytes: Vec<u8>) -> Slice {
+        Slice { range: 0..bytes.len(), read: Arc::new(bytes) }
+    }
+}
+
+impl Deref for Slice {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.read[self.range.clone()]
+    }
+}
+
+/// Says that a file was cut, so that its bytes may be others now. Cloning shares it.
+#[derive(Clone, Debug, Default)]
+pub struct Gone(Arc<AtomicBool>);
+
+impl Gone {
+    /// Marks the file, before it is cut.
+    pub fn set(&self) {
+        self.0.store(true, Ordering::Release);
+    }
+
+    /// Whether the file was marked.
+    pub fn get(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+/// Bytes that stay in the page cache until `sendfile` takes them (Kafka: `FileRecords`).
+#[derive(Clone, Debug)]
+pub struct Region {
+    pub(super) file: Arc<File>,
+    pub(super) gone: Gone,
+    /// Positions in the file.
+    pub range: Range<u64>,
+}
+
+impl Region {
+    /// The file. An error if it was cut since the region was made.
+    pub fn file(&self) -> io::Result<&File> {
+        match self.gone.get() {
+            true => Err(io::Error::other("the log was truncated while its records were sent")),
+            false => Ok(&self.file),
+        }
+    }
+}
+
+/// Bytes to send, wherever they are.
+#[derive(Clone, Debug)]
+pub enum Piece {
+    /// In the memory of this process.
+    Memory(Slice),
+    /// In the page cache.
+    File(Region),
+}
+
+impl Piece {
+    /// Its length in bytes.
+    pub fn size(&self) -> usize {
+        match self {
+            Piece::Memory(slice) => slice.len(),
+            Piece::File(region) => (region.range.end - region.range.start) as usize,
+        }
+    }
+}
