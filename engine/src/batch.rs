@@ -34,8 +34,9 @@ mod records;
 
 pub use build::{BatchBuilder, BatchFull, EndMarker, Marker, NewRecord, RecordHeader};
 pub use check::{
-    BatchError, Checked, Depth, IN_TURN_BYTES_MAX, IN_TURN_RECORDS_MAX, Kept, NotTaken,
-    PLAIN_IN_TURN_BYTES_MAX, Rules, TimestampRule, check, check_trusted, check_within, named_max,
+    BatchError, Checked, Depth, GZIP_IN_TURN_BYTES_MAX, IN_TURN_BYTES_MAX, IN_TURN_RECORDS_MAX,
+    Kept, NotTaken, PLAIN_IN_TURN_BYTES_MAX, Rules, TimestampRule, check, check_trusted,
+    check_within, named_max,
 };
 pub use compress::{Compression, ZSTD_WINDOW_LOG_MAX};
 pub use prune::{Pruned, STORED_BYTES_MAX, Scratch, empty_of};
@@ -197,6 +198,7 @@ impl Header {
     pub fn may_fit_a_turn(&self) -> bool {
         let bytes_max = match self.attributes().codec() {
             Some(Codec::None) => PLAIN_IN_TURN_BYTES_MAX,
+            Some(Codec::Gzip) => GZIP_IN_TURN_BYTES_MAX,
             // What is larger mostly holds more, and would be looked at twice.
             _ => IN_TURN_BYTES_MAX as usize / 4,
         };

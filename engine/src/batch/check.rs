@@ -27,6 +27,10 @@ pub const IN_TURN_BYTES_MAX: u64 = 512 << 10;
 /// Most records of one batch that a shard looks through in one turn, whatever is in them.
 pub const IN_TURN_RECORDS_MAX: u32 = 1 << 15;
 
+/// Largest batch of gzip, in bytes, that is looked through in one turn. Every dozen bytes may be a block
+/// that holds nothing and has tables of its own to be built, so the output is no measure of the work.
+pub const GZIP_IN_TURN_BYTES_MAX: usize = 32 << 10;
+
 /// Largest batch of uncompressed records, in bytes, that is looked through in one turn: 10 ms, if
 /// there is nothing but empty headers in them.
 pub const PLAIN_IN_TURN_BYTES_MAX: usize = 4 << 20;

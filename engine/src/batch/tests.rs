@@ -255,6 +255,7 @@ fn what_a_shard_does_in_one_turn_has_limits() {
     for codec in Codec::ALL {
         let most = match codec {
             Codec::None => PLAIN_IN_TURN_BYTES_MAX,
+            Codec::Gzip => GZIP_IN_TURN_BYTES_MAX,
             _ => IN_TURN_BYTES_MAX as usize / 4,
         };
         assert!(fits(codec, IN_TURN_RECORDS_MAX, most), "{codec:?}");

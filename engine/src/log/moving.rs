@@ -98,8 +98,8 @@ impl<E: Env> Moving<E> {
         let known: Vec<Offset> = self.copied.keys().copied().collect();
         for base in known {
             // Removed, compacted or cut: all of it is copied again, if there is still something.
-            let is_same = |one: &Rc<Segment<E>>| Rc::ptr_eq(one, &self.copied[&base].0);
-            if is_cut || !segments.iter().any(is_same) {
+            let found = segments.binary_search_by_key(&base, |segment| segment.base);
+            if is_cut || !found.is_ok_and(|at| Rc::ptr_eq(&segments[at], &self.copied[&base].0)) {
                 inner.env.remove(&log_path(&self.to, base)).await?;
                 let (_, bytes) = self.copied.remove(&base).expect("it is known");
                 self.progress.bytes.set(self.progress.bytes.get() - bytes);

@@ -210,9 +210,11 @@ impl<E: Env> Inner<E> {
                 looked => return looked,
             }
         }
+        // The turn comes first, so that there is one copy however many wait.
+        let _turn = self.shared.aside[Aside::Look as usize].take().await;
         let bytes = batch.bytes().to_vec();
         let look = move || look(&Batch::first(&bytes).expect("it was one"), STORED_BYTES_MAX);
-        self.shared.aside(&self.env, Aside::Look, look).await
+        self.env.apart(look).await
     }
 }
 
