@@ -97,7 +97,7 @@ pub enum ProposeError {
         /// The finalized one.
         level: i16,
     },
-    /// The device is full; later attempts may succeed.
+    /// The device is full, or the log's table of producers; later attempts may succeed.
     #[error("no space left on the device")]
     NoSpace,
     /// Too few replicas are in sync; later attempts may succeed.
@@ -165,7 +165,9 @@ pub enum ReplayError<D: std::error::Error + 'static> {
 impl From<Refused> for ProposeError {
     fn from(refused: Refused) -> ProposeError {
         match refused {
-            Refused::Log(AppendError::NoSpace | AppendError::NoDescriptor) => ProposeError::NoSpace,
+            Refused::Log(
+                AppendError::NoSpace | AppendError::NoDescriptor | AppendError::TooManyProducers,
+            ) => ProposeError::NoSpace,
             Refused::Replicas(_) => ProposeError::NotEnoughReplicas,
             Refused::NotLeader => ProposeError::NotLeader,
             Refused::Unverified => ProposeError::NoTransaction,

@@ -350,6 +350,7 @@ impl<E: Env> Log<E> {
             return Ok(Appended { base, end, duplicate: true, log_append_time });
         }
         if let Some(producer) = batch.producer()
+            && !batch.attributes().is_control()
             && !state.producers.has_room_for(producer.id, self.0.env.wall())
         {
             return Err(AppendError::TooManyProducers);

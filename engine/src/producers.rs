@@ -357,6 +357,12 @@ impl Producers {
     pub fn update(&mut self, batch: &Batch<'_>, now: Timestamp) -> Option<ProducerId> {
         self.end = batch.next_offset();
         let producer = batch.producer()?;
+        if batch.attributes().is_control() && !self.has_room_for(producer.id, now) {
+            // A marker is never refused. This one ends nothing here, and must not push out a producer
+            // that may still try a batch again.
+            self.on_control(producer.id, batch);
+            return None;
+        }
         let evicted = self.make_room_for(producer.id);
         let entry = self.entries.entry(producer.id).or_insert_with(|| Entry {
             epoch: producer.epoch,

@@ -212,13 +212,7 @@ impl<E: Env> Partition<E> {
                 Ok(log.append(batch, epoch)?)
             })
         });
-        let ticket = self.told(batch.producer(), ticket)?;
-        if let Some(producer) = batch.producer()
-            && guard.is_some()
-        {
-            self.0.verifications.borrow_mut().on_begun(producer.id, producer.epoch);
-        }
-        Ok(ticket)
+        self.told(batch.producer(), ticket)
     }
 
     /// Lets `append` write to the log, if the role allows it.

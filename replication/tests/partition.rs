@@ -19,8 +19,9 @@ use engine::ids::{
     BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
     TopicPartition,
 };
-use engine::log::{AppendError, Bounds, Log, Shared};
-use engine::time::Timestamp;
+use engine::log::{AppendError, Bounds, Cleaner, Log, Shared};
+use engine::producers::{ProducerError, RETRY_MS};
+use engine::time::{Agreed, Clock, Timestamp};
 use replication::partition::{Lost, Refused};
 use replication::role::{Assignment, Change, PartitionEpoch};
 use replication::{Acks, Guard, Isolation, Marker, Partition, Ticket, Verification};
@@ -137,8 +138,11 @@ impl World {
                 let batch = batch.unwrap();
                 assert!(batch.next_offset() <= partition.high_watermark(), "above the watermark");
                 let mut scratch = Vec::new();
-                let first = batch.records(&mut scratch, 1 << 20).unwrap().next().unwrap().unwrap();
-                let number = first.value.unwrap()[..8].try_into().unwrap();
+                // Compaction may leave a batch without records.
+                let Some(first) = batch.records(&mut scratch, 1 << 20).unwrap().next() else {
+                    continue;
+                };
+                let number = first.unwrap().value.unwrap()[..8].try_into().unwrap();
                 found.insert(batch.base_offset().value(), u64::from_be_bytes(number));
             }
             assert!(chunk.next > at, "stuck at {at} of {watermark}");
@@ -493,5 +497,100 @@ fn what_was_confirmed_for_one_transaction_is_no_part_of_the_next() {
         let partition = open(&world.env, world.config, &world.shared).await;
         let known = partition.log().with_producers(|all| all.active().next().unwrap());
         assert_eq!(known.coordinator_epoch, Some(3));
+    });
+}
+
+#[test]
+fn verifications_that_were_never_confirmed_keep_no_producer_out() {
+    in_world(1, async |world, _| {
+        let partition = &world.partition;
+        let slow = guard(partition);
+        for id in (100..20_100).map(ProducerId) {
+            let _ = partition.verification(Producer { id, ..OLD_CLIENT }, false).unwrap();
+        }
+        let again = Refused::Log(ProducerError::TooManyOpen { max: 10_000 }.into());
+        assert_eq!(partition.admits_part(OLD_CLIENT, Some(slow)), Err(again));
+        assert_eq!(partition.admits_part(OLD_CLIENT, Some(guard(partition))), Ok(()));
+    });
+}
+
+/// The world's partition, opened again with other settings.
+async fn reopened(world: &World, config: LogConfig) -> Partition<SimEnv> {
+    world.partition.close().await.unwrap();
+    open(&world.env, config, &world.shared).await
+}
+
+#[test]
+fn a_full_table_of_producers_takes_markers_at_once_and_newcomers_soon() {
+    in_world(1, async |world, _| {
+        let partition = reopened(&world, LogConfig { producers_max: 2, ..world.config }).await;
+        let append = |id| {
+            let producer =
+                Producer { id: ProducerId(id), base_sequence: Some(Sequence::ZERO), ..OLD_CLIENT };
+            let mut builder = BatchBuilder::new(1_000).producer(producer);
+            builder.push(&NewRecord::default()).unwrap();
+            let bytes = builder.build().unwrap();
+            let ticket = partition.append(&check_trusted(&bytes).unwrap(), Acks::Leader);
+            ticket.map(|ticket| ticket.appended.base.value())
+        };
+        let full = Refused::Log(AppendError::TooManyProducers);
+        assert_eq!([1, 2, 3].map(append), [Ok(0), Ok(1), Err(full.clone())]);
+        let admitted = partition.admits_part(OLD_CLIENT, Some(guard(&partition)));
+        assert_eq!(admitted, Err(full), "a machine hears of it before it decides");
+
+        let Producer { id: producer, epoch, .. } = OLD_CLIENT;
+        let marker = Marker { producer, epoch, coordinator_epoch: 0, commit: false, bumped: false };
+        partition.append_marker(&marker).unwrap().done().await.unwrap();
+        assert_eq!([1, 2].map(append), [Ok(0), Ok(1)], "retries are still recognised");
+        world.pause(RETRY_MS * 1_000).await;
+        assert_eq!(append(3), Ok(3));
+    });
+}
+
+/// A partition with five committed records of one key, each in a segment of its own.
+async fn five_segments(world: &World, config: LogConfig) -> Partition<SimEnv> {
+    let partition = reopened(world, LogConfig { segment_bytes: 1_500, ..config }).await;
+    for _ in 0..5 {
+        let mut builder = BatchBuilder::new(2_000);
+        let timestamp = world.env.wall();
+        let record =
+            NewRecord { timestamp, key: Some(b"k"), value: Some(&[0; 1_000]), headers: &[] };
+        builder.push(&record).unwrap();
+        let bytes = builder.build().unwrap();
+        let ticket = partition.append(&check_trusted(&bytes).unwrap(), Acks::All).unwrap();
+        ticket.done().await.unwrap();
+    }
+    world.pause(1_000_000).await;
+    partition
+}
+
+#[test]
+fn retention_deletes_nothing_by_a_clock_that_is_wrong_or_unsure() {
+    const DAY_MS: i64 = 86_400_000;
+    in_world(1, async |world, node| {
+        let config = LogConfig { retention_ms: Some(DAY_MS as u64), ..LogConfig::default() };
+        let partition = five_segments(&world, config).await;
+        let (env, log) = (&world.env, partition.log());
+        let agreed = || Clock::Agreed(Agreed { at: env.now(), wall: env.wall() });
+        let today = agreed();
+        node.set_wall_skew(10 * DAY_MS);
+        for (clock, deletes) in [(Clock::Unsure, false), (today, false), (agreed(), true)] {
+            env.set_clock(clock);
+            log.retain(log.end()).await.unwrap();
+            assert_eq!(log.start() > Offset::ZERO, deletes, "{clock:?}");
+        }
+    });
+}
+
+#[test]
+fn a_read_right_after_compaction_serves_no_removed_record() {
+    in_world(1, async |world, _| {
+        let config = LogConfig { compacts: true, ..LogConfig::default() };
+        let partition = five_segments(&world, config).await;
+        let served = async || Vec::from_iter(world.read_committed(&partition).await.into_keys());
+        assert_eq!(served().await, [0, 1, 2, 3, 4]);
+        let log = partition.log();
+        log.compact(&mut Cleaner::new(1_000), log.end()).await.unwrap().expect("it is dirty");
+        assert_eq!(served().await, [3, 4], "the newest of the closed segments, and the open one");
     });
 }

@@ -151,7 +151,7 @@ impl Producers {
         self.transactions.since.get_or_insert(at);
         self.transactions.last_marker = Some(at);
         let Some(EndMarker { coordinator_epoch, .. }) = batch.end_marker() else { return };
-        let entry = self.entries.get_mut(&id).expect("it was made for this batch");
+        let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.coordinator_epoch = Some(coordinator_epoch);
         if let Some(first) = entry.transaction.take() {
             self.transactions.open.remove(&(first, id));

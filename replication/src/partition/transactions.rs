@@ -77,9 +77,7 @@ impl<E: Env> Partition<E> {
             // Verification may fail for this one and succeed for the next.
             partition.newcomers.borrow_mut().note(producer, now);
         }
-        let guard = partition.verifications.borrow_mut().begin(id, epoch, term, now);
-        let max = VERIFICATIONS_MAX;
-        let guard = guard.ok_or(AppendError::Producer(ProducerError::TooManyOpen { max }))?;
+        let guard = partition.verifications.borrow_mut().begin(id, epoch, term);
         Ok(Verification::Needed(guard))
     }
 
@@ -101,6 +99,9 @@ impl<E: Env> Partition<E> {
         let producer = Producer { base_sequence: None, ..producer };
         let verdict = self.0.log.with_producers(|all| all.check_from(producer, 0, true));
         let _ = verdict.map_err(AppendError::from)?;
+        if !self.0.log.with_producers(|all| all.has_room_for(producer.id, self.0.env.wall())) {
+            return Err(AppendError::TooManyProducers.into());
+        }
         self.0.ensure_part(producer, guard)
     }
 
@@ -189,6 +190,9 @@ impl<E: Env> Inner<E> {
             Some(guard) if guard.term != self.replica.borrow().epoch() => Err(Refused::NotLeader),
             // Not of the transaction that is open: an old client has one epoch for all of them.
             Some(guard) if self.verifications.borrow().holds(id, epoch, guard) => Ok(()),
+            Some(guard) if self.verifications.borrow().is_displaced(guard) => {
+                Err(Refused::Log(ProducerError::TooManyOpen { max: VERIFICATIONS_MAX }.into()))
+            }
             None if is_open() => Ok(()),
             _ => Err(Refused::Unverified),
         }

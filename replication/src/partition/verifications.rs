@@ -8,15 +8,12 @@
 //! `transaction.version` sent for one may become part of the next; here it holds for one only.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use engine::ids::{LeaderEpoch, ProducerEpoch, ProducerId};
-use engine::time::Instant;
 
-/// Most verifications that one partition has under way. Beyond it clients are told to try again.
+/// Most verifications that one partition remembers. It is not told of those that a coordinator refuses or
+/// whose client leaves, so at the limit the older half goes. A batch that comes for one of these is tried again.
 pub const VERIFICATIONS_MAX: usize = 10_000;
-/// How long one may take: longer than a client tries to deliver a batch (two minutes).
-pub const VERIFICATION_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// The right to begin a transaction, once its coordinator has confirmed it. Worth nothing after a
 /// marker of the producer, or in another term.
@@ -40,62 +37,43 @@ pub enum Verification {
 /// that nobody has confirmed takes nothing from others.
 #[derive(Default)]
 pub(super) struct Verifications {
-    pending: BTreeMap<(ProducerId, ProducerEpoch), Pending>,
+    pending: BTreeMap<(ProducerId, ProducerEpoch), Guard>,
     /// How many there have been.
     count: u64,
-}
-
-struct Pending {
-    guard: Guard,
-    since: Instant,
-    /// Its transaction is open; what was confirmed at the same time may still come.
-    begun: bool,
+    /// Those up to this number had to make room.
+    displaced: u64,
 }
 
 impl Verifications {
-    /// Begins one, or joins the one that is under way. None: there are too many.
-    pub fn begin(
-        &mut self,
-        id: ProducerId,
-        epoch: ProducerEpoch,
-        term: LeaderEpoch,
-        now: Instant,
-    ) -> Option<Guard> {
+    /// Begins one, or joins the one that is under way.
+    pub fn begin(&mut self, id: ProducerId, epoch: ProducerEpoch, term: LeaderEpoch) -> Guard {
         if let Some(known) = self.pending.get(&(id, epoch)) {
-            return Some(known.guard);
+            return *known;
         }
         if self.pending.len() >= VERIFICATIONS_MAX {
-            self.pending.retain(|_, known| now.since(known.since) <= VERIFICATION_AGE_MAX);
-        }
-        if self.pending.len() >= VERIFICATIONS_MAX {
-            self.pending.retain(|_, known| !known.begun);
-        }
-        if self.pending.len() >= VERIFICATIONS_MAX {
-            return None;
+            self.displaced = self.count - VERIFICATIONS_MAX as u64 / 2;
+            self.pending.retain(|_, known| known.number > self.displaced);
         }
         self.count += 1;
         let guard = Guard { term, number: self.count };
-        self.pending.insert((id, epoch), Pending { guard, since: now, begun: false });
-        Some(guard)
+        self.pending.insert((id, epoch), guard);
+        guard
     }
 
     /// Whether a guard still holds for a producer.
     pub fn holds(&self, id: ProducerId, epoch: ProducerEpoch, guard: Guard) -> bool {
-        self.pending.get(&(id, epoch)).is_some_and(|known| known.guard == guard)
+        self.pending.get(&(id, epoch)) == Some(&guard)
     }
 
-    /// The transaction is open here.
-    pub fn on_begun(&mut self, id: ProducerId, epoch: ProducerEpoch) {
-        if let Some(known) = self.pending.get_mut(&(id, epoch)) {
-            known.begun = true;
-        }
+    /// Whether a guard is so old that it had to make room, if it held until then.
+    pub fn is_displaced(&self, guard: Guard) -> bool {
+        guard.number <= self.displaced
     }
 
     /// The transaction has ended: nothing holds of this producer up to `epoch`.
     pub fn end(&mut self, id: ProducerId, epoch: ProducerEpoch) {
-        if !self.pending.is_empty() {
-            self.pending.retain(|&(of, at), _| of != id || at > epoch);
-        }
+        let ended = (id, ProducerEpoch(i16::MIN))..=(id, epoch);
+        self.pending.extract_if(ended, |_, _| true).for_each(drop);
     }
 
     /// The term has ended.
@@ -110,40 +88,35 @@ mod tests {
 
     const TERM: LeaderEpoch = LeaderEpoch(3);
 
-    fn begin(all: &mut Verifications, id: i64, epoch: i16, now: Instant) -> Option<Guard> {
-        all.begin(ProducerId(id), ProducerEpoch(epoch), TERM, now)
+    fn begin(all: &mut Verifications, id: i64, epoch: i16) -> Guard {
+        all.begin(ProducerId(id), ProducerEpoch(epoch), TERM)
     }
 
     #[test]
     fn a_guard_is_of_one_transaction() {
-        let (mut all, now) = (Verifications::default(), Instant::ZERO);
+        let mut all = Verifications::default();
         let (id, epoch) = (ProducerId(7), ProducerEpoch(1));
-        let guard = begin(&mut all, 7, 1, now).unwrap();
-        assert_eq!(begin(&mut all, 7, 1, now), Some(guard), "the next batch joins it");
-        let newer = begin(&mut all, 7, 2, now).unwrap();
+        let guard = begin(&mut all, 7, 1);
+        assert_eq!(begin(&mut all, 7, 1), guard, "the next batch joins it");
+        let newer = begin(&mut all, 7, 2);
         assert!(all.holds(id, epoch, guard) && !all.holds(id, epoch, newer));
         all.end(id, epoch);
         assert!(!all.holds(id, epoch, guard));
         assert!(all.holds(id, ProducerEpoch(2), newer), "that is the next transaction's");
-        assert_ne!(begin(&mut all, 7, 1, now), Some(guard));
+        assert_ne!(begin(&mut all, 7, 1), guard);
     }
 
     #[test]
     fn there_are_never_too_many_and_old_ones_make_room() {
-        let (mut all, now) = (Verifications::default(), Instant::ZERO);
-        for id in 0..VERIFICATIONS_MAX as i64 {
-            assert!(begin(&mut all, id, 0, now).is_some());
+        let mut all = Verifications::default();
+        let guards: Vec<_> =
+            (0..VERIFICATIONS_MAX as i64).map(|id| begin(&mut all, id, 0)).collect();
+        assert_eq!(all.pending.len(), VERIFICATIONS_MAX);
+        begin(&mut all, -1, 0);
+        for (id, guard) in guards.into_iter().enumerate() {
+            let stays = id >= VERIFICATIONS_MAX / 2;
+            assert_eq!(all.holds(ProducerId(id as i64), ProducerEpoch(0), guard), stays);
+            assert_eq!(all.is_displaced(guard), !stays);
         }
-        assert_eq!(begin(&mut all, -1, 0, now), None);
-        assert!(begin(&mut all, 5, 0, now).is_some(), "it is under way");
-        assert_eq!(begin(&mut all, -1, 0, now.after(VERIFICATION_AGE_MAX)), None);
-        let later = now.after(VERIFICATION_AGE_MAX + Duration::from_millis(1));
-        assert!(begin(&mut all, -1, 0, later).is_some());
-        assert_eq!(all.pending.len(), 1);
-        (1..VERIFICATIONS_MAX as i64)
-            .for_each(|id| assert!(begin(&mut all, id, 0, later).is_some()));
-        all.on_begun(ProducerId(5), ProducerEpoch(0));
-        assert!(begin(&mut all, -2, 0, later).is_some(), "one that has begun makes room");
-        assert_eq!(begin(&mut all, 5, 0, later), None);
     }
 }
