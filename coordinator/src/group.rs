@@ -28,7 +28,7 @@ use std::time::Duration;
 use engine::ids::{Offset, ProducerId};
 use engine::time::Instant;
 
-use crate::machine::{Machine, Outcome, Seen, Token};
+use crate::machine::{Machine, Outcome, Seen, Stored, Token};
 use crate::runtime;
 use classic::Live;
 use classic::desk::Desk;
@@ -253,7 +253,17 @@ impl Machine for Groups {
     }
 
     fn expire(seen: Seen<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
-        while let Some(alarm) = soft.timers.due(seen.at.now) {
+        let (mut counted, mut bytes) = (0, 0);
+        loop {
+            for (key, value) in out.records[counted..].iter().map(Stored::store) {
+                bytes += key.iter().chain(&value).map(Vec::len).sum::<usize>();
+            }
+            counted = out.records.len();
+            if bytes >= seen.config.records_bytes_max {
+                // The batch is full. The other alarms stay due.
+                return;
+            }
+            let Some(alarm) = soft.timers.due(seen.at.now) else { return };
             let name = match &alarm {
                 Alarm::Sweep => {
                     // By itself: it looks at what is remembered, and nothing else may have

@@ -434,6 +434,10 @@ impl<E: Env, M: Machine> Inner<E, M> {
             let base = match journal.propose(&out.records, part, at.wall) {
                 Ok(base) => base,
                 Err(error) => {
+                    if matches!(error, ProposeError::TooLarge { .. }) {
+                        let records = out.records.len();
+                        tracing::error!(%error, records, "a decision is lost, and sessions begin anew");
+                    }
                     // Soft state may speak of records that do not exist.
                     state.forget();
                     return Err(error);
@@ -642,6 +646,8 @@ async fn keep_time<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
                 if inner.expire().await.is_err() {
                     inner.env.sleep_until(inner.env.now().after(RETRY)).await;
                 }
+                // More may be due than one batch held.
+                inner.env.turn().await;
             }
         }
     }

@@ -3,6 +3,8 @@
 
 #[path = "groups/alone.rs"]
 mod alone;
+#[path = "groups/crowds.rs"]
+mod crowds;
 #[path = "groups/topics.rs"]
 mod topics;
 

@@ -52,7 +52,7 @@ pub mod times;
 pub mod topics;
 
 pub use config::ConsumerConfig;
-pub use draft::{Effects, Scene};
+pub use draft::{DEPARTURE_BYTES_MAX, Effects, Scene};
 pub use fault::Fault;
 pub use mutant::Mutant;
 pub use records::Record;
@@ -153,7 +153,13 @@ impl ConsumerGroup {
         }
     }
 
-    fn change_member(&mut self, id: &Rc<str>, value: Option<Rc<MemberValue>>) {
+    fn change_member(&mut self, id: &Rc<str>, mut value: Option<Rc<MemberValue>>) {
+        // Equal lists are kept once, so that they are compared by their address from now on.
+        if let Some(member) = &mut value
+            && let Some(like) = self.members.values().find(|other| other.topics == member.topics)
+        {
+            Rc::make_mut(member).topics = like.topics.clone();
+        }
         let before = self.members.get(id).and_then(|member| member.instance.clone());
         if let Some(instance) = before
             && self.instances.get(&instance) == Some(id)

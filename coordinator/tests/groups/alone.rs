@@ -38,6 +38,7 @@ impl Alone {
         let at = self.at();
         let seen = Seen { hard: &self.hard, config: &self.config, at };
         act(seen, &mut self.soft, &mut out);
+        let first = self.log.len();
         for record in out.records {
             // Through its bytes, as it will be read again.
             let (key, value) = record.store();
@@ -46,6 +47,9 @@ impl Alone {
             Groups::apply(&mut self.hard, Offset::new(self.log.len() as u64), &read);
             self.log.push((key, value));
         }
+        let parts = self.log[first..].iter().flat_map(|(key, value)| key.iter().chain(value));
+        let bytes: usize = parts.map(Vec::len).sum();
+        assert!(bytes <= coordinator::config::BATCH_BYTES_MAX as usize, "no batch holds {bytes}");
         for (token, reply) in out.replies.into_iter().chain(out.early) {
             assert!(self.replies.insert(token, reply).is_none(), "{token:?} is answered once");
         }

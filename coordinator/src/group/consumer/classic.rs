@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use engine::ids::TopicId;
 
-use super::convert::{by_id, by_name, version_of};
-use super::draft::Draft;
+use super::convert::{by_id, by_name, common_protocols, version_of};
+use super::draft::{DEPARTURE_BYTES_MAX, Draft};
 use super::embedded::{self, CONSUMER, Subscription};
 use super::heartbeat::{find, replace};
 use super::records::{ClassicMember, Current, MemberState, MemberValue};
@@ -136,13 +136,9 @@ fn speaks_with_all(group: &ConsumerGroup, join: &Join) -> bool {
         let instance = group.member(id).and_then(|member| member.instance.as_deref());
         **id != *join.member && (instance.is_none() || instance != join.instance.as_deref())
     };
-    let others = || {
-        let others = group.members().filter(|(id, _)| is_other(id));
-        others.filter_map(|(_, member)| member.classic.as_ref())
-    };
-    join.protocols.iter().any(|(name, _)| {
-        others().all(|other| other.protocols.iter().any(|(protocol, _)| protocol == name))
-    })
+    let others = group.members().filter(|(id, _)| is_other(id));
+    let lists = others.filter_map(|(_, member)| Some(&member.classic.as_ref()?.protocols[..]));
+    !common_protocols(lists.chain([&join.protocols[..]])).is_empty()
 }
 
 fn member(join: Join, said: Subscription) -> MemberValue {
@@ -242,7 +238,7 @@ pub fn leave(
     out: &mut Effects,
 ) -> Vec<Result<(), Fault>> {
     let mut draft = Draft::new(name, Some(group), scene);
-    let mut any = false;
+    let mut bytes = 0;
     let mut one = |(member, instance): &(String, Option<String>)| {
         let id = match instance.as_deref().filter(|_| member.is_empty()) {
             Some(instance) => {
@@ -255,12 +251,14 @@ pub fn leave(
                 id
             }
         };
-        draft.remove_member(&id, soft);
-        any = true;
+        if bytes >= DEPARTURE_BYTES_MAX {
+            return Err(Fault::GroupTooLarge);
+        }
+        bytes += draft.remove_member(&id, soft);
         Ok(())
     };
     let results = leavers.iter().map(&mut one).collect();
-    if any {
+    if bytes > 0 {
         draft.settle(soft, out);
     }
     results

@@ -47,6 +47,16 @@ pub struct ClassicConsumer {
     pub assignment: Rc<[u8]>,
 }
 
+impl ClassicConsumer {
+    /// About how many bytes it takes in its group's record, whichever protocol is chosen.
+    pub(super) fn bytes(&self) -> usize {
+        let names =
+            [&self.id, &self.client_id, &self.client_host].into_iter().chain(&self.instance);
+        let said = self.protocols.iter().map(|(_, said)| said.len()).max().unwrap_or(0);
+        names.map(String::len).sum::<usize>() + said + self.assignment.len()
+    }
+}
+
 /// Why a classic group cannot become a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeError {
@@ -247,16 +257,21 @@ pub(super) fn version_of(classic: &ClassicMember) -> i16 {
     said.and_then(Result::ok).map_or(0, |said| said.version)
 }
 
+/// The names that are in each of these lists of protocols. Every list is looked through once.
+pub(super) fn common_protocols<'p>(
+    lists: impl Iterator<Item = &'p [(String, Rc<[u8]>)]>,
+) -> BTreeSet<&'p str> {
+    let sets = lists.map(|list| list.iter().map(|(name, _)| name.as_str()).collect());
+    sets.reduce(|common: BTreeSet<_>, next| &common & &next).unwrap_or_default()
+}
+
 /// The protocol that all members can speak and most prefer; the first by name of several.
 fn choose(members: &[ClassicConsumer]) -> Option<String> {
-    let speaks = |member: &ClassicConsumer, name: &str| {
-        member.protocols.iter().any(|(protocol, _)| protocol == name)
-    };
-    let common = |name: &str| members.iter().all(|member| speaks(member, name));
+    let common = common_protocols(members.iter().map(|member| &member.protocols[..]));
     let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
     for member in members {
         let mut names = member.protocols.iter().map(|(name, _)| name.as_str());
-        *votes.entry(names.find(|name| common(name))?).or_default() += 1;
+        *votes.entry(names.find(|name| common.contains(name))?).or_default() += 1;
     }
     let best = votes.into_iter().rev().max_by_key(|(_, votes)| *votes);
     best.map(|(name, _)| name.to_owned())

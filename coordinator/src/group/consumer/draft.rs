@@ -3,15 +3,21 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::convert::ClassicGroup;
-use super::names::GROUP_NAMES_MAX;
+use super::convert::{ClassicConsumer, ClassicGroup};
+use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
 use super::patterns::{Amount, Found};
 use super::records::{Change, Current, GroupValue, MemberValue, PatternValue};
 use super::soft::Soft;
 use super::topics::{Topics, UNKNOWN};
 use super::{ConsumerConfig, ConsumerGroup, Fault, Mutant, Record, Times};
+use crate::config::BATCH_BYTES_MAX;
 use crate::group::assignor::Partitions;
 use crate::machine::Moment;
+
+/// Most bytes of records for the members that one request takes out (and one member more), and again for
+/// a group that becomes a classic one. Both must fit one batch, and each record repeats the group's name.
+/// Further members are refused; a larger group stays a consumer group, which serves classic members, too.
+pub const DEPARTURE_BYTES_MAX: usize = BATCH_BYTES_MAX as usize / 4;
 
 /// What a decision may look at beyond the group.
 #[derive(Clone, Copy)]
@@ -94,8 +100,9 @@ impl<'a> Draft<'a> {
         changed
     }
 
-    /// Strikes a member off, with all that is remembered of it.
-    pub(super) fn remove_member(&mut self, id: &Rc<str>, soft: &mut Soft) {
+    /// Strikes a member off, with all that is remembered of it. Says how many bytes of records that takes.
+    pub(super) fn remove_member(&mut self, id: &Rc<str>, soft: &mut Soft) -> usize {
+        let first = self.changes.len();
         soft.forget(id);
         let pattern = self.group().member(id).and_then(|member| member.pattern.clone());
         if self.group().currents.contains_key(id) {
@@ -107,6 +114,7 @@ impl<'a> Draft<'a> {
         }
         self.put(Change::Member(id.clone(), None));
         self.drop_pattern(pattern);
+        self.bytes(&self.changes[first..])
     }
 
     /// Forgets what a pattern stands for, if nobody uses it any more.
@@ -136,7 +144,9 @@ impl<'a> Draft<'a> {
             let (most, now) = (self.scene.patterns_max, self.group().patterns());
             let names = now.names - before.as_ref().map_or(0, |before| before.topics.len());
             let patterns = now.patterns + usize::from(before.is_none());
-            if patterns > most.patterns || names + topics.len() > most.names {
+            let outgrows = before.as_ref().is_some_and(|before| before.topics.len() < topics.len())
+                && self.group().wishes(Some((&text, topics.len()))) > GROUP_WISHES_MAX;
+            if patterns > most.patterns || names + topics.len() > most.names || outgrows {
                 // A member that brings a new one is told.
                 if before.is_some() {
                     tracing::warn!(group = %self.name, %text, names = topics.len(), ?most,
@@ -169,6 +179,10 @@ impl<'a> Draft<'a> {
         // A member that brings more than the log can hold is told so itself, and not those who come by
         // when the target is due.
         if !is_old || !(is_due || (bump && self.may_be_too_large())) {
+            return;
+        }
+        if self.names_too_much() {
+            // The member will be refused, and must not cost an assignment.
             return;
         }
         let target = self.group().new_target(self.scene.config, self.scene.topics);
@@ -217,9 +231,11 @@ impl<'a> Draft<'a> {
     /// Whether members have come to name more topics than they may together.
     fn names_too_much(&self) -> bool {
         let names = |group: &ConsumerGroup| group.names();
+        let wishes = |group: &ConsumerGroup| group.wishes(None);
         let is_member = |change: &Change| matches!(change, Change::Member(_, Some(_)));
         self.changes.iter().any(is_member)
-            && names(self.group()) > self.before.map_or(0, names).max(GROUP_NAMES_MAX)
+            && (names(self.group()) > self.before.map_or(0, names).max(GROUP_NAMES_MAX)
+                || wishes(self.group()) > self.before.map_or(0, wishes).max(GROUP_WISHES_MAX))
     }
 
     /// Refuses what the log cannot hold in one batch, more topics than members may name, and a `pattern` that a member brings if there
@@ -289,7 +305,14 @@ impl<'a> Draft<'a> {
 
     /// Makes it a classic group, if only members of the classic protocol are left; whether it does.
     pub(super) fn downgrade(&mut self, soft: &mut Soft, out: &mut Effects) -> bool {
-        out.downgraded = super::convert::downgrade(self.group(), &self.scene);
+        let fits = |classic: &ClassicGroup| {
+            let mut bytes: usize = classic.members.iter().map(ClassicConsumer::bytes).sum();
+            self.group().tombstones().into_iter().all(|change| {
+                bytes += self.bytes(&[change]);
+                bytes <= DEPARTURE_BYTES_MAX
+            })
+        };
+        out.downgraded = super::convert::downgrade(self.group(), &self.scene).filter(fits);
         if out.downgraded.is_some() {
             for change in self.group().tombstones() {
                 self.put(change);

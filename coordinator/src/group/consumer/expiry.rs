@@ -6,7 +6,8 @@ use std::rc::Rc;
 use super::draft::Draft;
 use super::{ConsumerGroup, Effects, Scene, Soft};
 
-/// Lets what is due by `scene.at.now` happen to `group`.
+/// Lets what is due by `scene.at.now` happen to `group`, until the records fill a batch. The rest
+/// stays due.
 pub fn expire(
     name: &Rc<str>,
     group: &ConsumerGroup,
@@ -15,14 +16,15 @@ pub fn expire(
     out: &mut Effects,
 ) {
     let mut draft = Draft::new(name, Some(group), scene);
-    let mut any = false;
-    while let Some(id) = soft.due(scene.at.now) {
+    let mut bytes = 0;
+    while bytes < scene.config.records_bytes_max
+        && let Some(id) = soft.due(scene.at.now)
+    {
         if draft.group().member(&id).is_some() {
-            draft.remove_member(&id, soft);
-            any = true;
+            bytes += draft.remove_member(&id, soft);
         }
     }
-    if any {
+    if bytes > 0 {
         draft.settle(soft, out);
     }
 }

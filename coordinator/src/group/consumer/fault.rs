@@ -1,6 +1,6 @@
 //! Why a consumer group does not do what it is asked.
 
-use super::names::GROUP_NAMES_MAX;
+use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
 use super::patterns::{GROUP_MAX, MACHINE_MAX};
 
 /// The names are Kafka's errors.
@@ -54,7 +54,8 @@ pub enum Fault {
     TooManyPatterns,
     /// INVALID_REQUEST: the members of the group would name too many different topics.
     #[error(
-        "the members of a group may name up to {GROUP_NAMES_MAX} topics, equal lists counted once"
+        "the members of a group may name up to {GROUP_NAMES_MAX} topics, equal lists counted once; \
+         if their subscriptions differ, these may add up to {GROUP_WISHES_MAX} topics"
     )]
     TooManyTopics,
     /// COORDINATOR_NOT_AVAILABLE: nobody has looked yet what the regular expression stands for among

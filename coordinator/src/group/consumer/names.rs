@@ -11,6 +11,11 @@ use std::rc::Rc;
 /// have more is refused: all of them are looked at when a member joins.
 pub const GROUP_NAMES_MAX: usize = 100_000;
 
+/// Topics that the members of one group may want, by name or by expression, each counted for every member
+/// that wants it, unless all subscribe alike. An assignment takes about 0.1 s for so many. A member that would
+/// make it more is refused, and an expression that would goes on standing for the topics that it had.
+pub const GROUP_WISHES_MAX: usize = 250_000;
+
 /// Names of topics. Cheap to clone, and to compare with others.
 #[derive(Clone, Debug)]
 pub struct Names {

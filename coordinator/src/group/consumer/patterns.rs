@@ -19,6 +19,10 @@ pub const COMPILED_BYTES_MAX: usize = 128 << 10;
 /// Longest expression, in bytes; it is part of a key in the log.
 pub const PATTERN_BYTES_MAX: usize = 4096;
 
+/// Most classes in an expression that may be slow to compile: those of Unicode (`\p`) and, where case is
+/// ignored, all others. A wide one takes 12 ms to fold, however little of it is left in the end.
+pub const SLOW_CLASSES_MAX: usize = 16;
+
 /// Bytes of names that a search looks at in one step, and one name more: a hundred names of topics. The
 /// worst expression takes milliseconds for one of those, and longer for what is not a topic's name.
 const STEP_BYTES_MAX: usize = 25_000;
@@ -88,10 +92,22 @@ impl Search {
     }
 }
 
+/// How many classes count towards [`SLOW_CLASSES_MAX`]; from above, because escapes are not looked at.
+fn slow_classes(text: &str) -> usize {
+    let count = |signs: &[&str]| signs.iter().map(|sign| text.matches(sign).count()).sum::<usize>();
+    let sets_i =
+        |flags: &str| flags.trim_start_matches(['m', 's', 'u', 'x', 'R', 'U']).starts_with('i');
+    let ignores_case = text.split('?').skip(1).any(sets_i);
+    count(&[r"\p", r"\P"]) + if ignores_case { count(&["[", "&&", "--", "~~"]) } else { 0 }
+}
+
 /// Compiles an expression that has to match whole names. The error says in words what is wrong.
 fn compile(text: &str) -> Result<Regex, String> {
     if text.len() > PATTERN_BYTES_MAX {
         return Err(format!("longer than {PATTERN_BYTES_MAX} bytes"));
+    }
+    if slow_classes(text) > SLOW_CLASSES_MAX {
+        return Err(format!("more than {SLOW_CLASSES_MAX} classes of Unicode or that ignore case"));
     }
     let build = |text: &str| {
         let mut builder = RegexBuilder::new(text);
@@ -137,5 +153,17 @@ mod tests {
         }
         assert!(compile(&"a".repeat(PATTERN_BYTES_MAX + 1)).is_err());
         assert!(compile(&"a".repeat(1_000)).is_ok());
+    }
+
+    #[test]
+    fn classes_that_are_slow_to_compile_have_a_limit() {
+        for (flags, class) in [("(?i)", r"\p{Greek}{0}"), ("", r"\PL{0}"), ("(?x)( ?si)", "[a-z]")]
+        {
+            let with = |count| compile(&format!("{flags}{}", class.repeat(count)));
+            assert!(with(SLOW_CLASSES_MAX).is_ok(), "{class}");
+            assert!(with(SLOW_CLASSES_MAX + 1).is_err(), "{class}");
+        }
+        assert!(compile(&format!("(?i)[a{}]", "~~b".repeat(SLOW_CLASSES_MAX))).is_err());
+        assert!(compile(&"[a-z]".repeat(100)).is_ok());
     }
 }

@@ -47,6 +47,20 @@ impl ConsumerGroup {
         self.lists().into_iter().map(|list| list.len()).sum()
     }
 
+    /// The sum that [`GROUP_WISHES_MAX`](super::names::GROUP_WISHES_MAX) bounds; with `grown`, as if
+    /// that pattern stood for so many topics. Names count whether their topics exist yet or not.
+    pub(super) fn wishes(&self, grown: Option<(&str, usize)>) -> usize {
+        let all = self.members.values().map(|member| (&member.topics, member.pattern.as_deref()));
+        if all.clone().zip(all.clone().skip(1)).all(|(one, next)| one == next) {
+            return 0;
+        }
+        let matched = |text: &str| match grown {
+            Some((pattern, count)) if pattern == text => count,
+            _ => self.patterns.get(text).map_or(0, |pattern| pattern.topics.len()),
+        };
+        all.map(|(names, pattern)| names.len() + pattern.map_or(0, matched)).sum()
+    }
+
     /// A hash of the topics that anybody wants and that exist, with their partitions. Compared
     /// only with others of this function (as Kafka's, KIP-1101). 0 without topics.
     pub(super) fn hash_of_topics(&self, topics: &dyn Topics) -> i64 {

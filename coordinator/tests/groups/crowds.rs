@@ -1,0 +1,125 @@
+//! Consumer groups that are made to cost much: many members, long names, many topics.
+
+use std::sync::Arc;
+
+use coordinator::group::consumer::names::GROUP_WISHES_MAX;
+use coordinator::group::consumer::{ConsumerGroup, DEPARTURE_BYTES_MAX};
+
+use super::*;
+
+/// Bytes of a long name of a group.
+const LONG: usize = 32_000;
+/// Members of such a group whose three tombstones each are within [`DEPARTURE_BYTES_MAX`].
+const FEW: usize = DEPARTURE_BYTES_MAX / (3 * LONG);
+
+fn group<'d>(desk: &'d Desk, name: &str) -> &'d ConsumerGroup {
+    match desk.g.hard.groups.get(name) {
+        Some(Group::Consumer(group)) => group,
+        _ => panic!("no consumer group"),
+    }
+}
+
+/// Makes a group with a long name, and says which.
+fn crowd(desk: &mut Desk, number: usize, members: usize) -> String {
+    let name = format!("{number:0LONG$}");
+    for member in 0..members {
+        desk.beat_in(&name, joining(&member.to_string())).expect("it joins");
+    }
+    name
+}
+
+#[test]
+fn members_that_are_due_together_go_batch_by_batch() {
+    for (groups, members) in [(1, 200), (40, 5)] {
+        let mut desk = Desk::new();
+        let names: Vec<_> = (0..groups).map(|number| crowd(&mut desk, number, members)).collect();
+        desk.g.fail_over();
+        desk.see();
+        desk.g.pass_ms(61_000);
+        assert!(names.iter().all(|name| group(&desk, name).members().len() == 0));
+    }
+}
+
+#[test]
+fn one_request_takes_out_no_more_members_than_a_batch_holds() {
+    let mut desk = Desk::new();
+    let name = crowd(&mut desk, 0, FEW + 2);
+    let members = (0..FEW + 2).map(|at| Leaver { member: at.to_string(), ..Leaver::default() });
+    desk.g.now(Request::Leave(Leave {
+        group: name.clone(),
+        members: members.collect(),
+        ..Leave::default()
+    }));
+    assert_eq!(group(&desk, &name).members().len(), 1);
+}
+
+#[test]
+fn a_group_becomes_a_classic_one_only_if_a_batch_holds_that() {
+    // The group has two tombstones of its own.
+    for (members, kind) in [(FEW - 1, "classic"), (FEW, "consumer")] {
+        let mut desk = Desk::new();
+        let name = crowd(&mut desk, 0, 1);
+        for at in 0..members {
+            let join = Join {
+                group: name.clone(),
+                member: format!("c{at}"),
+                ..classic(&Named::new(), -1)
+            };
+            desk.classic_join(join).generation.expect("it joins");
+        }
+        desk.beat_in(&name, living("0", LEAVE_EPOCH)).expect("it leaves");
+        assert_eq!(desk.kinds(), [kind]);
+    }
+}
+
+#[test]
+fn classic_members_vote_among_the_protocols_that_all_of_them_speak() {
+    let mut desk = Desk::new();
+    desk.beat(joining("new")).expect("it joins");
+    for (names, joins) in [("xxab", true), ("xba", true), ("yba", true), ("xy", false)] {
+        let join = classic(&Named::new(), -1);
+        let protocol = |name: char| Protocol { name: name.into(), ..join.protocols[0].clone() };
+        let protocols = names.chars().map(protocol).collect();
+        let joined = desk.classic_join(Join { member: names.into(), protocols, ..join });
+        assert_eq!(joined.generation.is_ok(), joins, "{names}");
+    }
+    desk.beat(living("new", LEAVE_EPOCH)).expect("it leaves");
+    let Some(Group::Classic(Some(value))) = desk.g.hard.groups.get("g") else {
+        panic!("another kind")
+    };
+    assert_eq!(value.protocol.as_deref(), Some("b"));
+}
+
+#[test]
+fn equal_lists_of_names_are_kept_once() {
+    let mut desk = Desk::new();
+    let name = crowd(&mut desk, 0, 2);
+    let list = |id| &*group(&desk, &name).member(id).expect("it joined").topics;
+    assert!(std::ptr::eq(list("0"), list("1")));
+}
+
+#[test]
+fn subscriptions_that_differ_have_a_limit_together_also_when_a_pattern_grows() {
+    const MEMBERS: usize = 50;
+    const MATCHED: usize = GROUP_WISHES_MAX / MEMBERS - 1;
+    // A member with one name joins while its pattern stands for so many topics.
+    let join = |desk: &mut Desk, member: usize, own: usize, matched: usize| {
+        desk.topics.set("t", 4);
+        let topics = Ok(Arc::new((0..matched).map(|at| format!("p{at}")).collect()));
+        let found = Found { topics, ..desk.topics.find("p.*") };
+        let beat =
+            Beat { topics: Some(vec![own.to_string()]), ..matching(&member.to_string(), "p.*") };
+        desk.beat_seeing("g", beat, desk.topics.view().with("p.*".into(), found))?;
+        Ok(group(desk, "g").patterns().names)
+    };
+    let (mut unlike, mut alike) = (Desk::new(), Desk::new());
+    for member in 0..MEMBERS {
+        assert_eq!(join(&mut unlike, member, member, 1), Ok(1));
+        assert_eq!(join(&mut alike, member, 0, 1), Ok(1));
+    }
+    assert_eq!(join(&mut unlike, 0, 100, MATCHED + 1), Ok(1));
+    assert_eq!(join(&mut unlike, 0, 101, MATCHED), Ok(MATCHED));
+    assert_eq!(join(&mut unlike, MEMBERS, 0, MATCHED), Err(Fault::TooManyTopics));
+    assert_eq!(join(&mut alike, MEMBERS, 0, MATCHED + 1), Ok(MATCHED + 1));
+    assert_eq!(join(&mut alike, 0, 1, MATCHED + 1), Err(Fault::TooManyTopics));
+}
