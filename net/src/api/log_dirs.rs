@@ -138,8 +138,9 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
             true => Err(ErrorCode::KafkaStorageError),
             false => Ok(to),
         });
-        for topic in dir.topics.iter() {
-            let known = image.topic(topic.name);
+        for topic in dir.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+            // Once for all partitions: the name may be long.
+            let (known, codes) = (image.topic(topic.name), told.entry(topic.name).or_default());
             for index in topic.partitions.iter() {
                 let partition = PartitionIndex(index);
                 let known = known.filter(|known| known.partition(partition).is_some());
@@ -155,7 +156,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
                         ErrorCode::None
                     }
                 };
-                told.entry(topic.name).or_default().insert(index, code);
+                codes.insert(index, code);
             }
         }
     }

@@ -119,8 +119,11 @@ enum Added {
     Unknown,
 }
 
+/// Whether there is such a partition for transactions. The log of their own coordinator is none: only its
+/// machine may write there.
 fn exists(image: &Image, topic: &str, index: i32) -> bool {
-    image.topic(topic).is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some())
+    topic != TRANSACTIONS_TOPIC
+        && image.topic(topic).is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some())
 }
 
 async fn add<E: NetEnv>(
@@ -387,16 +390,23 @@ pub async fn list<E: NetEnv>(
     };
     let unknown = request.state_filters.iter().filter(|state| !State::is_known(state));
     let unknown = unknown.map(Cow::Borrowed).collect();
+    let pattern = request.transactional_id_pattern.filter(|text| !text.is_empty());
+    let _turn = match pattern {
+        Some(_) => Some(shard.0.searches.lists.take().await),
+        None => None,
+    };
     let mut listed = match list_all(shard, &wanted).await {
         Ok(listed) => listed,
         Err(code) => return Ok(header.encode(&failed(code))),
     };
-    if let Some(pattern) = request.transactional_id_pattern.filter(|text| !text.is_empty()) {
-        let ids: Vec<String> = listed.iter().map(|one| one.transactional_id.clone()).collect();
-        let found = patterns::among(shard, pattern, Arc::new(ids), |ids| {
-            Box::new(ids.iter().map(String::as_str))
+    if let Some(pattern) = pattern {
+        let all = Arc::new(listed);
+        let found = patterns::among(shard, pattern, all.clone(), |all| {
+            Box::new(all.iter().map(|one| one.transactional_id.as_str()))
         });
-        match found.await {
+        let found = found.await;
+        listed = Arc::unwrap_or_clone(all);
+        match found {
             Ok(found) => listed.retain(|one| found.contains(&one.transactional_id)),
             Err(_) => return Ok(header.encode(&failed(ErrorCode::InvalidRegularExpression))),
         }

@@ -145,6 +145,10 @@ fn begins<E: NetEnv>(
     let (mut begins, mut names) = (Vec::new(), BTreeMap::new());
     for asked in request.topics.iter() {
         let Some(topic) = super::topic_of(&image, asked.name, asked.topic_id) else { continue };
+        if super::admin::is_internal(&topic.name) {
+            // The batch will be refused, and must not bring its partition into the transaction.
+            continue;
+        }
         for part in asked.partitions.iter() {
             let id = TopicPartition { topic: topic.id, partition: PartitionIndex(part.index) };
             let header = part.records.and_then(|records| Header::peek(records.bytes()).ok());

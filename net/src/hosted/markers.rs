@@ -19,6 +19,7 @@ use futures_lite::future;
 use replication::Marker;
 
 use super::groups::OFFSETS_TOPIC;
+use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Hosted, ask_partition, code_of, machine};
 use crate::abreast::together;
 use crate::api::{errors, produce};
@@ -265,6 +266,9 @@ pub(crate) async fn write_own<E: NetEnv>(
 async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Marker) -> ErrorCode {
     let mut marker = *marker;
     if marker.coordinator_epoch == OPERATOR {
+        if marker.commit {
+            return ErrorCode::ClusterAuthorizationFailed;
+        }
         let partition = match shard.0.partitions.get(shard, id).await {
             Ok(partition) => partition,
             Err(error) => return errors::of_unavailable(&error),
@@ -278,7 +282,13 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
     }
     let marker = &marker;
     let image = shard.image();
-    if image.topic_by_id(id.topic).is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
+    let name = image.topic_by_id(id.topic).map(|topic| &*topic.name);
+    if name == Some(TRANSACTIONS_TOPIC) {
+        // An older release let transactions name it. They wrote nothing there, and a marker would make
+        // its machine load anew.
+        return ErrorCode::None;
+    }
+    if name == Some(OFFSETS_TOPIC) {
         // What groups commit with the transaction counts when their machine has seen the marker.
         let ended = match machine::<E, Groups>(shard, id).await {
             Ok(groups) => groups.end_transaction(marker).await.map_err(|error| code_of(&error)),
@@ -314,7 +324,7 @@ fn of_partition(code: ErrorCode) -> ErrorCode {
 const OPERATOR: i32 = -1;
 
 /// The marker that somebody names who is no broker: to end a transaction that hangs (KIP-664). It
-/// counts only where that transaction is open.
+/// counts only if it aborts, and only where that transaction is open.
 pub(crate) fn of_operator(written: &WritableTxnMarker<'_>) -> Marker {
     Marker { coordinator_epoch: OPERATOR, ..of_request(written) }
 }

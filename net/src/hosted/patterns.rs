@@ -19,7 +19,7 @@ use engine::wait::Turns;
 use crate::env::NetEnv;
 use crate::shard::Shard;
 
-/// How long the names of all topics may be compared with one expression.
+/// How long it may take to compile one expression and compare the names of all topics with it.
 const SEARCH_MAX: Duration = Duration::from_secs(1);
 
 /// What a shard knows of its searches.
@@ -27,6 +27,8 @@ const SEARCH_MAX: Duration = Duration::from_secs(1);
 pub struct Searches {
     /// The right to compare names.
     steps: Turns,
+    /// The right to make a list of names for a search. No budget counts it, so requests wait without one.
+    pub(crate) lists: Turns,
     /// The right to look for all expressions.
     looks: Turns,
     /// Somebody waits to do that.
@@ -50,8 +52,8 @@ pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
     names: impl Fn(&N) -> Box<dyn Iterator<Item = &str> + '_> + Copy + Send + 'static,
 ) -> Result<Arc<BTreeSet<String>>, String> {
     let text = text.to_owned();
-    let (mut search, mut spent) =
-        (apart(shard, move || Search::new(&text)).await.0?, Duration::ZERO);
+    let (search, mut spent) = apart(shard, move || Search::new(&text)).await;
+    let mut search = search?;
     loop {
         let of = of.clone();
         let step = move || {

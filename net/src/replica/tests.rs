@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordinator::cluster::broker_settings;
 use coordinator::controller::{Change, ConfigChange, Edit, Reassignment, Reply, Request, TopicRef};
+use engine::batch::{BatchBuilder, Codec, NewRecord};
 use engine::env::Env;
 use engine::env::sim::End;
 use engine::ids::{BrokerId, Offset, TopicPartition};
@@ -614,4 +615,28 @@ fn a_replica_that_is_taken_away_and_given_back_at_once_follows_again() {
             }
         });
     }
+}
+
+/// Only a broker that inflates the batch can find that it holds too much.
+#[test]
+fn a_follower_refuses_a_batch_without_inflating_it() {
+    let world = World::new(1, |options| options.limits.decompressed_bytes_max = 10_000);
+    world.sim.run_until(async {
+        let ids = world.create(1).await;
+        produce_to_all(&world, &ids, -1, b"first").await;
+        world.settle(&ids).await;
+        let mut builder = BatchBuilder::new(1 << 20).codec(Codec::Zstd);
+        builder.push(&NewRecord { value: Some(&[0; 100_000]), ..NewRecord::default() }).unwrap();
+        let bomb = builder.build().unwrap();
+        for broker in BROKERS {
+            let mut link = world.connect(broker, CLIENTS).await;
+            let answer = world.offer_batch(&mut link, ids[0], -1, &bomb).await;
+            let response: ProduceResponse<'_> = answer.decode(13).expect("an answer");
+            let part = response.topics.first().and_then(|topic| topic.partitions.first());
+            let (code, follows) =
+                (part.expect("one").error_code, world.leader(ids[0]) != Some(broker));
+            assert_ne!(code, ErrorCode::None);
+            assert_eq!(code == ErrorCode::NotLeaderOrFollower, follows, "{code:?}");
+        }
+    });
 }

@@ -351,7 +351,18 @@ impl World {
         let record = NewRecord { timestamp, value: Some(value), ..NewRecord::default() };
         builder.push(&record).expect("it has room");
         let batch = builder.build().expect("uncompressed");
-        let records = Some(Records::Here(&batch));
+        self.offer_batch(link, id, acks, &batch).await
+    }
+
+    /// The same with a batch that is made already.
+    pub async fn offer_batch(
+        &self,
+        link: &mut Link<SimEnv>,
+        id: TopicPartition,
+        acks: i16,
+        batch: &[u8],
+    ) -> Answer {
+        let records = Some(Records::Here(batch));
         let partitions = [RequestPartition { index: id.partition.0, records }];
         let partitions = (&partitions).into();
         let topics = [RequestTopic { topic_id: id.topic, partitions, ..Default::default() }];

@@ -34,7 +34,11 @@ async fn init(on: &Connection, id: &str, timeout_ms: i32) -> Result<(i64, i16), 
 
 /// Adds partitions of `t` as a client does that speaks `transaction.version` 1.
 async fn add(on: &Connection, by: (i64, i16), partitions: &[i32]) -> Vec<ErrorCode> {
-    let topics = [AddPartitionsToTxnTopic { name: "t", partitions: partitions.into() }];
+    add_of(on, by, "t", partitions).await
+}
+
+async fn add_of(on: &Connection, by: (i64, i16), name: &str, partitions: &[i32]) -> Vec<ErrorCode> {
+    let topics = [AddPartitionsToTxnTopic { name, partitions: partitions.into() }];
     let request = AddPartitionsToTxnRequest {
         v3_and_below_transactional_id: "id",
         v3_and_below_producer_id: by.0,
@@ -160,5 +164,70 @@ fn markers_for_what_is_not_there_are_refused() {
         let (id, epoch) = (ProducerId(5), ProducerEpoch(0));
         let producer = Producer { id, epoch, base_sequence: Some(Sequence::ZERO) };
         assert_eq!(append(&on, "t", 1, &[1], Some(producer)).await, Ok(0));
+    });
+}
+
+/// Makes topic `t`, and a producer with the transactional id `id`.
+async fn begin(on: &Connection) -> (i64, i16) {
+    create(on, "t", 1, &[]).await;
+    let request = FindCoordinatorRequest { key: "id", key_type: TRANSACTION, ..Default::default() };
+    on.call(&request, 3).await;
+    init(on, "id", MINUTE_MS).await.expect("a producer")
+}
+
+/// Writes a first batch to partition 0, which its leader is to add to the transaction.
+async fn write(on: &Connection, by: (i64, i16), name: &str) -> ErrorCode {
+    let (id, epoch) = (ProducerId(by.0), ProducerEpoch(by.1));
+    let producer = Producer { id, epoch, base_sequence: Some(Sequence::ZERO) };
+    let mut builder = BatchBuilder::new(1_000).producer(producer).transactional();
+    builder.push(&NewRecord::default()).unwrap();
+    let batch = builder.build().unwrap();
+    let partitions = [produce::RequestPartition { index: 0, records: Some(Records::Here(&batch)) }];
+    let topics =
+        [produce::RequestTopic { name, partitions: (&partitions).into(), ..Default::default() }];
+    let request = ProduceRequest {
+        transactional_id: Some("id"),
+        acks: -1,
+        timeout_ms: MINUTE_MS,
+        topics: (&topics).into(),
+    };
+    let answer = on.call(&request, 12).await;
+    let response: ProduceResponse<'_> = answer.read();
+    response.topics.first().and_then(|topic| topic.partitions.first()).expect("one").error_code
+}
+
+#[test]
+fn the_log_of_transactions_is_part_of_none() {
+    on_brokers(&[], async |client| {
+        let on = client.connect().await;
+        let (by, name) = (begin(&on).await, "__transaction_state");
+        assert_eq!(add_of(&on, by, name, &[0]).await, [ErrorCode::UnknownTopicOrPartition]);
+        assert_ne!(write(&on, by, name).await, ErrorCode::None);
+        assert_eq!(end(&on, by, true).await, ErrorCode::InvalidTxnState, "none has begun");
+    });
+}
+
+#[test]
+fn an_operator_may_abort_a_transaction_but_not_commit_it() {
+    on_brokers(&[], async |client| {
+        let on = client.connect().await;
+        let by = begin(&on).await;
+        assert_eq!(write(&on, by, "t").await, ErrorCode::None);
+        for (commit, code) in
+            [(true, ErrorCode::ClusterAuthorizationFailed), (false, ErrorCode::None)]
+        {
+            let topics = [WritableTxnMarkerTopic { name: "t", partition_indexes: (&[0]).into() }];
+            let markers = [WritableTxnMarker {
+                producer_id: by.0,
+                producer_epoch: by.1,
+                transaction_result: commit,
+                topics: (&topics).into(),
+                ..Default::default()
+            }];
+            let answer = on.call(&WriteTxnMarkersRequest { markers: (&markers).into() }, 1).await;
+            let response: WriteTxnMarkersResponse<'_> = answer.read();
+            let topic = response.markers.first().and_then(|told| told.topics.first()).expect("one");
+            assert_eq!(topic.partitions.first().expect("one").error_code, code);
+        }
     });
 }
