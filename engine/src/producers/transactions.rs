@@ -134,7 +134,7 @@ impl Producers {
         }
     }
 
-    /// A batch of a transaction stands in the log, from a producer that has an entry.
+    /// A batch of a transaction stands in the log.
     pub(super) fn on_transactional(&mut self, id: ProducerId, at: Offset) {
         self.transactions.since.get_or_insert(at);
         let entry = self.entries.get_mut(&id).expect("it was made for this batch");
@@ -150,7 +150,7 @@ impl Producers {
         self.transactions.since.get_or_insert(at);
         self.transactions.last_marker = Some(at);
         let Some(EndMarker { coordinator_epoch, .. }) = marker else { return };
-        let entry = self.entries.get_mut(&id).expect("it was made for this batch");
+        let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.coordinator_epoch = Some(coordinator_epoch);
         if let Some(first) = entry.transaction.take() {
             self.transactions.open.remove(&(first, id));
