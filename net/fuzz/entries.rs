@@ -258,7 +258,11 @@ pub fn walk_frame(data: &[u8]) -> Option<(&'static Entry, i16, &[u8])> {
     let entry = REQUESTS.iter().find(|entry| entry.key == header.api.key);
     let entry = entry.expect("every API of the table has a request");
     if !header.api.accepts(header.version) {
-        assert_eq!(header.api.key, net::api::API_VERSIONS, "only this may be of any version");
+        assert_eq!(
+            header.api.key,
+            net::wire::apis::API_VERSIONS,
+            "only this may be of any version"
+        );
         return None;
     }
     let body = &data[reader.position()..];

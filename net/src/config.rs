@@ -21,17 +21,18 @@ use replication::config::ReplicationConfig;
 
 pub mod cluster;
 pub mod dynamic;
+pub mod internal;
 pub mod listeners;
 pub mod log;
 pub mod names;
 pub mod properties;
 pub mod settings;
+pub mod topic;
 
 use cluster::ClusterConfig;
 use listeners::Listener;
 
-use crate::hosted::InternalTopic;
-use crate::hosted::transactions::TransactionOptions;
+use internal::{InternalTopic, TransactionOptions};
 
 /// The event loop of a broker's shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

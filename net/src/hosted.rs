@@ -9,56 +9,32 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator::cluster::Topic;
 use coordinator::controller::{self, NewTopic, Why};
 use coordinator::group::partition_of;
+use coordinator::image::delta::Delta;
 use coordinator::journal::{Journal, ProposeError};
 use coordinator::machine::Machine;
 use coordinator::runtime::{RequestError, Runtime};
+use coordinator::transaction::Transactions;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use replication::Partition;
 
-use crate::api::{admin, produce};
+use crate::broker::deadline;
+use crate::broker::shard::Shard;
+use crate::config::internal::InternalTopic;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::ErrorCode;
 
 pub mod groups;
 pub mod markers;
 pub mod patterns;
 pub mod transactions;
+pub mod verification;
 
 /// How long a client that looks for a coordinator waits for the topic to be made, in milliseconds.
 const CREATION_WAIT_MS: i32 = 5_000;
-
-/// Settings of an internal topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InternalTopic {
-    /// How many partitions it gets.
-    pub partitions: i32,
-    /// How many replicas each of them gets; 1 where the broker is the whole cluster.
-    pub replicas: i16,
-    /// How many of them must be in sync for a write; the broker's own setting where `None`.
-    pub min_in_sync: Option<i16>,
-    /// Bytes of a segment.
-    pub segment_bytes: i64,
-    /// How long a request that writes may wait for its records to be committed.
-    pub commit_max: Duration,
-}
-
-impl Default for InternalTopic {
-    fn default() -> InternalTopic {
-        InternalTopic {
-            partitions: 50,
-            replicas: 3,
-            min_in_sync: None,
-            segment_bytes: 100 << 20,
-            commit_max: Duration::from_secs(5),
-        }
-    }
-}
 
 /// A kind of machine that lives on the partitions of an internal topic.
 pub trait Hosted<E: NetEnv>: Machine<Request: Send, Reply: Send> {
@@ -79,9 +55,24 @@ pub trait Hosted<E: NetEnv>: Machine<Request: Send, Reply: Send> {
     }
 }
 
+/// Tells the machines of topics that were made or deleted.
+pub fn on_image<E: NetEnv>(shard: &Shard<E>, delta: &Delta) {
+    if !delta.created.is_empty() {
+        patterns::look_soon(shard);
+    }
+    let names = delta.deleted.iter().map(|topic| topic.name.to_string());
+    shard.groups().forget_topics(shard, names.collect());
+}
+
+/// Ends all machines of a shard that stops.
+pub fn stop<E: NetEnv>(shard: &Shard<E>) {
+    shard.groups().stop();
+    shard.state::<Host<E, Transactions>>().stop();
+}
+
 /// Where the machine of a key is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Home {
+pub struct Location {
     /// The partition that remembers it.
     pub partition: TopicPartition,
     /// The broker that leads the partition, if one does.
@@ -89,15 +80,15 @@ pub struct Home {
 }
 
 /// Where the machine of `key` is.
-pub fn home_in(topic: &Topic, key: &str) -> Home {
+pub fn locate_in(topic: &Topic, key: &str) -> Location {
     let partition = PartitionIndex(partition_of(key, topic.partitions.len() as i32));
     let leader = topic.partition(partition).and_then(|known| known.leader);
-    Home { partition: TopicPartition { topic: topic.id, partition }, leader }
+    Location { partition: TopicPartition { topic: topic.id, partition }, leader }
 }
 
 /// Where the machine of `key` is, as far as this broker knows; `None` while there is no topic.
-pub fn home<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, key: &str) -> Option<Home> {
-    shard.image().topic(M::TOPIC).map(|topic| home_in(topic, key))
+pub fn locate<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, key: &str) -> Option<Location> {
+    shard.image().topic(M::TOPIC).map(|topic| locate_in(topic, key))
 }
 
 /// The machines of one kind on one shard.
@@ -128,7 +119,7 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
             return;
         }
         self.machines.borrow_mut().retain(|_, running| running.journal.is_led());
-        if shard.0.stopping.value() > 0 || !partition.is_leader() {
+        if shard.0.phase.stopping.value() > 0 || !partition.is_leader() {
             return;
         }
         if self.machines.borrow().contains_key(&id) {
@@ -186,7 +177,7 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
         overrides: overrides.map(|(name, value)| (name.to_owned(), value)).collect(),
     };
     let request = controller::Request::CreateTopics { topics: vec![new], validate_only: false };
-    match admin::decide(shard, request, CREATION_WAIT_MS).await {
+    match deadline::decide(shard, request, CREATION_WAIT_MS).await {
         Ok(controller::Reply::CreatedTopics(created)) => {
             for refusal in created.into_iter().filter_map(|(_, created)| created.err()) {
                 // That another client was faster is no news; and clients ask again many times a second.
@@ -208,7 +199,7 @@ pub async fn ask<E: NetEnv, M: Hosted<E>>(
     key: &str,
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
-    let home = home::<E, M>(shard, key).ok_or(ErrorCode::NotCoordinator)?;
+    let home = locate::<E, M>(shard, key).ok_or(ErrorCode::NotCoordinator)?;
     if home.leader != Some(shard.options().me) {
         return Err(ErrorCode::NotCoordinator);
     }
@@ -253,7 +244,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     let machine = machine::<E, M>(shard, id).await?;
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));
-    match produce::in_time(shard, deadline, machine.request(request)).await {
+    match deadline::in_time(shard, deadline, machine.request(request)).await {
         Some(answer) => answer.map(|answer| answer.reply).map_err(|error| code_of(&error)),
         None => Err(ErrorCode::CoordinatorNotAvailable),
     }
@@ -274,7 +265,7 @@ pub(crate) fn code_of(error: &RequestError) -> ErrorCode {
             ErrorCode::UnknownServerError
         }
         RequestError::Refused(ProposeError::Producer(refused)) => {
-            crate::api::errors::of_producer(refused)
+            crate::broker::errors::of_producer(refused)
         }
         RequestError::NotCoordinator
         | RequestError::NotController { .. }

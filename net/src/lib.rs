@@ -1,85 +1,58 @@
-//! # net: the only door
+//! # net: Kafka's protocol, and the process
 //!
-//! The Kafka protocol and the process. What this crate promises: answers in request order on each
-//! connection; bounded memory per connection and shard; every error of the house mapped to Kafka's
-//! in one place ([`api::errors`]). What it must not know: how batches are stored or agreed on. It
-//! holds no file IO but that of the process itself (lock and identity of the data directory,
-//! [`checks`]).
+//! This crate answers requests in their order on each connection, bounds the memory of each connection and
+//! shard, and gives failures Kafka's error codes ([`broker::errors`]). It does not know how batches are
+//! stored or agreed on. Its only file IO is that of the process itself ([`process::checks`]).
 //!
-//! ## Map
+//! ## Rooms
 //!
-//! * [`wire`]: frames to messages and back; one declaration per message, nothing of what they mean.
-//! * [`api`]: the table of what is served, and one file for each group of APIs. [`api::produce`] with
-//!   [`api::append`], and [`api::fetch`], are the two that must be fast.
-//! * [`connection`]: one socket. A reader takes frames and starts them, a writer finishes them in
-//!   order. [`fetch_session`] remembers what a client reads, [`budget`] counts the memory that
-//!   connections make a shard hold.
-//! * [`shard`]: a whole broker for the partitions that it owns ([`partitions`]). [`mesh`] carries
-//!   [`calls`] between shards; [`ask`] are the small questions. [`log_dirs`]: on which device a
-//!   partition is; [`moves`]: how it gets to another one.
-//! * [`metadata`]: shard 0 keeps what the cluster agrees on and gives everybody pictures of it.
-//!   [`membership`]: this broker registers, beats, takes its leave. [`duties`]: what pictures ask of
-//!   partitions, and what their leaders ask of the controller.
-//! * [`replica`]: followers and leaders on the wire. [`voter`]: a coordinator among the nodes;
-//!   [`controllers`]: asking one from outside; [`link`]: a connection to another node. [`upgrade`]:
-//!   no feature is switched on that a coordinator cannot do.
-//! * [`node`]: what a shard does from its first turn to its last; [`process`]: the process around
-//!   it, with [`checks`], [`watchdog`] and [`stop`]; [`cli`] and [`config`]: what it is told.
-//! * [`env`](mod@env): the seams to sockets and lanes, on epoll, on io_uring and on a seed.
-//! * [`client`]: a small blocking client that can drive any broker, for tests and `perf`;
-//!   [`history`]: what clients did and saw, and whether a broker that keeps its promises can have
-//!   caused it.
+//! Each room imports only those before it; `tests/tidy.rs` checks that.
 //!
-//! ## A Produce walks
+//! | room | holds |
+//! |---|---|
+//! | [`wire`] | frames to messages and back, and the table of APIs |
+//! | [`env`](mod@env) | the seams to sockets and lanes: on epoll, on io_uring, on a seed |
+//! | [`config`], [`metrics`] | the settings; the counters |
+//! | [`client`], [`history`] | a small blocking client, and a checker of what clients saw: for tests and tools |
+//! | [`transport`] | framing, the memory budget, links to other nodes |
+//! | [`broker`] | a shard, its partitions, and calls between shards |
+//! | [`replica`] | the leader's and the follower's side of replication |
+//! | [`hosted`] | groups and transactions: machines whose state is an internal topic |
+//! | [`api`] | the handlers |
+//! | [`server`] | a client's connection: order, limits, and what ends when the client hangs up |
+//! | [`cluster`] | the broker's lifecycle, the metadata image, the controller's client and server |
+//! | [`process`] | command line, start-up checks, a shard from start to stop, signals |
 //!
-//! `connection` reads the frame → `wire` borrows the request from it → `api::produce::start` finds
-//! the owner shard of each partition, appends what is its own and sends the rest on, one message
-//! per shard → `api::append` looks each batch through once → `replication::Partition::append` writes
-//! it into the segment's page cache → the shard's journal makes it durable → the ticket is done → the
-//! writer answers. Until the answer nothing waits for anything but its own durability.
+//! ## The way of a Produce
+//!
+//! `server` reads the frame → `wire` borrows the request from it → `api::produce::start` finds the owner of
+//! each partition, and sends one call to each other shard → `broker::append` checks each batch once →
+//! `replication::Partition::append` writes it from the frame into the page cache → the shard's journal
+//! makes it durable → the ticket is done → `server` answers.
+//!
+//! ## The way of a Fetch
+//!
+//! `api::fetch` asks the owners → `broker::read` answers with a copy of a few batches, or with the place of
+//! many in the page cache → the connection's own shard sends them, the latter by `sendfile`. With too
+//! little to send it parks on the high watermarks, until its time is over or its client hangs up.
 //!
 //! ## Absent on purpose
 //!
-//! No lock and no polling loop on this path, and no other thread as long as a batch can be looked
-//! through in one turn of the shard. No JSON schemas, no generated code. No API that does not work:
-//! [`api::APIS`] is what ApiVersions answers.
+//! These paths have no lock and no polling loop. They need no other thread as long as a batch can be
+//! checked in one turn of the shard. There are no JSON schemas and no generated code. Every API in
+//! [`wire::apis::APIS`] works, and ApiVersions answers from that table.
 
-mod abreast;
 pub mod api;
-pub mod ask;
-pub mod budget;
-pub mod calls;
-pub mod checks;
-pub mod cli;
+pub mod broker;
 pub mod client;
+pub mod cluster;
 pub mod config;
-pub mod connection;
-pub mod controllers;
-pub mod duties;
 pub mod env;
-pub mod fetch_session;
-mod files;
-pub mod frame;
 pub mod history;
 pub mod hosted;
-pub mod link;
-pub mod log_dirs;
-pub mod log_lines;
-pub mod membership;
-pub mod mesh;
-pub mod metadata;
 pub mod metrics;
-pub mod moves;
-pub mod node;
-pub mod partitions;
-pub mod peers;
 pub mod process;
-pub mod quorum_tool;
 pub mod replica;
-pub mod shard;
-pub mod stop;
-pub mod topic_config;
-pub mod upgrade;
-pub mod voter;
-pub mod watchdog;
+pub mod server;
+pub mod transport;
 pub mod wire;

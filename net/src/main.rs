@@ -4,9 +4,9 @@ use std::io::IsTerminal as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use net::cli::{Action, CliError, decide};
-use net::log_lines::Lines;
-use net::{process, quorum_tool};
+use net::process::cli::{Action, CliError, decide};
+use net::process::log_lines::Lines;
+use net::process::{self, quorum_tool};
 
 /// Blocks of the log are large and short-lived; glibc gives such memory back to the kernel and
 /// takes it again page by page.

@@ -12,7 +12,7 @@ use coordinator::image::Image;
 use engine::histogram::{Counted, Histogram, raise};
 use engine::ids::BrokerId;
 
-use crate::api::APIS;
+use crate::wire::apis::APIS;
 
 pub mod listener;
 pub mod text;
@@ -133,7 +133,7 @@ impl ShardMetrics {
     }
 }
 
-/// What all shards of a broker count, and the picture of the cluster that they go by.
+/// What all shards of a broker count, and the image of the cluster that they go by.
 #[derive(Debug)]
 pub struct Metrics {
     /// By shard.
@@ -148,12 +148,12 @@ impl Metrics {
         Metrics { shards, image: Mutex::new(Arc::new(Image::empty())) }
     }
 
-    /// Shard 0 goes by this picture from now on.
+    /// Shard 0 goes by this image from now on.
     pub fn sees(&self, image: Arc<Image>) {
         *self.image.lock().unwrap_or_else(PoisonError::into_inner) = image;
     }
 
-    /// The picture that it goes by.
+    /// The image that it goes by.
     fn image(&self) -> Arc<Image> {
         self.image.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -201,7 +201,7 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Counts in the picture of the cluster.
+    /// Counts in the image of the cluster.
     pub fn of(image: &Image, me: BrokerId) -> Replicas {
         let mut all = Replicas::default();
         let partitions = image.topics().flat_map(|topic| topic.partitions.iter());

@@ -11,22 +11,30 @@ use coordinator::cluster::ClusterId;
 use engine::env::{ShardOptions, Shards};
 use nix::sys::statvfs::statvfs;
 
-use crate::calls::ShardEnds;
-use crate::checks::{
-    self, DataLock, Identity, Note, OtherDirs, Reserve, Session, check_identity, ensure_first,
-    keep_identity,
-};
+use crate::broker::calls::ShardEnds;
+use crate::broker::mesh::Ends;
+use crate::broker::shard::{Options, QuorumOptions};
 use crate::config::{BrokerConfig, IoRuntime, Resolved};
 use crate::env::epoll::EpollEnv;
 use crate::env::port::{Door, bind};
 use crate::env::uring::UringEnv;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, Threads, mesh};
-use crate::mesh::Ends;
 use crate::metrics;
-use crate::node::{self, NodeError, Process};
-use crate::shard::{Options, QuorumOptions};
-use crate::stop::StopSignals;
-use crate::watchdog::Watchdog;
+use crate::process::checks::{
+    DataLock, Identity, Note, OtherDirs, Reserve, Session, check_identity, ensure_first,
+    keep_identity,
+};
+use crate::process::node::{NodeError, Process};
+use crate::process::stop::StopSignals;
+use crate::process::watchdog::Watchdog;
+
+pub mod checks;
+pub mod cli;
+pub mod log_lines;
+pub mod node;
+pub mod quorum_tool;
+pub mod stop;
+pub mod watchdog;
 
 /// How long a port that is taken is waited for at the start …
 const PORT_WAIT_MAX: Duration = Duration::from_secs(2);

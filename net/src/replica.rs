@@ -2,7 +2,7 @@
 //! requests and their answers (version 18, in a stream as [`replication::stream`] has it).
 //!
 //! * [`leader`]: answers a follower, on a connection that came by the brokers' own listener.
-//! * `vigil`: whatever its partitions have to say, without looking at all of them.
+//! * `ready_set`: whatever its partitions have to say, without looking at all of them.
 //! * [`throttle`]: how fast replicas are served that need not be in sync yet.
 //! * [`follower`]: fetches from each leader, for the partitions of one shard.
 //!
@@ -28,8 +28,7 @@ use crate::wire::{Encoded, ErrorCode, Records, encode_request};
 
 pub mod follower;
 pub mod leader;
-pub mod throttle;
-mod vigil;
+mod ready_set;
 
 /// The version of Fetch that brokers speak with each other.
 pub const VERSION: i16 = 18;

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use net::api::APIS;
+use net::wire::apis::APIS;
 
 /// Begins the table.
 const HEAD: &str = "| key | API | versions | |\n|--:|---|---|---|\n";

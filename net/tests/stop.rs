@@ -5,7 +5,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use net::stop::StopSignals;
+use net::process::stop::StopSignals;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use engine::env::{Env, Queue};
 use net::env::uring::{ShardOptions, UringEnv, start_shards};
-use net::watchdog::Watchdog;
+use net::process::watchdog::Watchdog;
 
 fn options() -> ShardOptions {
     ShardOptions { abort_on_panic: false, ..ShardOptions::default() }

@@ -16,8 +16,8 @@ mod frames;
 use counting::counted;
 use entries::{Entry, REQUESTS, RESPONSES};
 use frames::Random;
-use net::api;
 use net::wire::DecodeErrorKind::{BadNull, CountTooLarge, Truncated};
+use net::wire::apis;
 use net::wire::metadata::MetadataRequest;
 use net::wire::produce::ProduceRequest;
 use net::wire::{DecodeError, Reader, Records};
@@ -184,7 +184,7 @@ const UNSERVED: &[i16] = &[];
 #[test]
 fn messages_and_the_table_of_apis_are_of_one_mind() {
     for entry in REQUESTS.iter().chain(RESPONSES) {
-        let api = api::lookup(entry.key).or_else(|| api::lookup_private(entry.key));
+        let api = apis::lookup(entry.key).or_else(|| apis::lookup_private(entry.key));
         let Some(api) = api else {
             assert!(UNSERVED.contains(&entry.key), "{} belongs to no API", entry.name);
             continue;
@@ -195,7 +195,7 @@ fn messages_and_the_table_of_apis_are_of_one_mind() {
         assert_eq!(entry.flexible, api.flexible_min, "{name}");
     }
     let keys = |list: &[Entry]| list.iter().map(|entry| entry.key).collect::<Vec<_>>();
-    let tables = api::APIS.iter().chain(api::PRIVATE);
+    let tables = apis::APIS.iter().chain(apis::PRIVATE);
     let mut declared: Vec<i16> = tables.map(|api| api.key).collect();
     declared.extend(UNSERVED);
     declared.sort_unstable();

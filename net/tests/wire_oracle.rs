@@ -21,7 +21,7 @@ use entries::{CLIENT_ID, CORRELATION_ID, Entry, REQUESTS, RESPONSES};
 use frames::Random;
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message};
-use net::api;
+use net::wire::apis;
 use net::wire::{FRAME_LEN_BYTES, HeaderError, Reader, RequestHeader};
 
 /// Frames per message and version.
@@ -193,7 +193,7 @@ fn agree(entry: &Entry, version: i16, theirs: Pass, random: &mut Random) {
 /// Every request of Kafka's, with its response.
 fn public() -> impl Iterator<Item = (&'static Entry, &'static Entry)> {
     let pairs = REQUESTS.iter().zip(RESPONSES);
-    pairs.filter(|(request, _)| request.key < api::PRIVATE_KEY_MIN)
+    pairs.filter(|(request, _)| request.key < apis::PRIVATE_KEY_MIN)
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn headers_are_those_of_the_other_codec() {
             let (_, _) = (oracle.request)(body, version);
 
             let mut reader = Reader::new(&frame[FRAME_LEN_BYTES..]);
-            if let Some(api) = api::lookup(request.key) {
+            if let Some(api) = apis::lookup(request.key) {
                 assert_eq!(api.request_header_version(version), request_header, "{}", api.name);
                 let ours = RequestHeader::decode(&mut reader).expect("valid");
                 assert_eq!((ours.api.key, ours.version), (request.key, version));

@@ -52,6 +52,7 @@ pub(super) struct Inflate<'a> {
     left: u64,
 }
 
+#[allow(clippy::large_enum_variant)] // one at a time, on the stack
 enum Decoder<'a> {
     Gzip(flate2::bufread::MultiGzDecoder<&'a [u8]>),
     Snappy(Snappy<'a>),

@@ -9,27 +9,26 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator::cluster::{Broker, Endpoint};
+use coordinator::controller::Refusal;
 pub(crate) use coordinator::controller::is_internal;
-use coordinator::controller::{Refusal, Reply, Request};
 use coordinator::image::Image;
 use engine::env::Queue;
 use engine::ids::{PartitionIndex, TopicPartition};
-use engine::time::Instant;
 use engine::wait::Watch;
 
 use super::{
     alter_configs, api_versions, cluster, consumer_groups, create_topics, describe_configs,
-    describe_groups, describe_topics, elect_leaders, errors, features, find_coordinator,
-    group_offsets, groups, log_dirs, metadata, offsets, produce, producers, quorum, reassignments,
-    topics, transactions, txn_offsets,
+    describe_groups, describe_topics, elect_leaders, features, find_coordinator, group_offsets,
+    groups, log_dirs, metadata, offsets, producers, quorum, reassignments, topics, transactions,
+    txn_offsets,
 };
-use crate::ask::{Ask, Told};
+use crate::broker::errors;
+use crate::broker::partitions::Unavailable;
+use crate::broker::query::{Query, QueryResult};
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::partitions::Unavailable;
-use crate::shard::Shard;
 use crate::wire::{
     DecodeError, DecodeErrorKind, Encoded, ErrorCode, Message, Reader, RequestHeader,
     encode_response,
@@ -40,12 +39,8 @@ use crate::wire::{
 /// and what Kafka's own tools send for 100,000 topics has a tenth of this.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// Longest time that a client's request waits for anything, whatever it says. An answer that comes
-/// earlier than the client allows is one that it understands; it asks again.
-pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
-
 /// Whether much more than the question may be gathered before there is an answer. What is told from the
-/// picture of the cluster (Metadata, for example) is made in one go, and needs no room before.
+/// image of the cluster (Metadata, for example) is made in one go, and needs no room before.
 pub fn is_answered_at_length(key: i16) -> bool {
     matches!(key, 2 | 9 | 15 | 16 | 23 | 32 | 35 | 46 | 61 | 65 | 66 | 69)
 }
@@ -57,7 +52,7 @@ pub fn waits_for_others(key: i16) -> bool {
 
 /// What answering a request takes from its header, and from the connection that it came by.
 #[derive(Clone, Copy, Debug)]
-pub struct Header<'c> {
+pub struct RequestContext<'c> {
     /// In which version it asks, and is answered.
     pub version: i16,
     /// The client's number for it.
@@ -71,12 +66,12 @@ pub struct Header<'c> {
     pub peer: SocketAddr,
 }
 
-impl Header<'_> {
+impl RequestContext<'_> {
     /// Of a request that nobody sent, by the listener `here`.
     #[cfg(test)]
-    pub(super) fn of_test(version: i16) -> Header<'static> {
+    pub(super) fn of_test(version: i16) -> RequestContext<'static> {
         let peer = SocketAddr::from(([127, 0, 0, 1], 1));
-        Header { version, correlation_id: 0, listener: "here", client_id: None, peer }
+        RequestContext { version, correlation_id: 0, listener: "here", client_id: None, peer }
     }
 
     /// Encodes the answer.
@@ -95,53 +90,53 @@ pub async fn answer<E: NetEnv>(
 ) -> Result<Encoded, DecodeError> {
     let (key, version) = (header.api.key, header.version);
     let RequestHeader { correlation_id, client_id, .. } = *header;
-    let header = Header { version, correlation_id, listener, client_id, peer };
+    let context = RequestContext { version, correlation_id, listener, client_id, peer };
     match key {
-        2 => offsets::list_offsets(shard, header, body).await,
-        3 => metadata::metadata(shard, header, body).await,
-        8 => group_offsets::commit(shard, header, body).await,
-        9 => group_offsets::fetch(shard, header, body).await,
-        10 => find_coordinator::find_coordinator(shard, header, body).await,
-        11 => groups::join(shard, header, body).await,
-        12 => groups::heartbeat(shard, header, body).await,
-        13 => groups::leave(shard, header, body).await,
-        14 => groups::sync(shard, header, body).await,
-        15 => describe_groups::describe(shard, header, body).await,
-        16 => describe_groups::list(shard, header, body).await,
-        18 => api_versions::api_versions(shard, header, body),
-        19 => create_topics::create_topics(shard, header, body).await,
-        20 => topics::delete_topics(shard, header, body).await,
-        21 => offsets::delete_records(shard, header, body).await,
-        22 => producers::init_producer_id(shard, header, body).await,
-        24 => transactions::add_partitions(shard, header, body).await,
-        25 => transactions::add_offsets(shard, header, body).await,
-        26 => transactions::end(shard, header, body).await,
-        27 => transactions::write_markers(shard, header, body).await,
-        28 => txn_offsets::commit(shard, header, body).await,
-        23 => offsets::offset_for_leader_epoch(shard, header, body).await,
-        29 => cluster::describe_acls(header, body),
-        32 => describe_configs::describe_configs(shard, header, body).await,
-        33 => alter_configs::alter_configs(shard, header, body).await,
-        34 => log_dirs::alter_replica_log_dirs(shard, header, body).await,
-        35 => log_dirs::describe_log_dirs(shard, header, body).await,
-        37 => topics::create_partitions(shard, header, body).await,
-        42 => describe_groups::delete(shard, header, body).await,
-        43 => elect_leaders::elect_leaders(shard, header, body).await,
-        44 => alter_configs::incremental_alter_configs(shard, header, body).await,
-        45 => reassignments::alter(shard, header, body).await,
-        46 => reassignments::list(shard, header, body).await,
-        47 => group_offsets::delete(shard, header, body).await,
-        55 => quorum::describe_quorum(shard, header, body).await,
-        57 => features::update_features(shard, header, body).await,
-        60 => cluster::describe_cluster(shard, header, body),
-        61 => producers::describe_producers(shard, header, body).await,
-        64 => cluster::unregister_broker(shard, header, body).await,
-        65 => transactions::describe(shard, header, body).await,
-        66 => transactions::list(shard, header, body).await,
-        68 => consumer_groups::heartbeat(shard, header, body).await,
-        69 => consumer_groups::describe(shard, header, body).await,
-        74 => cluster::list_config_resources(shard, header, body),
-        75 => describe_topics::describe_topic_partitions(shard, header, body).await,
+        2 => offsets::list_offsets(shard, context, body).await,
+        3 => metadata::metadata(shard, context, body).await,
+        8 => group_offsets::commit(shard, context, body).await,
+        9 => group_offsets::fetch(shard, context, body).await,
+        10 => find_coordinator::find_coordinator(shard, context, body).await,
+        11 => groups::join(shard, context, body).await,
+        12 => groups::heartbeat(shard, context, body).await,
+        13 => groups::leave(shard, context, body).await,
+        14 => groups::sync(shard, context, body).await,
+        15 => describe_groups::describe(shard, context, body).await,
+        16 => describe_groups::list(shard, context, body).await,
+        18 => api_versions::api_versions(shard, context, body),
+        19 => create_topics::create_topics(shard, context, body).await,
+        20 => topics::delete_topics(shard, context, body).await,
+        21 => offsets::delete_records(shard, context, body).await,
+        22 => producers::init_producer_id(shard, context, body).await,
+        24 => transactions::add_partitions(shard, context, body).await,
+        25 => transactions::add_offsets(shard, context, body).await,
+        26 => transactions::end(shard, context, body).await,
+        27 => transactions::write_markers(shard, context, body).await,
+        28 => txn_offsets::commit(shard, context, body).await,
+        23 => offsets::offset_for_leader_epoch(shard, context, body).await,
+        29 => cluster::describe_acls(context, body),
+        32 => describe_configs::describe_configs(shard, context, body).await,
+        33 => alter_configs::alter_configs(shard, context, body).await,
+        34 => log_dirs::alter_replica_log_dirs(shard, context, body).await,
+        35 => log_dirs::describe_log_dirs(shard, context, body).await,
+        37 => topics::create_partitions(shard, context, body).await,
+        42 => describe_groups::delete(shard, context, body).await,
+        43 => elect_leaders::elect_leaders(shard, context, body).await,
+        44 => alter_configs::incremental_alter_configs(shard, context, body).await,
+        45 => reassignments::alter(shard, context, body).await,
+        46 => reassignments::list(shard, context, body).await,
+        47 => group_offsets::delete(shard, context, body).await,
+        55 => quorum::describe_quorum(shard, context, body).await,
+        57 => features::update_features(shard, context, body).await,
+        60 => cluster::describe_cluster(shard, context, body),
+        61 => producers::describe_producers(shard, context, body).await,
+        64 => cluster::unregister_broker(shard, context, body).await,
+        65 => transactions::describe(shard, context, body).await,
+        66 => transactions::list(shard, context, body).await,
+        68 => consumer_groups::heartbeat(shard, context, body).await,
+        69 => consumer_groups::describe(shard, context, body).await,
+        74 => cluster::list_config_resources(shard, context, body),
+        75 => describe_topics::describe_topic_partitions(shard, context, body).await,
         _ => Err(body.error(DecodeErrorKind::UnsupportedVersion)),
     }
 }
@@ -165,8 +160,8 @@ pub(super) fn led<E: NetEnv>(
 /// Looks at those partitions that there are; one answer for each, in the same order.
 pub(super) async fn survey<E: NetEnv>(
     shard: &Shard<E>,
-    asks: Vec<Result<Ask, Unavailable>>,
-) -> Vec<Result<Told, Unavailable>> {
+    asks: Vec<Result<Query, Unavailable>>,
+) -> Vec<Result<QueryResult, Unavailable>> {
     let refused: Vec<_> = asks.iter().map(|ask| ask.as_ref().err().cloned()).collect();
     let mut told = shard.ask(asks.into_iter().flatten().collect()).await.into_iter();
     let each = refused.into_iter().map(|refused| match refused {
@@ -179,7 +174,10 @@ pub(super) async fn survey<E: NetEnv>(
 /// Has partitions do something. That is carried out to its end even when nobody waits for it any
 /// more: half a deletion, or a log that is half open, would be in everyone's way. `None`: the
 /// process is stopping.
-pub(super) async fn carry_out<E: NetEnv>(shard: &Shard<E>, asks: Vec<Ask>) -> Option<Vec<Told>> {
+pub(super) async fn carry_out<E: NetEnv>(
+    shard: &Shard<E>,
+    asks: Vec<Query>,
+) -> Option<Vec<QueryResult>> {
     let told = Rc::new(Cell::new(None));
     let done = Watch::new(0);
     let (asking, tell, finish) = (shard.clone(), told.clone(), done.clone());
@@ -189,32 +187,6 @@ pub(super) async fn carry_out<E: NetEnv>(shard: &Shard<E>, asks: Vec<Ask>) -> Op
     });
     done.reach(1).await.ok()?;
     told.take()
-}
-
-/// Why the controller gave no answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoReply {
-    /// Not within the time that the client gave. What it asked for may happen yet.
-    #[error("the request timed out")]
-    TimedOut,
-    /// The process is stopping.
-    #[error("the broker is stopping")]
-    Stopping,
-}
-
-/// Asks the controller, and waits for at most `timeout_ms`. When it has answered, every shard
-/// knows what it decided.
-pub(crate) async fn decide<E: NetEnv>(
-    shard: &Shard<E>,
-    request: Request,
-    timeout_ms: i32,
-) -> Result<Reply, NoReply> {
-    let deadline = deadline(shard, timeout_ms);
-    match produce::in_time(shard, Some(deadline), shard.control(request)).await {
-        Some(Some(reply)) => Ok(reply),
-        Some(None) => Err(NoReply::Stopping),
-        None => Err(NoReply::TimedOut),
-    }
 }
 
 /// What a request costs that names topics again and again where it itself names them once.
@@ -239,26 +211,6 @@ pub(super) fn outcome(decided: Result<(), Refusal>) -> (ErrorCode, Option<Cow<'s
         Ok(()) => (ErrorCode::None, None),
         Err(Refusal { why, message }) => (errors::of_refusal(why), Some(Cow::Owned(message))),
     }
-}
-
-/// Least time that a request has, whatever the client says. A client that gives none would be told
-/// "timed out" of what is done a moment later.
-const WAIT_MIN: Duration = Duration::from_secs(1);
-
-/// The end of the time that a client gave.
-pub(super) fn deadline<E: NetEnv>(shard: &Shard<E>, timeout_ms: i32) -> Instant {
-    shard.env().now().after(wait(timeout_ms))
-}
-
-/// How long a client that gave so much time waits for what is done at its wish: [`WAIT_MIN`] at
-/// least.
-pub(super) fn wait(timeout_ms: i32) -> Duration {
-    patience(timeout_ms).max(WAIT_MIN)
-}
-
-/// How long a client that gave so much time waits: [`WAIT_MAX`] at most.
-pub(super) fn patience(timeout_ms: i32) -> Duration {
-    Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(WAIT_MAX)
 }
 
 /// How clients of `listener` reach a broker.

@@ -12,11 +12,12 @@ use coordinator::controller::{Change, ConfigChange, Edit, Refusal, Reply, Reques
 use engine::config::Kind;
 use engine::ids::BrokerId;
 
-use super::admin::{self, Header};
-use super::errors;
+use super::admin::RequestContext;
+use crate::broker::deadline;
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::config::dynamic;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::alter_configs::{
     APPEND, AlterConfigsRequest, AlterConfigsResponse, ChangedEntry, DELETE,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, Outcome, SET, SUBTRACT,
@@ -43,10 +44,10 @@ struct Wanted<'a> {
 /// Answers AlterConfigs: what is not named goes back to its default.
 pub async fn alter_configs<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = AlterConfigsRequest::decode(&mut body, header.version)?;
+    let request = AlterConfigsRequest::decode(&mut body, context.version)?;
     let wanted = request.resources.iter().map(|resource| {
         let entries = resource.configs.iter();
         let overrides =
@@ -58,23 +59,23 @@ pub async fn alter_configs<E: NetEnv>(
         }
     });
     let responses = alter(shard, wanted.collect(), request.validate_only).await.into();
-    Ok(header.encode(&AlterConfigsResponse { responses, ..Default::default() }))
+    Ok(context.encode(&AlterConfigsResponse { responses, ..Default::default() }))
 }
 
 /// Answers IncrementalAlterConfigs: what is not named stays.
 pub async fn incremental_alter_configs<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = IncrementalAlterConfigsRequest::decode(&mut body, header.version)?;
+    let request = IncrementalAlterConfigsRequest::decode(&mut body, context.version)?;
     let wanted = request.resources.iter().map(|resource| Wanted {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name,
         change: resource.configs.iter().map(edit).collect::<Result<_, _>>().map(Change::Edit),
     });
     let responses = alter(shard, wanted.collect(), request.validate_only).await.into();
-    Ok(header.encode(&IncrementalAlterConfigsResponse { responses, ..Default::default() }))
+    Ok(context.encode(&IncrementalAlterConfigsResponse { responses, ..Default::default() }))
 }
 
 fn edit(entry: ChangedEntry<'_>) -> Result<(String, Edit), Refused> {
@@ -152,7 +153,7 @@ async fn decide<E: NetEnv>(
     if count == 0 {
         return Vec::new();
     }
-    match admin::decide(shard, request, DECISION_WAIT_MS).await {
+    match deadline::decide(shard, request, DECISION_WAIT_MS).await {
         Ok(Reply::AlteredConfigs(outcomes)) => outcomes
             .into_iter()
             .map(|(_, outcome)| {

@@ -6,12 +6,13 @@ use std::sync::LazyLock;
 use coordinator::cluster::features::FEATURES;
 use coordinator::image::Image;
 
-use super::{API_VERSIONS, APIS, admin::Header};
+use super::admin::RequestContext;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeature, SupportedFeature,
 };
+use crate::wire::apis::{API_VERSIONS, APIS};
 use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
 /// What is told: the table, as the message has it.
@@ -28,24 +29,24 @@ static TOLD: LazyLock<Vec<ApiVersion>> = LazyLock::new(|| {
 /// can read which ones are (KIP-511); its body is not read.
 pub fn api_versions<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let api = super::lookup(API_VERSIONS).expect("it is in the table");
-    if !api.accepts(header.version) {
+    let api = crate::wire::apis::lookup(API_VERSIONS).expect("it is in the table");
+    if !api.accepts(context.version) {
         let error_code = ErrorCode::UnsupportedVersion;
-        return Ok(Header { version: 0, ..header }.encode(&response(error_code)));
+        return Ok(RequestContext { version: 0, ..context }.encode(&response(error_code)));
     }
-    let request = ApiVersionsRequest::decode(&mut body, header.version)?;
+    let request = ApiVersionsRequest::decode(&mut body, context.version)?;
     let image = shard.image();
     let here = Here {
         cluster_id: image.cluster_id().map(|id| id.as_str()),
         node_id: shard.options().me.0,
     };
-    let told = response(check(&request, header.version, here));
+    let told = response(check(&request, context.version, here));
     match told.error_code {
-        ErrorCode::None => Ok(header.encode(&with_features(told, header.version, &image))),
-        _ => Ok(header.encode(&told)),
+        ErrorCode::None => Ok(context.encode(&with_features(told, context.version, &image))),
+        _ => Ok(context.encode(&told)),
     }
 }
 
@@ -70,7 +71,7 @@ fn with_features<'i>(
     });
     ApiVersionsResponse {
         supported_features: supported.collect(),
-        // Offset of the last record that the picture shows; -1 where there is none.
+        // Offset of the last record that the image shows; -1 where there is none.
         finalized_features_epoch: image.offset().to_wire() - 1,
         finalized_features: finalized.collect(),
         ..response

@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use coordinator::controller::{Reply, Request};
 use engine::ids::BrokerId;
 
-use super::admin::{self, Header};
-use super::errors;
+use super::admin::{self, RequestContext};
+use crate::broker::deadline;
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 use crate::wire::describe_cluster::{
     BROKERS, Broker, CONTROLLERS, DescribeClusterRequest, DescribeClusterResponse,
@@ -27,12 +28,12 @@ use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 /// Answers DescribeCluster.
 pub fn describe_cluster<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DescribeClusterRequest::decode(&mut body, header.version)?;
+    let request = DescribeClusterRequest::decode(&mut body, context.version)?;
     if let Some((error_code, message)) = of_endpoint_type(request.endpoint_type) {
-        return Ok(header.encode(&DescribeClusterResponse {
+        return Ok(context.encode(&DescribeClusterResponse {
             error_code,
             error_message: Some(Cow::Owned(message)),
             ..Default::default()
@@ -41,7 +42,7 @@ pub fn describe_cluster<E: NetEnv>(
     let image = shard.image();
     let told = image.brokers().filter(|broker| request.include_fenced_brokers || !broker.fenced);
     let brokers = told.filter_map(|broker| {
-        let endpoint = admin::endpoint(broker, header.listener)?;
+        let endpoint = admin::endpoint(broker, context.listener)?;
         Some(Broker {
             broker_id: broker.id.0,
             host: Cow::Borrowed(&endpoint.host),
@@ -50,10 +51,10 @@ pub fn describe_cluster<E: NetEnv>(
             is_fenced: broker.fenced,
         })
     });
-    Ok(header.encode(&DescribeClusterResponse {
+    Ok(context.encode(&DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: Cow::Borrowed(image.cluster_id().map_or("", |id| id.as_str())),
-        controller_id: admin::controller_id(&image, header.listener),
+        controller_id: admin::controller_id(&image, context.listener),
         brokers: brokers.collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => admin::CLUSTER_OPERATIONS,
@@ -65,9 +66,12 @@ pub fn describe_cluster<E: NetEnv>(
 
 /// Answers DescribeAcls as Kafka does without an authorizer, so that tools which copy permissions
 /// (MirrorMaker 2) know that there are none.
-pub fn describe_acls(header: Header<'_>, mut body: Reader<'_>) -> Result<Encoded, DecodeError> {
-    DescribeAclsRequest::decode(&mut body, header.version)?;
-    Ok(header.encode(&DescribeAclsResponse {
+pub fn describe_acls(
+    context: RequestContext<'_>,
+    mut body: Reader<'_>,
+) -> Result<Encoded, DecodeError> {
+    DescribeAclsRequest::decode(&mut body, context.version)?;
+    Ok(context.encode(&DescribeAclsResponse {
         error_code: ErrorCode::SecurityDisabled,
         error_message: Some(Cow::Borrowed("No Authorizer is configured.")),
         ..Default::default()
@@ -81,18 +85,19 @@ const DECISION_WAIT_MS: i32 = 60_000;
 /// when it registers again.
 pub async fn unregister_broker<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = UnregisterBrokerRequest::decode(&mut body, header.version)?;
+    let request = UnregisterBrokerRequest::decode(&mut body, context.version)?;
     let decision = Request::UnregisterBroker { broker: BrokerId(request.broker_id) };
-    let (error_code, error_message) = match admin::decide(shard, decision, DECISION_WAIT_MS).await {
-        Ok(Reply::UnregisteredBroker(decided)) => admin::outcome(decided),
-        Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(why) => (errors::of_no_reply(why), Some(Cow::Owned(why.to_string()))),
-    };
+    let (error_code, error_message) =
+        match deadline::decide(shard, decision, DECISION_WAIT_MS).await {
+            Ok(Reply::UnregisteredBroker(decided)) => admin::outcome(decided),
+            Ok(_) => unreachable!("a reply is of its request's kind"),
+            Err(why) => (errors::of_no_reply(why), Some(Cow::Owned(why.to_string()))),
+        };
     let response = UnregisterBrokerResponse { error_code, error_message, ..Default::default() };
-    Ok(header.encode(&response))
+    Ok(context.encode(&response))
 }
 
 /// What is wrong with the kind of endpoints that is asked for: only brokers listen here.
@@ -123,20 +128,20 @@ const RESOURCES: [i8; 5] = [
 /// Answers ListConfigResources.
 pub fn list_config_resources<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = ListConfigResourcesRequest::decode(&mut body, header.version)?;
+    let request = ListConfigResourcesRequest::decode(&mut body, context.version)?;
     let asked = request.resource_types;
     if asked.iter().any(|kind| !RESOURCES.contains(&kind)) {
-        return Ok(header.encode(&ListConfigResourcesResponse {
+        return Ok(context.encode(&ListConfigResourcesResponse {
             error_code: ErrorCode::UnsupportedVersion,
             ..Default::default()
         }));
     }
     // Version 0 lists client metrics only, of which there are none.
     let listed =
-        |kind| header.version > 0 && (asked.is_empty() || asked.iter().any(|asked| asked == kind));
+        |kind| context.version > 0 && (asked.is_empty() || asked.iter().any(|asked| asked == kind));
     let image = shard.image();
     let mut resources = Vec::new();
     if listed(RESOURCE_TOPIC) {
@@ -159,5 +164,5 @@ pub fn list_config_resources<E: NetEnv>(
         }));
     }
     let config_resources = Array::from(resources);
-    Ok(header.encode(&ListConfigResourcesResponse { config_resources, ..Default::default() }))
+    Ok(context.encode(&ListConfigResourcesResponse { config_resources, ..Default::default() }))
 }

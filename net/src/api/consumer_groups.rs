@@ -12,14 +12,14 @@ use coordinator::group::request::{ConsumerHeartbeat, GroupFault, Reply, Request}
 use coordinator::image::Image;
 use engine::ids::PartitionIndex;
 
-use super::admin::Header;
+use super::admin::RequestContext;
 use super::describe_groups::{ANSWER_BYTES_MAX, by_home, named, operations};
-use super::errors::{of_consumer, of_group};
 use super::groups::{ENTRIES_MAX, host, view};
+use crate::broker::errors::{of_consumer, of_group};
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition};
 use crate::hosted::patterns;
-use crate::shard::Shard;
 use crate::wire::consumer_group_describe as describe;
 use crate::wire::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup, Member,
@@ -48,10 +48,10 @@ const SEARCHES_MAX: usize = 5;
 /// Answers ConsumerGroupHeartbeat.
 pub async fn heartbeat<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = ConsumerGroupHeartbeatRequest::decode(&mut body, header.version)?;
+    let request = ConsumerGroupHeartbeatRequest::decode(&mut body, context.version)?;
     let names = request.subscribed_topic_names.as_ref().map_or(0, |names| names.len());
     let owned = request.topic_partitions.iter().flat_map(|topics| topics.iter());
     let owned: usize = owned.map(|topic| topic.partitions.len() + 1).sum();
@@ -64,20 +64,20 @@ pub async fn heartbeat<E: NetEnv>(
         ..Default::default()
     };
     if !is_on(shard, &shard.image()) {
-        return Ok(header.encode(&failed(ErrorCode::UnsupportedVersion, None)));
+        return Ok(context.encode(&failed(ErrorCode::UnsupportedVersion, None)));
     }
     // From version 1 on the member chooses its id itself (KIP-1082).
-    if header.version >= 1 && request.member_id.is_empty() {
+    if context.version >= 1 && request.member_id.is_empty() {
         let message = Some("MemberId can't be empty.".to_owned());
-        return Ok(header.encode(&failed(ErrorCode::InvalidRequest, message)));
+        return Ok(context.encode(&failed(ErrorCode::InvalidRequest, message)));
     }
     if request.subscribed_topic_names.iter().flat_map(|names| names.iter()).any(str::is_empty) {
         let message = Some("A topic that is subscribed to has no name.".to_owned());
-        return Ok(header.encode(&failed(ErrorCode::InvalidRequest, message)));
+        return Ok(context.encode(&failed(ErrorCode::InvalidRequest, message)));
     }
     let (mut topics, mut searches) = (view(shard), 0);
     let answer = loop {
-        let (group, beat) = (request.group_id.to_owned(), beat(&header, &request));
+        let (group, beat) = (request.group_id.to_owned(), beat(&context, &request));
         let asked = Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat { group, beat, topics }));
         match ask(shard, request.group_id, asked).await {
             Ok(Reply::ConsumerHeartbeat(Err(Fault::PatternUnknown))) if searches < SEARCHES_MAX => {
@@ -105,10 +105,10 @@ pub async fn heartbeat<E: NetEnv>(
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(code) => failed(code, None),
     };
-    Ok(header.encode(&answer))
+    Ok(context.encode(&answer))
 }
 
-fn beat(header: &Header<'_>, request: &ConsumerGroupHeartbeatRequest<'_>) -> Heartbeat {
+fn beat(context: &RequestContext<'_>, request: &ConsumerGroupHeartbeatRequest<'_>) -> Heartbeat {
     let rebalance_ms = request.rebalance_timeout_ms;
     let partitions = |topics: &_| -> Partitions {
         let topics: &crate::wire::Array<'_, heartbeat::TopicPartitions<'_>> = topics;
@@ -130,8 +130,8 @@ fn beat(header: &Header<'_>, request: &ConsumerGroupHeartbeatRequest<'_>) -> Hea
         pattern: request.subscribed_topic_regex.map(str::to_owned),
         assignor: request.server_assignor.map(str::to_owned),
         owned: request.topic_partitions.as_ref().map(partitions),
-        client_id: header.client_id.unwrap_or_default().to_owned(),
-        client_host: host(header),
+        client_id: context.client_id.unwrap_or_default().to_owned(),
+        client_host: host(context),
     }
 }
 
@@ -145,10 +145,10 @@ fn told_topic(
 /// Answers ConsumerGroupDescribe.
 pub async fn describe<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = ConsumerGroupDescribeRequest::decode(&mut body, header.version)?;
+    let request = ConsumerGroupDescribeRequest::decode(&mut body, context.version)?;
     if request.group_ids.len() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
@@ -201,7 +201,7 @@ pub async fn describe<E: NetEnv>(
         }
     }
     let response = ConsumerGroupDescribeResponse { groups: told.into(), ..Default::default() };
-    Ok(header.encode(&response))
+    Ok(context.encode(&response))
 }
 
 fn told_group(

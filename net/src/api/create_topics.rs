@@ -7,10 +7,12 @@ use coordinator::cluster::Topic;
 use coordinator::controller::{Assignment, NewTopic, Refusal, Reply, Request};
 use engine::ids::{BrokerId, PartitionIndex};
 
-use super::admin::{self, Header, NoReply};
-use super::{describe_configs, errors};
+use super::admin::RequestContext;
+use super::describe_configs;
+use crate::broker::deadline::{self, NoReply};
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestTopic, ResponseConfig, ResponseTopic,
 };
@@ -19,20 +21,20 @@ use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 /// Answers CreateTopics. When it says that a topic was created, every shard knows the topic.
 pub async fn create_topics<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = CreateTopicsRequest::decode(&mut body, header.version)?;
+    let request = CreateTopicsRequest::decode(&mut body, context.version)?;
     let decision = Request::CreateTopics {
         topics: request.topics.iter().map(new_topic).collect(),
         validate_only: request.validate_only,
     };
-    let topics = match admin::decide(shard, decision, request.timeout_ms).await {
+    let topics = match deadline::decide(shard, decision, request.timeout_ms).await {
         Ok(Reply::CreatedTopics(created)) => {
             let mut topics = Vec::with_capacity(created.len());
             for (name, outcome) in created {
                 topics.push(match outcome {
-                    Ok(created) => described(shard, header, &created.topic),
+                    Ok(created) => described(shard, context, &created.topic),
                     Err(refusal) => refused(name, refusal),
                 });
                 shard.env().turn().await;
@@ -42,7 +44,7 @@ pub async fn create_topics<E: NetEnv>(
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(why) => request.topics.iter().map(|topic| unanswered(topic.name, why)).collect(),
     };
-    Ok(header.encode(&CreateTopicsResponse { topics: topics.into(), ..Default::default() }))
+    Ok(context.encode(&CreateTopicsResponse { topics: topics.into(), ..Default::default() }))
 }
 
 fn new_topic(topic: RequestTopic<'_>) -> NewTopic {
@@ -64,11 +66,11 @@ fn new_topic(topic: RequestTopic<'_>) -> NewTopic {
 
 fn described<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     topic: &Arc<Topic>,
 ) -> ResponseTopic<'static> {
     // Before version 5 there is no room for it.
-    let configs = if header.version < 5 { Vec::new() } else { configs(shard, topic) };
+    let configs = if context.version < 5 { Vec::new() } else { configs(shard, topic) };
     ResponseTopic {
         name: Cow::Owned(topic.name.to_string()),
         topic_id: topic.id,

@@ -12,13 +12,13 @@ use coordinator::controller::check_topic_name;
 use coordinator::group::consumer::times::{self, Own};
 use engine::config::{Kind, SETTINGS, Setting, Valid};
 
-use super::admin::Header;
-use super::errors;
+use super::admin::RequestContext;
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::config::dynamic::{self, Dynamic};
+use crate::config::topic as topic_config;
 use crate::config::{Shown, Source, log, settings};
 use crate::env::NetEnv;
-use crate::shard::Shard;
-use crate::topic_config;
 use crate::wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, Entry, RESOURCE_BROKER, RESOURCE_GROUP,
     RESOURCE_TOPIC, RequestResource, ResponseResource, SOURCE_DEFAULT, SOURCE_DYNAMIC_BROKER,
@@ -46,7 +46,7 @@ pub struct Origin {
 
 /// A setting as it is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct QueryResult {
     /// Its name.
     pub name: &'static str,
     /// Its value; `None`: nothing.
@@ -61,7 +61,7 @@ pub struct Told {
     pub read_only: bool,
 }
 
-impl Told {
+impl QueryResult {
     /// Where its value comes from: `SOURCE_…`.
     pub fn source(&self) -> i8 {
         self.origins.first().map_or(SOURCE_DEFAULT, |origin| origin.source)
@@ -69,7 +69,7 @@ impl Told {
 }
 
 /// All settings of a topic, in the order of their names.
-pub fn of_topic<E: NetEnv>(shard: &Shard<E>, topic: &Topic) -> impl Iterator<Item = Told> {
+pub fn of_topic<E: NetEnv>(shard: &Shard<E>, topic: &Topic) -> impl Iterator<Item = QueryResult> {
     let overrides = topic_config::overrides(topic);
     let (shown, dynamic) = (&shard.options().settings, shard.dynamic());
     SETTINGS.iter().map(move |setting| {
@@ -87,7 +87,7 @@ fn told(
     own: Option<String>,
     dynamic: &Dynamic,
     shown: &[Shown],
-) -> Told {
+) -> QueryResult {
     let inherited = dynamic.log.text(setting.name).unwrap_or_else(|| setting.default.to_owned());
     let mut origins = Vec::new();
     if let Some(value) = own.clone() {
@@ -110,7 +110,7 @@ fn told(
         value: Some(setting.default.to_owned()),
         source: SOURCE_DEFAULT,
     }));
-    Told {
+    QueryResult {
         name: setting.name,
         value: Some(own.unwrap_or(inherited)),
         origins,
@@ -134,7 +134,7 @@ fn given(dynamic: &Dynamic, name: &'static str) -> impl Iterator<Item = Origin> 
 
 /// All settings of a group, which need not be there: as they were set, even if this broker's bounds
 /// are narrower by now (Kafka's `ConfigHelper.createGroupConfigEntry`).
-pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<Told> {
+pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<QueryResult> {
     let options = shard.options();
     let image = shard.image();
     let overrides = image.group_overrides(group);
@@ -156,7 +156,7 @@ pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<Told> {
             value: Some(setting.default.to_owned()),
             source: SOURCE_DEFAULT,
         };
-        Told {
+        QueryResult {
             name: setting.name,
             value,
             origins: own.into_iter().chain(given).chain([default]).collect(),
@@ -169,7 +169,7 @@ pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<Told> {
 }
 
 /// All settings of this broker, and what it was given beside them while it runs.
-fn of_this_broker<E: NetEnv>(shard: &Shard<E>) -> Vec<Told> {
+fn of_this_broker<E: NetEnv>(shard: &Shard<E>) -> Vec<QueryResult> {
     let (settings, dynamic) = (&shard.options().settings, shard.dynamic());
     let is_new = |name: &&String| !settings.iter().any(|shown| shown.name == **name);
     let names: BTreeSet<&String> =
@@ -179,10 +179,10 @@ fn of_this_broker<E: NetEnv>(shard: &Shard<E>) -> Vec<Told> {
 }
 
 /// A setting that only a running broker is given.
-fn only_dynamic(dynamic: &Dynamic, name: &str) -> Option<Told> {
+fn only_dynamic(dynamic: &Dynamic, name: &str) -> Option<QueryResult> {
     let row = dynamic::row(name)?;
     let origins: Vec<Origin> = given(dynamic, row.name).collect();
-    Some(Told {
+    Some(QueryResult {
         name: row.name,
         value: origins.first()?.value.clone(),
         origins,
@@ -193,7 +193,7 @@ fn only_dynamic(dynamic: &Dynamic, name: &str) -> Option<Told> {
 }
 
 /// What all brokers were given while they run.
-fn of_all_brokers<E: NetEnv>(shard: &Shard<E>) -> Vec<Told> {
+fn of_all_brokers<E: NetEnv>(shard: &Shard<E>) -> Vec<QueryResult> {
     let (settings, dynamic) = (&shard.options().settings, shard.dynamic());
     let all = Dynamic { own: Overrides::new(), ..Dynamic::clone(&dynamic) };
     let each = all.all.keys().filter_map(|name| {
@@ -209,7 +209,7 @@ fn of_all_brokers<E: NetEnv>(shard: &Shard<E>) -> Vec<Told> {
 }
 
 /// One setting of the broker (Kafka's `ConfigHelper.createBrokerConfigEntry`).
-fn of_broker(shown: &Shown, dynamic: &Dynamic) -> Told {
+fn of_broker(shown: &Shown, dynamic: &Dynamic) -> QueryResult {
     let mut origins: Vec<Origin> = given(dynamic, shown.name).collect();
     let value = origins.first().map_or_else(|| shown.value.clone(), |first| first.value.clone());
     if shown.source != Source::Default {
@@ -230,7 +230,7 @@ fn of_broker(shown: &Shown, dynamic: &Dynamic) -> Told {
         value: Some(text.to_owned()),
         source: SOURCE_DEFAULT,
     }));
-    Told {
+    QueryResult {
         name: shown.name,
         value,
         origins,
@@ -243,10 +243,10 @@ fn of_broker(shown: &Shown, dynamic: &Dynamic) -> Told {
 /// Answers DescribeConfigs.
 pub async fn describe_configs<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DescribeConfigsRequest::decode(&mut body, header.version)?;
+    let request = DescribeConfigsRequest::decode(&mut body, context.version)?;
     let _turn = match request.resources.len() > RESOURCES_BESIDE_MAX {
         true => Some(shard.0.describing.take().await),
         false => None,
@@ -284,13 +284,13 @@ pub async fn describe_configs<E: NetEnv>(
         shard.env().turn().await;
     }
     let results = results.into();
-    Ok(header.encode(&DescribeConfigsResponse { results, ..Default::default() }))
+    Ok(context.encode(&DescribeConfigsResponse { results, ..Default::default() }))
 }
 
 fn find<E: NetEnv>(
     shard: &Shard<E>,
     resource: &RequestResource<'_>,
-) -> Result<Vec<Told>, (ErrorCode, String)> {
+) -> Result<Vec<QueryResult>, (ErrorCode, String)> {
     let name = resource.resource_name;
     let invalid = |message| Err((ErrorCode::InvalidRequest, message));
     match resource.resource_type {
@@ -325,7 +325,7 @@ fn wanted<'a>(resource: &RequestResource<'a>) -> Option<BTreeSet<&'a str>> {
     keys.map(|keys| keys.iter().collect())
 }
 
-fn entry(told: Told, request: &DescribeConfigsRequest<'_>) -> Entry<'static> {
+fn entry(told: QueryResult, request: &DescribeConfigsRequest<'_>) -> Entry<'static> {
     let config_source = told.source();
     let origins = if request.include_synonyms { told.origins } else { Vec::new() };
     let synonyms = origins.into_iter().map(|origin| Synonym {

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use coordinator::group::request::{Described, GroupFault, List, Listed, Reply, Request};
 use engine::ids::{PartitionIndex, TopicPartition};
 
-use super::admin::Header;
-use super::errors::of_group;
+use super::admin::RequestContext;
 use super::groups::ENTRIES_MAX;
+use crate::broker::errors::of_group;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::hosted::groups::{OFFSETS_TOPIC, ask_partition, home};
-use crate::shard::Shard;
+use crate::hosted::groups::{OFFSETS_TOPIC, ask_partition, locate};
 use crate::wire::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 use crate::wire::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
@@ -43,7 +43,7 @@ pub(super) fn by_home<E: NetEnv>(
 ) -> (BTreeMap<TopicPartition, Vec<usize>>, Vec<usize>) {
     let (mut here, mut elsewhere) = (BTreeMap::<_, Vec<usize>>::new(), Vec::new());
     for (at, group) in groups.iter().enumerate() {
-        match home(shard, group).filter(|home| home.leader == Some(shard.options().me)) {
+        match locate(shard, group).filter(|home| home.leader == Some(shard.options().me)) {
             Some(home) => here.entry(home.partition).or_default().push(at),
             None => elsewhere.push(at),
         }
@@ -63,10 +63,10 @@ pub(super) fn operations(are_asked_for: bool) -> i32 {
 /// Answers DescribeGroups.
 pub async fn describe<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DescribeGroupsRequest::decode(&mut body, header.version)?;
+    let request = DescribeGroupsRequest::decode(&mut body, context.version)?;
     if request.groups.len() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
@@ -91,14 +91,14 @@ pub async fn describe<E: NetEnv>(
             Ok(Reply::Described(all)) => {
                 left = left.saturating_sub(all.iter().map(Described::size).sum());
                 for (at, described) in places.into_iter().zip(all) {
-                    told[at] = told_group(header.version, described, operations);
+                    told[at] = told_group(context.version, described, operations);
                 }
             }
             Ok(_) => unreachable!("a reply is of its request's kind"),
             Err(code) => places.into_iter().for_each(|at| told[at] = failed(at, code)),
         }
     }
-    Ok(header.encode(&DescribeGroupsResponse { groups: told.into(), ..Default::default() }))
+    Ok(context.encode(&DescribeGroupsResponse { groups: told.into(), ..Default::default() }))
 }
 
 fn told_group(version: i16, group: Described, operations: i32) -> DescribedGroup<'static> {
@@ -133,10 +133,10 @@ fn told_group(version: i16, group: Described, operations: i32) -> DescribedGroup
 /// Answers ListGroups: all groups of all partitions of the topic that this broker leads.
 pub async fn list<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = ListGroupsRequest::decode(&mut body, header.version)?;
+    let request = ListGroupsRequest::decode(&mut body, context.version)?;
     if request.states_filter.len().max(request.types_filter.len()) > FILTERS_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
@@ -156,7 +156,7 @@ pub async fn list<E: NetEnv>(
         let id = TopicPartition { topic: topic.id, partition: index };
         if left == 0 {
             let error_code = ErrorCode::MessageTooLarge;
-            return Ok(header.encode(&ListGroupsResponse { error_code, ..Default::default() }));
+            return Ok(context.encode(&ListGroupsResponse { error_code, ..Default::default() }));
         }
         match ask_partition(shard, id, Request::List(wanted.clone())).await {
             Ok(Reply::Listed(some)) => {
@@ -167,7 +167,7 @@ pub async fn list<E: NetEnv>(
             // Another broker tells of it by now.
             Err(ErrorCode::NotCoordinator) => {}
             Err(error_code) => {
-                return Ok(header.encode(&ListGroupsResponse { error_code, ..Default::default() }));
+                return Ok(context.encode(&ListGroupsResponse { error_code, ..Default::default() }));
             }
         }
     }
@@ -177,16 +177,16 @@ pub async fn list<E: NetEnv>(
         group_state: Cow::Borrowed(group.state),
         group_type: Cow::Borrowed(group.group_type),
     });
-    Ok(header.encode(&ListGroupsResponse { groups: groups.collect(), ..Default::default() }))
+    Ok(context.encode(&ListGroupsResponse { groups: groups.collect(), ..Default::default() }))
 }
 
 /// Answers DeleteGroups.
 pub async fn delete<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DeleteGroupsRequest::decode(&mut body, header.version)?;
+    let request = DeleteGroupsRequest::decode(&mut body, context.version)?;
     if request.groups_names.len() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
@@ -215,5 +215,5 @@ pub async fn delete<E: NetEnv>(
         error_code,
         error_message: None,
     });
-    Ok(header.encode(&DeleteGroupsResponse { results: results.collect(), ..Default::default() }))
+    Ok(context.encode(&DeleteGroupsResponse { results: results.collect(), ..Default::default() }))
 }

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use coordinator::cluster::Topic;
 use coordinator::image::Image;
 
-use super::admin::{self, Header};
+use super::admin::{self, RequestContext};
 use super::metadata::{self, Placed};
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, ResponseCursor,
     ResponsePartition, ResponseTopic,
@@ -20,10 +20,10 @@ use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 /// Answers DescribeTopicPartitions (Kafka's `DescribeTopicPartitionsRequestHandler`).
 pub async fn describe_topic_partitions<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DescribeTopicPartitionsRequest::decode(&mut body, header.version)?;
+    let request = DescribeTopicPartitionsRequest::decode(&mut body, context.version)?;
     let cursor = request.cursor.as_ref().map(|at| (at.topic_name, at.partition_index));
     let (from, _) = cursor.unwrap_or_default();
     let named: BTreeSet<&str> =
@@ -31,12 +31,12 @@ pub async fn describe_topic_partitions<E: NetEnv>(
     let all = request.topics.is_empty();
     let astray = |(topic, partition)| partition < 0 || (!all && !named.contains(topic));
     if cursor.is_some_and(astray) {
-        return Ok(header.encode(&refused(&request)));
+        return Ok(context.encode(&refused(&request)));
     }
     let image = shard.image();
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let left = limit.min(shard.options().broker.describe_partitions_max).max(1);
-    let mut page = Page { image: &image, header, cursor, left, topics: Vec::new(), next: None };
+    let mut page = Page { image: &image, context, cursor, left, topics: Vec::new(), next: None };
     if all {
         for topic in image.cluster().topics_from(from) {
             if !page.push(&topic.name, Some(topic)) {
@@ -58,7 +58,7 @@ pub async fn describe_topic_partitions<E: NetEnv>(
         partition_index,
     });
     let topics = topics.into();
-    Ok(header.encode(&DescribeTopicPartitionsResponse {
+    Ok(context.encode(&DescribeTopicPartitionsResponse {
         topics,
         next_cursor,
         ..Default::default()
@@ -79,7 +79,7 @@ fn refused<'a>(
 /// A page that is being filled.
 struct Page<'i, 'c> {
     image: &'i Image,
-    header: Header<'c>,
+    context: RequestContext<'c>,
     /// Where it begins.
     cursor: Option<(&'i str, i32)>,
     /// How many partitions still fit.
@@ -130,7 +130,7 @@ impl<'i> Page<'i, '_> {
         count: usize,
     ) -> Array<'i, ResponsePartition<'i>> {
         let each = topic.partitions().skip(first).take(count).map(|(index, partition)| {
-            let placed = Placed::of(self.image, self.header, partition);
+            let placed = Placed::of(self.image, self.context, partition);
             ResponsePartition {
                 // Kafka names no reason here: that there is no leader says enough.
                 error_code: ErrorCode::None,
@@ -176,9 +176,9 @@ mod tests {
             partitions: vec![small, lost],
             overrides: BTreeMap::new(),
         };
-        let header = Header::of_test(0);
+        let context = RequestContext::of_test(0);
         let (image, topics) = (Image::empty(), Vec::new());
-        let page = Page { image: &image, header, cursor: None, left: 9, topics, next: None };
+        let page = Page { image: &image, context, cursor: None, left: 9, topics, next: None };
         let list = |of: Option<Array<'_, i32>>| of.expect("it is known").iter().collect::<Vec<_>>();
         let partitions = page.partitions(&topic, 0, 2);
         let each = partitions.iter().map(|partition| {

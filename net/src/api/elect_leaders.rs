@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use coordinator::controller::{ElectionKind, Refusal, Reply, Request};
 use engine::ids::PartitionIndex;
 
-use super::admin::{self, Header};
-use super::errors;
+use super::admin::{self, RequestContext};
+use crate::broker::deadline;
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PREFERRED, PartitionResult, ReplicaElectionResult,
     TopicPartitions, UNCLEAN,
@@ -22,10 +23,10 @@ type Elected = (String, PartitionIndex, Result<(), Refusal>);
 /// was elected, every shard of this broker knows it.
 pub async fn elect_leaders<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = ElectLeadersRequest::decode(&mut body, header.version)?;
+    let request = ElectLeadersRequest::decode(&mut body, context.version)?;
     let Some(partitions) = request.topic_partitions.as_ref().map_or(Some(None), named) else {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     };
@@ -34,19 +35,19 @@ pub async fn elect_leaders<E: NetEnv>(
         UNCLEAN => ElectionKind::Unclean,
         other => {
             let message = format!("Unknown election type {other}");
-            return Ok(header.encode(&refused(&request, ErrorCode::InvalidRequest, &message)));
+            return Ok(context.encode(&refused(&request, ErrorCode::InvalidRequest, &message)));
         }
     };
     let decision = Request::ElectLeaders { kind, partitions };
-    match admin::decide(shard, decision, request.timeout_ms).await {
-        Ok(Reply::ElectedLeaders(elected)) => Ok(header.encode(&ElectLeadersResponse {
+    match deadline::decide(shard, decision, request.timeout_ms).await {
+        Ok(Reply::ElectedLeaders(elected)) => Ok(context.encode(&ElectLeadersResponse {
             replica_election_results: by_topic(elected).into(),
             ..Default::default()
         })),
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(why) => {
             let (error_code, message) = (errors::of_no_reply(why), why.to_string());
-            Ok(header.encode(&refused(&request, error_code, &message)))
+            Ok(context.encode(&refused(&request, error_code, &message)))
         }
     }
 }

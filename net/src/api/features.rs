@@ -4,10 +4,11 @@ use std::borrow::Cow;
 
 use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, UpgradeKind};
 
-use super::admin::{self, Header};
-use super::errors;
+use super::admin::{self, RequestContext};
+use crate::broker::deadline;
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::update_features::{
     self, FeatureResult, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE, UPGRADE, UpdateFeaturesRequest,
     UpdateFeaturesResponse,
@@ -18,29 +19,29 @@ use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 /// none, and the error tells of the first that cannot be.
 pub async fn update_features<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = UpdateFeaturesRequest::decode(&mut body, header.version)?;
+    let request = UpdateFeaturesRequest::decode(&mut body, context.version)?;
     let mut cost = admin::Cost::default();
     let mut updates = Vec::new();
     for update in request.feature_updates.iter() {
         if !cost.affords(update.feature, 0) {
             return Err(body.error(DecodeErrorKind::CountTooLarge));
         }
-        let Some(kind) = kind(&update, header.version) else {
+        let Some(kind) = kind(&update, context.version) else {
             let message = format!(
                 "Invalid update version {} for feature {}. The controller does not support the \
                  given upgrade type.",
                 update.max_version_level, update.feature
             );
-            return Ok(header.encode(&blamed(ErrorCode::InvalidUpdateVersion, &message)));
+            return Ok(context.encode(&blamed(ErrorCode::InvalidUpdateVersion, &message)));
         };
         let (name, level) = (update.feature.to_owned(), update.max_version_level);
         updates.push(FeatureUpdate { name, level, kind });
     }
     let decision = Request::UpdateFeatures { updates, validate_only: request.validate_only };
-    let response = match admin::decide(shard, decision, request.timeout_ms).await {
+    let response = match deadline::decide(shard, decision, request.timeout_ms).await {
         Ok(Reply::UpdatedFeatures(Ok(()))) => {
             let each = request.feature_updates.iter().map(|update| FeatureResult {
                 feature: Cow::Borrowed(update.feature),
@@ -58,7 +59,7 @@ pub async fn update_features<E: NetEnv>(
             ..Default::default()
         },
     };
-    Ok(header.encode(&response))
+    Ok(context.encode(&response))
 }
 
 /// How the level may change; `None` for a way that nobody knows.

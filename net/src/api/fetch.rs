@@ -23,14 +23,15 @@ use futures_lite::future;
 use replication::Isolation;
 
 use super::leaders::Leaders;
-use super::read::{self, Fault, Found, Growth, ReadPart, ReadSpec};
-use super::{admin, errors};
-use crate::budget::{self, Account, Held};
+use crate::broker::deadline;
+use crate::broker::errors;
+use crate::broker::fetch_session::{Key, Plan, Seen, SessionError, TopicKey, Want};
+use crate::broker::partitions::Unavailable;
+use crate::broker::read::{self, Fault, Found, Growth, ReadPart, ReadSpec};
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::fetch_session::{Key, Plan, Seen, SessionError, TopicKey, Want};
 use crate::metrics::Stage;
-use crate::partitions::Unavailable;
-use crate::shard::Shard;
+use crate::transport::budget::{self, Account, Held};
 use crate::wire::fetch::{
     AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, ResponsePartition,
     ResponseTopic,
@@ -97,7 +98,7 @@ pub fn start<E: NetEnv>(
     Fetch {
         version,
         correlation_id,
-        max_wait: admin::patience(request.max_wait_ms),
+        max_wait: deadline::patience(request.max_wait_ms),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: bytes_max.min(shard.options().broker.fetch_bytes_max),
         isolation: read::isolation(request.isolation_level),
@@ -196,7 +197,7 @@ impl Fetch {
                     .iter()
                     .any(|part| part.error != ErrorCode::None || part.diverging.is_some());
             let now = shard.took(FetchRequest::KEY, Stage::Read, begun);
-            let over = now >= deadline || left.value() > 0 || shard.0.gate.is_closed();
+            let over = now >= deadline || left.value() > 0 || shard.0.phase.gate.is_closed();
             if enough || over || parts.is_empty() {
                 return self.encode(shard, listener, &plan, parts);
             }

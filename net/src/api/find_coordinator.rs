@@ -7,10 +7,10 @@ use coordinator::group::Groups;
 use coordinator::image::Image;
 use coordinator::transaction::Transactions;
 
-use super::admin::{self, Header};
+use super::admin::{self, RequestContext};
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
-use crate::shard::Shard;
 use crate::wire::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, GROUP, SHARE, TRANSACTION,
 };
@@ -26,10 +26,10 @@ type Nobody = (ErrorCode, &'static str);
 /// of a kind makes the topic that remembers its kind.
 pub async fn find_coordinator<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = FindCoordinatorRequest::decode(&mut body, header.version)?;
+    let request = FindCoordinatorRequest::decode(&mut body, context.version)?;
     if request.coordinator_keys.len() > KEYS_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
@@ -45,19 +45,19 @@ pub async fn find_coordinator<E: NetEnv>(
     };
     let image = shard.image();
     let one = |key: &'_ str| match &topic {
-        Ok(topic) => found(&image, topic, key, header.listener),
+        Ok(topic) => found(&image, topic, key, context.listener),
         Err(nobody) => Err(*nobody),
     };
-    if header.version >= 4 {
+    if context.version >= 4 {
         let coordinators = request.coordinator_keys.iter().map(|key| {
             let found = told(one(key));
             Coordinator { key: Cow::Borrowed(key), ..found }
         });
         let coordinators = coordinators.collect();
-        return Ok(header.encode(&FindCoordinatorResponse { coordinators, ..Default::default() }));
+        return Ok(context.encode(&FindCoordinatorResponse { coordinators, ..Default::default() }));
     }
     let Coordinator { node_id, host, port, error_code, error_message, .. } = told(one(request.key));
-    Ok(header.encode(&FindCoordinatorResponse {
+    Ok(context.encode(&FindCoordinatorResponse {
         error_code,
         // Kafka says NONE where nothing is wrong.
         error_message: error_message.or(Some(Cow::Borrowed("NONE"))),
@@ -75,7 +75,7 @@ fn found<'i>(
     key: &str,
     listener: &str,
 ) -> Result<(i32, &'i str, u16), Nobody> {
-    let leader = hosted::home_in(topic, key).leader;
+    let leader = hosted::locate_in(topic, key).leader;
     let broker = leader.and_then(|leader| image.broker(leader)).filter(|broker| !broker.fenced);
     let broker = broker.ok_or((
         ErrorCode::CoordinatorNotAvailable,

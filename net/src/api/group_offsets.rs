@@ -12,13 +12,13 @@ use coordinator::group::request::{
 use coordinator::image::Image;
 use engine::ids::{LeaderEpoch, PartitionIndex, TopicId};
 
-use super::admin::Header;
+use super::admin::RequestContext;
 use super::describe_groups::ANSWER_BYTES_MAX;
-use super::errors::of_group;
 use super::groups::ENTRIES_MAX;
+use crate::broker::errors::of_group;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::hosted::groups::{ask, ask_partition, home};
-use crate::shard::Shard;
+use crate::hosted::groups::{ask, ask_partition, locate};
 use crate::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
@@ -77,16 +77,16 @@ const BY_ID: i16 = 10;
 /// Answers OffsetCommit.
 pub async fn commit<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = OffsetCommitRequest::decode(&mut body, header.version)?;
+    let request = OffsetCommitRequest::decode(&mut body, context.version)?;
     let count: usize = request.topics.iter().map(|topic| topic.partitions.len() + 1).sum();
     if count > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let image = shard.image();
-    let by_id = header.version >= BY_ID;
+    let by_id = context.version >= BY_ID;
     let named = request.topics.iter().map(|of| Named { name: of.name, id: of.topic_id });
     let known: Vec<Result<&Topic, ErrorCode>> =
         named.map(|topic| topic.known(&image, by_id)).collect();
@@ -109,7 +109,7 @@ pub async fn commit<E: NetEnv>(
         member: request.member_id.to_owned(),
         instance: request.group_instance_id.map(str::to_owned),
         generation: request.generation_id_or_member_epoch,
-        is_old: header.version < MEMBER_EPOCHS,
+        is_old: context.version < MEMBER_EPOCHS,
         transactional: false,
         retention,
         topics: topics.collect(),
@@ -120,7 +120,7 @@ pub async fn commit<E: NetEnv>(
             Ok(Reply::OffsetsCommitted(outcomes)) => outcomes.map_err(|fault| {
                 // Kafka's answer to who cannot understand another.
                 match fault {
-                    GroupFault::GroupIdNotFound if header.version < MEMBER_EPOCHS => {
+                    GroupFault::GroupIdNotFound if context.version < MEMBER_EPOCHS => {
                         ErrorCode::IllegalGeneration
                     }
                     fault => of_group(fault),
@@ -147,7 +147,7 @@ pub async fn commit<E: NetEnv>(
             partitions: partitions.collect(),
         }
     });
-    Ok(header.encode(&OffsetCommitResponse { topics: topics.collect(), ..Default::default() }))
+    Ok(context.encode(&OffsetCommitResponse { topics: topics.collect(), ..Default::default() }))
 }
 
 /// One group's question, as both forms of the request have it.
@@ -218,16 +218,16 @@ fn questions<'a>(request: &OffsetFetchRequest<'a>, version: i16) -> Vec<Question
 /// Answers OffsetFetch.
 pub async fn fetch<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = OffsetFetchRequest::decode(&mut body, header.version)?;
+    let request = OffsetFetchRequest::decode(&mut body, context.version)?;
     if count(&request) > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
-    let questions = questions(&request, header.version);
+    let questions = questions(&request, context.version);
     let image = shard.image();
-    let by_id = header.version >= BY_ID;
+    let by_id = context.version >= BY_ID;
     let fetches = questions.iter().map(|question| FetchOffsets {
         group: question.group.to_owned(),
         member: question.member.clone(),
@@ -242,9 +242,9 @@ pub async fn fetch<E: NetEnv>(
         require_stable: request.require_stable,
     });
     let fetched = fetch_all(shard, fetches.collect()).await;
-    if header.version < 8 {
+    if context.version < 8 {
         let one = fetched.into_iter().next().expect("one was asked");
-        return Ok(header.encode(&of_one(&questions[0], header.version, one)));
+        return Ok(context.encode(&of_one(&questions[0], context.version, one)));
     }
     let groups = questions.iter().zip(fetched).map(|(question, fetched)| {
         let group_id = Cow::Borrowed(question.group);
@@ -259,7 +259,7 @@ pub async fn fetch<E: NetEnv>(
             }
         }
     });
-    Ok(header.encode(&OffsetFetchResponse { groups: groups.collect(), ..Default::default() }))
+    Ok(context.encode(&OffsetFetchResponse { groups: groups.collect(), ..Default::default() }))
 }
 
 /// What was committed, by topic.
@@ -274,7 +274,7 @@ async fn fetch_all<E: NetEnv>(
         fetches.iter().map(|_| Err(ErrorCode::NotCoordinator)).collect();
     let mut by_home = BTreeMap::new();
     for (at, fetch) in fetches.into_iter().enumerate() {
-        let here = home(shard, &fetch.group);
+        let here = locate(shard, &fetch.group);
         let here = here.filter(|home| home.leader == Some(shard.options().me));
         if let Some(home) = here {
             let (places, asked): &mut (Vec<usize>, Vec<FetchOffsets>) =
@@ -403,10 +403,10 @@ fn topics_of<'a>(
 /// Answers OffsetDelete.
 pub async fn delete<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = OffsetDeleteRequest::decode(&mut body, header.version)?;
+    let request = OffsetDeleteRequest::decode(&mut body, context.version)?;
     let count: usize = request.topics.iter().map(|topic| topic.partitions.len() + 1).sum();
     if count > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
@@ -441,5 +441,5 @@ pub async fn delete<E: NetEnv>(
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(code) => failed(code),
     };
-    Ok(header.encode(&answer))
+    Ok(context.encode(&answer))
 }

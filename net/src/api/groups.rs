@@ -8,11 +8,11 @@ use coordinator::group::request::{
     GroupFault, Heartbeat, Join, Joined, Leave, Leaver, Protocol, Reply, Request, Sync,
 };
 
-use super::admin::Header;
-use super::errors::of_group;
+use super::admin::RequestContext;
+use crate::broker::errors::of_group;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::ask;
-use crate::shard::Shard;
 use crate::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use crate::wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
 use crate::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
@@ -25,10 +25,10 @@ pub(super) const ENTRIES_MAX: usize = 100_000;
 /// Answers JoinGroup.
 pub async fn join<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = JoinGroupRequest::decode(&mut body, header.version)?;
+    let request = JoinGroupRequest::decode(&mut body, context.version)?;
     if request.protocols.len() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
@@ -37,11 +37,11 @@ pub async fn join<E: NetEnv>(
         group: request.group_id.to_owned(),
         member: request.member_id.to_owned(),
         instance: request.group_instance_id.map(str::to_owned),
-        client_id: header.client_id.unwrap_or_default().to_owned(),
-        client_host: host(&header),
+        client_id: context.client_id.unwrap_or_default().to_owned(),
+        client_host: host(&context),
         session_ms,
         // Version 0 knows one timeout for both.
-        rebalance_ms: if header.version == 0 { session_ms } else { request.rebalance_timeout_ms },
+        rebalance_ms: if context.version == 0 { session_ms } else { request.rebalance_timeout_ms },
         protocol_type: request.protocol_type.to_owned(),
         protocols: request
             .protocols
@@ -49,17 +49,17 @@ pub async fn join<E: NetEnv>(
             .map(|one| Protocol { name: one.name.to_owned(), metadata: one.metadata.to_vec() })
             .collect(),
         reason: request.reason.map(str::to_owned),
-        takes_member_id: header.version >= 4,
-        may_skip_assignment: header.version >= 9,
+        takes_member_id: context.version >= 4,
+        may_skip_assignment: context.version >= 9,
         topics: view(shard),
     };
     let member = request.member_id.to_owned();
     let joined = match ask(shard, request.group_id, Request::Join(join)).await {
         Ok(Reply::Joined(joined)) => joined,
         Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(code) => return Ok(header.encode(&not_joined(header.version, member, code))),
+        Err(code) => return Ok(context.encode(&not_joined(context.version, member, code))),
     };
-    Ok(header.encode(&told_joined(header.version, joined)))
+    Ok(context.encode(&told_joined(context.version, joined)))
 }
 
 /// The topics as this broker knows them, for groups whose members the broker assigns.
@@ -68,8 +68,8 @@ pub(super) fn view<E: NetEnv>(shard: &Shard<E>) -> View {
 }
 
 /// Where a client is, as Kafka writes it (`InetAddress.toString`).
-pub(super) fn host(header: &Header<'_>) -> String {
-    format!("/{}", header.peer.ip())
+pub(super) fn host(context: &RequestContext<'_>) -> String {
+    format!("/{}", context.peer.ip())
 }
 
 fn told_joined(version: i16, joined: Joined) -> JoinGroupResponse<'static> {
@@ -112,17 +112,17 @@ fn protocol_name(version: i16, name: Option<String>) -> Option<Cow<'static, str>
 /// Answers SyncGroup.
 pub async fn sync<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = SyncGroupRequest::decode(&mut body, header.version)?;
+    let request = SyncGroupRequest::decode(&mut body, context.version)?;
     if request.assignments.len() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let failed = |error_code| SyncGroupResponse { error_code, ..Default::default() };
     let unnamed = request.protocol_type.is_none() || request.protocol_name.is_none();
-    if header.version >= 5 && unnamed {
-        return Ok(header.encode(&failed(ErrorCode::InconsistentGroupProtocol)));
+    if context.version >= 5 && unnamed {
+        return Ok(context.encode(&failed(ErrorCode::InconsistentGroupProtocol)));
     }
     let given = request.assignments.iter();
     let sync = Sync {
@@ -146,16 +146,16 @@ pub async fn sync<E: NetEnv>(
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(code) => failed(code),
     };
-    Ok(header.encode(&answer))
+    Ok(context.encode(&answer))
 }
 
 /// Answers Heartbeat.
 pub async fn heartbeat<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = HeartbeatRequest::decode(&mut body, header.version)?;
+    let request = HeartbeatRequest::decode(&mut body, context.version)?;
     let beat = Heartbeat {
         group: request.group_id.to_owned(),
         member: request.member_id.to_owned(),
@@ -171,20 +171,20 @@ pub async fn heartbeat<E: NetEnv>(
         Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None,
         Err(code) => code,
     };
-    Ok(header.encode(&HeartbeatResponse { error_code, ..Default::default() }))
+    Ok(context.encode(&HeartbeatResponse { error_code, ..Default::default() }))
 }
 
 /// Answers LeaveGroup.
 pub async fn leave<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = LeaveGroupRequest::decode(&mut body, header.version)?;
+    let request = LeaveGroupRequest::decode(&mut body, context.version)?;
     if request.members.len() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
-    let alone = header.version < 3;
+    let alone = context.version < 3;
     let members = match alone {
         true => vec![Leaver { member: request.member_id.to_owned(), ..Leaver::default() }],
         false => {
@@ -200,14 +200,14 @@ pub async fn leave<E: NetEnv>(
     let leave = Leave { group: request.group_id.to_owned(), members, topics: view(shard) };
     let left = match ask(shard, request.group_id, Request::Leave(leave)).await {
         Ok(Reply::Left(Ok(left))) => left,
-        Ok(Reply::Left(Err(fault))) => return Ok(header.encode(&failed(of_group(fault)))),
+        Ok(Reply::Left(Err(fault))) => return Ok(context.encode(&failed(of_group(fault)))),
         Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(code) => return Ok(header.encode(&failed(code))),
+        Err(code) => return Ok(context.encode(&failed(code))),
     };
     let code = |fault: Option<GroupFault>| fault.map_or(ErrorCode::None, of_group);
     if alone {
         let fault = left.into_iter().next().and_then(|one| one.fault);
-        return Ok(header.encode(&failed(code(fault))));
+        return Ok(context.encode(&failed(code(fault))));
     }
     let members = left.into_iter().map(|one| MemberResponse {
         member_id: one.member.into(),
@@ -215,5 +215,5 @@ pub async fn leave<E: NetEnv>(
         error_code: code(one.fault),
     });
     let members = members.collect();
-    Ok(header.encode(&LeaveGroupResponse { members, ..Default::default() }))
+    Ok(context.encode(&LeaveGroupResponse { members, ..Default::default() }))
 }

@@ -8,13 +8,13 @@ use std::path::Path;
 use coordinator::cluster::Topic;
 use engine::ids::{PartitionIndex, TopicPartition};
 
-use super::admin::Header;
-use super::errors;
+use super::admin::RequestContext;
 use super::groups::ENTRIES_MAX;
-use crate::ask::{Ask, Told};
+use crate::broker::errors;
+use crate::broker::partitions::Unavailable;
+use crate::broker::query::{Query, QueryResult};
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::partitions::Unavailable;
-use crate::shard::Shard;
 use crate::wire::alter_replica_log_dirs::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, RequestDir,
     ResponsePartition as MovedPartition, ResponseTopic as MovedTopic,
@@ -28,10 +28,10 @@ use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 /// as Kafka does.
 pub async fn describe_log_dirs<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DescribeLogDirsRequest::decode(&mut body, header.version)?;
+    let request = DescribeLogDirsRequest::decode(&mut body, context.version)?;
     let topics = request.topics.iter().flatten();
     if topics.map(|topic| topic.partitions.len() + 1).sum::<usize>() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
@@ -56,7 +56,7 @@ pub async fn describe_log_dirs<E: NetEnv>(
     }
     let asks = asked.iter().flat_map(|(topic, indexes)| {
         let id = |index| TopicPartition { topic: topic.id, partition: index };
-        indexes.iter().map(move |&index| Ask::Size(id(index)))
+        indexes.iter().map(move |&index| Query::Size(id(index)))
     });
     let mut told = shard.ask(asks.collect()).await.into_iter();
     let dirs = &shard.0.stores.dirs.all;
@@ -64,7 +64,7 @@ pub async fn describe_log_dirs<E: NetEnv>(
     for (topic, indexes) in &asked {
         let mut partitions: Vec<Vec<_>> = dirs.iter().map(|_| Vec::new()).collect();
         for index in indexes {
-            let Told::Size(size) = told.next().expect("each is told") else {
+            let QueryResult::Size(size) = told.next().expect("each is told") else {
                 unreachable!("what is told is of its question's kind")
             };
             let Ok(size) = size else { continue };
@@ -108,17 +108,17 @@ pub async fn describe_log_dirs<E: NetEnv>(
         results.push(LogDir { log_dir, topics, total_bytes, usable_bytes, ..Default::default() });
     }
     let results = results.into();
-    Ok(header.encode(&DescribeLogDirsResponse { results, ..Default::default() }))
+    Ok(context.encode(&DescribeLogDirsResponse { results, ..Default::default() }))
 }
 
 /// Answers AlterReplicaLogDirs (Kafka's `ReplicaManager.alterReplicaLogDirs`): partitions begin to move, and
 /// DescribeLogDirs tells how far they are. One that is not here yet will be made in the directory.
 pub async fn alter_replica_log_dirs<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = AlterReplicaLogDirsRequest::decode(&mut body, header.version)?;
+    let request = AlterReplicaLogDirsRequest::decode(&mut body, context.version)?;
     let entries = |dir: RequestDir<'_>| -> usize {
         dir.topics.iter().map(|topic| topic.partitions.len() + 1).sum()
     };
@@ -130,7 +130,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
     let (mut asks, mut of) = (Vec::new(), Vec::new());
     for dir in request.dirs.iter() {
         let dirs = &shard.0.stores.dirs.all;
-        let is_it = |one: &crate::log_dirs::LogDir| {
+        let is_it = |one: &crate::broker::log_dirs::LogDir| {
             std::path::absolute(&one.path).is_ok_and(|path| path == Path::new(dir.path))
         };
         let to = dirs.iter().position(is_it).ok_or(ErrorCode::LogDirNotFound);
@@ -148,7 +148,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
                     (_, Err(code)) => code,
                     (None, _) => ErrorCode::UnknownTopicOrPartition,
                     (Some(known), Ok(to)) => {
-                        asks.push(Ask::Move {
+                        asks.push(Query::Move {
                             id: TopicPartition { topic: known.id, partition },
                             to,
                         });
@@ -161,7 +161,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
         }
     }
     for ((name, index), answer) in of.into_iter().zip(shard.ask(asks).await) {
-        let Told::Moving(answer) = answer else {
+        let QueryResult::Moving(answer) = answer else {
             unreachable!("what is told is of its question's kind")
         };
         let code = match answer {
@@ -177,7 +177,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
             .map(|(partition_index, error_code)| MovedPartition { partition_index, error_code });
         MovedTopic { topic_name: Cow::Owned(name.to_owned()), partitions: each.collect() }
     });
-    Ok(header
+    Ok(context
         .encode(&AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }))
 }
 

@@ -13,9 +13,10 @@ use coordinator::controller::{NewTopic, Refusal, Reply, Request, Why, check_topi
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicId};
 
-use super::admin::{self, Header};
+use super::admin::{self, RequestContext};
+use crate::broker::deadline;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::metadata::{
     Broker, MetadataRequest, MetadataResponse, OPERATIONS_UNKNOWN, ResponsePartition, ResponseTopic,
 };
@@ -37,12 +38,12 @@ type Refused<'a> = BTreeMap<&'a str, ErrorCode>;
 /// Answers Metadata.
 pub async fn metadata<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = MetadataRequest::decode(&mut body, header.version)?;
-    let Some(wanted) = wanted(&request, header.version) else {
-        return Ok(header.encode(&refused(&request)));
+    let request = MetadataRequest::decode(&mut body, context.version)?;
+    let Some(wanted) = wanted(&request, context.version) else {
+        return Ok(context.encode(&refused(&request)));
     };
     let mut failures = Refused::new();
     if let Wanted::Names(names) = &wanted
@@ -54,7 +55,7 @@ pub async fn metadata<E: NetEnv>(
     let image = shard.image();
     let describe = Describe {
         image: &image,
-        header,
+        context,
         operations: match request.include_topic_authorized_operations {
             true => admin::TOPIC_OPERATIONS,
             false => OPERATIONS_UNKNOWN,
@@ -84,7 +85,7 @@ pub async fn metadata<E: NetEnv>(
     let response = MetadataResponse {
         brokers: describe.brokers().collect(),
         cluster_id: image.cluster_id().map(|id| Cow::Borrowed(id.as_str())),
-        controller_id: admin::controller_id(&image, header.listener),
+        controller_id: admin::controller_id(&image, context.listener),
         topics: topics.into(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => admin::CLUSTER_OPERATIONS,
@@ -92,7 +93,7 @@ pub async fn metadata<E: NetEnv>(
         },
         ..Default::default()
     };
-    Ok(header.encode(&response))
+    Ok(context.encode(&response))
 }
 
 /// What the request is about; `None` if it contradicts its version.
@@ -153,7 +154,7 @@ async fn create_missing<'a, E: NetEnv>(shard: &Shard<E>, names: &[&'a str]) -> R
         overrides: Vec::new(),
     });
     let request = Request::CreateTopics { topics: topics.collect(), validate_only: false };
-    let created = match admin::decide(shard, request, CREATION_WAIT_MS).await {
+    let created = match deadline::decide(shard, request, CREATION_WAIT_MS).await {
         Ok(Reply::CreatedTopics(created)) => created,
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(_) => return Refused::new(),
@@ -205,7 +206,7 @@ fn of_creation(refusal: &Refusal) -> ErrorCode {
 /// How topics are described in one answer.
 struct Describe<'i, 'c> {
     image: &'i Image,
-    header: Header<'c>,
+    context: RequestContext<'c>,
     operations: i32,
 }
 
@@ -214,7 +215,7 @@ impl<'i> Describe<'i, '_> {
     fn brokers(&self) -> impl Iterator<Item = Broker<'i>> {
         let alive = self.image.brokers().filter(|broker| !broker.fenced);
         alive.filter_map(|broker| {
-            let endpoint = admin::endpoint(broker, self.header.listener)?;
+            let endpoint = admin::endpoint(broker, self.context.listener)?;
             Some(Broker {
                 node_id: broker.id.0,
                 host: Cow::Borrowed(&endpoint.host),
@@ -264,8 +265,8 @@ impl<'i> Describe<'i, '_> {
     }
 
     fn partition(&self, index: PartitionIndex, found: &Partition) -> ResponsePartition<'i> {
-        let placed = Placed::of(self.image, self.header, found);
-        let Placed { leader_id, error_code, replicas, isr, offline } = match self.header.version {
+        let placed = Placed::of(self.image, self.context, found);
+        let Placed { leader_id, error_code, replicas, isr, offline } = match self.context.version {
             0 => placed.without_offline(),
             _ => placed,
         };
@@ -305,15 +306,15 @@ pub(super) struct Placed {
 
 impl Placed {
     /// Kafka's `KRaftMetadataCache.getPartitionMetadata`.
-    pub fn of(image: &Image, header: Header<'_>, partition: &Partition) -> Placed {
+    pub fn of(image: &Image, context: RequestContext<'_>, partition: &Partition) -> Placed {
         let reached = |id| {
             let broker = image.broker(id);
-            broker.is_some_and(|broker| admin::is_reached(broker, header.listener))
+            broker.is_some_and(|broker| admin::is_reached(broker, context.listener))
         };
         let alive = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
         let (leader_id, error_code) = match partition.leader {
             Some(leader) if reached(leader) => (leader.0, ErrorCode::None),
-            Some(leader) if alive(leader) && header.version >= 6 => {
+            Some(leader) if alive(leader) && context.version >= 6 => {
                 (-1, ErrorCode::ListenerNotFound)
             }
             _ => (-1, ErrorCode::LeaderNotAvailable),
@@ -385,8 +386,8 @@ mod tests {
     fn placed(leader: Option<i32>, ids: &[i32]) -> (i32, ErrorCode, Vec<i32>) {
         let leader = leader.map(BrokerId);
         let partition = Partition { leader, ..Partition::new(replicas(ids)) };
-        let header = Header::of_test(9);
-        let placed = Placed::of(&image(), header, &partition);
+        let context = RequestContext::of_test(9);
+        let placed = Placed::of(&image(), context, &partition);
         assert_eq!((&placed.replicas[..], &placed.isr[..]), (ids, ids));
         (placed.leader_id, placed.error_code, placed.offline)
     }
@@ -404,21 +405,21 @@ mod tests {
 
     #[test]
     fn the_first_version_leaves_out_who_is_away() {
-        let header = Header::of_test(0);
+        let context = RequestContext::of_test(0);
         let partition = Partition { isr: replicas(&[1]), ..Partition::new(replicas(&[1, 3])) };
-        let placed = Placed::of(&image(), header, &partition).without_offline();
+        let placed = Placed::of(&image(), context, &partition).without_offline();
         assert_eq!((placed.leader_id, placed.error_code), (1, ErrorCode::ReplicaNotAvailable));
         assert_eq!((placed.replicas, placed.isr), (vec![1], vec![1]));
         let alone = Partition { isr: nobody(), ..Partition::new(replicas(&[1])) };
-        let placed = Placed::of(&image(), header, &alone).without_offline();
+        let placed = Placed::of(&image(), context, &alone).without_offline();
         assert_eq!(placed.error_code, ErrorCode::None);
     }
 
     #[test]
     fn clients_are_told_of_brokers_that_are_alive() {
         let image = image();
-        let header = Header::of_test(9);
-        let describe = Describe { image: &image, header, operations: 0 };
+        let context = RequestContext::of_test(9);
+        let describe = Describe { image: &image, context, operations: 0 };
         let told: Vec<i32> = describe.brokers().map(|broker| broker.node_id).collect();
         assert_eq!(told, [1, 2]);
         // The one with the active controller is fenced, and any other takes its requests.

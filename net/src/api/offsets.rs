@@ -11,12 +11,12 @@ use coordinator::image::Image;
 use engine::ids::{LeaderEpoch, Offset, TopicId};
 use engine::time::Timestamp;
 
-use super::admin::{self, Header};
-use super::errors;
-use super::read::Fault;
-use crate::ask::{Ask, Found, Point, Told};
+use super::admin::{self, RequestContext};
+use crate::broker::errors;
+use crate::broker::query::{Found, Point, Query, QueryResult};
+use crate::broker::read::Fault;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
 use crate::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
 use crate::wire::offset_for_leader_epoch::{
@@ -76,12 +76,12 @@ fn named_twice<'r, P: Field<'r> + Clone + 'r>(
 /// Answers ListOffsets.
 pub async fn list_offsets<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = ListOffsetsRequest::decode(&mut body, header.version)?;
+    let request = ListOffsetsRequest::decode(&mut body, context.version)?;
     let image = shard.image();
-    let isolation = super::read::isolation(request.isolation_level);
+    let isolation = crate::broker::read::isolation(request.isolation_level);
     // Without an answer: the owner is asked.
     let mut answers: Vec<Option<Result<Option<Found>, ErrorCode>>> = Vec::new();
     let mut asks = Vec::new();
@@ -93,7 +93,7 @@ pub async fn list_offsets<E: NetEnv>(
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
             let index = partition.partition_index;
-            let wanted = Wanted::of(partition.timestamp, header.version);
+            let wanted = Wanted::of(partition.timestamp, context.version);
             let found = admin::led(shard, &image, topic.name, index);
             answers.push(match (wanted, found) {
                 (_, Ok(id)) if twice.binary_search(&(id.topic, index)).is_ok() => {
@@ -104,7 +104,7 @@ pub async fn list_offsets<E: NetEnv>(
                 (Wanted::Tiered, Ok(_)) => Some(Ok(None)),
                 (Wanted::Point(point), Ok(id)) => {
                     let leader_epoch = epoch_of(partition.current_leader_epoch);
-                    asks.push(Ask::FindOffset { id, point, leader_epoch, isolation });
+                    asks.push(Query::FindOffset { id, point, leader_epoch, isolation });
                     None
                 }
             });
@@ -115,7 +115,9 @@ pub async fn list_offsets<E: NetEnv>(
     let mut answer = || match answers.next().expect("one for each partition") {
         Some(answer) => answer,
         None => match told.next().expect("each is told") {
-            Told::FoundOffset(found) => found.map_err(|fault| of_fault(&fault, header.version)),
+            QueryResult::FoundOffset(found) => {
+                found.map_err(|fault| of_fault(&fault, context.version))
+            }
             _ => unreachable!("what is told is of its question's kind"),
         },
     };
@@ -128,7 +130,7 @@ pub async fn list_offsets<E: NetEnv>(
             .collect(),
     });
     let topics = topics.collect();
-    Ok(header.encode(&ListOffsetsResponse { topics, ..Default::default() }))
+    Ok(context.encode(&ListOffsetsResponse { topics, ..Default::default() }))
 }
 
 /// `OFFSET_NOT_AVAILABLE` is understood from version 5 on; until then clients are told to look for
@@ -160,24 +162,24 @@ fn listed(
 /// Answers OffsetForLeaderEpoch.
 pub async fn offset_for_leader_epoch<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = OffsetForLeaderEpochRequest::decode(&mut body, header.version)?;
+    let request = OffsetForLeaderEpochRequest::decode(&mut body, context.version)?;
     let image = shard.image();
     let asks = request.topics.iter().flat_map(|topic| {
         let each = topic.partitions.iter().map(|partition| {
             let leader_epoch = epoch_of(partition.current_leader_epoch);
             let epoch = LeaderEpoch(partition.leader_epoch);
             let id = admin::led(shard, &image, topic.topic, partition.partition)?;
-            Ok(Ask::EndOfEpoch { id, leader_epoch, epoch })
+            Ok(Query::EndOfEpoch { id, leader_epoch, epoch })
         });
         each.collect::<Vec<_>>()
     });
     let mut told = admin::survey(shard, asks.collect()).await.into_iter();
     let mut end = |partition| {
         let end = match told.next().expect("as many as were asked") {
-            Ok(Told::EndOfEpoch(end)) => end.map_err(|error| errors::of_fetch(&error)),
+            Ok(QueryResult::EndOfEpoch(end)) => end.map_err(|error| errors::of_fetch(&error)),
             Ok(_) => unreachable!("what is told is of its question's kind"),
             Err(error) => Err(errors::of_unavailable(&error)),
         };
@@ -197,17 +199,17 @@ pub async fn offset_for_leader_epoch<E: NetEnv>(
         partitions: topic.partitions.iter().map(|partition| end(partition.partition)).collect(),
     });
     let topics = topics.collect();
-    Ok(header.encode(&OffsetForLeaderEpochResponse { topics, ..Default::default() }))
+    Ok(context.encode(&OffsetForLeaderEpochResponse { topics, ..Default::default() }))
 }
 
 /// Answers DeleteRecords (Kafka's `ReplicaManager.deleteRecords`). The client's timeout is for
 /// followers, and nobody waits for those here: they delete when they hear of it.
 pub async fn delete_records<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DeleteRecordsRequest::decode(&mut body, header.version)?;
+    let request = DeleteRecordsRequest::decode(&mut body, context.version)?;
     let image = shard.image();
     let twice = named_twice(
         &image,
@@ -233,7 +235,7 @@ pub async fn delete_records<E: NetEnv>(
                     Some(ErrorCode::OffsetOutOfRange)
                 }
                 Ok(id) => {
-                    asks.push(Ask::DeleteBefore { id, to });
+                    asks.push(Query::DeleteBefore { id, to });
                     None
                 }
             });
@@ -245,7 +247,9 @@ pub async fn delete_records<E: NetEnv>(
         (Some(error_code), _) => Err(error_code),
         (None, None) => Err(ErrorCode::NotLeaderOrFollower),
         (None, Some(told)) => match told.next().expect("each is told") {
-            Told::DeletedBefore(deleted) => deleted.map_err(|error| errors::of_not_deleted(&error)),
+            QueryResult::DeletedBefore(deleted) => {
+                deleted.map_err(|error| errors::of_not_deleted(&error))
+            }
             _ => unreachable!("what is told is of its question's kind"),
         },
     };
@@ -258,7 +262,7 @@ pub async fn delete_records<E: NetEnv>(
             .collect(),
     });
     let topics = topics.collect();
-    Ok(header.encode(&DeleteRecordsResponse { topics, ..Default::default() }))
+    Ok(context.encode(&DeleteRecordsResponse { topics, ..Default::default() }))
 }
 
 fn deleted(

@@ -1,12 +1,12 @@
 //! Produce: batches in, offsets out, each at the durability that its acks ask for.
 //!
 //! In two steps. [`start`] finds each partition's owner, sends what is not this shard's on, one
-//! message per shard, and checks and appends the rest ([`super::append`]). The next request is looked
+//! message per shard, and checks and appends the rest ([`crate::broker::append`]). The next request is looked
 //! at when it has ended. So batches of one connection reach a partition in the order in which they
 //! were sent, also while earlier ones still wait for the device. [`Produce::finish`] then waits for
 //! the tickets, at most `timeout_ms`, and encodes the answer.
 //!
-//! A batch that begins a transaction comes with a guard ([`super::verification`]).
+//! A batch that begins a transaction comes with a guard ([`crate::hosted::verification`]).
 //!
 //! Deliberately absent: batches of the formats 0 and 1 (Kafka 4 has no down-conversion either).
 
@@ -15,82 +15,25 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator::image::Image;
-use engine::batch::BatchError;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
-use engine::time::Instant;
-use futures_lite::future;
-use replication::partition::Refused;
 use replication::{Acks, Ticket};
 
-use super::append::{self, Appended, Appending, Part, ProduceCall, done};
+use super::admin;
 use super::leaders::Leaders;
-use super::verification::Verified;
-use super::{admin, errors};
-use crate::calls::Awaited;
+use crate::broker::append::{self, Appended, Appending, Failure, Outcome, Part, ProduceCall, done};
+use crate::broker::calls::Awaited;
+use crate::broker::deadline::{self, in_time};
+use crate::broker::errors;
+use crate::broker::partitions::Unavailable;
+use crate::broker::shard::Shard;
+use crate::broker::topic_of;
 use crate::env::NetEnv;
-use crate::frame::Frame;
-use crate::partitions::Unavailable;
-use crate::shard::Shard;
+use crate::hosted::verification::Verified;
+use crate::transport::frame::Frame;
 use crate::wire::produce::{
     ProduceRequest, ProduceResponse, RecordError, ResponsePartition, ResponseTopic,
 };
 use crate::wire::{Encoded, ErrorCode, encode_response};
-
-/// What became of one partition's batch.
-pub type Outcome = Result<Done, Failure>;
-
-/// A batch that is as durable as its acks ask.
-#[derive(Clone, Copy, Debug)]
-pub struct Done {
-    /// Offset of its first record.
-    pub base: i64,
-    /// Stamped time, or -1.
-    pub log_append_time: i64,
-    /// First readable offset.
-    pub log_start: i64,
-}
-
-/// Why a batch was not appended, or is not known to be durable.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum Failure {
-    /// The partition cannot be used.
-    #[error(transparent)]
-    Unavailable(#[from] Unavailable),
-    /// The batch is not what a client may append.
-    #[error(transparent)]
-    Batch(#[from] BatchError),
-    /// The partition refuses it.
-    #[error(transparent)]
-    Refused(#[from] Refused),
-    /// The device failed or was full after it was appended.
-    #[error(transparent)]
-    Lost(#[from] replication::partition::Lost),
-    /// It was not durable in time. It may become so yet.
-    #[error("the batch was not durable within the timeout")]
-    TimedOut,
-    /// The request was wrong for it.
-    #[error("{1}")]
-    Request(ErrorCode, &'static str),
-}
-
-/// Waits for `what`, but not beyond the deadline if there is one.
-pub(crate) async fn in_time<E: NetEnv, T>(
-    shard: &Shard<E>,
-    deadline: Option<Instant>,
-    what: impl Future<Output = T>,
-) -> Option<T> {
-    let Some(deadline) = deadline else { return Some(what.await) };
-    let mut what = std::pin::pin!(what);
-    // What is ready needs no timer.
-    if let Some(ready) = future::poll_once(&mut what).await {
-        return Some(ready);
-    }
-    let expired = async {
-        shard.env().sleep_until(deadline).await;
-        None
-    };
-    future::or(async { Some(what.await) }, expired).await
-}
 
 /// A Produce on its way.
 pub struct Produce<E: NetEnv> {
@@ -125,7 +68,7 @@ pub fn own_partitions<E: NetEnv>(
     let image = shard.image();
     let mut own = Vec::new();
     for topic in request.topics.iter() {
-        let found = super::topic_of(&image, topic.name, topic.topic_id);
+        let found = topic_of(&image, topic.name, topic.topic_id);
         let Some(found) = found else { continue };
         for partition in topic.partitions.iter() {
             let id = TopicPartition { topic: found.id, partition: PartitionIndex(partition.index) };
@@ -157,7 +100,7 @@ pub async fn start<E: NetEnv>(
         version,
         correlation_id,
         acks,
-        timeout: admin::wait(request.timeout_ms),
+        timeout: deadline::wait(request.timeout_ms),
         topics: Vec::with_capacity(request.topics.len()),
         own: None,
         calls: Vec::new(),
@@ -189,7 +132,7 @@ fn named_twice(image: &Image, request: &ProduceRequest<'_>) -> Vec<(TopicId, i32
     }
     let mut all = Vec::with_capacity(count);
     for asked in request.topics.iter() {
-        if let Some(topic) = super::topic_of(image, asked.name, asked.topic_id) {
+        if let Some(topic) = topic_of(image, asked.name, asked.topic_id) {
             all.extend(asked.partitions.iter().map(|part| (topic.id, part.index)));
         }
     }
@@ -228,7 +171,7 @@ impl<E: NetEnv> Produce<E> {
         let me = shard.options().me;
         let twice = named_twice(&image, request);
         for asked in request.topics.iter() {
-            let found = super::topic_of(&image, asked.name, asked.topic_id);
+            let found = topic_of(&image, asked.name, asked.topic_id);
             let at = self.topics.len();
             let mut partitions = Vec::with_capacity(asked.partitions.len());
             for part in asked.partitions.iter() {
@@ -328,7 +271,7 @@ impl<E: NetEnv> Produce<E> {
             .topics
             .iter()
             .map(|topic| {
-                let id = super::topic_of(image, &topic.name, topic.id).map(|found| found.id);
+                let id = topic_of(image, &topic.name, topic.id).map(|found| found.id);
                 let partitions =
                     topic.partitions.iter().map(|of| response_of(of, id, &mut leaders));
                 ResponseTopic {

@@ -20,14 +20,15 @@ use engine::ids::{ProducerEpoch, ProducerId};
 use engine::producers::ActiveProducer;
 use engine::wait::Watch;
 
-use super::admin::{self, Header};
+use super::admin::{self, RequestContext};
 use super::groups::ENTRIES_MAX;
-use super::{errors, transactions};
-use crate::ask::{Ask, Told};
+use super::transactions;
+use crate::broker::errors;
+use crate::broker::partitions::Unavailable;
+use crate::broker::query::{Query, QueryResult};
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
-use crate::partitions::Unavailable;
-use crate::shard::Shard;
 use crate::wire::describe_producers::{
     self, DescribeProducersRequest, DescribeProducersResponse, ResponsePartition, ResponseTopic,
 };
@@ -63,7 +64,7 @@ impl ProducerIds {
 
 /// An id that nobody has; `None` when the controller gives none now.
 async fn next_id<E: NetEnv>(shard: &Shard<E>) -> Option<ProducerId> {
-    let ids = &shard.0.producer_ids;
+    let ids = shard.state::<ProducerIds>();
     for _ in 0..BLOCKS_AWAITED_MAX {
         if let Some(id) = ids.take() {
             return Some(id);
@@ -78,11 +79,11 @@ async fn next_id<E: NetEnv>(shard: &Shard<E>) -> Option<ProducerId> {
 /// Asks the controller, in a task of its own: whoever needs the ids may leave meanwhile.
 fn ask_for_block<E: NetEnv>(shard: &Shard<E>) -> Watch {
     let answered = Watch::new(0);
-    *shard.0.producer_ids.asked.borrow_mut() = Some(answered.clone());
+    *shard.state::<ProducerIds>().asked.borrow_mut() = Some(answered.clone());
     let (asking, raise) = (shard.clone(), answered.clone());
     shard.env().spawn(Queue::Request, async move {
         let block = allocate(&asking).await;
-        let ids = &asking.0.producer_ids;
+        let ids = asking.state::<ProducerIds>();
         if block.is_some() {
             ids.block.set(block);
         }
@@ -151,14 +152,14 @@ async fn transactional<E: NetEnv>(
 /// gets a new identity, whatever it had: it counts its own epochs.
 pub async fn init_producer_id<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = InitProducerIdRequest::decode(&mut body, header.version)?;
+    let request = InitProducerIdRequest::decode(&mut body, context.version)?;
     let (id, epoch) = (request.producer_id, request.producer_epoch);
     let given = match request.transactional_id {
         _ if (id == -1) != (epoch == -1) => Err(ErrorCode::InvalidRequest),
-        Some(id) => transactional(shard, id, &request, header.version).await,
+        Some(id) => transactional(shard, id, &request, context.version).await,
         // What Kafka answers while a block is on its way; clients ask again.
         None => match next_id(shard).await {
             Some(id) => Ok(Producer { id, epoch: ProducerEpoch(0) }),
@@ -175,16 +176,16 @@ pub async fn init_producer_id<E: NetEnv>(
             InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() }
         }
     };
-    Ok(header.encode(&response))
+    Ok(context.encode(&response))
 }
 
 /// Answers DescribeProducers (Kafka's `KafkaApis.handleDescribeProducersRequest`).
 pub async fn describe_producers<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DescribeProducersRequest::decode(&mut body, header.version)?;
+    let request = DescribeProducersRequest::decode(&mut body, context.version)?;
     let count: usize = request.topics.iter().map(|topic| topic.partition_indexes.len() + 1).sum();
     if count > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
@@ -201,19 +202,19 @@ pub async fn describe_producers<E: NetEnv>(
             let found = named.clone().and_then(|()| {
                 let id = admin::led(shard, &image, topic.name, index).map_err(unavailable)?;
                 if left == 0 || !seen.insert(id) {
-                    let message = "Ask for fewer partitions, and for each of them once.";
+                    let message = "Query for fewer partitions, and for each of them once.";
                     return Err((ErrorCode::InvalidRequest, message.to_owned()));
                 }
                 Ok(id)
             });
             let told = match found {
-                Ok(id) => shard.ask(vec![Ask::Producers(id)]).await.pop(),
+                Ok(id) => shard.ask(vec![Query::Producers(id)]).await.pop(),
                 Err(refused) => {
                     partitions.push(described(index, Err(refused)));
                     continue;
                 }
             };
-            let Some(Told::Producers(producers)) = told else {
+            let Some(QueryResult::Producers(producers)) = told else {
                 unreachable!("what is told is of its question's kind")
             };
             left = left.saturating_sub(producers.as_ref().map_or(0, Vec::len));
@@ -223,7 +224,7 @@ pub async fn describe_producers<E: NetEnv>(
         topics.push(ResponseTopic { name, partitions: partitions.into() });
     }
     let topics = topics.into();
-    Ok(header.encode(&DescribeProducersResponse { topics, ..Default::default() }))
+    Ok(context.encode(&DescribeProducersResponse { topics, ..Default::default() }))
 }
 
 /// Why a partition is not described.

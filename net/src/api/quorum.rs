@@ -11,9 +11,9 @@ use coordinator::quorum::{Progress, Status};
 use engine::ids::{BrokerId, Offset};
 use engine::time::Timestamp;
 
-use super::admin::Header;
+use super::admin::RequestContext;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, ReplicaState, ResponsePartition,
     ResponseTopic,
@@ -33,22 +33,22 @@ const UNKNOWN: i64 = -1;
 /// Answers DescribeQuorum (Kafka's `KafkaRaftClient.handleDescribeQuorumRequest`).
 pub async fn describe_quorum<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DescribeQuorumRequest::decode(&mut body, header.version)?;
+    let request = DescribeQuorumRequest::decode(&mut body, context.version)?;
     let asked: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     if asked > PARTITIONS_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let status = shard.quorum_status().await;
     if let Some(status) = status {
-        return Ok(header.encode(&describe(&request, &status, shard.env().wall())));
+        return Ok(context.encode(&describe(&request, &status, shard.env().wall())));
     }
     if !is_of_metadata(&request) {
-        return Ok(header.encode(&unknown(&request)));
+        return Ok(context.encode(&unknown(&request)));
     }
-    Ok(header.encode(&of_metadata(elsewhere(shard.image().controller()), Vec::new())))
+    Ok(context.encode(&of_metadata(elsewhere(shard.image().controller()), Vec::new())))
 }
 
 /// What a coordinator says of the quorum at `now`.

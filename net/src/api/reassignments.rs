@@ -8,10 +8,11 @@ use coordinator::cluster::Topic;
 use coordinator::controller::{Reassignment, Refusal, Reply, Request};
 use engine::ids::{BrokerId, PartitionIndex};
 
-use super::admin::{self, Header};
-use super::errors;
+use super::admin::{self, RequestContext};
+use crate::broker::deadline;
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -29,10 +30,10 @@ type Altered = (String, PartitionIndex, Result<(), Refusal>);
 /// they lack first.
 pub async fn alter<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = AlterPartitionReassignmentsRequest::decode(&mut body, header.version)?;
+    let request = AlterPartitionReassignmentsRequest::decode(&mut body, context.version)?;
     let Some(partitions) = reassignments(&request) else {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     };
@@ -43,7 +44,7 @@ pub async fn alter<E: NetEnv>(
         allow_replication_factor_change,
         ..Default::default()
     };
-    let response = match admin::decide(shard, decision, request.timeout_ms).await {
+    let response = match deadline::decide(shard, decision, request.timeout_ms).await {
         Ok(Reply::AlteredReassignments(altered)) => {
             let responses = by_topic(&request, altered);
             AlterPartitionReassignmentsResponse { responses: responses.into(), ..empty }
@@ -55,7 +56,7 @@ pub async fn alter<E: NetEnv>(
             ..empty
         },
     };
-    Ok(header.encode(&response))
+    Ok(context.encode(&response))
 }
 
 /// What is asked of the controller; `None` if that is too much.
@@ -100,10 +101,10 @@ fn by_topic<'a>(
 /// Answers ListPartitionReassignments. Topics and partitions that there are not do not move.
 pub async fn list<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = ListPartitionReassignmentsRequest::decode(&mut body, header.version)?;
+    let request = ListPartitionReassignmentsRequest::decode(&mut body, context.version)?;
     let image = shard.image();
     let mut topics = Vec::new();
     match &request.topics {
@@ -127,7 +128,7 @@ pub async fn list<E: NetEnv>(
         }
     }
     let topics = topics.into();
-    Ok(header.encode(&ListPartitionReassignmentsResponse { topics, ..Default::default() }))
+    Ok(context.encode(&ListPartitionReassignmentsResponse { topics, ..Default::default() }))
 }
 
 /// The moves of one topic's partitions, if there are any.

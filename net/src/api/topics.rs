@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use coordinator::controller::{Deletion, MorePartitions, Refusal, Reply, Request, TopicRef};
 use engine::ids::{BrokerId, TopicId};
 
-use super::admin::{self, Header, NoReply};
-use super::errors;
+use super::admin::RequestContext;
+use crate::broker::deadline::{self, NoReply};
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::create_partitions::{self, CreatePartitionsRequest, CreatePartitionsResponse};
 use crate::wire::delete_topics::{self, DeleteTopicsRequest, DeleteTopicsResponse};
 use crate::wire::{DecodeError, Encoded, Reader};
@@ -17,10 +18,10 @@ use crate::wire::{DecodeError, Encoded, Reader};
 /// files go afterwards.
 pub async fn delete_topics<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DeleteTopicsRequest::decode(&mut body, header.version)?;
+    let request = DeleteTopicsRequest::decode(&mut body, context.version)?;
     let by_name = request.topic_names.iter().map(|name| (Some(name), TopicId::ZERO));
     let by_either = request.topics.iter().map(|topic| (topic.name, topic.topic_id));
     let topics: Vec<TopicRef> = by_name
@@ -31,12 +32,12 @@ pub async fn delete_topics<E: NetEnv>(
         })
         .collect();
     let decision = Request::DeleteTopics { topics: topics.clone() };
-    let topics = match admin::decide(shard, decision, request.timeout_ms).await {
+    let topics = match deadline::decide(shard, decision, request.timeout_ms).await {
         Ok(Reply::DeletedTopics(deletions)) => deletions.into_iter().map(deleted).collect(),
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(why) => topics.into_iter().map(|topic| not_deleted(topic, why)).collect(),
     };
-    Ok(header.encode(&DeleteTopicsResponse { topics, ..Default::default() }))
+    Ok(context.encode(&DeleteTopicsResponse { topics, ..Default::default() }))
 }
 
 fn deleted(deletion: Deletion) -> delete_topics::ResponseTopic<'static> {
@@ -67,15 +68,15 @@ fn not_deleted(topic: TopicRef, why: NoReply) -> delete_topics::ResponseTopic<'s
 /// Answers CreatePartitions.
 pub async fn create_partitions<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = CreatePartitionsRequest::decode(&mut body, header.version)?;
+    let request = CreatePartitionsRequest::decode(&mut body, context.version)?;
     let decision = Request::CreatePartitions {
         topics: request.topics.iter().map(more_partitions).collect(),
         validate_only: request.validate_only,
     };
-    let topics = match admin::decide(shard, decision, request.timeout_ms).await {
+    let topics = match deadline::decide(shard, decision, request.timeout_ms).await {
         Ok(Reply::CreatedPartitions(outcomes)) => outcomes
             .into_iter()
             .map(|(name, outcome)| {
@@ -104,7 +105,7 @@ pub async fn create_partitions<E: NetEnv>(
             })
             .collect(),
     };
-    Ok(header.encode(&CreatePartitionsResponse { topics, ..Default::default() }))
+    Ok(context.encode(&CreatePartitionsResponse { topics, ..Default::default() }))
 }
 
 fn more_partitions(topic: create_partitions::RequestTopic<'_>) -> MorePartitions {

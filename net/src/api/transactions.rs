@@ -14,15 +14,16 @@ use coordinator::transaction::request::{
 use coordinator::transaction::state::State;
 use engine::ids::{PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
 
-use super::admin::Header;
+use super::admin::RequestContext;
 use super::describe_groups::{ANSWER_BYTES_MAX, FILTERS_MAX, LIST_BYTES_MAX};
 use super::groups::ENTRIES_MAX;
-use super::{errors, producers};
+use super::producers;
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::OFFSETS_TOPIC;
 use crate::hosted::transactions::TRANSACTIONS_TOPIC;
 use crate::hosted::{self, ask, ask_partition, markers, patterns};
-use crate::shard::Shard;
 use crate::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use crate::wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -66,11 +67,11 @@ pub(super) fn producer(id: i64, epoch: i16) -> Producer {
 /// Answers AddPartitionsToTxn (Kafka's `KafkaApis.handleAddPartitionsToTxnRequest`).
 pub async fn add_partitions<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = AddPartitionsToTxnRequest::decode(&mut body, header.version)?;
-    let batched = header.version >= BATCHED_VERSION_MIN;
+    let request = AddPartitionsToTxnRequest::decode(&mut body, context.version)?;
+    let batched = context.version >= BATCHED_VERSION_MIN;
     let transactions = match batched {
         true => request.transactions.clone(),
         false => Array::from(vec![AddPartitionsToTxnTransaction {
@@ -90,7 +91,7 @@ pub async fn add_partitions<E: NetEnv>(
     let image = shard.image();
     let mut results = Vec::with_capacity(transactions.len());
     for transaction in transactions.iter() {
-        let added = add(shard, &image, &transaction, header.version).await;
+        let added = add(shard, &image, &transaction, context.version).await;
         results.push(AddPartitionsToTxnResult {
             transactional_id: Cow::Borrowed(transaction.transactional_id),
             topic_results: topic_results(&image, &transaction.topics, &added),
@@ -106,7 +107,7 @@ pub async fn add_partitions<E: NetEnv>(
             ..Default::default()
         },
     };
-    Ok(header.encode(&response))
+    Ok(context.encode(&response))
 }
 
 /// What became of one transaction's partitions.
@@ -190,14 +191,14 @@ fn topic_results<'a>(
 /// Answers AddOffsetsToTxn: the group's partition of `__consumer_offsets` is in the transaction.
 pub async fn add_offsets<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = AddOffsetsToTxnRequest::decode(&mut body, header.version)?;
+    let request = AddOffsetsToTxnRequest::decode(&mut body, context.version)?;
     let error_code = match hosted::topic::<E, coordinator::group::Groups>(shard).await {
         None => ErrorCode::CoordinatorNotAvailable,
         Some(topic) => {
-            let index = hosted::home_in(&topic, request.group_id).partition.partition.0;
+            let index = hosted::locate_in(&topic, request.group_id).partition.partition.0;
             let add = AddPartitions {
                 transactional_id: request.transactional_id.to_owned(),
                 producer: producer(request.producer_id, request.producer_epoch),
@@ -209,7 +210,7 @@ pub async fn add_offsets<E: NetEnv>(
                 Ok(Reply::PartitionsAdded(all)) => {
                     let (_, added) = all.into_iter().next().expect("one was asked");
                     added.map_or_else(
-                        |fault| code(fault, header.version, FENCED_VERSION_MIN),
+                        |fault| code(fault, context.version, FENCED_VERSION_MIN),
                         |_| ErrorCode::None,
                     )
                 }
@@ -218,23 +219,23 @@ pub async fn add_offsets<E: NetEnv>(
             }
         }
     };
-    Ok(header.encode(&AddOffsetsToTxnResponse { error_code, ..Default::default() }))
+    Ok(context.encode(&AddOffsetsToTxnResponse { error_code, ..Default::default() }))
 }
 
 /// Answers EndTxn. The answer comes when the decision is committed; partitions hear of it after
 /// that.
 pub async fn end<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = EndTxnRequest::decode(&mut body, header.version)?;
+    let request = EndTxnRequest::decode(&mut body, context.version)?;
     let id = request.transactional_id;
     let end = |new_id| EndTxn {
         transactional_id: id.to_owned(),
         producer: producer(request.producer_id, request.producer_epoch),
         commit: request.committed,
-        bumps: header.version >= BUMPING_VERSION_MIN,
+        bumps: context.version >= BUMPING_VERSION_MIN,
         new_id,
     };
     let ended = producers::with_new_id(shard, async |new_id| {
@@ -250,22 +251,22 @@ pub async fn end<E: NetEnv>(
             ..Default::default()
         },
         Ok(Err(fault)) => EndTxnResponse {
-            error_code: code(fault, header.version, FENCED_VERSION_MIN),
+            error_code: code(fault, context.version, FENCED_VERSION_MIN),
             ..Default::default()
         },
         Err(error_code) => EndTxnResponse { error_code, ..Default::default() },
     };
-    Ok(header.encode(&response))
+    Ok(context.encode(&response))
 }
 
 /// Answers WriteTxnMarkers: from the coordinators of transactions, and from an operator who aborts
 /// a transaction that hangs (KIP-664).
 pub async fn write_markers<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = WriteTxnMarkersRequest::decode(&mut body, header.version)?;
+    let request = WriteTxnMarkersRequest::decode(&mut body, context.version)?;
     let count = request.markers.iter().map(|marker| {
         1 + marker.topics.iter().map(|topic| 1 + topic.partition_indexes.len()).sum::<usize>()
     });
@@ -281,7 +282,7 @@ pub async fn write_markers<E: NetEnv>(
     };
     let mut wanted = Vec::new();
     let quorum = shard.options().quorum.as_ref();
-    let is_of_peers = quorum.is_some_and(|quorum| quorum.peer_listener == header.listener);
+    let is_of_peers = quorum.is_some_and(|quorum| quorum.peer_listener == context.listener);
     for marker in request.markers.iter() {
         let written = match is_of_peers {
             true => markers::of_request(&marker),
@@ -309,16 +310,16 @@ pub async fn write_markers<E: NetEnv>(
         });
         WritableTxnMarkerResult { producer_id: marker.producer_id, topics: topics.collect() }
     });
-    Ok(header.encode(&WriteTxnMarkersResponse { markers: markers.collect() }))
+    Ok(context.encode(&WriteTxnMarkersResponse { markers: markers.collect() }))
 }
 
 /// Answers DescribeTransactions.
 pub async fn describe<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DescribeTransactionsRequest::decode(&mut body, header.version)?;
+    let request = DescribeTransactionsRequest::decode(&mut body, context.version)?;
     if request.transactional_ids.len() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
@@ -343,7 +344,7 @@ pub async fn describe<E: NetEnv>(
         states.push(state(id, described));
     }
     let transaction_states = states.into();
-    Ok(header.encode(&DescribeTransactionsResponse { transaction_states, ..Default::default() }))
+    Ok(context.encode(&DescribeTransactionsResponse { transaction_states, ..Default::default() }))
 }
 
 fn state<'a>(id: &'a str, described: Result<Described, ErrorCode>) -> TransactionState<'a> {
@@ -375,10 +376,10 @@ fn state<'a>(id: &'a str, described: Result<Described, ErrorCode>) -> Transactio
 /// leads.
 pub async fn list<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = ListTransactionsRequest::decode(&mut body, header.version)?;
+    let request = ListTransactionsRequest::decode(&mut body, context.version)?;
     if request.state_filters.len().max(request.producer_id_filters.len()) > FILTERS_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
@@ -392,12 +393,12 @@ pub async fn list<E: NetEnv>(
     let unknown = unknown.map(Cow::Borrowed).collect();
     let pattern = request.transactional_id_pattern.filter(|text| !text.is_empty());
     let _turn = match pattern {
-        Some(_) => Some(shard.0.searches.lists.take().await),
+        Some(_) => Some(shard.searches().lists.take().await),
         None => None,
     };
     let mut listed = match list_all(shard, &wanted).await {
         Ok(listed) => listed,
-        Err(code) => return Ok(header.encode(&failed(code))),
+        Err(code) => return Ok(context.encode(&failed(code))),
     };
     if let Some(pattern) = pattern {
         let all = Arc::new(listed);
@@ -408,7 +409,7 @@ pub async fn list<E: NetEnv>(
         listed = Arc::unwrap_or_clone(all);
         match found {
             Ok(found) => listed.retain(|one| found.contains(&one.transactional_id)),
-            Err(_) => return Ok(header.encode(&failed(ErrorCode::InvalidRegularExpression))),
+            Err(_) => return Ok(context.encode(&failed(ErrorCode::InvalidRegularExpression))),
         }
     }
     let listed = listed.into_iter().map(|one| ListedTransaction {
@@ -416,7 +417,7 @@ pub async fn list<E: NetEnv>(
         producer_id: one.producer.0,
         transaction_state: Cow::Borrowed(one.state.name()),
     });
-    Ok(header.encode(&ListTransactionsResponse {
+    Ok(context.encode(&ListTransactionsResponse {
         unknown_state_filters: unknown,
         transaction_states: listed.collect(),
         ..Default::default()

@@ -6,14 +6,14 @@ use coordinator::cluster::Topic;
 use coordinator::group::request::{CommitOffsets, OffsetOf, Reply};
 use engine::ids::LeaderEpoch;
 
-use super::admin::Header;
-use super::errors::of_group;
+use super::admin::RequestContext;
 use super::group_offsets::{Named, check_partition, codes};
 use super::groups::ENTRIES_MAX;
 use super::transactions::producer;
+use crate::broker::errors::of_group;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::{InTransaction, commit_in_transaction};
-use crate::shard::Shard;
 use crate::wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
@@ -33,16 +33,16 @@ const BY_ID: i16 = 6;
 /// Answers TxnOffsetCommit (Kafka's `KafkaApis.handleTxnOffsetCommitRequest`).
 pub async fn commit<E: NetEnv>(
     shard: &Shard<E>,
-    header: Header<'_>,
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = TxnOffsetCommitRequest::decode(&mut body, header.version)?;
+    let request = TxnOffsetCommitRequest::decode(&mut body, context.version)?;
     let count: usize = request.topics.iter().map(|topic| topic.partitions.len() + 1).sum();
     if count > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let image = shard.image();
-    let by_id = header.version >= BY_ID;
+    let by_id = context.version >= BY_ID;
     let known: Vec<Result<&Topic, ErrorCode>> = request
         .topics
         .iter()
@@ -75,7 +75,7 @@ pub async fn commit<E: NetEnv>(
     let by = InTransaction {
         transactional_id: request.transactional_id.to_owned(),
         producer: producer(request.producer_id, request.producer_epoch),
-        bumps: header.version >= ADDING_VERSION_MIN,
+        bumps: context.version >= ADDING_VERSION_MIN,
     };
     let answered = match commit.topics.is_empty() {
         true => Ok(Vec::new()),
@@ -86,7 +86,7 @@ pub async fn commit<E: NetEnv>(
             Err(code) => Err(code),
         },
     };
-    let version = header.version;
+    let version = context.version;
     let answered = answered.map_err(|code| code_for(code, version));
     let mut answered = answered.map(|all| codes(all).map(|code| code_for(code, version)));
     let topics = request.topics.iter().zip(&known).map(|(topic, known)| {
@@ -104,7 +104,7 @@ pub async fn commit<E: NetEnv>(
             partitions: partitions.collect(),
         }
     });
-    Ok(header.encode(&TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }))
+    Ok(context.encode(&TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }))
 }
 
 /// What clients of a version know (Kafka's `KafkaApis.handleTxnOffsetCommitRequest` and

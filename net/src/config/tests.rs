@@ -4,7 +4,7 @@ use coordinator::cluster::ClusterId;
 use engine::compaction::map::KeyMap;
 
 use super::*;
-use crate::shard::Options;
+use crate::broker::shard::Options;
 
 fn file(text: &str) -> Inputs {
     Inputs {

@@ -11,11 +11,18 @@ use engine::ids::TopicPartition;
 use replication::partition::Verification;
 
 use super::transactions::Confirm;
-use super::{Home, Host, Hosted, InternalTopic, code_of, machine, patterns};
-use crate::api::{produce, verification};
+use super::{Host, Hosted, InternalTopic, Location, code_of, machine, patterns};
+use crate::broker::deadline;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
+use crate::hosted::verification;
 use crate::wire::ErrorCode;
+
+impl<E: NetEnv> Shard<E> {
+    pub(crate) fn groups(&self) -> &Host<E, Groups> {
+        self.state()
+    }
+}
 
 /// Name of the topic that remembers groups (Kafka's `Topic.GROUP_METADATA_TOPIC_NAME`).
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -24,7 +31,7 @@ impl<E: NetEnv> Hosted<E> for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
 
     fn host(shard: &Shard<E>) -> &Host<E, Groups> {
-        &shard.0.groups
+        shard.groups()
     }
 
     fn topic(shard: &Shard<E>) -> &InternalTopic {
@@ -66,8 +73,8 @@ impl<E: NetEnv> Host<E, Groups> {
 }
 
 /// Where a group is, as far as this broker knows; `None` while there is no topic.
-pub fn home<E: NetEnv>(shard: &Shard<E>, group: &str) -> Option<Home> {
-    super::home::<E, Groups>(shard, group)
+pub fn locate<E: NetEnv>(shard: &Shard<E>, group: &str) -> Option<Location> {
+    super::locate::<E, Groups>(shard, group)
 }
 
 /// Asks the machine of a group, on whichever shard of this broker it is.
@@ -105,7 +112,7 @@ pub async fn commit_in_transaction<E: NetEnv>(
     by: InTransaction,
     commit: CommitOffsets,
 ) -> Result<Reply, ErrorCode> {
-    let home = home(shard, &commit.group).ok_or(ErrorCode::NotCoordinator)?;
+    let home = locate(shard, &commit.group).ok_or(ErrorCode::NotCoordinator)?;
     if home.leader != Some(shard.options().me) {
         return Err(ErrorCode::NotCoordinator);
     }
@@ -149,7 +156,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
     let writer = journal::InTransaction { producer, epoch, guard };
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
     let answer = runtime.request_for(writer, Request::CommitOffsets(commit));
-    match produce::in_time(shard, Some(deadline), answer).await {
+    match deadline::in_time(shard, Some(deadline), answer).await {
         Some(answer) => answer.map(|answer| answer.reply).map_err(|error| code_of(&error)),
         None => Err(ErrorCode::CoordinatorNotAvailable),
     }

@@ -21,10 +21,11 @@ use replication::Marker;
 use super::groups::OFFSETS_TOPIC;
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Hosted, ask_partition, code_of, machine};
-use crate::abreast::together;
-use crate::api::{errors, produce};
+use crate::broker::concurrency::together;
+use crate::broker::deadline;
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::ErrorCode;
 use crate::wire::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -66,9 +67,9 @@ pub(super) async fn send<E: NetEnv>(
     effect: WriteMarkers,
 ) {
     let key = (epoch, effect.decision.clone());
-    if shard.0.markers.0.borrow_mut().insert(key.clone()) {
+    if shard.state::<Sending>().0.borrow_mut().insert(key.clone()) {
         send_once(&shard, home, epoch, effect).await;
-        shard.0.markers.0.borrow_mut().remove(&key);
+        shard.state::<Sending>().0.borrow_mut().remove(&key);
     }
 }
 
@@ -91,7 +92,7 @@ async fn send_once<E: NetEnv>(
         .collect();
     let mut pause = PAUSE_MIN;
     loop {
-        let seen = shard.0.image_offset.value();
+        let seen = shard.0.metadata.image_offset.value();
         left = write_all(shard, &marker, left).await;
         if left.is_empty() {
             let done = Request::MarkersWritten(effect.decision.clone());
@@ -102,12 +103,12 @@ async fn send_once<E: NetEnv>(
         }
         let host = Transactions::host(shard);
         let leads = host.all().iter().any(|(id, running)| *id == home && running.epoch() == epoch);
-        if !leads || shard.0.stopping.value() > 0 {
+        if !leads || shard.0.phase.stopping.value() > 0 {
             return;
         }
         let slept = shard.env().sleep_until(shard.env().now().after(pause));
         let changed = async {
-            let _ = shard.0.image_offset.reach(seen + 1).await;
+            let _ = shard.0.metadata.image_offset.reach(seen + 1).await;
         };
         future::or(slept, changed).await;
         pause = (pause * 2).min(PAUSE_MAX);
@@ -228,7 +229,7 @@ pub(crate) async fn write_own<E: NetEnv>(
     for some in markers.chunks(AT_ONCE_MAX) {
         let each = some.iter().map(|(id, marker)| async move {
             let written = write_one(shard, *id, marker);
-            let written = produce::in_time(shard, Some(deadline), written).await;
+            let written = deadline::in_time(shard, Some(deadline), written).await;
             written.unwrap_or(ErrorCode::RequestTimedOut)
         });
         codes.extend(together(each.collect()).await);

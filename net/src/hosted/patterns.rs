@@ -16,8 +16,14 @@ use engine::env::Queue;
 use engine::time::Instant;
 use engine::wait::Turns;
 
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
+
+impl<E: NetEnv> Shard<E> {
+    pub(crate) fn searches(&self) -> &Searches {
+        self.state()
+    }
+}
 
 /// How long it may take to compile one expression and compare the names of all topics with it.
 const SEARCH_MAX: Duration = Duration::from_secs(1);
@@ -77,7 +83,7 @@ async fn apart<E: NetEnv, T: Send + 'static>(
     step: impl FnOnce() -> T + Send + 'static,
 ) -> (T, Duration) {
     let env = shard.env();
-    let _turn = shard.0.searches.steps.take().await;
+    let _turn = shard.searches().steps.take().await;
     let begun = env.now();
     let done = env.apart(step).await;
     (done, env.now().since(begun))
@@ -85,12 +91,12 @@ async fn apart<E: NetEnv, T: Send + 'static>(
 
 /// Topics have come, or groups: soon, but not too often, it is looked what expressions stand for.
 pub fn look_soon<E: NetEnv>(shard: &Shard<E>) {
-    if shard.0.groups.all().is_empty() || shard.0.searches.is_due.replace(true) {
+    if shard.groups().all().is_empty() || shard.searches().is_due.replace(true) {
         return;
     }
     let shard = shard.clone();
     shard.env().clone().spawn(Queue::Background, async move {
-        let (env, searches) = (shard.env(), &shard.0.searches);
+        let (env, searches) = (shard.env(), shard.searches());
         let _turn = searches.looks.take().await;
         if let Some(last) = searches.last.get() {
             env.sleep_until(last.after(LOOK_PAUSE)).await;
@@ -102,7 +108,7 @@ pub fn look_soon<E: NetEnv>(shard: &Shard<E>) {
 }
 
 async fn look<E: NetEnv>(shard: &Shard<E>) {
-    let (machines, view) = (shard.0.groups.all(), View::new(shard.image()));
+    let (machines, view) = (shard.groups().all(), View::new(shard.image()));
     let mut used = BTreeSet::new();
     for (_, machine) in &machines {
         // One that is not loaded yet has it looked again.

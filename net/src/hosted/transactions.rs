@@ -6,22 +6,28 @@ use std::time::Duration;
 
 use coordinator::journal::Journal;
 use coordinator::runtime::Runtime;
+use coordinator::transaction::Transactions;
 use coordinator::transaction::request::{
     AddPartitions, Missing, Producer, Reply, Request, WriteMarkers,
 };
-use coordinator::transaction::{TransactionConfig, Transactions};
 use engine::env::Queue;
 use engine::ids::TopicPartition;
 
-use super::{Host, Hosted, InternalTopic, ask_partition, home, markers};
-use crate::api::errors;
+use super::{Host, Hosted, InternalTopic, ask_partition, locate, markers};
+use crate::broker::errors;
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::ErrorCode;
 use crate::wire::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
 };
+
+impl<E: NetEnv> Shard<E> {
+    pub(crate) fn transactions(&self) -> &Host<E, Transactions> {
+        self.state()
+    }
+}
 
 /// Name of the topic that remembers transactions (Kafka's `Topic.TRANSACTION_STATE_TOPIC_NAME`).
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
@@ -32,24 +38,6 @@ const CONFIRM_MAX: Duration = Duration::from_secs(5);
 /// The version in which brokers ask each other.
 const VERSION: i16 = 5;
 
-/// Settings of transactions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransactionOptions {
-    /// Of `__transaction_state`.
-    pub topic: InternalTopic,
-    /// Of its machines.
-    pub machine: TransactionConfig,
-}
-
-impl Default for TransactionOptions {
-    fn default() -> TransactionOptions {
-        TransactionOptions {
-            topic: InternalTopic { min_in_sync: Some(2), ..InternalTopic::default() },
-            machine: TransactionConfig::default(),
-        }
-    }
-}
-
 impl<E: NetEnv> Hosted<E> for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
     // A replica that lacks a decision must not lead, whatever the cluster allows its other topics.
@@ -57,7 +45,7 @@ impl<E: NetEnv> Hosted<E> for Transactions {
         &[("unclean.leader.election.enable", "false")];
 
     fn host(shard: &Shard<E>) -> &Host<E, Transactions> {
-        &shard.0.transactions
+        shard.transactions()
     }
 
     fn topic(shard: &Shard<E>) -> &InternalTopic {
@@ -93,7 +81,7 @@ pub struct Confirm {
 /// Asks the coordinator of a transaction, wherever it is. The partitions that are not in the
 /// transaction, or why nothing is known.
 pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missing, ErrorCode> {
-    let home = home::<E, Transactions>(shard, &ask.transactional_id);
+    let home = locate::<E, Transactions>(shard, &ask.transactional_id);
     let home = home.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let leader = home.leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     if leader != shard.options().me {
@@ -153,7 +141,7 @@ async fn confirm_there<E: NetEnv>(
                 ErrorCode::TransactionAbortable => {
                     missing.push((topic.name.to_string(), partition.partition_index));
                 }
-                // Its picture is older than ours: it does not know all of them yet.
+                // Its image is older than ours: it does not know all of them yet.
                 ErrorCode::UnknownTopicOrPartition | ErrorCode::OperationNotAttempted => {
                     return Err(ErrorCode::CoordinatorNotAvailable);
                 }

@@ -21,9 +21,9 @@ use replication::fetcher::{Delivery, Fetcher};
 use replication::partition::Accepted;
 
 use super::{VERSION, decode_answer, encode_ask};
+use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::link::{Answer, Link, LinkError, Receiving, Sending};
-use crate::shard::Shard;
+use crate::transport::link::{Answer, Link, LinkError, Receiving, Sending};
 use crate::wire::ErrorCode;
 use crate::wire::fetch::FetchResponse;
 
@@ -62,7 +62,7 @@ struct Sent {
 }
 
 /// Follows whatever this shard's partitions have to follow, until the shard stops. What may have
-/// something for the controller is passed on ([`crate::duties`]).
+/// something for the controller is passed on ([`crate::broker::roles`]).
 pub async fn run<E: NetEnv>(shard: Shard<E>) {
     let upstreams: Upstreams<E> = Rc::default();
     loop {
@@ -73,12 +73,12 @@ pub async fn run<E: NetEnv>(shard: Shard<E>) {
             look(&shard, &upstreams, id);
         }
         if !noted.is_empty() {
-            shard.0.asks.borrow_mut().extend(noted);
-            shard.0.asking.raise(shard.0.asking.value() + 1);
+            shard.0.isr.asks.borrow_mut().extend(noted);
+            shard.0.isr.asking.raise(shard.0.isr.asking.value() + 1);
         }
-        let stopping = shard.0.stopping.reach(1);
+        let stopping = shard.0.phase.stopping.reach(1);
         let _ = future::or(count.reach(seen + 1), stopping).await;
-        if shard.0.stopping.value() > 0 {
+        if shard.0.phase.stopping.value() > 0 {
             upstreams.borrow().values().for_each(|upstream| upstream.woken());
             return;
         }
@@ -133,7 +133,7 @@ impl<E: NetEnv> Upstream<E> {
     }
 
     fn is_stopping(&self) -> bool {
-        self.shard.0.stopping.value() > 0
+        self.shard.0.phase.stopping.value() > 0
     }
 
     async fn run(self: Rc<Self>) {
@@ -155,7 +155,7 @@ impl<E: NetEnv> Upstream<E> {
             let until = self.fetcher.borrow().deadline();
             if let Some(until) = until {
                 let stopping = async {
-                    let _ = self.shard.0.stopping.reach(1).await;
+                    let _ = self.shard.0.phase.stopping.reach(1).await;
                 };
                 future::or(stopping, env.sleep_until(until)).await;
             }
@@ -169,7 +169,7 @@ impl<E: NetEnv> Upstream<E> {
         let (me, _) = self.registrations();
         let mut over = pin!(async {
             let stopping = async {
-                let _ = self.shard.0.stopping.reach(1).await;
+                let _ = self.shard.0.phase.stopping.reach(1).await;
             };
             future::or(stopping, self.registered_anew()).await;
         });
@@ -206,7 +206,7 @@ impl<E: NetEnv> Upstream<E> {
     /// registration does not count any more; and a leader that was started anew, perhaps after a
     /// power cut, knows nothing of the connection.
     async fn registered_anew(&self) {
-        let (offset, before) = (&self.shard.0.image_offset, self.registrations());
+        let (offset, before) = (&self.shard.0.metadata.image_offset, self.registrations());
         while self.registrations() == before {
             let _ = offset.reach(offset.value() + 1).await;
         }

@@ -20,11 +20,12 @@ use replication::leader::Verdict;
 use replication::stream::{Head, Read, Stream};
 use replication::{Isolation, Partition};
 
-use super::vigil::Vigil;
-use super::{VERSION, decode_ask, encode_part, throttle};
-use crate::calls::Awaited;
+use super::ready_set::ReadySet;
+use super::{VERSION, decode_ask, encode_part};
+use crate::broker::calls::Awaited;
+use crate::broker::shard::Shard;
+use crate::broker::throttle;
 use crate::env::NetEnv;
-use crate::shard::Shard;
 use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
 use crate::wire::{ErrorCode, Outgoing, encode_response};
 
@@ -45,7 +46,7 @@ pub struct Session<E: NetEnv> {
     /// Requests that have arrived, over all time.
     arrived: Watch,
     /// The partitions of this shard whose cursors are calm.
-    vigil: RefCell<Vigil>,
+    ready_set: RefCell<ReadySet>,
     /// Those of the other shards, by shard.
     parked: RefCell<BTreeMap<usize, Parked<E>>>,
     /// When all of them were looked at last: that the start of a log moves wakes nobody.
@@ -111,7 +112,7 @@ impl<E: NetEnv> Session<E> {
                 id: request.session_id,
                 partition_bytes_max: Cell::new(usize::MAX),
                 arrived: Watch::new(0),
-                vigil: RefCell::default(),
+                ready_set: RefCell::default(),
                 parked: RefCell::default(),
                 looked_at_all: Cell::new(now),
             })
@@ -138,7 +139,7 @@ impl<E: NetEnv> Session<E> {
     /// Cursors whose partitions have had news are to be read again.
     fn stir(&self, now: Instant) {
         let mut stream = self.stream.borrow_mut();
-        self.vigil.borrow_mut().take().into_iter().for_each(|id| stream.stir(id));
+        self.ready_set.borrow_mut().take().into_iter().for_each(|id| stream.stir(id));
         self.parked.borrow_mut().retain(|_, parked| {
             let grew = parked.call.as_ref().is_some_and(Awaited::is_answered);
             if grew {
@@ -209,10 +210,10 @@ async fn promise<E: NetEnv>(
         .into_iter()
         .map(|(owner, fetches)| {
             let parts: Vec<FetchPart> = fetches.iter().map(|fetch| fetch.part).collect();
-            (parts, shard.call_now(owner, move |shard| judge(shard, &fetches)))
+            (parts, shard.call_now(owner, move |shard| validate(shard, &fetches)))
         })
         .collect();
-    for (fetch, verdict) in own.iter().zip(judge(shard, &own)) {
+    for (fetch, verdict) in own.iter().zip(validate(shard, &own)) {
         session.stream.borrow_mut().on_verdict(seq, &fetch.part, verdict);
     }
     for (parts, call) in calls {
@@ -225,12 +226,12 @@ async fn promise<E: NetEnv>(
 }
 
 /// What this shard's partitions say to a follower's fetches.
-pub fn judge<E: NetEnv>(
+pub fn validate<E: NetEnv>(
     shard: &Shard<E>,
     fetches: &[ReplicaFetch],
 ) -> Vec<Result<Verdict, FetchFault>> {
     let image = shard.image();
-    let judge = |fetch: &ReplicaFetch| {
+    let validate = |fetch: &ReplicaFetch| {
         let known = image.broker(fetch.replica).map(|broker| broker.epoch);
         if known.is_some_and(|known| known > fetch.broker_epoch) {
             return Err(FetchFault::NotReplica);
@@ -238,7 +239,7 @@ pub fn judge<E: NetEnv>(
         let partition = shard.0.partitions.opened(fetch.part.id).ok_or(FetchFault::NotLeader)?;
         partition.on_replica_fetch(fetch)
     };
-    fetches.iter().map(judge).collect()
+    fetches.iter().map(validate).collect()
 }
 
 /// One partition's part of an answer.
@@ -266,7 +267,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
             let parts = self.compose(shard, seq).await;
             let superseded = self.session.stream.borrow().is_superseded(seq);
             let now = shard.env().now();
-            let stopping = shard.0.stopping.value() > 0;
+            let stopping = shard.0.phase.stopping.value() > 0;
             if !parts.is_empty() || superseded || now >= self.until || stopping {
                 return self.encode(parts);
             }
@@ -302,7 +303,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
         let found = read(shard, &call(own.clone())).await;
         for (read, found) in own.iter().zip(found) {
             if let Some(wait) = self.enter(read, found, &mut parts) {
-                self.session.vigil.borrow_mut().post(wait.id, watches(shard, &wait));
+                self.session.ready_set.borrow_mut().post(wait.id, watches(shard, &wait));
             }
         }
         for (owner, reads, call) in calls {
@@ -364,10 +365,10 @@ impl<E: NetEnv> ReplicaRequest<E> {
             let _ = session.arrived.reach(arrived + 1).await;
         };
         let stopping = async {
-            let _ = shard.0.stopping.reach(1).await;
+            let _ = shard.0.phase.stopping.reach(1).await;
         };
         let late = shard.env().sleep_until(shard.env().now().after(wait_max));
-        let heard = session.vigil.borrow().heard();
+        let heard = session.ready_set.borrow().heard();
         let here = future::or(future::or(heard, stopping), late);
         future::or(newer, future::or(here, elsewhere)).await;
     }
@@ -474,7 +475,7 @@ fn watches<E: NetEnv>(shard: &Shard<E>, wait: &Wait) -> Option<[(Watch, u64); 2]
 
 /// Waits until one of the partitions has news, or the time is up, or the shard stops.
 pub async fn grew<E: NetEnv>(shard: &Shard<E>, waits: &[Wait], wait_max: Duration) {
-    let mut all = vec![(shard.0.stopping.clone(), 1)];
+    let mut all = vec![(shard.0.phase.stopping.clone(), 1)];
     for wait in waits {
         match watches(shard, wait) {
             Some(watches) => all.extend(watches),

@@ -7,7 +7,8 @@
 use super::message::Version;
 use super::reader::{DecodeError, Reader};
 use super::writer::Sink;
-use crate::api::{self, Api};
+use crate::wire::apis;
+use crate::wire::apis::Api;
 
 /// What precedes the body of a request.
 #[derive(Clone, Copy, Debug)]
@@ -49,13 +50,13 @@ impl<'a> RequestHeader<'a> {
     /// Reads the header of a client's request; the body follows in `reader`. Private APIs do not
     /// exist here.
     pub fn decode(reader: &mut Reader<'a>) -> Result<RequestHeader<'a>, HeaderError> {
-        Self::decode_of(reader, api::lookup)
+        Self::decode_of(reader, apis::lookup)
     }
 
     /// Reads the header of a request that came by a listener of peers, where the private APIs
-    /// ([`api::PRIVATE`]) exist, too; the body follows in `reader`.
+    /// ([`apis::PRIVATE`]) exist, too; the body follows in `reader`.
     pub fn decode_from_peer(reader: &mut Reader<'a>) -> Result<RequestHeader<'a>, HeaderError> {
-        Self::decode_of(reader, |key| api::lookup(key).or_else(|| api::lookup_private(key)))
+        Self::decode_of(reader, |key| apis::lookup(key).or_else(|| apis::lookup_private(key)))
     }
 
     fn decode_of(
@@ -65,7 +66,7 @@ impl<'a> RequestHeader<'a> {
         let (key, version) = (reader.i16()?, reader.i16()?);
         let correlation_id = reader.i32()?;
         let api = lookup(key).ok_or(HeaderError::UnknownApi { key })?;
-        if !api.accepts(version) && key != api::API_VERSIONS {
+        if !api.accepts(version) && key != apis::API_VERSIONS {
             return Err(HeaderError::UnsupportedVersion { api: api.name, version });
         }
         let client_id = reader.string(false)?;
@@ -95,7 +96,7 @@ pub(super) fn write_request_header<S: Sink>(
 
 /// Whether responses of an API have header v1 (with a tagged section) in this version.
 fn response_header_has_tags(key: i16, version: Version) -> bool {
-    version.flexible && key != api::API_VERSIONS
+    version.flexible && key != apis::API_VERSIONS
 }
 
 /// Writes a response header.
@@ -141,7 +142,7 @@ mod tests {
     #[test]
     fn only_api_versions_may_be_of_any_version() {
         for version in [0, 5, 6, 99, -1, i16::MIN] {
-            let bytes = header(api::API_VERSIONS, version);
+            let bytes = header(apis::API_VERSIONS, version);
             let read = RequestHeader::decode(&mut Reader::new(&bytes)).expect("always answered");
             assert_eq!((read.version, read.correlation_id, read.client_id), (version, 7, None));
             assert_eq!(read.api.accepts(version), (0..=5).contains(&version));
@@ -157,7 +158,7 @@ mod tests {
 
     #[test]
     fn private_apis_exist_for_peers_only() {
-        for api in api::PRIVATE {
+        for api in apis::PRIVATE {
             let bytes = header(api.key, 0);
             let error = RequestHeader::decode(&mut Reader::new(&bytes)).expect_err("not for you");
             assert_eq!(error, HeaderError::UnknownApi { key: api.key });
@@ -181,7 +182,7 @@ mod tests {
     #[test]
     fn api_versions_answers_with_the_header_that_every_client_can_read() {
         let version = |number| Version { number, flexible: true };
-        assert!(!response_header_has_tags(api::API_VERSIONS, version(3)));
+        assert!(!response_header_has_tags(apis::API_VERSIONS, version(3)));
         assert!(response_header_has_tags(3, version(9)));
         assert!(!response_header_has_tags(3, Version { number: 8, flexible: false }));
     }

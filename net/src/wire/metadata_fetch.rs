@@ -1,6 +1,6 @@
 //! MetadataFetch (key 10,002, ours): a broker without a vote follows what was agreed on.
 //!
-//! Version 0, flexible. Only on listeners of peers ([`crate::api::PRIVATE`]). Any coordinator
+//! Version 0, flexible. Only on listeners of peers ([`crate::wire::apis::PRIVATE`]). Any coordinator
 //! answers, as far as it knows what is committed. What it says is the metadata log's own
 //! (`coordinator::quorum::since`) and is not looked at here.
 

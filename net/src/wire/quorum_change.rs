@@ -1,6 +1,6 @@
 //! QuorumChange (key 10,003, ours): other coordinators shall vote.
 //!
-//! Version 0, flexible. Only on listeners of coordinators ([`crate::api::PRIVATE`]). Kafka has two
+//! Version 0, flexible. Only on listeners of coordinators ([`crate::wire::apis::PRIVATE`]). Kafka has two
 //! requests for this (AddRaftVoter, RemoveRaftVoter, KIP-853) that change one voter each; an odd
 //! number of voters stays odd only if two come or go together, or one for another.
 

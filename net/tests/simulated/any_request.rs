@@ -31,7 +31,7 @@ fn number(name: &str, default: u64) -> u64 {
 fn any(random: &mut Random) -> (&'static Entry, i16, Vec<u8>) {
     // A broker that is alone and struck off has nobody to lead for it.
     let served = |entry: &&Entry| {
-        entry.key < net::api::PRIVATE_KEY_MIN && entry.name != "UnregisterBrokerRequest"
+        entry.key < net::wire::apis::PRIVATE_KEY_MIN && entry.name != "UnregisterBrokerRequest"
     };
     let served: Vec<&'static Entry> = REQUESTS.iter().filter(served).collect();
     let entry = served[random.below(served.len())];

@@ -11,12 +11,12 @@ use std::time::Duration;
 use coordinator::cluster::ClusterId;
 use engine::env::sim::{End, Fault, Node, Sim, SimEnv};
 use engine::env::{Env, Queue};
+use net::broker::mesh::Ends;
+use net::broker::shard::Options;
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, NetEnv, Stream, mesh};
-use net::mesh::Ends;
-use net::node::run_shard;
-use net::shard::Options;
+use net::process::node::run_shard;
 use net::wire::{FRAME_LEN_BYTES, Message, Request, decode_response, encode_request};
 
 /// Its port.

@@ -43,9 +43,14 @@ fn is_core(path: &str) -> bool {
         "engine/src/env/sim/disk.rs",
         "engine/src/log/mutant.rs",
     ];
-    const NET: [&str; 4] = ["wire", "fetch_session", "frame", "topic_config"];
-    const NET_FILES: [&str; 3] =
-        ["net/src/connection/inbox.rs", "net/src/api/errors.rs", "net/src/api.rs"];
+    const NET: [&str; 1] = ["wire"];
+    const NET_FILES: [&str; 5] = [
+        "net/src/transport/inbox.rs",
+        "net/src/broker/errors.rs",
+        "net/src/broker/fetch_session.rs",
+        "net/src/transport/frame.rs",
+        "net/src/config/topic.rs",
+    ];
     let driven = ["runtime", "journal", "metadata", "quorum"];
     let is_inside = path.starts_with("replication/src/")
         && !path.starts_with("replication/src/partition")
@@ -146,7 +151,50 @@ fn unexplained_todos(source: &Source) -> Vec<usize> {
     found.map(|(at, _)| at + 1).collect()
 }
 
+/// The rooms of `net`; each imports only those before it.
+const ROOMS: [&str; 14] = [
+    "wire",
+    "env",
+    "config",
+    "metrics",
+    "client",
+    "history",
+    "transport",
+    "broker",
+    "replica",
+    "hosted",
+    "api",
+    "server",
+    "cluster",
+    "process",
+];
+
+fn imports_from_above(source: &Source) -> Vec<usize> {
+    let Some(own) = ROOMS.iter().position(|room| is_of(&source.path, "net/src/", &[room])) else {
+        // A new room needs its place in the list.
+        return vec![1];
+    };
+    // Braces would hide the room.
+    let above = ROOMS[own + 1..].iter().chain(&["{"]);
+    above.flat_map(|room| source.lines_with(&["crate", ":", ":", room])).collect()
+}
+
 pub const RULES: &[Rule] = &[
+    Rule {
+        name: "a room of net imports only those before it",
+        applies: |path| {
+            path.starts_with("net/src/")
+                && !path.contains("/tests")
+                && !is_of(path, "net/src/", &["lib", "main"])
+        },
+        find: imports_from_above,
+        bad: &[
+            ("net/src/broker/shard.rs", "use crate::api::produce;"),
+            ("net/src/wire.rs", "use crate::{env, server};"),
+            ("net/src/attic.rs", "fn f() {}"),
+        ],
+        good: &[("net/src/api/fetch.rs", "/// See [`crate::server`].\nuse crate::broker::read;")],
+    },
     Rule {
         name: "cores do not wait: no async, no await",
         applies: is_core,
@@ -210,8 +258,8 @@ pub const RULES: &[Rule] = &[
         bad: &[
             ("engine/src/log.rs", "use glommio::io::DmaFile;"),
             ("net/tests/streams.rs", "glommio::spawn_local(x)"),
-            ("net/src/node.rs", "fn f() -> glommio::Task<()> {}"),
-            ("net/src/shard.rs", "tokio::task::spawn_local(x)"),
+            ("net/src/process/node.rs", "fn f() -> glommio::Task<()> {}"),
+            ("net/src/broker/shard.rs", "tokio::task::spawn_local(x)"),
         ],
         good: &[
             ("engine/src/env/uring/file.rs", "use glommio::io::DmaFile;"),
@@ -247,7 +295,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         name: "net does file IO for the process itself only",
         applies: |path| {
-            let for_the_process = ["checks", "process", "cli", "config", "watchdog", "main"];
+            let for_the_process = ["process", "config", "main"];
             path.starts_with("net/src/") && !is_of(path, "net/src/", &for_the_process)
         },
         find: |source| {
@@ -261,13 +309,13 @@ pub const RULES: &[Rule] = &[
         },
         bad: &[
             ("net/src/api/log_dirs.rs", "std::fs::read_dir(path)"),
-            ("net/src/partitions.rs", "use std::fs::{self, File};"),
-            ("net/src/shard.rs", "File::open(path)"),
+            ("net/src/broker/partitions.rs", "use std::fs::{self, File};"),
+            ("net/src/broker/shard.rs", "File::open(path)"),
         ],
         good: &[
-            ("net/src/checks/data_dir.rs", "use std::fs::File;"),
+            ("net/src/process/checks/data_dir.rs", "use std::fs::File;"),
             ("net/src/config/properties.rs", "std::fs::read(path)"),
-            ("net/src/partitions.rs", "env.open(path, Open::Read)"),
+            ("net/src/broker/partitions.rs", "env.open(path, Open::Read)"),
         ],
     },
     Rule {
@@ -324,13 +372,13 @@ pub const RULES: &[Rule] = &[
             ("net/src/x.rs", "pub struct SessionManager;"),
             ("engine/src/x.rs", "pub mod utils;"),
             ("engine/src/x.rs", "    pub(crate) fn log_info(&self) {}"),
-            ("net/src/shard.rs", "pub trait CallHandler {}"),
+            ("net/src/broker/shard.rs", "pub trait CallHandler {}"),
             ("perf/src/x.rs", "pub const HELPER_MAX: usize = 1;"),
             ("perf/src/x.rs", "pub struct TopicData {"),
             ("perf/src/x.rs", "pub async fn get_topic() {}"),
         ],
         good: &[
-            ("net/src/metadata.rs", "pub mod metadata;"),
+            ("net/src/cluster/metadata.rs", "pub mod metadata;"),
             ("net/src/x.rs", "pub fn data(&self) -> &Path {"),
             ("net/src/x.rs", "pub async fn get(&self) {}"),
             ("net/src/x.rs", "struct Manager;"),

@@ -8,8 +8,8 @@ use engine::ids::TopicPartition;
 
 use super::world::World;
 use super::{BROKERS, produce_to_all, seeds};
-use crate::log_dirs::{LogDir, LogDirs};
-use crate::shard::Options;
+use crate::broker::log_dirs::{LogDir, LogDirs};
+use crate::broker::shard::Options;
 
 const DIRS: [&str; 2] = ["/data", "/more"];
 

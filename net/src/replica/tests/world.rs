@@ -27,16 +27,16 @@ use engine::wait::Watch;
 use replication::Partition;
 use replication::config::ReplicationConfig;
 
+use crate::broker::log_dirs::{LogDir, LogDirs};
+use crate::broker::mesh::Ends;
+use crate::broker::roles;
+use crate::broker::shard::{Options, QuorumOptions, Shard};
 use crate::config::{Inputs, resolve};
-use crate::duties;
 use crate::env::sim::SimNet;
 use crate::env::{LANE_LEN_MAX, mesh};
-use crate::link::{Answer, Link};
-use crate::log_dirs::{LogDir, LogDirs};
-use crate::mesh::Ends;
-use crate::node;
+use crate::process::node;
 use crate::replica::follower;
-use crate::shard::{Options, QuorumOptions, Shard};
+use crate::transport::link::{Answer, Link};
 use crate::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
 use crate::wire::{ErrorCode, Records, Request as WireRequest};
 
@@ -53,7 +53,7 @@ pub struct Decider {
     hard: RefCell<Cluster>,
     soft: RefCell<Soft>,
     image: RefCell<Arc<Image>>,
-    /// Raised to the offset of the newest picture.
+    /// Raised to the offset of the newest image.
     offset: Watch,
     runs: Cell<u128>,
 }
@@ -153,7 +153,7 @@ impl World {
         let shards: Vec<_> = ends
             .map(|(index, (calls, answers))| {
                 let ends = Ends { calls, answers };
-                Shard::new(&machine.env(), index, SHARDS, options.clone(), ends)
+                Shard::new(&machine.env(), index, SHARDS, options.clone(), ends, |_, _| {})
             })
             .collect();
         let [clients, peers] =
@@ -172,9 +172,11 @@ impl World {
             join(&decider, &shards[0]).await;
             for (shard, doors) in shards.iter().zip(doors) {
                 node::listen(shard, doors).await.expect("the doors are there");
-                shard.env().spawn(Queue::Background, node::open_own(shard.clone()));
+                shard
+                    .env()
+                    .spawn(Queue::Background, crate::broker::maintenance::open_own(shard.clone()));
                 shard.env().spawn(Queue::Replication, follower::run(shard.clone()));
-                shard.env().spawn(Queue::Replication, duties::carry_asks(shard.clone()));
+                shard.env().spawn(Queue::Replication, roles::alter_partitions(shard.clone()));
                 let losing = shard.clone();
                 shard.env().spawn(Queue::Background, async move {
                     node::lose_log_dirs(&losing, &|| {}).await;
@@ -416,7 +418,7 @@ fn options(machine: &Node, me: BrokerId, cluster: &ClusterId) -> Options {
     options
 }
 
-/// Registers a broker, gives its shards the picture, and has it unfenced.
+/// Registers a broker, gives its shards the image, and has it unfenced.
 async fn join(decider: &Rc<Decider>, first: &Shard<SimEnv>) {
     let control = {
         let (decider, shard) = (decider.clone(), first.clone());
@@ -426,13 +428,13 @@ async fn join(decider: &Rc<Decider>, first: &Shard<SimEnv>) {
                 let env = shard.env();
                 env.sleep_until(env.now().after(Duration::from_micros(500))).await;
                 let (reply, at) = decider.decide(env, request);
-                shard.0.published.reach(at.value()).await.ok()?;
+                shard.0.metadata.published.reach(at.value()).await.ok()?;
                 Some(reply)
             });
             decided
         }
     };
-    *first.0.control.borrow_mut() = Some(Box::new(control));
+    *first.0.metadata.control.borrow_mut() = Some(Box::new(control));
     // Nothing from before the registration is shown.
     let at = register_once(decider, first);
     let (publishing, shard) = (decider.clone(), first.clone());
@@ -444,7 +446,7 @@ async fn join(decider: &Rc<Decider>, first: &Shard<SimEnv>) {
             let (env, offset) = (shard.env(), image.offset().value());
             env.sleep_until(env.now().after(Duration::from_micros(env.random() % 2_000))).await;
             shard.publish(image).await;
-            shard.0.published.raise(offset);
+            shard.0.metadata.published.raise(offset);
         }
     });
     appear(decider, first, at).await;
@@ -478,7 +480,7 @@ fn register_once(decider: &Decider, first: &Shard<SimEnv>) -> Offset {
 }
 
 async fn appear(decider: &Decider, first: &Shard<SimEnv>, at: Offset) {
-    let _ = first.0.published.reach(at.value()).await;
+    let _ = first.0.metadata.published.reach(at.value()).await;
     let me = first.options().me;
     let epoch = decider.image().broker(me).expect("registered").epoch;
     let reached = first.image().offset();

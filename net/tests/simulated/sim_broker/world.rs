@@ -15,13 +15,13 @@ use engine::ids::TopicId;
 use engine::log::Mutant;
 use engine::wait::Watch;
 use futures_lite::future;
+use net::broker::log_dirs::{LogDir, LogDirs};
+use net::broker::mesh::Ends;
+use net::broker::shard::Options;
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, mesh};
-use net::log_dirs::{LogDir, LogDirs};
-use net::mesh::Ends;
-use net::node::run_shard;
-use net::shard::Options;
+use net::process::node::run_shard;
 use net::wire::ErrorCode;
 use net::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic,
@@ -138,8 +138,8 @@ impl World {
         options.bounds.mutant = mutant;
         options.journal.mutant = mutant;
         options.journal.batch_bytes_max = random.below(60_000) as usize;
-        options.tend_every = Duration::from_millis(random.between(50, 2_000));
-        options.retain_every = options.tend_every;
+        options.maintain_every = Duration::from_millis(random.between(50, 2_000));
+        options.retain_every = options.maintain_every;
         options.requests_in_flight_max = random.between(2, 6) as usize;
         options.fetch_sessions_max = random.between(1, 4) as usize;
         // So few and so little that connections have to make way at times.

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use coordinator::cluster::Topic;
 use engine::ids::{Offset, PartitionIndex, TopicPartition};
 use engine::log::{Limit, Log, Shared};
-use net::log_dirs::partition_dir;
-use net::topic_config::effective;
+use net::broker::log_dirs::partition_dir;
+use net::config::topic::effective;
 
 use super::machine::Machine;
 

@@ -14,12 +14,12 @@ use engine::env::sim::{DiskCopy, End, Node, Random, SimEnv};
 use engine::env::{Env, Queue};
 use engine::ids::BrokerId;
 use engine::wait::Watch;
+use net::broker::mesh::Ends;
+use net::broker::shard::{Options, QuorumOptions};
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, mesh};
-use net::mesh::Ends;
-use net::node::{Process, run_coordinator, run_shard};
-use net::shard::{Options, QuorumOptions};
+use net::process::node::{Process, run_coordinator, run_shard};
 
 use super::Bug;
 use super::groups::{ASSIGNMENT_INTERVAL, GroupNumbers, HEARTBEAT};
@@ -63,7 +63,7 @@ pub struct Numbers {
     block_bytes: usize,
     checkpoint_bytes: u64,
     snapshot_bytes: u64,
-    tend_every: Duration,
+    maintain_every: Duration,
     /// Of groups, where there are some.
     pub groups: Option<GroupNumbers>,
     pub bug: Bug,
@@ -81,7 +81,7 @@ impl Numbers {
             block_bytes: random.between(1, 4) as usize * 4_096,
             checkpoint_bytes: random.between(4_000, 40_000),
             snapshot_bytes: random.between(1_000, 20_000),
-            tend_every: millis(50, 1_000),
+            maintain_every: millis(50, 1_000),
             groups,
             bug,
         }
@@ -199,8 +199,8 @@ impl Machine {
         options.journal.part_bytes = numbers.block_bytes as u64 * 4;
         options.journal.batch_bytes_max = numbers.block_bytes;
         options.bounds.checkpoint_bytes = numbers.checkpoint_bytes;
-        options.tend_every = numbers.tend_every;
-        options.retain_every = numbers.tend_every;
+        options.maintain_every = numbers.maintain_every;
+        options.retain_every = numbers.maintain_every;
         let broker = &mut options.broker;
         broker.heartbeat = numbers.heartbeat;
         broker.election_timeout = numbers.election;

@@ -16,7 +16,7 @@ use engine::env::sim::SimEnv;
 use engine::ids::{BrokerId, Offset, TopicId};
 use engine::time::Instant;
 use futures_lite::future;
-use net::controllers::Controllers;
+use net::cluster::controller_client::Controllers;
 
 use super::oracle::{Broken, Invariant, Kept, Oracle, broken};
 

@@ -1,0 +1,36 @@
+//! A [`shard`] and the [`partitions`] that it owns.
+//!
+//! * [`append`], [`read`] and [`query`] use a partition. [`errors`] gives each failure Kafka's code.
+//! * [`calls`] bring work to the shard that owns the partition, over the [`mesh`].
+//! * [`roles`] applies the metadata image to partitions, and sends their ISR changes to the controller.
+//! * [`maintenance`] makes the rounds of retention and compaction.
+//! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one.
+
+use coordinator::cluster::Topic;
+use coordinator::image::Image;
+use engine::ids::TopicId;
+
+pub mod append;
+pub mod calls;
+pub(crate) mod concurrency;
+pub mod deadline;
+pub mod errors;
+pub mod fetch_session;
+pub(crate) mod files;
+pub mod log_dirs;
+pub mod maintenance;
+pub mod mesh;
+pub mod moves;
+pub mod partitions;
+pub mod peers;
+pub mod query;
+pub mod read;
+pub mod roles;
+pub mod shard;
+pub mod throttle;
+
+/// The topic that a request names: by id where it has one, else by name.
+pub(crate) fn topic_of<'i>(image: &'i Image, name: &str, id: TopicId) -> Option<&'i Topic> {
+    let topic = if id == TopicId::ZERO { image.topic(name) } else { image.topic_by_id(id) };
+    topic.map(|topic| &**topic)
+}

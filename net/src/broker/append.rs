@@ -1,0 +1,362 @@
+//! Batches on their way into the logs of this shard: looked through once, compressed anew where the
+//! topic asks for it, appended.
+//!
+//! Mostly that is one turn of the shard. A batch that takes longer, because it holds much behind its
+//! codec or is to be compressed anew, is looked through on another thread. Behind it waits what the
+//! same connection has sent since, so that batches keep their order; nobody else does ([`Lines`]).
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Deref, Range};
+
+use engine::batch::{
+    BatchError, Checked, Codec, Compression, Header, IN_TURN_BYTES_MAX, Kept, Rules, check_within,
+};
+use engine::env::Queue;
+use engine::ids::TopicPartition;
+use engine::log::Aside;
+use replication::partition::{Guard, Refused};
+use replication::{Acks, Partition, Ticket};
+
+use crate::broker::calls::Reply;
+use crate::broker::partitions::Unavailable;
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+use crate::metrics::Stage;
+use crate::transport::frame::Frame;
+use crate::wire::produce::ProduceRequest;
+use crate::wire::{ErrorCode, Message};
+
+/// How many bytes all compressed batches of one request may inflate to for each byte of it, beyond
+/// what a single batch may. Text that is written by machines has a tenth of this.
+const INFLATED_PER_BYTE_MAX: u64 = 64;
+
+/// Most bytes of records that are compressed anew in one turn: some milliseconds, where the codec
+/// tries as hard as it may.
+const RECOMPRESSED_IN_TURN_BYTES_MAX: u64 = 16 << 10;
+
+/// Most bytes of records that are compressed anew without waiting for larger ones: what producers send at
+/// most, as they come (`max.request.size`), twice.
+const RECOMPRESSED_SOON_BYTES_MAX: u64 = 2 << 20;
+
+/// First version that may carry zstd.
+const ZSTD_VERSION_MIN: i16 = 7;
+const NO_ZSTD: &str = "a produce request needs version 7 to carry zstd";
+
+/// What became of one partition's batch.
+pub type Outcome = Result<Done, Failure>;
+
+/// A batch that is as durable as its acks ask.
+#[derive(Clone, Copy, Debug)]
+pub struct Done {
+    /// Offset of its first record.
+    pub base: i64,
+    /// Stamped time, or -1.
+    pub log_append_time: i64,
+    /// First readable offset.
+    pub log_start: i64,
+}
+
+/// Why a batch was not appended, or is not known to be durable.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum Failure {
+    /// The partition cannot be used.
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    /// The batch is not what a client may append.
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    /// The partition refuses it.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// The device failed or was full after it was appended.
+    #[error(transparent)]
+    Lost(#[from] replication::partition::Lost),
+    /// It was not durable in time. It may become so yet.
+    #[error("the batch was not durable within the timeout")]
+    TimedOut,
+    /// The request was wrong for it.
+    #[error("{1}")]
+    Request(ErrorCode, &'static str),
+}
+
+/// Batches for partitions of one shard.
+pub struct ProduceCall {
+    /// The connection that the request came by: its shard, and its number there.
+    pub connection: (usize, u64),
+    /// The request that they stand in.
+    pub frame: Frame,
+    /// Version of that request.
+    pub version: i16,
+    /// How many replicas must have them.
+    pub acks: Acks,
+    /// Which, in request order.
+    pub parts: Vec<Part>,
+}
+
+/// One partition's record set.
+pub struct Part {
+    /// The partition.
+    pub id: TopicPartition,
+    /// Where in the frame its bytes are.
+    pub range: Range<usize>,
+    /// The right to begin a transaction with it.
+    pub guard: Option<Guard>,
+}
+
+/// Opens partitions, so that their batches can be appended.
+pub async fn open_all<E: NetEnv>(
+    shard: &Shard<E>,
+    partitions: impl Iterator<Item = TopicPartition>,
+) {
+    for id in partitions {
+        if shard.0.partitions.opened(id).is_none() {
+            // An error is found again, and told, when the batch is to be appended.
+            let _ = shard.0.partitions.get(shard, id).await;
+        }
+    }
+}
+
+/// Batches that are being appended, in request order.
+pub struct Appending {
+    call: ProduceCall,
+    /// How many bytes the rest of them may inflate to.
+    inflatable: u64,
+    /// What became of the first ones.
+    appended: Vec<Result<Ticket, Failure>>,
+    /// The next one takes longer than a turn.
+    is_held_up: bool,
+}
+
+/// Batches that were appended, or refused, on their owner.
+pub struct Appended(pub(crate) Vec<Result<Ticket, Failure>>);
+
+impl Appending {
+    /// None of them is appended yet.
+    pub fn new<E: NetEnv>(shard: &Shard<E>, call: ProduceCall) -> Appending {
+        let inflatable = shard.options().limits.decompressed_bytes_max
+            + call.frame.len() as u64 * INFLATED_PER_BYTE_MAX;
+        let appended = Vec::with_capacity(call.parts.len());
+        Appending { call, inflatable, appended, is_held_up: false }
+    }
+
+    /// Appends them up to the first that takes longer than a turn. Whether those were all.
+    async fn begin<E: NetEnv>(&mut self, shard: &Shard<E>) -> bool {
+        while let Some(part) = self.call.parts.get(self.appended.len()) {
+            let Some(done) = in_turn(shard, &self.call, part, &mut self.inflatable) else {
+                self.is_held_up = true;
+                return false;
+            };
+            self.appended.push(done);
+            if self.call.parts.len() > 1 {
+                shard.env().turn().await;
+            }
+        }
+        true
+    }
+
+    /// Appends all that are left.
+    pub async fn finish<E: NetEnv>(mut self, shard: &Shard<E>) -> Appended {
+        while self.is_held_up || !self.begin(shard).await {
+            let part = &self.call.parts[self.appended.len()];
+            let done = Box::pin(aside(shard, &self.call, part, &mut self.inflatable)).await;
+            self.appended.push(done);
+            self.is_held_up = false;
+        }
+        Appended(self.appended)
+    }
+}
+
+/// What has to be known before a batch is looked through.
+struct Terms<E: NetEnv> {
+    partition: Partition<E>,
+    rules: Rules,
+    /// How its records are to be compressed, if otherwise than they are.
+    how: Option<Compression>,
+}
+
+fn terms<E: NetEnv>(
+    shard: &Shard<E>,
+    call: &ProduceCall,
+    part: &Part,
+) -> Result<Terms<E>, Failure> {
+    let partition = match shard.0.partitions.opened(part.id) {
+        Some(partition) => partition,
+        None => return Err(shard.0.partitions.why_not(shard, part.id).into()),
+    };
+    let header = Header::peek(&call.frame[part.range.clone()]).ok();
+    // Before the batch costs anything.
+    partition.admits_from(header.and_then(Header::producer), call.acks)?;
+    let codec = header.and_then(|header| header.attributes().codec());
+    // Clients that speak Produce below version 7 cannot read zstd, so it is refused (KIP-110; Kafka's
+    // `ProduceRequest.validateRecords`).
+    if call.version < ZSTD_VERSION_MIN && codec == Some(Codec::Zstd) {
+        return Err(Failure::Request(ErrorCode::UnsupportedCompressionType, NO_ZSTD));
+    }
+    let config = partition.log().config();
+    let mut rules = config.rules(&shard.options().limits, shard.env().wall());
+    if !shard.knows_time() {
+        // The clock of this machine may be the one that is wrong.
+        (rules.timestamps.before_max_ms, rules.timestamps.after_max_ms) = (u64::MAX, u64::MAX);
+    }
+    let how = config.compression.filter(|how| Some(how.codec) != codec);
+    Ok(Terms { partition, rules, how })
+}
+
+/// Looks a batch through and appends it; `None` if that takes longer than a turn.
+fn in_turn<E: NetEnv>(
+    shard: &Shard<E>,
+    call: &ProduceCall,
+    part: &Part,
+    inflatable: &mut u64,
+) -> Option<Result<Ticket, Failure>> {
+    let Terms { partition, rules, how } = match terms(shard, call, part) {
+        Ok(terms) => terms,
+        Err(failure) => return Some(Err(failure)),
+    };
+    let bytes = &call.frame[part.range.clone()];
+    if Header::peek(bytes).is_ok_and(|header| !header.may_fit_a_turn()) {
+        return None;
+    }
+    let most = IN_TURN_BYTES_MAX.min(*inflatable);
+    let mut left = most;
+    let begun = shard.env().now();
+    let checked = check_within(bytes, &rules, &mut left);
+    let inflated = most - left;
+    let is_long = match &checked {
+        Err(BatchError::Bomb { .. }) => most < *inflatable,
+        Err(_) => false,
+        Ok(_) => how.is_some() && inflated.max(bytes.len() as u64) > RECOMPRESSED_IN_TURN_BYTES_MAX,
+    };
+    if is_long {
+        return None;
+    }
+    *inflatable -= inflated;
+    let mut anew = Vec::new();
+    let stored = checked.and_then(|checked| match how {
+        Some(how) => checked.recompressed(how, &rules, &mut anew),
+        None => Ok(checked),
+    });
+    let stored = stored.map_err(Failure::from);
+    let checked = shard.took(ProduceRequest::KEY, Stage::Check, begun);
+    let ticket = stored.and_then(|stored| append(&partition, &stored, call.acks, part.guard));
+    shard.took(ProduceRequest::KEY, Stage::Write, checked);
+    Some(ticket)
+}
+
+/// The same on another thread, however long it takes.
+async fn aside<E: NetEnv>(
+    shard: &Shard<E>,
+    call: &ProduceCall,
+    part: &Part,
+    inflatable: &mut u64,
+) -> Result<Ticket, Failure> {
+    let Terms { partition, rules, how } = terms(shard, call, part)?;
+    let (sent, mut left) = (Sent(call.frame.clone(), part.range.clone()), *inflatable);
+    let look = move || (Kept::check(sent, &rules, &mut left), left);
+    let (env, shared) = (shard.env(), shard.0.stores.shared(0));
+    let (kept, left) = shared.aside(env, Aside::Look, look).await;
+    let inflated = std::mem::replace(inflatable, left) - left;
+    let mut kept = kept?;
+    if let Some(how) = how {
+        let bytes = inflated.max(part.range.len() as u64);
+        let is_long = bytes > RECOMPRESSED_SOON_BYTES_MAX;
+        let kind = if is_long { Aside::Long } else { Aside::Pack };
+        kept = shared.aside(env, kind, move || kept.recompress(how, &rules)).await?;
+    }
+    append(&partition, &kept.batch(), call.acks, part.guard)
+}
+
+/// A part of a request, on whichever thread.
+struct Sent(Frame, Range<usize>);
+
+impl Deref for Sent {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0[self.1.clone()]
+    }
+}
+
+fn append<E: NetEnv>(
+    partition: &Partition<E>,
+    batch: &Checked<'_>,
+    acks: Acks,
+    guard: Option<Guard>,
+) -> Result<Ticket, Failure> {
+    Ok(match guard {
+        Some(guard) => partition.append_verified(batch, acks, guard)?,
+        None => partition.append(batch, acks)?,
+    })
+}
+
+impl Appended {
+    /// Waits for all of them.
+    pub async fn done(self) -> Vec<Outcome> {
+        let mut outcomes = Vec::with_capacity(self.0.len());
+        for ticket in self.0 {
+            outcomes.push(done(ticket).await);
+        }
+        outcomes
+    }
+}
+
+/// Waits until a batch is as durable as its acks ask.
+pub(crate) async fn done(ticket: Result<Ticket, Failure>) -> Outcome {
+    let ticket = ticket?;
+    ticket.done().await?;
+    Ok(Done {
+        base: ticket.appended.base.to_wire(),
+        log_append_time: ticket.appended.log_append_time.0,
+        log_start: ticket.log_start.to_wire(),
+    })
+}
+
+type Called<E> = (ProduceCall, Reply<E, Vec<Outcome>>);
+type Line<E> = VecDeque<Called<E>>;
+
+/// What other shards have sent on and is not looked at yet, because something before it on the same
+/// connection takes longer than a turn. By connection: a line is there as long as it does.
+pub struct Lines<E: NetEnv>(RefCell<BTreeMap<(usize, u64), Line<E>>>);
+
+impl<E: NetEnv> Default for Lines<E> {
+    fn default() -> Lines<E> {
+        Lines(RefCell::default())
+    }
+}
+
+/// Appends what another shard has sent on. Returns when the next call of that shard may be served.
+pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<E, Vec<Outcome>>) {
+    let connection = call.connection;
+    if let Some(line) = shard.0.lines.0.borrow_mut().get_mut(&connection) {
+        return line.push_back((call, reply));
+    }
+    let is_open = |part: &Part| shard.0.partitions.opened(part.id).is_some();
+    let is_open = call.parts.iter().all(is_open);
+    let mut appending = Appending::new(shard, call);
+    if is_open && appending.begin(shard).await {
+        return answer(shard, Appended(appending.appended), reply);
+    }
+    shard.0.lines.0.borrow_mut().insert(connection, VecDeque::new());
+    let of = shard.clone();
+    shard.env().spawn(Queue::Request, async move {
+        let mut next = Some((appending, reply));
+        while let Some((appending, reply)) = next {
+            open_all(&of, appending.call.parts.iter().map(|part| part.id)).await;
+            answer(&of, appending.finish(&of).await, reply);
+            let mut lines = of.0.lines.0.borrow_mut();
+            let called = lines.get_mut(&connection).and_then(VecDeque::pop_front);
+            if called.is_none() {
+                lines.remove(&connection);
+            }
+            next = called.map(|(call, reply)| (Appending::new(&of, call), reply));
+        }
+    });
+}
+
+/// Answers when all is as durable as asked.
+fn answer<E: NetEnv>(shard: &Shard<E>, appended: Appended, reply: Reply<E, Vec<Outcome>>) {
+    shard.env().spawn(Queue::Request, async move {
+        reply.send(appended.done().await);
+    });
+}

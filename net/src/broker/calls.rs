@@ -1,0 +1,165 @@
+//! Calls between shards. A call is a closure that runs on the other shard, and its answer has the type
+//! that the closure returns. The [`mesh`](crate::broker::mesh) carries both, and knows nothing of them.
+//!
+//! | the other shard | call | when the caller drops its [`Awaited`] |
+//! |---|---|---|
+//! | answers at once | [`Shard::call_now`] | nothing is left to stop |
+//! | works | [`Shard::call`], [`Shard::scatter`] | the work goes on to its end |
+//! | only waits | [`Shard::park`] | the wait ends |
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::task::Context;
+
+use engine::env::Queue;
+use engine::ids::TopicPartition;
+use futures_lite::future::{self, BoxedLocal};
+
+use crate::broker::mesh::{self, Answering, Ends, Mesh};
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// A call on its lane.
+pub struct Call<E: NetEnv>(Box<Begin<E>>);
+type Begin<E> = dyn FnOnce(Shard<E>, Answering<E, Call<E>, Erased>) -> BoxedLocal<()> + Send;
+/// An answer on its lane. [`Reply`] and [`Awaited`] know its type.
+type Erased = Box<dyn Any + Send>;
+
+/// The mesh of this process.
+pub type ShardMesh<E> = Mesh<E, Call<E>, Erased>;
+/// One shard's lane ends.
+pub type ShardEnds<E> = Ends<E, Call<E>, Erased>;
+
+/// Begins to serve the calls of the other shards.
+pub(crate) fn serve<E: NetEnv>(shard: &Shard<E>, ends: ShardEnds<E>) -> ShardMesh<E> {
+    let serving = shard.clone();
+    Mesh::start(shard.env(), ends, move |_, Call(begin), answering| {
+        begin(serving.clone(), answering)
+    })
+}
+
+/// The right to answer one call.
+pub struct Reply<E: NetEnv, T>(Answering<E, Call<E>, Erased>, PhantomData<T>);
+
+impl<E: NetEnv, T: Send + 'static> Reply<E, T> {
+    /// Sends the answer.
+    pub fn send(self, answer: T) {
+        self.0.answer(Box::new(answer));
+    }
+}
+
+/// An answer on its way. It never comes if the other shard has ended.
+pub struct Awaited<E: NetEnv, T>(mesh::Awaited<E, Call<E>, Erased>, PhantomData<T>);
+
+impl<E: NetEnv, T: 'static> Awaited<E, T> {
+    /// Whether the answer has come.
+    pub fn is_answered(&self) -> bool {
+        self.0.is_answered()
+    }
+
+    /// The same; otherwise the task is woken when it comes.
+    pub fn poll_answered(&mut self, cx: &mut Context<'_>) -> bool {
+        self.0.poll_answered(cx)
+    }
+
+    /// Waits for the answer.
+    pub async fn answer(mut self) -> T {
+        *self.0.answer().await.downcast().expect("it was made together with its reply")
+    }
+}
+
+impl<E: NetEnv> Shard<E> {
+    /// The numbers of the other shards.
+    pub fn others(&self) -> impl Iterator<Item = usize> {
+        (0..self.0.count).filter(|&other| other != self.0.index)
+    }
+
+    /// Runs `begin` on another shard. Later calls from this shard wait there until it has returned.
+    pub fn call_in_order<T: Send + 'static>(
+        &self,
+        to: usize,
+        begin: impl AsyncFnOnce(Shard<E>, Reply<E, T>) + Send + 'static,
+    ) -> Awaited<E, T> {
+        let call = Call(Box::new(|shard, answering| {
+            Box::pin(async { begin(shard, Reply(answering, PhantomData)).await })
+        }));
+        Awaited(self.mesh().call(self.env(), to, call), PhantomData)
+    }
+
+    /// Runs `work` on another shard, in the order of the calls.
+    pub fn call_now<T: Send + 'static>(
+        &self,
+        to: usize,
+        work: impl FnOnce(&Shard<E>) -> T + Send + 'static,
+    ) -> Awaited<E, T> {
+        self.call_in_order(to, async |shard, reply| reply.send(work(&shard)))
+    }
+
+    /// Runs `work` on each other shard. The caller may drop the answers.
+    pub fn call_others<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Shard<E>) -> T + Clone + Send + 'static,
+    ) -> Vec<Awaited<E, T>> {
+        self.others().map(|to| self.call_now(to, work.clone())).collect()
+    }
+
+    /// Runs `work` on another shard, as a task of its own.
+    pub fn call<T: Send + 'static>(
+        &self,
+        to: usize,
+        work: impl AsyncFnOnce(&Shard<E>) -> T + Send + 'static,
+    ) -> Awaited<E, T> {
+        self.call_in_order(to, async |shard, reply| {
+            shard
+                .env()
+                .clone()
+                .spawn(Queue::Request, async move { reply.send(work(&shard).await) });
+        })
+    }
+
+    /// Runs `wait` on another shard, for as long as the caller keeps the [`Awaited`].
+    pub fn park(
+        &self,
+        to: usize,
+        wait: impl AsyncFnOnce(&Shard<E>) + Send + 'static,
+    ) -> Awaited<E, ()> {
+        self.call_in_order(to, async |shard, reply| {
+            let forgotten = reply.0.forgotten();
+            shard.env().clone().spawn(Queue::Request, async move {
+                let answered = async {
+                    wait(&shard).await;
+                    reply.send(());
+                };
+                future::or(answered, async { _ = forgotten.reach(1).await }).await;
+            });
+        })
+    }
+
+    /// Gives each item to the shard that owns its partition, with one call for each shard. `work` gives
+    /// one answer for each item. The answers come in the order of the items.
+    pub async fn scatter<I: Send + 'static, T: Send + 'static>(
+        &self,
+        items: Vec<I>,
+        partition: impl Fn(&I) -> TopicPartition,
+        work: impl AsyncFnOnce(&Shard<E>, Vec<I>) -> Vec<T> + Copy + Send + 'static,
+    ) -> Vec<T> {
+        let owners: Vec<usize> = items.iter().map(|item| self.owner(partition(item))).collect();
+        if owners.iter().all(|&owner| owner == self.0.index) {
+            return work(self, items).await;
+        }
+        let mut shares: BTreeMap<usize, Vec<I>> = BTreeMap::new();
+        for (&owner, item) in owners.iter().zip(items) {
+            shares.entry(owner).or_default().push(item);
+        }
+        let own = shares.remove(&self.0.index).unwrap_or_default();
+        let call = |(to, share)| (to, self.call(to, async move |shard| work(shard, share).await));
+        let calls: Vec<_> = shares.into_iter().map(call).collect();
+        let mut answers = BTreeMap::from([(self.0.index, work(self, own).await.into_iter())]);
+        for (owner, call) in calls {
+            answers.insert(owner, call.answer().await.into_iter());
+        }
+        let next = |owner| answers.get_mut(owner)?.next();
+        owners.iter().map(next).map(|answer| answer.expect("each item has one")).collect()
+    }
+}

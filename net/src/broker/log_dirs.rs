@@ -1,0 +1,399 @@
+//! On which of the broker's log directories (`log.dirs`) a partition is stored.
+//!
+//! Each is a device of its own, with a journal for each shard. The first also holds what the broker knows
+//! of itself and of the cluster: when that fails, the process ends. When another one fails, its
+//! partitions are offline; in a cluster they are made anew in the other directories, from replicas that
+//! have everything (Kafka leaves them offline until the next start, KIP-112).
+//!
+//! A new partition goes where fewest are, as Kafka's `LogManager.nextLogDirs` has it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use coordinator::image::Image;
+use engine::env::Env;
+use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
+use engine::journal::Journal;
+use engine::log::moving::{has_mark, unfinished};
+use engine::log::{Bounds, Shared};
+
+use crate::broker::files::remove_files;
+
+/// A log directory, as all shards know it.
+#[derive(Debug)]
+pub struct LogDir {
+    /// Where it is.
+    pub path: PathBuf,
+    /// It was missing before: partitions that stand elsewhere, too, were made anew meanwhile.
+    pub returns: bool,
+    /// How many are stored there, while there are several directories.
+    partitions: AtomicUsize,
+    failed: AtomicBool,
+}
+
+impl LogDir {
+    /// One that is empty as far as is known; `has_failed`: nothing can be read from it or written to it.
+    pub fn new(path: &Path, has_failed: bool) -> LogDir {
+        let (path, partitions) = (path.to_owned(), AtomicUsize::new(0));
+        LogDir { path, returns: false, partitions, failed: AtomicBool::new(has_failed) }
+    }
+
+    /// Whether it cannot be used.
+    pub fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Acquire)
+    }
+}
+
+/// The log directories of a broker, as all its shards know them.
+#[derive(Debug)]
+pub struct LogDirs {
+    /// Never empty.
+    pub all: Vec<LogDir>,
+    /// One that had partitions is not among them.
+    pub lacks: bool,
+    /// Partitions whose copy is gone with its directory, and that were not made anew.
+    missed: AtomicUsize,
+    /// Shards that have looked at all of their partitions.
+    looked: AtomicUsize,
+}
+
+impl LogDirs {
+    /// All that the broker ever had.
+    pub fn new(all: Vec<LogDir>) -> LogDirs {
+        LogDirs { all, lacks: false, missed: AtomicUsize::new(0), looked: AtomicUsize::new(0) }
+    }
+
+    /// Whether all of `shards` have looked at their partitions, and none of these is missed. A broker that
+    /// is stopped earlier does not know.
+    pub fn is_whole(&self, shards: usize) -> bool {
+        self.looked.load(Ordering::Acquire) == shards && self.missed.load(Ordering::Acquire) == 0
+    }
+}
+
+/// A partition that is stored in two places.
+pub(crate) struct Twice {
+    pub id: TopicPartition,
+    /// The copy that is not used.
+    pub other: PathBuf,
+    /// Whether it is the older one.
+    pub is_spent: bool,
+}
+
+/// The log directories, as one shard uses them.
+pub(crate) struct Stores<E: Env> {
+    pub dirs: Arc<LogDirs>,
+    /// By directory.
+    shared: Vec<Shared<E>>,
+    /// The directory of each partition, where there are several.
+    places: RefCell<BTreeMap<TopicPartition, usize>>,
+    /// The first image of the cluster, if a directory is missing.
+    first: RefCell<Option<Arc<Image>>>,
+    /// Partitions that are missed, and those that were.
+    missed: RefCell<BTreeMap<TopicPartition, bool>>,
+    /// Whether the shard has looked at all of its partitions.
+    has_looked: Cell<bool>,
+    /// Where partitions are to be made that are not here yet.
+    preferred: RefCell<BTreeMap<TopicPartition, usize>>,
+}
+
+impl<E: Env> Stores<E> {
+    pub fn new(dirs: Arc<LogDirs>, bounds: Bounds) -> Stores<E> {
+        let shared = dirs.all.iter().map(|_| Shared::new(bounds)).collect();
+        Stores {
+            dirs,
+            shared,
+            places: RefCell::default(),
+            first: RefCell::default(),
+            missed: RefCell::default(),
+            has_looked: Cell::new(false),
+            preferred: RefCell::default(),
+        }
+    }
+
+    /// The state that the logs of a directory share.
+    pub fn shared(&self, at: usize) -> &Shared<E> {
+        &self.shared[at]
+    }
+
+    /// The directories that can be used.
+    pub fn usable(&self) -> impl Iterator<Item = (&Path, &Shared<E>)> {
+        let all = self.dirs.all.iter().zip(&self.shared).filter(|(dir, _)| !dir.has_failed());
+        all.map(|(dir, shared)| (&*dir.path, shared))
+    }
+
+    /// Waits until no journal has too much before it.
+    pub async fn room(&self) {
+        for journal in self.shared.iter().filter_map(Shared::journal) {
+            journal.room().await;
+        }
+    }
+
+    /// The journals that work.
+    pub fn journals(&self) -> impl Iterator<Item = &Journal<E>> {
+        self.usable().filter_map(|(_, shared)| shared.journal())
+    }
+
+    /// A directory has failed, of which another shard may know already. Says whether that is news.
+    pub fn fail(&self, at: usize, why: &str) -> bool {
+        self.shared[at].disk.fail(why);
+        !self.dirs.all[at].failed.swap(true, Ordering::AcqRel)
+    }
+
+    /// Finds out where the partitions are that this shard `owns`; returns those that are in two places.
+    pub async fn look(
+        &self,
+        env: &E,
+        owns: impl Fn(TopicPartition) -> bool,
+    ) -> io::Result<Vec<Twice>> {
+        let mut twice = Vec::new();
+        if self.is_one() {
+            return Ok(twice);
+        }
+        // Those that return come last.
+        let mut order: Vec<usize> = (0..self.dirs.all.len()).collect();
+        order.sort_by_key(|&at| self.dirs.all[at].returns);
+        for at in order {
+            let dir = &self.dirs.all[at];
+            if dir.has_failed() {
+                continue;
+            }
+            let found = match stored(env, &dir.path).await {
+                Err(error) if at > 0 => {
+                    self.shared[at].disk.fail(&format!("looking for partitions: {error}"));
+                    continue;
+                }
+                found => found?,
+            };
+            for (id, is_whole) in found.into_iter().filter(|(id, _)| owns(*id)) {
+                let here = partition_dir(&dir.path, id);
+                if !is_whole {
+                    // It was on its way here when the process ended.
+                    if let Err(error) = remove_files(env, &unfinished(&here)).await {
+                        tracing::warn!(%id, %error, "half a copy of a partition stays");
+                    }
+                    continue;
+                }
+                let known = self.places.borrow().get(&id).copied();
+                let Some(known) = known else {
+                    self.put(id, at);
+                    continue;
+                };
+                let there = partition_dir(&self.dirs.all[known].path, id);
+                // A directory that was away may hold the mark of a move from before that.
+                if !dir.returns && has_mark(env, &here).await.unwrap_or(false) {
+                    self.relocate(id, at);
+                    twice.push(Twice { id, other: there, is_spent: true });
+                } else {
+                    let is_spent = dir.returns || has_mark(env, &there).await.unwrap_or(false);
+                    twice.push(Twice { id, other: here, is_spent });
+                }
+            }
+            env.turn().await;
+        }
+        Ok(twice)
+    }
+
+    /// Whether there is one directory, and never was another.
+    fn is_one(&self) -> bool {
+        self.dirs.all.len() == 1 && !self.dirs.lacks
+    }
+
+    /// Where a partition is, if it is anywhere.
+    pub fn place(&self, id: TopicPartition) -> Option<usize> {
+        match self.is_one() {
+            true => Some(0),
+            false => self.places.borrow().get(&id).copied(),
+        }
+    }
+
+    /// The directory of a partition, and what its log shares there. A new one gets a directory now.
+    pub fn of(&self, id: TopicPartition) -> (PathBuf, &Shared<E>) {
+        let at = self.place(id).unwrap_or_else(|| {
+            let usable = (0..self.dirs.all.len()).filter(|&at| !self.dirs.all[at].has_failed());
+            let stored = |&at: &usize| self.dirs.all[at].partitions.load(Ordering::Relaxed);
+            // Where all have failed the process is about to end.
+            let preferred = self.preferred.borrow_mut().remove(&id);
+            let preferred = preferred.filter(|&at| !self.dirs.all[at].has_failed());
+            let at = preferred.or(usable.min_by_key(stored)).unwrap_or(0);
+            self.put(id, at);
+            at
+        });
+        (partition_dir(&self.dirs.all[at].path, id), &self.shared[at])
+    }
+
+    fn put(&self, id: TopicPartition, at: usize) {
+        self.places.borrow_mut().insert(id, at);
+        self.dirs.all[at].partitions.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A partition is in another directory from now on.
+    pub fn relocate(&self, id: TopicPartition, to: usize) {
+        if let Some(from) = self.places.borrow_mut().remove(&id) {
+            self.dirs.all[from].partitions.fetch_sub(1, Ordering::Relaxed);
+        }
+        self.put(id, to);
+    }
+
+    /// A partition that is not here yet is to be made in this directory (so that a reassignment can name one).
+    pub fn prefer(&self, id: TopicPartition, to: usize) {
+        if self.place(id).is_none() {
+            self.preferred.borrow_mut().insert(id, to);
+        }
+    }
+
+    /// A partition is stored nowhere any more.
+    pub fn leave(&self, id: TopicPartition) {
+        if let Some(at) = self.places.borrow_mut().remove(&id) {
+            self.dirs.all[at].partitions.fetch_sub(1, Ordering::Relaxed);
+        }
+        if self.missed.borrow_mut().get_mut(&id).is_some_and(std::mem::take) {
+            self.dirs.missed.fetch_sub(1, Ordering::AcqRel);
+        }
+    }
+
+    /// Whatever is left of a topic that was deleted.
+    pub fn forget(&self, topic: TopicId) {
+        let (first, last) = range_of(topic);
+        let mut all: Vec<_> = self.places.borrow().range(first..=last).map(|(id, _)| *id).collect();
+        all.extend(self.missed.borrow().range(first..=last).map(|(id, _)| *id));
+        all.into_iter().for_each(|id| self.leave(id));
+        self.missed.borrow_mut().retain(|id, _| id.topic != topic);
+        self.preferred.borrow_mut().retain(|id, _| id.topic != topic);
+    }
+
+    /// The first image of the cluster.
+    pub fn begin(&self, image: &Arc<Image>) {
+        if self.dirs.lacks && self.first.borrow().is_none() {
+            *self.first.borrow_mut() = Some(image.clone());
+        }
+    }
+
+    /// Whether the copy of `me` is gone with its directory, as far as can be told: the partition was there
+    /// before this start, and is in none of the others.
+    pub fn is_missed(&self, id: TopicPartition, me: BrokerId) -> bool {
+        if let Some(missed) = self.missed.borrow().get(&id) {
+            return *missed;
+        }
+        let first = self.first.borrow();
+        let known = first.as_ref().and_then(|image| image.partition(id.topic, id.partition));
+        let is_missed = known.is_some_and(|known| known.replicas.contains(&me));
+        is_missed && self.place(id).is_none() && {
+            drop(first);
+            self.miss(id);
+            true
+        }
+    }
+
+    /// The shard has opened its partitions, or found out why it cannot.
+    pub fn on_all_opened(&self) {
+        if !self.has_looked.replace(true) {
+            self.dirs.looked.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+
+    /// The copy is gone, or its directory has failed.
+    fn miss(&self, id: TopicPartition) {
+        if self.missed.borrow_mut().insert(id, true) != Some(true) {
+            self.dirs.missed.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+
+    /// The partitions that are gone with a directory that failed.
+    pub fn lose(&self, at: usize) -> Vec<TopicPartition> {
+        let places = self.places.borrow();
+        let lost: Vec<_> =
+            places.iter().filter(|(_, place)| **place == at).map(|(id, _)| *id).collect();
+        drop(places);
+        lost.iter().for_each(|id| self.miss(*id));
+        lost
+    }
+}
+
+/// The first and the last partition that a topic can have.
+pub(crate) fn range_of(topic: TopicId) -> (TopicPartition, TopicPartition) {
+    let at = |index| TopicPartition { topic, partition: PartitionIndex(index) };
+    (at(i32::MIN), at(i32::MAX))
+}
+
+/// The partitions that are stored in a log directory, and those that were on their way there (`false`).
+async fn stored<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<(TopicPartition, bool)>> {
+    let mut found = Vec::new();
+    for topic in env.list(dir).await?.into_iter().filter(|entry| entry.is_dir) {
+        let Some(id) = TopicId::parse(&topic.name) else { continue };
+        let entries = match env.list(&dir.join(&topic.name)).await {
+            // Another shard is removing it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            entries => entries?,
+        };
+        found.extend(entries.iter().filter_map(|entry| {
+            let path = Path::new(&entry.name);
+            let index = path.file_stem()?.to_str()?.parse().ok()?;
+            let id = TopicPartition { topic: id, partition: PartitionIndex(index) };
+            let is_unfinished = unfinished(path) == path;
+            (is_unfinished || path.extension().is_none()).then_some((id, !is_unfinished))
+        }));
+        env.turn().await;
+    }
+    Ok(found)
+}
+
+/// `dir/<topic id>`.
+pub fn topic_dir(dir: &Path, topic: TopicId) -> PathBuf {
+    dir.join(topic.to_string())
+}
+
+/// `dir/<topic id>/<partition>`.
+pub fn partition_dir(dir: &Path, id: TopicPartition) -> PathBuf {
+    topic_dir(dir, id.topic).join(id.partition.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::env::Open;
+    use engine::env::sim::{Sim, SimEnv};
+
+    use super::*;
+
+    /// The place that counts of a partition that stands in /a and, with the mark of a move, in /b.
+    fn place_of_two(b_returns: bool) -> (Option<usize>, PathBuf, bool) {
+        let node = Sim::new(1).node();
+        let env = node.env();
+        let id = TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(0) };
+        let mut all = Vec::from(["/a", "/b"].map(|path| LogDir::new(Path::new(path), false)));
+        all[1].returns = b_returns;
+        let stores = Stores::<SimEnv>::new(Arc::new(LogDirs::new(all)), Bounds::default());
+        let twice = node.run(async {
+            for dir in ["/a", "/b"] {
+                env.create_dir(&partition_dir(Path::new(dir), id)).await.unwrap();
+            }
+            let marked = partition_dir(Path::new("/b"), id).join("moved");
+            env.open(&marked, Open::Create).await.unwrap();
+            stores.look(&env, |_| true).await.unwrap()
+        });
+        let [twice] = &twice.expect("it runs")[..] else { panic!("it stands there twice") };
+        (stores.place(id), twice.other.clone(), twice.is_spent)
+    }
+
+    #[test]
+    fn a_mark_counts_unless_its_directory_was_away() {
+        let (place, other, is_spent) = place_of_two(false);
+        assert!(place == Some(1) && other.starts_with("/a") && is_spent);
+        // The partition was made anew in /a meanwhile.
+        let (place, other, is_spent) = place_of_two(true);
+        assert!(place == Some(0) && other.starts_with("/b") && is_spent);
+    }
+
+    #[test]
+    fn a_broker_that_has_not_looked_does_not_know_whether_it_misses_anything() {
+        let dirs = LogDirs::new(vec![LogDir::new(Path::new("/a"), false)]);
+        assert!(!dirs.is_whole(2));
+        dirs.looked.store(2, Ordering::Release);
+        assert!(dirs.is_whole(2));
+        dirs.missed.store(1, Ordering::Release);
+        assert!(!dirs.is_whole(2));
+    }
+}

@@ -1,0 +1,252 @@
+//! The rounds that a shard makes over its partitions: opening, checkpoints, retention, compaction, and the
+//! removal of deleted topics.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use coordinator::controller::Request;
+use engine::env::Queue;
+use engine::ids::{TopicId, TopicPartition};
+use engine::log::{Cleaner, CompactError, ReadError};
+use futures_lite::future;
+use replication::Partition;
+
+use crate::broker::concurrency::bounded;
+use crate::broker::files::remove_files;
+use crate::broker::log_dirs::topic_dir;
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// Partitions that a shard opens at the same time when it starts: they wait for the device, and
+/// what they sync is in the same commits of the file system's journal.
+const OPENING_MAX: usize = 32;
+/// After so long a partition that found its device full is opened again.
+const OPEN_AGAIN: Duration = Duration::from_secs(1);
+
+/// Opens what the shard owns, in the background: whoever asks for a partition before gets it opened
+/// at once. New topics follow as the image changes.
+pub(crate) async fn open_own<E: NetEnv>(shard: Shard<E>) {
+    let unopened = &shard.0.unopened;
+    loop {
+        let seen = shard.0.metadata.image_offset.value();
+        let found: Vec<_> = unopened.borrow().iter().copied().collect();
+        let (opening, ids) = (shard.clone(), found.clone());
+        let each = ids.into_iter().map(move |id| open_one(opening.clone(), id));
+        bounded(shard.env(), Queue::Background, OPENING_MAX, each).await;
+        let again = found.iter().any(|id| unopened.borrow().contains(id));
+        if !again && seen > 0 {
+            shard.0.stores.on_all_opened();
+        }
+        let changed = shard.0.metadata.image_offset.reach(seen + 1);
+        let stopping = shard.0.phase.stopping.reach(1);
+        let later = async {
+            match again {
+                true => shard.env().sleep_until(shard.env().now().after(OPEN_AGAIN)).await,
+                false => std::future::pending().await,
+            }
+            Ok(())
+        };
+        let _ = future::or(future::or(changed, stopping), later).await;
+        if shard.0.phase.stopping.value() > 0 {
+            return;
+        }
+    }
+}
+
+/// Opens one of them. A failure is logged where it is found, and told to whoever asks.
+async fn open_one<E: NetEnv>(shard: Shard<E>, id: TopicPartition) {
+    let _ = shard.0.partitions.get(&shard, id).await;
+    // Not if it found the device full.
+    if shard.0.partitions.is_settled(id) {
+        shard.0.unopened.borrow_mut().remove(&id);
+    }
+}
+
+/// The least time between two rounds of chores.
+const CHORES_EVERY_MIN: Duration = Duration::from_millis(10);
+
+/// Does a chore for each partition, one after the other, every so often.
+async fn look_after<E: NetEnv>(
+    shard: Shard<E>,
+    every: Duration,
+    chore: impl AsyncFn(&Partition<E>) -> Result<(), ReadError>,
+) {
+    let every = every.max(CHORES_EVERY_MIN);
+    loop {
+        let next = shard.env().now().after(every);
+        let stopping = async {
+            let _ = shard.0.phase.stopping.reach(1).await;
+        };
+        future::or(stopping, shard.env().sleep_until(next)).await;
+        for (id, partition) in shard.0.partitions.all() {
+            if shard.0.phase.stopping.value() > 0 {
+                return;
+            }
+            if let Err(error) = chore(&partition).await {
+                shard.0.partitions.on_error(&shard, id, &error);
+                tracing::warn!(%id, %error, "the chores of a log were not done");
+            }
+            shard.env().turn().await;
+        }
+        if shard.0.phase.stopping.value() > 0 {
+            return;
+        }
+    }
+}
+
+/// Begins the rounds that every log needs.
+pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
+    let (env, options) = (shard.env(), shard.options());
+    env.spawn(Queue::Background, open_own(shard.clone()));
+    let tend = look_after(shard.clone(), options.maintain_every, async |log| log.tend().await);
+    env.spawn(Queue::Background, tend);
+    let retain = look_after(shard.clone(), options.retain_every, async |log| log.retain().await);
+    env.spawn(Queue::Background, retain);
+    // By itself: the others may wait for a descriptor that this gives back.
+    let rest = look_after(shard.clone(), options.maintain_every, async |partition| {
+        partition.log().rest();
+        Ok(())
+    });
+    env.spawn(Queue::Background, rest);
+    env.spawn(Queue::Background, compact(shard.clone()));
+}
+
+/// The least time between two looks for something to compact.
+const COMPACT_EVERY_MIN: Duration = Duration::from_millis(10);
+
+/// How long a shard waits before it asks again whether another one still compacts.
+const TURN_PAUSE: Duration = Duration::from_millis(100);
+
+/// The right to compact, which one shard of a broker has at a time.
+struct Turn(Arc<AtomicBool>);
+
+impl Turn {
+    fn take(busy: &Arc<AtomicBool>) -> Option<Turn> {
+        (!busy.swap(true, Ordering::AcqRel)).then(|| Turn(busy.clone()))
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
+}
+
+/// Compacts the logs that are worth it, one round of one log after the other.
+async fn compact<E: NetEnv>(shard: Shard<E>) {
+    let started = shard.options().limits;
+    let mut dedupe_bytes = started.dedupe_bytes;
+    let mut cleaner = Cleaner::new(dedupe_bytes);
+    let mut more = false;
+    loop {
+        let limits = shard.dynamic().limits;
+        if limits.dedupe_bytes != dedupe_bytes {
+            dedupe_bytes = limits.dedupe_bytes;
+            cleaner = Cleaner::new(dedupe_bytes);
+        }
+        let every = match limits.compaction_check_ms == started.compaction_check_ms {
+            true => shard.options().compact_every,
+            false => Duration::from_millis(limits.compaction_check_ms),
+        };
+        let every = every.max(COMPACT_EVERY_MIN);
+        let next = shard.env().now().after(if more { COMPACT_EVERY_MIN } else { every });
+        let stopping = async {
+            let _ = shard.0.phase.stopping.reach(1).await;
+        };
+        future::or(stopping, shard.env().sleep_until(next)).await;
+        more = false;
+        for (id, partition) in shard.0.partitions.all() {
+            if shard.0.phase.stopping.value() > 0 {
+                return;
+            }
+            if !shard.knows_time() {
+                break;
+            }
+            let turn = loop {
+                if let Some(turn) = Turn::take(&shard.options().compacting) {
+                    break turn;
+                }
+                if shard.0.phase.stopping.value() > 0 {
+                    return;
+                }
+                shard.env().sleep_until(shard.env().now().after(TURN_PAUSE)).await;
+            };
+            let done = partition.compact(&mut cleaner).await;
+            drop(turn);
+            match done {
+                Ok(done) => more |= done.is_some(),
+                Err(CompactError::Interrupted) => {}
+                Err(error) => {
+                    if let CompactError::Unreadable(error) = &error {
+                        shard.0.partitions.on_error(&shard, id, error);
+                    }
+                    tracing::warn!(%id, %error, "a log was not compacted");
+                }
+            }
+            shard.env().turn().await;
+        }
+        if shard.0.phase.stopping.value() > 0 {
+            return;
+        }
+    }
+}
+
+/// Removes what is left of deleted topics, on all shards, and tells the controller. Runs on shard
+/// 0, whenever the image has topics to purge.
+pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
+    loop {
+        let image = shard.image();
+        let topics: Vec<TopicId> = image
+            .cluster()
+            .deleted_topics()
+            .filter(|(_, topic)| topic.holders.contains(&shard.options().me))
+            .map(|(id, _)| id)
+            .collect();
+        for &topic in &topics {
+            let purge = async move |shard: &Shard<E>| shard.0.partitions.purge(shard, topic).await;
+            let calls: Vec<_> = shard.others().map(|other| shard.call(other, purge)).collect();
+            purge(&shard).await;
+            for call in calls {
+                call.answer().await;
+            }
+            for (data, _) in shard.0.stores.usable() {
+                remove_topic(&shard, data, topic).await;
+            }
+        }
+        if !topics.is_empty() {
+            let broker = shard.options().me;
+            shard.control(Request::PurgedTopics { broker, topics }).await;
+        }
+        let changed = shard.0.metadata.image_offset.reach(image.offset().value() + 1);
+        let stopping = shard.0.phase.stopping.reach(1);
+        let _ = future::or(changed, stopping).await;
+        if shard.0.phase.stopping.value() > 0 {
+            return;
+        }
+    }
+}
+
+/// Removes the directory of a deleted topic with whatever partitions an earlier run left in it.
+async fn remove_topic<E: NetEnv>(shard: &Shard<E>, data: &Path, topic: TopicId) {
+    let dir = topic_dir(data, topic);
+    let removed = async {
+        let entries = match shard.env().list(&dir).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
+            match entry.is_dir {
+                true => remove_files(shard.env(), &dir.join(entry.name)).await?,
+                false => shard.env().remove(&dir.join(entry.name)).await?,
+            }
+        }
+        shard.env().remove_dir(&dir).await?;
+        shard.env().sync_dir(data).await
+    };
+    if let Err(error) = removed.await {
+        tracing::warn!(dir = %dir.display(), %error, "the directory of a deleted topic stays");
+    }
+}

@@ -1,0 +1,185 @@
+//! Partitions on their way to another log directory of this broker (AlterReplicaLogDirs, KIP-113).
+//!
+//! The log is copied while it works ([`engine::log::moving`]), one at a time on each shard. It is closed only
+//! for the last megabytes; requests for it wait as long. A leader begins a new term after that, so that
+//! whoever knows the partition begins anew with it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coordinator::controller::{Reply, Request};
+use engine::env::Queue;
+use engine::ids::{BrokerEpoch, TopicPartition};
+use engine::log::moving::{Progress, remove_mark, unfinished};
+
+use crate::broker::files::{discard, remove_files};
+use crate::broker::log_dirs::partition_dir;
+use crate::broker::partitions::Unavailable;
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// Bytes that are copied while the partition is closed, about: some 100 ms.
+const CLOSED_BYTES_MAX: u64 = 8 << 20;
+/// Until the controller is asked again for a new term.
+const TERM_PAUSE: Duration = Duration::from_millis(500);
+
+/// The moves of one shard.
+#[derive(Default)]
+pub struct Moves {
+    /// Under way, or waiting for their turn: one for each partition, however often it is asked for.
+    all: RefCell<BTreeMap<TopicPartition, Move>>,
+    /// A task carries them out.
+    is_at_work: Cell<bool>,
+}
+
+/// A partition that goes to another directory.
+#[derive(Clone)]
+pub struct Move {
+    /// Its place in [`crate::broker::log_dirs::LogDirs::all`].
+    pub to: usize,
+    /// How far the copy is.
+    pub progress: Rc<Progress>,
+}
+
+/// Why a partition stays where it is.
+#[derive(Debug, thiserror::Error)]
+enum Stays {
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("the controller began no new term")]
+    Term,
+    #[error("no other replica that is in sync can lead meanwhile")]
+    Alone,
+}
+
+impl Moves {
+    /// Where a partition goes, if it does.
+    pub fn of(&self, id: TopicPartition) -> Option<Move> {
+        self.all.borrow().get(&id).cloned()
+    }
+
+    /// It goes nowhere any more.
+    fn cancel(&self, id: TopicPartition) {
+        if let Some(under_way) = self.all.borrow_mut().remove(&id) {
+            under_way.progress.is_cancelled.set(true);
+        }
+    }
+}
+
+/// Has a partition of this shard go to a directory, beside everything else. What was asked before counts no
+/// more.
+pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, to: usize) {
+    let moves = &shard.0.moves;
+    if moves.of(id).is_some_and(|under_way| under_way.to == to) {
+        return;
+    }
+    moves.cancel(id);
+    if shard.0.stores.place(id) == Some(to) {
+        return;
+    }
+    moves.all.borrow_mut().insert(id, Move { to, progress: Rc::default() });
+    if !moves.is_at_work.replace(true) {
+        shard.env().spawn(Queue::Background, work(shard.clone()));
+    }
+}
+
+/// Carries out one move after the other until none is left.
+async fn work<E: NetEnv>(shard: Shard<E>) {
+    let (moves, dirs) = (&shard.0.moves, &shard.0.stores.dirs.all);
+    let first = || moves.all.borrow().first_key_value().map(|(id, one)| (*id, one.clone()));
+    while let Some((id, begun)) = first() {
+        let path = dirs[begun.to].path.display();
+        match carry_out(&shard, id, &begun).await {
+            Ok(()) => tracing::info!(%id, %path, "a partition has moved to another log directory"),
+            Err(_) if begun.progress.is_cancelled.get() => {}
+            Err(error) => {
+                tracing::warn!(%id, %path, %error, "a partition did not move, and stays where it is");
+            }
+        }
+        let copy = unfinished(&partition_dir(&dirs[begun.to].path, id));
+        if let Err(error) = remove_files(shard.env(), &copy).await {
+            tracing::warn!(copy = %copy.display(), %error, "what was copied of a partition stays");
+        }
+        let mut all = moves.all.borrow_mut();
+        if all.get(&id).is_some_and(|one| Rc::ptr_eq(&one.progress, &begun.progress)) {
+            all.remove(&id);
+        }
+    }
+    moves.is_at_work.set(false);
+}
+
+async fn carry_out<E: NetEnv>(
+    shard: &Shard<E>,
+    id: TopicPartition,
+    begun: &Move,
+) -> Result<(), Stays> {
+    let (env, stores, partitions) = (shard.env(), &shard.0.stores, &shard.0.partitions);
+    let interrupted = || io::Error::from(io::ErrorKind::Interrupted);
+    let partition = partitions.get(shard, id).await?;
+    let (from, _) = stores.of(id);
+    let to = partition_dir(&stores.dirs.all[begun.to].path, id);
+    remove_files(env, &unfinished(&to)).await?;
+    let mut copy = partition.log().begin_moving(&to, begun.progress.clone()).await?;
+    while copy.catch_up().await? > CLOSED_BYTES_MAX {
+        if shard.0.phase.stopping.value() > 0 || !partition.log().is_open() {
+            return Err(interrupted().into());
+        }
+    }
+    if partition.isr().is_some_and(|isr| isr.len() > 1) {
+        begin_term(shard, id).await?;
+        if is_led(shard, id) {
+            return Err(Stays::Alone);
+        }
+    }
+    let Some(closed) = partitions.hold(id, &partition).await? else {
+        return Err(interrupted().into());
+    };
+    let moved = copy.finish(&to, stores.shared(begun.to)).await;
+    if moved.is_ok() {
+        stores.relocate(id, begun.to);
+        match discard(env, &from).await {
+            Ok(()) => remove_mark(env, &to).await?,
+            // The next start finds the mark.
+            Err(error) => {
+                tracing::warn!(dir = %from.display(), %error, "files of a partition stay")
+            }
+        }
+    } else if let Err(error) = discard(env, &to).await {
+        // There must not be a second one that counts.
+        closed.fail(&format!("a copy in {} could not be removed: {error}", to.display()));
+        return Ok(moved?);
+    }
+    while begin_term(shard, id).await.is_err() && shard.0.phase.stopping.value() == 0 {
+        env.sleep_until(env.now().after(TERM_PAUSE)).await;
+    }
+    drop(closed);
+    partitions.get(shard, id).await?;
+    Ok(moved?)
+}
+
+fn is_led<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> bool {
+    let image = shard.image();
+    let known = image.partition(id.topic, id.partition);
+    known.is_some_and(|known| known.leader == Some(shard.options().me))
+}
+
+/// Has the controller begin a new term of a partition that this broker leads. The images of this broker show
+/// it when it returns.
+async fn begin_term<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> Result<(), Stays> {
+    let (image, broker) = (shard.image(), shard.options().me);
+    let Some(known) = image.partition(id.topic, id.partition) else { return Ok(()) };
+    if !is_led(shard, id) {
+        return Ok(());
+    }
+    let epoch = image.broker(broker).map_or(BrokerEpoch(-1), |broker| broker.epoch);
+    let partitions = vec![(id, known.leader_epoch)];
+    match shard.control(Request::NewTerms { broker, epoch, partitions }).await {
+        Some(Reply::NewTerms(Ok(()))) => Ok(()),
+        _ => Err(Stays::Term),
+    }
+}

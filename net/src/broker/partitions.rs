@@ -1,0 +1,580 @@
+//! The partitions that a shard owns: opened when first needed, configured, closed, removed.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::cluster::Topic;
+use coordinator::controller::{Reply, Request};
+use engine::env::{Queue, Trouble};
+use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
+use engine::log::moving::remove_mark;
+use engine::log::{Log, OpenError, ReadError};
+use engine::wait::Watch;
+use futures_lite::future;
+use replication::Partition;
+
+use crate::broker::concurrency::bounded;
+use crate::broker::files::{discard, discarded, remove_files};
+use crate::broker::log_dirs::{Twice, range_of};
+use crate::broker::roles;
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// Partitions that are closed at the same time: what they sync is in the same commits of the file
+/// system's journal.
+const CLOSING_MAX: usize = 32;
+
+/// After so long it is asked again whether a damaged copy can be made anew: until then nobody else
+/// had everything.
+const RENEW_PAUSE: Duration = Duration::from_secs(5);
+
+/// Why a partition cannot be used here.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Unavailable {
+    /// Not in the image of the cluster.
+    #[error("no such partition")]
+    Unknown,
+    /// Another broker leads it, or none does.
+    #[error("this broker does not lead the partition")]
+    NotLeader,
+    /// Its storage failed or is damaged.
+    #[error("{0}")]
+    Offline(Arc<str>),
+    /// The device is full, or no file can be opened at the moment. It is tried again.
+    #[error("{0}")]
+    Full(Arc<str>),
+    /// The process is stopping.
+    #[error("the broker is stopping")]
+    Stopping,
+}
+
+enum Place<E: NetEnv> {
+    /// Being opened; the watch is raised to 1 when that is over.
+    Opening(Watch),
+    Open(Partition<E>),
+    Offline(Arc<str>),
+    /// It could not be opened for want of something that may be there again later.
+    Short(Arc<str>),
+}
+
+/// An opening under way, or a removal. Its task may be dropped in the middle of it (its connection ends): then
+/// the place is free again, and who waits for it opens it instead.
+pub(crate) struct Opening<'p, E: NetEnv> {
+    places: &'p RefCell<BTreeMap<TopicPartition, Place<E>>>,
+    id: TopicPartition,
+    over: Watch,
+}
+
+impl<'p, E: NetEnv> Opening<'p, E> {
+    fn begin(
+        places: &'p RefCell<BTreeMap<TopicPartition, Place<E>>>,
+        id: TopicPartition,
+    ) -> Opening<'p, E> {
+        let over = Watch::new(0);
+        places.borrow_mut().insert(id, Place::Opening(over.clone()));
+        Opening { places, id, over }
+    }
+
+    /// It cannot be opened before the next start.
+    pub(crate) fn fail(self, why: &str) {
+        tracing::error!(id = %self.id, why, "the partition is offline");
+        self.end(Place::Offline(why.into()));
+    }
+
+    /// It has come to its end.
+    fn end(self, place: Place<E>) {
+        // Not there any more: the topic was deleted meanwhile.
+        if let Some(slot) = self.places.borrow_mut().get_mut(&self.id) {
+            *slot = place;
+        }
+    }
+}
+
+impl<E: NetEnv> Drop for Opening<'_, E> {
+    fn drop(&mut self) {
+        let mut places = self.places.borrow_mut();
+        if let Some(Place::Opening(_)) = places.get(&self.id) {
+            places.remove(&self.id);
+        }
+        drop(places);
+        self.over.raise(1);
+    }
+}
+
+/// Whether the device or the process is out of something that it may have again later: space, or
+/// file descriptors.
+fn is_short(error: &io::Error) -> bool {
+    Trouble::of(error) != Trouble::Device
+}
+
+/// The table.
+pub struct Partitions<E: NetEnv> {
+    places: RefCell<BTreeMap<TopicPartition, Place<E>>>,
+    /// Those whose copy here is damaged: it is to be made anew from another replica's.
+    damaged: RefCell<BTreeSet<TopicPartition>>,
+}
+
+impl<E: NetEnv> Partitions<E> {
+    pub(crate) fn new() -> Partitions<E> {
+        Partitions { places: RefCell::default(), damaged: RefCell::default() }
+    }
+
+    /// The partition, if it is open: no waiting.
+    pub fn opened(&self, id: TopicPartition) -> Option<Partition<E>> {
+        match self.places.borrow().get(&id) {
+            Some(Place::Open(partition)) => Some(partition.clone()),
+            _ => None,
+        }
+    }
+
+    /// Why the partition is not open.
+    pub(crate) fn why_not(&self, shard: &Shard<E>, id: TopicPartition) -> Unavailable {
+        if shard.0.phase.gate.is_closed() {
+            return Unavailable::Stopping;
+        }
+        match self.places.borrow().get(&id) {
+            Some(Place::Offline(why)) => Unavailable::Offline(why.clone()),
+            Some(Place::Short(why)) => Unavailable::Full(why.clone()),
+            // Somebody else opens it just now, or it is not kept here.
+            _ if shard.image().partition(id.topic, id.partition).is_some() => {
+                Unavailable::NotLeader
+            }
+            _ => Unavailable::Unknown,
+        }
+    }
+
+    /// All that are open.
+    pub fn all(&self) -> Vec<(TopicPartition, Partition<E>)> {
+        let places = self.places.borrow();
+        let open = places.iter().filter_map(|(id, place)| match place {
+            Place::Open(partition) => Some((*id, partition.clone())),
+            _ => None,
+        });
+        open.collect()
+    }
+
+    /// Looks at all that are open. `look` must not come back here.
+    pub(crate) fn for_each(&self, mut look: impl FnMut(TopicPartition, &Partition<E>)) {
+        for (id, place) in &*self.places.borrow() {
+            if let Place::Open(partition) = place {
+                look(*id, partition);
+            }
+        }
+    }
+
+    /// Whether it is open, or will not be before the next start.
+    pub(crate) fn is_settled(&self, id: TopicPartition) -> bool {
+        let places = self.places.borrow();
+        places.get(&id).is_some_and(|place| matches!(place, Place::Open(_) | Place::Offline(_)))
+    }
+
+    /// How many have been found offline.
+    pub fn offline(&self) -> usize {
+        let places = self.places.borrow();
+        places.values().filter(|place| matches!(place, Place::Offline(_))).count()
+    }
+
+    /// The partition, opened if it was not. Only for its owner.
+    pub async fn get(
+        &self,
+        shard: &Shard<E>,
+        id: TopicPartition,
+    ) -> Result<Partition<E>, Unavailable> {
+        loop {
+            if shard.0.phase.gate.is_closed() {
+                return Err(Unavailable::Stopping);
+            }
+            let opening = match self.places.borrow().get(&id) {
+                Some(Place::Open(partition)) => return Ok(partition.clone()),
+                Some(Place::Offline(why)) => return Err(Unavailable::Offline(why.clone())),
+                Some(Place::Opening(watch)) => Some(watch.clone()),
+                Some(Place::Short(_)) | None => None,
+            };
+            match opening {
+                Some(opening) => {
+                    // Closed when the topic was deleted meanwhile; look again either way.
+                    let _ = opening.reach(1).await;
+                }
+                // Boxed: every read and append would carry its memory otherwise.
+                None => Box::pin(self.open(shard, id)).await?,
+            }
+        }
+    }
+
+    async fn open(&self, shard: &Shard<E>, id: TopicPartition) -> Result<(), Unavailable> {
+        let image = shard.image();
+        let topic = image.topic_by_id(id.topic).ok_or(Unavailable::Unknown)?.clone();
+        let partition = topic.partition(id.partition).ok_or(Unavailable::Unknown)?.clone();
+        let me = shard.options().me;
+        if !partition.replicas.contains(&me) {
+            return Err(Unavailable::NotLeader);
+        }
+        assert!(shard.owns(id), "a partition is opened by its owner");
+        let opening = Opening::begin(&self.places, id);
+        // This watch is never closed.
+        let _ = shard.0.phase.prepared.reach(1).await;
+        if shard.0.stores.is_missed(id, me) {
+            opening.end(Place::Offline("its log directory is offline".into()));
+            self.renew_soon(shard, id);
+            return Ok(());
+        }
+        let config = Rc::new(shard.log_config(&topic));
+        let (dir, shared) = shard.0.stores.of(id);
+        let env = shard.env();
+        let found = Log::open(env, &dir, id, config, shared).await;
+        let replication = shard.options().broker.replication;
+        let is_damaged = matches!(&found, Err(OpenError::Damaged { .. } | OpenError::Gap { .. }));
+        let opened: Result<_, Arc<str>> = match found {
+            Err(OpenError::Device(error)) if is_short(&error) => {
+                tracing::warn!(topic = %topic.name, partition = %id.partition, %error,
+                    "a partition could not be opened yet");
+                let why: Arc<str> = error.to_string().into();
+                opening.end(Place::Short(why.clone()));
+                return Err(Unavailable::Full(why));
+            }
+            Ok((log, recovered)) => {
+                if recovered.batches > 0 || recovered.cut.is_some() {
+                    tracing::info!(topic = %topic.name, partition = %id.partition,
+                        end = %log.end(), scanned = recovered.scanned_bytes,
+                        cut = ?recovered.cut, "recovered");
+                }
+                if recovered.created
+                    && let Err(error) = remove_files(env, &discarded(&dir)).await
+                {
+                    tracing::warn!(%id, %error, "what is left of an earlier copy stays");
+                }
+                Ok(Partition::open(env, log, me, replication, &shard.0.notices))
+            }
+            Err(error) => {
+                tracing::error!(topic = %topic.name, partition = %id.partition, %error,
+                    "the partition is offline");
+                // A device that cannot be read is no better than one that cannot be written:
+                // what this broker leads must go to others.
+                if let OpenError::Device(device) = &error {
+                    let why = format!("opening {}: {device}", dir.display());
+                    shared.disk.fail(&why);
+                }
+                Err(error.to_string().into())
+            }
+        };
+        match opened {
+            Ok(partition) => {
+                // Before anybody may use it.
+                roles::settle(shard, id, &partition).await;
+                opening.end(Place::Open(partition.clone()));
+                // Settings that changed meanwhile went past it, too.
+                if let Some(topic) = shard.image().topic_by_id(id.topic) {
+                    partition.configure(Rc::new(shard.log_config(topic)));
+                }
+                // What the images said meanwhile went past it.
+                roles::settle(shard, id, &partition).await;
+            }
+            Err(why) => opening.end(Place::Offline(why)),
+        }
+        if is_damaged {
+            self.renew_soon(shard, id);
+        }
+        Ok(())
+    }
+
+    /// What was stored of a partition cannot be read any more. As a leader this broker goes on with
+    /// the rest of it until another one can lead.
+    pub(crate) fn on_error(&self, shard: &Shard<E>, id: TopicPartition, error: &ReadError) {
+        if matches!(error, ReadError::Damaged { .. }) && !self.is_damaged(id) {
+            tracing::error!(%id, %error, "the copy of a partition is damaged");
+            self.renew_soon(shard, id);
+        }
+    }
+
+    /// Whether the copy here is damaged: it must not follow a leader, which would take it for whole.
+    pub(crate) fn is_damaged(&self, id: TopicPartition) -> bool {
+        self.damaged.borrow().contains(&id)
+    }
+
+    /// Has a damaged copy made anew, beside everything else, as soon as another replica has all of
+    /// it. In a cluster of one broker there is none.
+    pub(crate) fn renew_soon(&self, shard: &Shard<E>, id: TopicPartition) {
+        if shard.options().quorum.is_none() || !self.damaged.borrow_mut().insert(id) {
+            return;
+        }
+        let shard = shard.clone();
+        shard.env().clone().spawn(Queue::Background, async move {
+            let partitions = &shard.0.partitions;
+            partitions.renew(&shard, id).await;
+            partitions.damaged.borrow_mut().remove(&id);
+            if shard.0.phase.stopping.value() == 0 {
+                let _ = partitions.get(&shard, id).await;
+            }
+        });
+    }
+
+    async fn renew(&self, shard: &Shard<E>, id: TopicPartition) {
+        let broker = shard.options().me;
+        let mut is_told = false;
+        loop {
+            let image = shard.image();
+            let known = image.partition(id.topic, id.partition);
+            let Some(known) = known.filter(|known| known.replicas.contains(&broker)) else {
+                return;
+            };
+            if known.leader != Some(broker) {
+                self.set_offline(id, "its copy is damaged and is to be made anew").await;
+            }
+            let epoch = image.broker(broker).map_or(BrokerEpoch(-1), |broker| broker.epoch);
+            let request = Request::LostReplicas { broker, epoch, partitions: vec![id] };
+            match shard.control(request).await {
+                Some(Reply::LostReplicas(Ok(replaced))) if replaced.contains(&id) => {
+                    tracing::warn!(%id, "a damaged copy is removed, and made anew from another replica");
+                    return self.remove(shard, id).await;
+                }
+                Some(Reply::LostReplicas(Ok(_))) if !std::mem::replace(&mut is_told, true) => {
+                    tracing::warn!(%id, "no other replica has all of a partition whose copy is damaged");
+                }
+                _ => {}
+            }
+            let stopping = async {
+                let _ = shard.0.phase.stopping.reach(1).await;
+            };
+            let later = shard.env().sleep_until(shard.env().now().after(RENEW_PAUSE));
+            future::or(stopping, later).await;
+            if shard.0.phase.stopping.value() > 0 {
+                return;
+            }
+        }
+    }
+
+    /// Closes a partition in good order. Nobody opens it again while the answer lives. `None`: it is another
+    /// one by now.
+    pub(crate) async fn hold(
+        &self,
+        id: TopicPartition,
+        partition: &Partition<E>,
+    ) -> io::Result<Option<Opening<'_, E>>> {
+        if !self.opened(id).is_some_and(|opened| opened.is_same(partition)) {
+            return Ok(None);
+        }
+        let held = Opening::begin(&self.places, id);
+        partition.close().await?;
+        Ok(Some(held))
+    }
+
+    /// Closes a partition; its files stay.
+    async fn set_offline(&self, id: TopicPartition, why: &str) {
+        let Some(partition) = self.opened(id) else { return };
+        self.places.borrow_mut().insert(id, Place::Offline(why.into()));
+        partition.retire();
+        if let Err(error) = partition.close().await {
+            tracing::debug!(%id, %error, "a damaged partition was not closed cleanly");
+        }
+    }
+
+    /// Puts changed settings of a topic in force.
+    pub(crate) fn configure(&self, shard: &Shard<E>, topic: &Topic) {
+        let config = Rc::new(shard.log_config(topic));
+        for (_, partition) in self.of(topic.id) {
+            partition.configure(config.clone());
+        }
+    }
+
+    /// Partitions of one topic that are open.
+    fn of(&self, topic: TopicId) -> Vec<(TopicPartition, Partition<E>)> {
+        let (first, last) = range_of(topic);
+        let places = self.places.borrow();
+        let open = places.range(first..=last).filter_map(|(id, place)| match place {
+            Place::Open(partition) => Some((*id, partition.clone())),
+            _ => None,
+        });
+        open.collect()
+    }
+
+    /// This broker does not keep the partition any more: its files go, beside everything else.
+    pub(crate) fn give_up(&self, shard: &Shard<E>, id: TopicPartition) {
+        if let Some(partition) = self.opened(id) {
+            partition.retire();
+        }
+        let shard = shard.clone();
+        shard.env().clone().spawn(Queue::Background, async move {
+            let (partitions, me) = (&shard.0.partitions, shard.options().me);
+            let is_wanted = || {
+                let image = shard.image();
+                let known = image.partition(id.topic, id.partition);
+                known.is_some_and(|known| known.replicas.contains(&me))
+            };
+            // It may be given back meanwhile, and open anew before this has its turn.
+            let is_new =
+                || partitions.opened(id).is_some_and(|partition| partition.log().is_open());
+            partitions.remove_unless(&shard, id, || is_wanted() && is_new()).await;
+            if is_wanted() {
+                let _ = partitions.get(&shard, id).await;
+            }
+        });
+    }
+
+    /// The topic is gone from the image: nobody new may reach its partitions. Their files are
+    /// removed by `purge`.
+    pub(crate) fn forget(&self, topic: TopicId) {
+        for (_, partition) in self.of(topic) {
+            partition.retire();
+        }
+    }
+
+    /// Closes the topic's partitions of this shard and removes their files.
+    pub(crate) async fn purge(&self, shard: &Shard<E>, topic: TopicId) {
+        let ids: Vec<_> = {
+            let (first, last) = range_of(topic);
+            self.places.borrow().range(first..=last).map(|(id, _)| *id).collect()
+        };
+        for id in ids {
+            let Some(_taken) = self.take_out(id, || false).await else { continue };
+            if shard.0.stores.place(id).is_none() {
+                continue;
+            }
+            let (dir, _) = shard.0.stores.of(id);
+            if let Err(error) = remove_files(shard.env(), &dir).await {
+                tracing::warn!(dir = %dir.display(), %error, "files of a deleted topic stay");
+            }
+        }
+        shard.0.stores.forget(topic);
+    }
+
+    /// Closes a partition and removes its files. It may come back, with others.
+    async fn remove(&self, shard: &Shard<E>, id: TopicPartition) {
+        self.remove_unless(shard, id, || false).await;
+    }
+
+    /// The same, unless it is to be kept when its turn has come.
+    async fn remove_unless(&self, shard: &Shard<E>, id: TopicPartition, keeps: impl Fn() -> bool) {
+        let Some(_taken) = self.take_out(id, keeps).await else { return };
+        if shard.0.stores.place(id).is_some() {
+            let (dir, _) = shard.0.stores.of(id);
+            if let Err(error) = discard(shard.env(), &dir).await {
+                tracing::warn!(dir = %dir.display(), %error, "files of a partition stay");
+            }
+        }
+        shard.0.stores.leave(id);
+    }
+
+    /// Closes a partition, unless it is to be kept. Nobody opens it again while the answer lives: its files
+    /// may be removed.
+    async fn take_out(
+        &self,
+        id: TopicPartition,
+        keeps: impl Fn() -> bool,
+    ) -> Option<Opening<'_, E>> {
+        loop {
+            let opening = match self.places.borrow().get(&id) {
+                Some(Place::Opening(watch)) => watch.clone(),
+                _ => break,
+            };
+            let _ = opening.reach(1).await;
+        }
+        if keeps() {
+            return None;
+        }
+        let place = self.places.borrow_mut().remove(&id);
+        let taken = Opening::begin(&self.places, id);
+        if let Some(Place::Open(partition)) = place {
+            partition.retire();
+            if let Err(error) = partition.close().await {
+                tracing::debug!(%id, %error, "a deleted partition was not closed cleanly");
+            }
+        }
+        Some(taken)
+    }
+
+    /// A log directory has failed: its partitions are offline, and made anew where replicas have them.
+    pub(crate) fn lose(&self, shard: &Shard<E>, lost: Vec<TopicPartition>) {
+        for id in lost {
+            if shard.options().quorum.is_some() {
+                self.renew_soon(shard, id);
+                continue;
+            }
+            let shard = shard.clone();
+            shard.env().clone().spawn(Queue::Background, async move {
+                shard.0.partitions.set_offline(id, "its log directory has failed").await;
+            });
+        }
+    }
+
+    /// Decides on a partition that stands in two log directories. The copy that was made anew while the other one was missing
+    /// is the newer one; nobody can tell otherwise.
+    pub(crate) async fn settle_twice(&self, shard: &Shard<E>, twice: Twice) {
+        let Twice { id, other, is_spent } = twice;
+        let (newer, _) = shard.0.stores.of(id);
+        let (dir, copy) = (newer.display(), other.display());
+        if is_spent {
+            tracing::info!(%copy, "a copy is removed: the partition is in {dir} by now");
+            let env = shard.env();
+            let removed = match discard(env, &other).await {
+                Ok(()) => remove_mark(env, &newer).await,
+                failed => failed,
+            };
+            if let Err(error) = removed {
+                tracing::warn!(%copy, %error, "files of a partition stay");
+            }
+            return;
+        }
+        let why =
+            format!("it is stored twice: remove {dir} or {copy}, whichever is older, and restart");
+        tracing::error!(%id, why, "the partition is offline");
+        self.places.borrow_mut().insert(id, Place::Offline(why.into()));
+    }
+
+    /// Syncs and closes everything; answers how many failed.
+    pub(crate) async fn close(&self, shard: &Shard<E>) -> usize {
+        let failed = Rc::new(Cell::new(0));
+        let (count, stores) = (failed.clone(), shard.clone());
+        // That of a directory that has failed is known.
+        let is_usable = move |id| {
+            let (place, stores) = (stores.0.stores.place(id), &stores.0.stores);
+            place.is_some_and(|at| !stores.dirs.all[at].has_failed())
+        };
+        let all = self.all().into_iter().filter(move |(id, _)| is_usable(*id));
+        let each = all.map(move |(id, partition)| {
+            let failed = count.clone();
+            async move {
+                if let Err(error) = partition.close().await {
+                    tracing::error!(%id, %error, "a log was not closed in good order");
+                    failed.set(failed.get() + 1);
+                }
+            }
+        });
+        bounded(shard.env(), Queue::Storage, CLOSING_MAX, each).await;
+        failed.get()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::env::sim::SimEnv;
+    use engine::ids::PartitionIndex;
+
+    use super::*;
+
+    #[test]
+    fn an_opener_that_goes_away_leaves_no_mark() {
+        let places: RefCell<BTreeMap<TopicPartition, Place<SimEnv>>> = RefCell::default();
+        let id = TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(0) };
+        let opening = Opening::begin(&places, id);
+        let waiting = opening.over.clone();
+        drop(opening);
+        assert!(places.borrow().is_empty(), "the next one opens it");
+        assert_eq!(waiting.value(), 1, "who waited looks again");
+
+        let opening = Opening::begin(&places, id);
+        let waiting = opening.over.clone();
+        opening.end(Place::Offline("broken".into()));
+        assert!(matches!(places.borrow().get(&id), Some(Place::Offline(_))));
+        assert_eq!(waiting.value(), 1);
+
+        places.borrow_mut().clear();
+        let opening = Opening::begin(&places, id);
+        places.borrow_mut().clear();
+        opening.end(Place::Offline("deleted meanwhile".into()));
+        assert!(places.borrow().is_empty());
+    }
+}

@@ -1,0 +1,192 @@
+//! Reading partitions for Fetch, on the shard that owns them: what is hot without waiting, the
+//! rest from the device, and the wait for growth without polling.
+
+use std::time::Duration;
+
+use engine::env::Piece;
+use engine::ids::{LeaderEpoch, Offset, TopicPartition};
+use engine::log::{Aborted, ReadError, Span};
+use engine::wait;
+use futures_lite::future;
+use replication::Isolation;
+use replication::leader::EpochMismatch;
+
+use crate::broker::partitions::Unavailable;
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// What to read of one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadSpec {
+    /// The partition.
+    pub id: TopicPartition,
+    /// From which offset.
+    pub from: Offset,
+    /// About how many bytes at most.
+    pub bytes_max: usize,
+    /// The epoch that the client believes in.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// The epoch of the last record that the client has.
+    pub last_fetched_epoch: Option<LeaderEpoch>,
+    /// What the client wants to see of transactions.
+    pub isolation: Isolation,
+}
+
+/// What `isolation.level` stands for; Kafka takes every number but 1 for 0.
+pub fn isolation(level: i8) -> Isolation {
+    if level == 1 { Isolation::Committed } else { Isolation::Uncommitted }
+}
+
+/// What was found in one partition.
+#[derive(Debug)]
+pub struct ReadPart {
+    /// Exclusive end of what is committed; 0 where the partition is unavailable.
+    pub high_watermark: Offset,
+    /// Exclusive end of what no open transaction can change any more.
+    pub last_stable: Offset,
+    /// First readable offset.
+    pub log_start: Offset,
+    /// Pieces of whole batches, or why there are none.
+    pub read: Result<Found, Fault>,
+}
+
+/// Whole batches.
+#[derive(Debug, Default)]
+pub struct Found {
+    /// In order.
+    pub pieces: Vec<Piece>,
+    /// Their length.
+    pub bytes: usize,
+    /// Where the client's log parts from this one, if it does: the epoch and its end.
+    pub diverging: Option<(LeaderEpoch, Offset)>,
+    /// The aborted transactions of which batches are among them, where the client passes over those.
+    pub aborted: Vec<Aborted>,
+}
+
+/// Why nothing was read.
+#[derive(Debug, thiserror::Error)]
+pub enum Fault {
+    /// The partition cannot be used.
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    /// The client believes in another leadership.
+    #[error(transparent)]
+    Epoch(#[from] EpochMismatch),
+    /// The leader is a new one and does not know yet how far is committed (KIP-207).
+    #[error("the leader does not know yet how far is committed")]
+    Unsettled,
+    /// The log cannot be read there.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+/// Partitions whose growth is awaited, with the offset from which the client reads.
+pub struct Growth {
+    /// Each with the end that was already seen.
+    pub partitions: Vec<(TopicPartition, Offset)>,
+    /// Which end that is.
+    pub isolation: Isolation,
+    /// For at most so long.
+    pub wait_max: Duration,
+}
+
+/// Reads partitions of this shard, in this order, up to about `bytes_max` in all. The first batch found is
+/// always given.
+pub async fn read<E: NetEnv>(
+    shard: &Shard<E>,
+    specs: &[ReadSpec],
+    bytes_max: usize,
+) -> Vec<ReadPart> {
+    let mut taken = 0;
+    let mut parts = Vec::with_capacity(specs.len());
+    for spec in specs {
+        let left = bytes_max.saturating_sub(taken);
+        let part = read_one(shard, spec, left.min(spec.bytes_max), taken == 0).await;
+        taken += part.read.as_ref().map_or(0, |found| found.bytes);
+        parts.push(part);
+        shard.env().turn().await;
+    }
+    parts
+}
+
+async fn read_one<E: NetEnv>(
+    shard: &Shard<E>,
+    spec: &ReadSpec,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> ReadPart {
+    let partition = match shard.0.partitions.get(shard, spec.id).await {
+        Ok(partition) if partition.is_leader() => partition,
+        Ok(_) => return ReadPart::unavailable(Unavailable::NotLeader),
+        Err(error) => return ReadPart::unavailable(error),
+    };
+    let (high_watermark, last_stable) =
+        (partition.high_watermark(), partition.last_stable_offset());
+    let log_start = partition.log().start();
+    let answer = |read| ReadPart { high_watermark, last_stable, log_start, read };
+    if let Err(error) = partition.check_epoch(spec.leader_epoch) {
+        return answer(Err(error.into()));
+    }
+    if let Some(epoch) = spec.last_fetched_epoch
+        && let Some(end) = partition.end_of_epoch(epoch)
+        && (end.epoch < epoch || end.end < spec.from)
+    {
+        let diverging = Some((end.epoch, end.end));
+        return answer(Ok(Found { diverging, ..Found::default() }));
+    }
+    // Most partitions of a consumer that keeps up have nothing new.
+    if spec.from == partition.log().end() {
+        return answer(Ok(Found::default()));
+    }
+    if let Some(Span { piece, .. }) = partition.span(spec.from, bytes_max, spec.isolation).await {
+        return answer(Ok(Found { bytes: piece.size(), pieces: vec![piece], ..Found::default() }));
+    }
+    let read = partition.read(spec.from, bytes_max, at_least_one, spec.isolation).await;
+    let chunk = match read {
+        Ok(chunk) => chunk,
+        Err(error) => {
+            shard.0.partitions.on_error(shard, spec.id, &error);
+            return answer(Err(error.into()));
+        }
+    };
+    let aborted = match spec.isolation {
+        Isolation::Uncommitted => Vec::new(),
+        Isolation::Committed => match partition.aborted(&chunk).await {
+            Ok(aborted) => aborted,
+            Err(error) => {
+                shard.0.partitions.on_error(shard, spec.id, &error);
+                return answer(Err(error.into()));
+            }
+        },
+    };
+    let pieces = chunk.slices.into_iter().map(Piece::Memory).collect();
+    answer(Ok(Found { pieces, bytes: chunk.bytes, diverging: None, aborted }))
+}
+
+impl ReadPart {
+    fn unavailable(why: Unavailable) -> ReadPart {
+        let nothing = Offset::ZERO;
+        ReadPart {
+            high_watermark: nothing,
+            last_stable: nothing,
+            log_start: nothing,
+            read: Err(why.into()),
+        }
+    }
+}
+
+/// Waits until one of the partitions has more than was seen, or the time is up, or the shard
+/// stops. A partition that ends meanwhile counts as grown: reading it tells why.
+pub async fn grew<E: NetEnv>(shard: &Shard<E>, growth: &Growth) {
+    let mut watches = vec![(shard.0.phase.stopping.clone(), 1)];
+    for &(id, seen) in &growth.partitions {
+        match shard.0.partitions.opened(id) {
+            Some(partition) => {
+                watches.push((partition.watch_for(growth.isolation), seen.value() + 1))
+            }
+            None => return,
+        }
+    }
+    let until = shard.env().now().after(growth.wait_max);
+    future::or(wait::any(&watches), shard.env().sleep_until(until)).await;
+}

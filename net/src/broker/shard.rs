@@ -1,0 +1,512 @@
+//! A shard: a whole broker for the partitions that it owns. One pinned core, no locks; what it
+//! shares with the others is the immutable [`Image`] and the mesh.
+//!
+//! Any shard takes any connection. A request for a partition of another shard costs one message
+//! there and one back, grouped by shard; its own partitions are function calls.
+
+use std::any::Any;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use coordinator::cluster::{ClusterId, DirectoryId, Incarnation, Overrides, Topic};
+use coordinator::controller::{Loss, Reply, Request};
+use coordinator::image::Image;
+use coordinator::image::delta::Delta;
+use coordinator::quorum::Status;
+use engine::config::{EngineLimits, LogConfig, LogOverrides};
+use engine::ids::{BrokerId, TopicPartition};
+use engine::journal;
+use engine::log::Bounds;
+use engine::time::{Clock, Instant};
+use engine::wait::{Gate, Turns, Watch};
+use nix::sys::resource::{Resource, getrlimit};
+use replication::config::ReplicationConfig;
+use replication::partition::Notices;
+
+use crate::broker::append::Lines;
+use crate::broker::calls::{self, ShardEnds, ShardMesh};
+use crate::broker::fetch_session::Sessions;
+use crate::broker::log_dirs::{LogDir, LogDirs, Stores};
+use crate::broker::moves::Moves;
+use crate::broker::partitions::Partitions;
+use crate::broker::peers::Peers;
+use crate::broker::query::{self, Query, QueryResult};
+use crate::broker::roles;
+use crate::broker::throttle::{Throttle, Throttled};
+use crate::config::dynamic::Dynamic;
+use crate::config::topic as topic_config;
+use crate::config::{BrokerConfig, Resolved, Shown};
+use crate::env::NetEnv;
+use crate::metrics::{Metrics, ShardMetrics, Stage};
+use crate::transport::budget::Budget;
+
+/// What shards go by: what the operator chose, and what follows from it for each of them. The same
+/// for the life of the process.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// This broker.
+    pub me: BrokerId,
+    /// The first of its log directories, which also has its metadata.
+    pub data: PathBuf,
+    /// All of them.
+    pub dirs: Arc<LogDirs>,
+    /// What topics are told that say nothing themselves.
+    pub log: LogOverrides,
+    /// What bounds the engine of each shard.
+    pub limits: EngineLimits,
+    /// What bounds each log.
+    pub bounds: Bounds,
+    /// Requests of one connection that may wait for their answers.
+    pub requests_in_flight_max: usize,
+    /// Most connections of one shard.
+    pub connections_max: usize,
+    /// Most incremental fetch sessions of one shard.
+    pub fetch_sessions_max: usize,
+    /// Limits of each shard's journal.
+    pub journal: journal::Limits,
+    /// How often the logs are looked after.
+    pub maintain_every: Duration,
+    /// How often retention looks at them.
+    pub retain_every: Duration,
+    /// How often a log is looked for that is worth compacting.
+    pub compact_every: Duration,
+    /// Whether one of the shards compacts: they take turns, and each has all the memory for keys then.
+    pub compacting: Arc<AtomicBool>,
+    /// The cluster that the data directory belongs to.
+    pub cluster: ClusterId,
+    /// Its place in a cluster of several nodes; `None`: it is all of it.
+    pub quorum: Option<QuorumOptions>,
+    /// How much the throttled replicas of this broker's leaders have been sent, on all shards.
+    pub throttle: Arc<Throttle>,
+    /// What the shards count.
+    pub metrics: Arc<Metrics>,
+    /// All of what the operator chose.
+    pub broker: BrokerConfig,
+    /// The same with names and sources, as DescribeConfigs shows it.
+    pub settings: Vec<Shown>,
+}
+
+/// This node's place in a cluster of several nodes.
+#[derive(Clone, Debug)]
+pub struct QuorumOptions {
+    /// The coordinators, this node among them if it votes: who, and `host:port` of the listener on
+    /// which they answer other nodes (`controller.quorum.voters`).
+    pub voters: Vec<(BrokerId, String)>,
+    /// Whether this node is one of them.
+    pub votes: bool,
+    /// The listener by which brokers fetch from each other (`inter.broker.listener.name`): only
+    /// there a client may be a replica.
+    pub peer_listener: String,
+    /// Which data directory this is, for life.
+    pub directory: DirectoryId,
+    /// What the last end of this broker may have lost.
+    pub lost: Loss,
+    /// This run of its process.
+    pub run: Incarnation,
+    /// The runs before it, as the directory says ([`coordinator::controller::Past::previous`]).
+    pub previous: Option<Vec<Incarnation>>,
+    /// Whether those runs used this very directory and are over.
+    pub succeeds: bool,
+    /// How often the controller is told that this broker is there
+    /// (`broker.heartbeat.interval.ms`).
+    pub heartbeat: Duration,
+    /// Numbers of replication.
+    pub replication: ReplicationConfig,
+}
+
+impl Options {
+    /// What follows from the settings for each of `shards`.
+    pub fn new(resolved: Resolved, cluster: ClusterId, shards: usize) -> Options {
+        let settings = resolved.shown().collect();
+        let broker = resolved.config;
+        Options {
+            me: broker.node_id,
+            data: broker.data_dir.clone(),
+            dirs: Arc::new(LogDirs::new(vec![LogDir::new(&broker.data_dir, false)])),
+            log: broker.log.clone(),
+            limits: broker.engine,
+            bounds: Bounds::default(),
+            requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
+            connections_max: connections_max(shards),
+            fetch_sessions_max: broker.fetch_sessions_max.div_ceil(shards),
+            journal: journal::Limits::default(),
+            maintain_every: Duration::from_millis(broker.engine.checkpoint_ms),
+            retain_every: Duration::from_millis(broker.engine.retention_check_ms),
+            compact_every: Duration::from_millis(broker.engine.compaction_check_ms),
+            compacting: Arc::default(),
+            cluster,
+            quorum: None,
+            throttle: Arc::default(),
+            metrics: Arc::new(Metrics::new(shards)),
+            broker,
+            settings,
+        }
+    }
+}
+
+/// Requests of one connection that may wait for their answers. Clients send at most a handful
+/// (librdkafka up to 1,000 with acks, which then wait in the socket).
+const REQUESTS_IN_FLIGHT_MAX: usize = 64;
+/// Most connections of one shard; each costs a descriptor and about 20 KiB.
+const CONNECTIONS_MAX: usize = 8_000;
+
+/// Most connections of each shard: half of the process's descriptors are for the logs.
+fn connections_max(shards: usize) -> usize {
+    let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+    let share = usize::try_from(limit / 2).unwrap_or(usize::MAX) / shards;
+    share.clamp(1, CONNECTIONS_MAX)
+}
+
+/// What asks the controller; lives on shard 0.
+pub type Control = Box<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Option<Reply>>>>>;
+/// What tells how the quorum is; lives on shard 0.
+pub type QuorumStatus = Box<dyn Fn() -> Status>;
+
+/// Types of state that the rooms above may keep in a shard.
+const STATES_MAX: usize = 16;
+
+/// A shard. Cloning shares it; it never leaves its thread.
+pub struct Shard<E: NetEnv>(pub(crate) Rc<Inner<E>>);
+
+impl<E: NetEnv> Clone for Shard<E> {
+    fn clone(&self) -> Self {
+        Shard(self.0.clone())
+    }
+}
+
+/// How far a shard is between its start and its end.
+#[derive(Default)]
+pub(crate) struct Phase {
+    /// Raised to 1 when logs may be opened.
+    pub prepared: Watch,
+    /// Raised to 1 when the shard begins to stop.
+    pub stopping: Watch,
+    /// Counts who is inside: connections and calls. Closed by `stop`.
+    pub gate: Gate,
+    /// Raised to 1 when this shard may stop: others lead what this broker led.
+    pub released: Watch,
+    /// How many other shards have answered all their connections.
+    pub drained: Watch,
+}
+
+/// A shard's view of the cluster, and its way to the controller.
+pub(crate) struct MetadataView {
+    pub image: RefCell<Arc<Image>>,
+    /// Raised to the image's offset.
+    pub image_offset: Watch,
+    /// On shard 0: raised to the offset of the image that every shard has.
+    pub published: Watch,
+    /// Settings that may change while the broker runs, as the image has them.
+    pub dynamic: RefCell<Rc<Dynamic>>,
+    pub control: RefCell<Option<Control>>,
+    /// On shard 0 of a node with a vote.
+    pub quorum_status: RefCell<Option<QuorumStatus>>,
+}
+
+/// Partitions that wait to be looked at for an AlterPartition.
+#[derive(Default)]
+pub(crate) struct IsrChanges {
+    /// Those of them that may have something for the controller.
+    pub asks: RefCell<BTreeSet<TopicPartition>>,
+    /// Rises when there are some.
+    pub asking: Watch,
+}
+
+pub(crate) struct Inner<E: NetEnv> {
+    pub env: E,
+    pub index: usize,
+    pub count: usize,
+    pub options: Arc<Options>,
+    pub mesh: RefCell<Option<ShardMesh<E>>>,
+    pub phase: Phase,
+    pub metadata: MetadataView,
+    pub isr: IsrChanges,
+    pub partitions: Partitions<E>,
+    pub moves: Moves,
+    /// What the image says this shard should have and that has not been opened yet, unless
+    /// somebody asked for it.
+    pub unopened: RefCell<BTreeSet<TopicPartition>>,
+    /// Where they are stored.
+    pub stores: Stores<E>,
+    pub sessions: RefCell<Sessions>,
+    /// Long answers to DescribeConfigs are made one after the other: each takes much memory until it
+    /// is encoded.
+    pub describing: Turns,
+    /// Batches that wait for others to be appended.
+    pub lines: Lines<E>,
+    /// Connections to other brokers, beside replication.
+    pub peers: Peers<E>,
+    /// Partitions that have something for other nodes.
+    pub notices: Notices,
+    /// Replicas that are served no faster than an operator says.
+    pub throttled: Throttled,
+    /// What they make this shard hold.
+    pub budget: Budget,
+    /// The state of the rooms above this one: [`Shard::state`].
+    states: [OnceCell<Box<dyn Any>>; STATES_MAX],
+    on_image: fn(&Shard<E>, &Delta),
+}
+
+impl<E: NetEnv> Shard<E> {
+    /// A shard of `count`, without an image of the cluster yet. It calls `on_image` with each change.
+    pub fn new(
+        env: &E,
+        index: usize,
+        count: usize,
+        options: Arc<Options>,
+        ends: ShardEnds<E>,
+        on_image: fn(&Shard<E>, &Delta),
+    ) -> Shard<E> {
+        let sessions = Sessions::new(options.fetch_sessions_max);
+        let budget = Budget::new(options.broker.shard_queued_bytes_max);
+        if options.quorum.is_some() && env.clock() == Clock::Own {
+            env.set_clock(Clock::Unsure);
+        }
+        let stores = Stores::new(options.dirs.clone(), options.bounds);
+        let none = Overrides::new;
+        let dynamic = Dynamic::new(&options.log, &options.limits, none(), none());
+        let shard = Shard(Rc::new(Inner {
+            env: env.clone(),
+            index,
+            count,
+            phase: Phase::default(),
+            metadata: MetadataView {
+                image: RefCell::new(Arc::new(Image::empty())),
+                image_offset: Watch::new(0),
+                published: Watch::new(0),
+                dynamic: RefCell::new(Rc::new(dynamic)),
+                control: RefCell::new(None),
+                quorum_status: RefCell::new(None),
+            },
+            isr: IsrChanges::default(),
+            partitions: Partitions::new(),
+            moves: Moves::default(),
+            unopened: RefCell::default(),
+            options,
+            mesh: RefCell::new(None),
+            stores,
+            sessions: sessions.into(),
+            describing: Turns::default(),
+            lines: Lines::default(),
+            peers: Peers::default(),
+            notices: Notices::default(),
+            throttled: Throttled::default(),
+            budget,
+            states: Default::default(),
+            on_image,
+        }));
+        let mesh = calls::serve(&shard, ends);
+        *shard.0.mesh.borrow_mut() = Some(mesh);
+        shard
+    }
+
+    /// Its environment.
+    pub fn env(&self) -> &E {
+        &self.0.env
+    }
+
+    /// The one `T` of this shard, made at its first use. The rooms above keep their state so, and the shard
+    /// need not know them.
+    pub(crate) fn state<T: Default + 'static>(&self) -> &T {
+        let mut states =
+            self.0.states.iter().map(|state| state.get_or_init(|| Box::<T>::default()));
+        states.find_map(|state| state.downcast_ref()).expect("STATES_MAX counts all types")
+    }
+
+    /// What the operator chose.
+    pub fn options(&self) -> &Options {
+        &self.0.options
+    }
+
+    /// What this shard counts.
+    pub fn metrics(&self) -> &ShardMetrics {
+        &self.0.options.metrics.shards[self.0.index]
+    }
+
+    /// Notes that a stage of a request of this API has lasted from `since` until now, which it returns.
+    pub fn took(&self, api: i16, stage: Stage, since: Instant) -> Instant {
+        let now = self.env().now();
+        self.metrics().took(api, stage, now.since(since));
+        now
+    }
+
+    /// Whether anything may be deleted because of its age: in a cluster only when its nodes have
+    /// agreed on the time.
+    pub fn knows_time(&self) -> bool {
+        self.0.env.clock() != Clock::Unsure
+    }
+
+    /// What the logs of a topic are told.
+    pub fn log_config(&self, topic: &Topic) -> LogConfig {
+        let dynamic = self.0.metadata.dynamic.borrow();
+        topic_config::effective(topic, &dynamic.log, &dynamic.limits)
+    }
+
+    /// Settings that may change while the broker runs, as they are.
+    pub fn dynamic(&self) -> Rc<Dynamic> {
+        self.0.metadata.dynamic.borrow().clone()
+    }
+
+    /// The present image of the cluster.
+    pub fn image(&self) -> Arc<Image> {
+        self.0.metadata.image.borrow().clone()
+    }
+
+    /// The shard that owns a partition: computed, never stored, so that another number of shards
+    /// is only a restart. FNV-1a over the topic id and the index.
+    pub fn owner(&self, of: TopicPartition) -> usize {
+        owner(of, self.0.count)
+    }
+
+    /// Whether this shard owns it.
+    pub fn owns(&self, partition: TopicPartition) -> bool {
+        self.owner(partition) == self.0.index
+    }
+
+    pub(crate) fn mesh(&self) -> ShardMesh<E> {
+        self.0.mesh.borrow().clone().expect("set when the shard was made")
+    }
+
+    /// `host:port` at which another broker serves replicas; `None` if it is not known or not up.
+    pub fn peer_address(&self, broker: BrokerId) -> Option<String> {
+        let listener = &self.options().quorum.as_ref()?.peer_listener;
+        let image = self.image();
+        let broker = image.broker(broker)?;
+        let endpoint = broker.endpoints.iter().find(|e| e.listener == *listener)?;
+        Some(match endpoint.host.contains(':') {
+            true => format!("[{}]:{}", endpoint.host, endpoint.port),
+            false => format!("{}:{}", endpoint.host, endpoint.port),
+        })
+    }
+
+    /// Asks the controller, wherever it lives. `None`: the process is stopping.
+    pub async fn control(&self, request: Request) -> Option<Reply> {
+        let ask = async move |shard: &Shard<E>| {
+            let decided =
+                shard.0.metadata.control.borrow().as_ref().map(|control| control(request));
+            decided?.await
+        };
+        if self.0.index == 0 { ask(self).await } else { self.call(0, ask).answer().await }
+    }
+
+    /// The quorum as this node sees it. `None`: it has no vote.
+    pub async fn quorum_status(&self) -> Option<Status> {
+        let look = |shard: &Shard<E>| {
+            shard.0.metadata.quorum_status.borrow().as_ref().map(|status| status())
+        };
+        if self.0.index == 0 { look(self) } else { self.call_now(0, look).answer().await }
+    }
+
+    /// Looks at partitions of any shard, one message per shard; answers in the order asked.
+    pub async fn ask(&self, asks: Vec<Query>) -> Vec<QueryResult> {
+        let tell = async |shard: &Shard<E>, asks: Vec<Query>| {
+            let mut told = Vec::with_capacity(asks.len());
+            for ask in asks {
+                told.push(query::tell(shard, ask).await);
+                shard.env().turn().await;
+            }
+            told
+        };
+        self.scatter(asks, |ask| ask.partition(), tell).await
+    }
+
+    /// What has failed first on the device of the first log directory, as far as any shard has noticed:
+    /// each finds out by itself, from its own writes.
+    pub async fn disk_failure(&self) -> Option<String> {
+        let look = |shard: &Shard<E>| shard.0.stores.shared(0).disk.failed();
+        let mut failure = look(self);
+        for call in self.call_others(look) {
+            failure = failure.or(call.answer().await);
+        }
+        failure
+    }
+
+    /// Takes over a newer image, and does what it asks of this shard's partitions.
+    pub fn take_image(&self, image: Arc<Image>) {
+        let before = self.0.metadata.image.replace(image.clone());
+        if image.offset() <= before.offset() && image.offset().value() > 0 {
+            // An older one overtook it on another lane.
+            if image.offset() < before.offset() {
+                *self.0.metadata.image.borrow_mut() = before;
+                return;
+            }
+        }
+        if self.0.index == 0 {
+            self.options().metrics.sees(image.clone());
+        }
+        self.0.stores.begin(&image);
+        let delta = Delta::between(&before, &image);
+        let me = self.options().me;
+        self.take_settings(&image);
+        for duty in delta.duties(me).filter(|duty| self.owns(duty.id)) {
+            match (duty.before, duty.after) {
+                (None, Some(_)) => _ = self.0.unopened.borrow_mut().insert(duty.id),
+                (Some(_), Some(_)) => {}
+                (_, None) => _ = self.0.unopened.borrow_mut().remove(&duty.id),
+            }
+            match (duty.before, duty.after) {
+                (_, Some(_)) => roles::apply_soon(self, duty.id),
+                // Deleted topics are forgotten below.
+                (Some(_), None) if image.topic_by_id(duty.id.topic).is_some() => {
+                    self.0.partitions.give_up(self, duty.id);
+                }
+                _ => {}
+            }
+        }
+        for change in delta.changed.iter().filter(|change| change.overrides_changed()) {
+            self.0.partitions.configure(self, &change.after);
+        }
+        for topic in &delta.deleted {
+            self.0.partitions.forget(topic.id);
+        }
+        (self.0.on_image)(self, &delta);
+        self.0.metadata.image_offset.raise(image.offset().value());
+    }
+
+    /// Puts in force what brokers were given while they run.
+    fn take_settings(&self, image: &Image) {
+        let given = |broker| image.broker_overrides(broker).cloned().unwrap_or_default();
+        let (own, all) = (given(Some(self.options().me)), given(None));
+        let before = self.dynamic();
+        if (&own, &all) == (&before.own, &before.all) {
+            return;
+        }
+        let Options { log, limits, .. } = self.options();
+        let dynamic = Dynamic::new(log, limits, own, all);
+        let changed = (&dynamic.log, &dynamic.limits) != (&before.log, &before.limits);
+        self.0.metadata.dynamic.replace(Rc::new(dynamic));
+        if changed {
+            image.topics().for_each(|topic| self.0.partitions.configure(self, topic));
+        }
+    }
+
+    /// Gives every shard the image, and returns when all of them have taken it: whoever is told
+    /// that a topic exists can use it on any connection.
+    pub async fn publish(&self, image: Arc<Image>) {
+        self.take_image(image.clone());
+        for call in self.call_others(|shard| shard.take_image(image)) {
+            call.answer().await;
+        }
+    }
+}
+
+/// The shard, of `count`, that owns a partition.
+pub fn owner(of: TopicPartition, count: usize) -> usize {
+    if count == 1 {
+        return 0;
+    }
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    let index = of.partition.0.to_be_bytes();
+    for &byte in of.topic.bytes().iter().chain(&index) {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    }
+    // The low bits of FNV mix worst where only the last byte differs.
+    ((hash ^ (hash >> 32)) % count as u64) as usize
+}

@@ -1,0 +1,9 @@
+//! This node among the others. Shard 0 keeps the [`metadata`] and gives each shard its image. A broker
+//! registers and sends heartbeats ([`lifecycle`]) through the [`controller_client`]; a coordinator answers
+//! in the [`controller_server`]. [`upgrade`] refuses a feature that some coordinator lacks.
+
+pub mod controller_client;
+pub mod controller_server;
+pub mod lifecycle;
+pub mod metadata;
+pub mod upgrade;

@@ -1,0 +1,234 @@
+//! Asking the coordinators from a broker: for a decision, wherever the active controller is, and
+//! for what has been decided.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use coordinator::controller::{Reply, Request};
+use coordinator::quorum::since::Since;
+use coordinator::runtime::Answer;
+use engine::ids::{BrokerId, Offset};
+
+use crate::env::NetEnv;
+use crate::transport::link::{Link, LinkError};
+use crate::wire::ErrorCode;
+use crate::wire::control::{ControlRequest, ControlResponse};
+use crate::wire::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, RequestPartition, RequestTopic,
+};
+use crate::wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
+
+/// How long a coordinator may take to accept a connection …
+const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// … and to decide.
+const DECIDE_MAX: Duration = Duration::from_secs(5);
+/// How long a request goes from one coordinator to the next before it is given up.
+const SEARCH_MAX: Duration = Duration::from_secs(15);
+/// Pause when nobody leads.
+const PAUSE: Duration = Duration::from_millis(50);
+/// How long a coordinator waits for news before it says that there are none.
+const NEWS_WAIT: Duration = Duration::from_secs(5);
+/// About how many bytes of news come at once.
+const NEWS_BYTES_MAX: i32 = 4 << 20;
+/// Idle connections that are kept.
+const IDLE_LINKS_MAX: usize = 8;
+
+/// The coordinators, from outside.
+pub struct Controllers<E: NetEnv> {
+    env: E,
+    me: BrokerId,
+    /// Their ids, and where they answer: first those that the settings name, then whom those
+    /// name. It only grows; one that has moved is found at its new place.
+    voters: RefCell<Vec<(BrokerId, String)>>,
+    /// Index of the one that led last, or that is tried next.
+    leader: Cell<usize>,
+    idle: RefCell<Vec<(usize, Link<E>)>>,
+}
+
+/// Why nothing is known to be decided.
+#[derive(Debug, thiserror::Error)]
+pub enum Undecided {
+    /// No coordinator leads, or none is reached. Nothing was done.
+    #[error("no active controller was found within {SEARCH_MAX:?}")]
+    NoController,
+    /// The controller was asked and did not answer: it may have been done.
+    #[error("the controller did not answer: {0}")]
+    Unknown(String),
+}
+
+impl<E: NetEnv> Controllers<E> {
+    /// Of a broker that asks these voters.
+    pub fn new(env: &E, me: BrokerId, voters: Vec<(BrokerId, String)>) -> Controllers<E> {
+        assert!(!voters.is_empty(), "a cluster has coordinators");
+        let (env, voters) = (env.clone(), RefCell::new(voters));
+        Controllers { env, me, voters, leader: Cell::new(0), idle: RefCell::default() }
+    }
+
+    fn position(&self, id: BrokerId) -> Option<usize> {
+        self.voters.borrow().iter().position(|(voter, _)| *voter == id)
+    }
+
+    fn address(&self, at: usize) -> String {
+        self.voters.borrow()[at].1.clone()
+    }
+
+    fn after(&self, at: usize) -> usize {
+        (at + 1) % self.voters.borrow().len()
+    }
+
+    /// Asks a coordinator who votes: the log says it, the settings may be older.
+    async fn learn(&self, link: &mut Link<E>) -> Result<(), LinkError> {
+        let partitions = [RequestPartition { partition_index: 0 }];
+        let topics =
+            [RequestTopic { topic_name: "__cluster_metadata", partitions: (&partitions).into() }];
+        let request = DescribeQuorumRequest { topics: (&topics).into() };
+        let answer = link.call(&request, 2, DECIDE_MAX).await?;
+        let response: DescribeQuorumResponse<'_> = answer.decode(2)?;
+        for node in response.nodes.iter() {
+            let Some(listener) = node.listeners.first() else { continue };
+            let (id, address) = (BrokerId(node.node_id), listener.address());
+            match self.position(id) {
+                Some(at) if self.address(at) == address => {}
+                Some(at) => {
+                    self.idle.borrow_mut().retain(|(of, _)| *of != at);
+                    self.voters.borrow_mut()[at].1 = address;
+                }
+                None => self.voters.borrow_mut().push((id, address)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Somebody says who leads.
+    pub fn hint(&self, leader: Option<BrokerId>) {
+        if let Some(at) = leader.and_then(|leader| self.position(leader)) {
+            self.leader.set(at);
+        }
+    }
+
+    /// Has the active controller decide, wherever it is.
+    pub async fn request(&self, request: &Request) -> Result<Answer<Reply>, Undecided> {
+        let bytes = request.encode();
+        let until = self.env.now().after(SEARCH_MAX);
+        while self.env.now() < until {
+            let at = self.leader.get();
+            let link = match self.link(at).await {
+                Ok(link) => link,
+                Err(error) => {
+                    tracing::debug!(coordinator = self.address(at), %error, "not reached");
+                    self.try_next(at).await;
+                    continue;
+                }
+            };
+            if let Some(answer) = self.ask(at, link, &bytes).await? {
+                return Ok(answer);
+            }
+        }
+        Err(Undecided::NoController)
+    }
+
+    /// Asks one of them; `None`: it does not lead.
+    async fn ask(
+        &self,
+        at: usize,
+        mut link: Link<E>,
+        request: &[u8],
+    ) -> Result<Option<Answer<Reply>>, Undecided> {
+        let unknown = |error: LinkError| Undecided::Unknown(error.to_string());
+        let answer = match link.call(&ControlRequest { request }, 0, DECIDE_MAX).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                self.leader.set(self.after(at));
+                return Err(unknown(error));
+            }
+        };
+        let response: ControlResponse<'_> = answer.decode(0).map_err(unknown)?;
+        let (leader, error_code) = (BrokerId(response.leader_id), response.error_code);
+        let found = (error_code == ErrorCode::None).then(|| {
+            let at = Offset::from_wire(response.at).unwrap_or(Offset::ZERO);
+            Reply::decode(&response.answer).map(|reply| Answer { reply, at })
+        });
+        if found.is_none() && leader.0 >= 0 && self.position(leader).is_none() {
+            // One that answers nothing more is asked again later, or another is.
+            if self.learn(&mut link).await.is_err() {
+                self.try_next(at).await;
+                return Ok(None);
+            }
+        }
+        self.give_back(at, link);
+        match found {
+            Some(Ok(answer)) => Ok(Some(answer)),
+            Some(Err(error)) => Err(Undecided::Unknown(error.to_string())),
+            None => {
+                let known = self.position(leader);
+                match known.filter(|&known| known != at && error_code == ErrorCode::NotController) {
+                    Some(known) => self.leader.set(known),
+                    None => self.try_next(at).await,
+                }
+                Ok(None)
+            }
+        }
+    }
+
+    async fn try_next(&self, at: usize) {
+        self.leader.set(self.after(at));
+        self.env.sleep_until(self.env.now().after(PAUSE)).await;
+    }
+
+    async fn link(&self, at: usize) -> Result<Link<E>, LinkError> {
+        let idle = {
+            let mut idle = self.idle.borrow_mut();
+            let found = idle.iter().position(|(of, _)| *of == at);
+            found.map(|found| idle.swap_remove(found).1)
+        };
+        match idle {
+            // One that died while it was idle says so when it is used; nothing is known then of
+            // what it was to decide. So it is looked at before.
+            Some(link) if link.is_quiet().await => Ok(link),
+            _ => Link::connect(&self.env, &self.address(at), CONNECT_MAX).await,
+        }
+    }
+
+    fn give_back(&self, at: usize, link: Link<E>) {
+        let mut idle = self.idle.borrow_mut();
+        if idle.len() < IDLE_LINKS_MAX {
+            idle.push((at, link));
+        }
+    }
+
+    /// What was committed since `from`: waits for some seconds for news. Asks voter number
+    /// `nth % voters`, on a connection of its own that is kept in `link`, and on a new one first who
+    /// votes.
+    pub async fn since(
+        &self,
+        nth: usize,
+        link: &mut Option<Link<E>>,
+        from: Offset,
+    ) -> Result<Since, LinkError> {
+        let mut open = match link.take() {
+            Some(open) => open,
+            None => {
+                let address = self.address(nth % self.voters.borrow().len());
+                let mut open = Link::connect(&self.env, &address, CONNECT_MAX).await?;
+                self.learn(&mut open).await?;
+                open
+            }
+        };
+        let request = MetadataFetchRequest {
+            broker_id: self.me.0,
+            from: from.to_wire(),
+            max_wait_ms: NEWS_WAIT.as_millis() as i32,
+            max_bytes: NEWS_BYTES_MAX,
+        };
+        let answer = open.call(&request, 0, NEWS_WAIT + DECIDE_MAX).await?;
+        let response: MetadataFetchResponse<'_> = answer.decode(0)?;
+        if response.error_code != ErrorCode::None {
+            let why = format!("{:?}", response.error_code);
+            return Err(LinkError::Io(std::io::Error::other(why)));
+        }
+        let since = Since::decode(&response.since);
+        let since = since.map_err(|error| LinkError::Io(std::io::Error::other(error)))?;
+        *link = Some(open);
+        Ok(since)
+    }
+}

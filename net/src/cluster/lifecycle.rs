@@ -1,0 +1,318 @@
+//! This broker as a member of its cluster: it registers, tells the controller that it is there, and
+//! takes its leave.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use coordinator::cluster::features::FEATURES;
+use coordinator::cluster::{DirectoryId, Incarnation};
+use coordinator::controller::{
+    Heartbeat, Loss, Pulse, Refusal, Registered, Registration, Reply, Request, Why,
+};
+use engine::env::Queue;
+use engine::ids::{BrokerEpoch, Offset};
+use engine::time::{Agreed, Clock, Timestamp};
+use engine::wait::Watch;
+use futures_lite::future;
+
+use crate::broker::shard::Shard;
+use crate::cluster::metadata::{ControllerAccess, StartError};
+use crate::env::NetEnv;
+
+/// How long a broker that cannot reach the controller at its start tries again.
+const REGISTER_PAUSE: Duration = Duration::from_millis(200);
+/// How long a broker waits at its start until the nodes agree on the time: the sessions of those that
+/// are gone have ended by then.
+const TIME_MAX: Duration = Duration::from_secs(5);
+/// How long the others may take to lead in this broker's place when it stops.
+const LEAVE_MAX: Duration = Duration::from_secs(20);
+/// Heartbeats that may wait for their answers: each is held until what it led to is committed.
+const PULSES_MAX: usize = 16;
+
+/// A registered broker. Cloning shares it.
+pub struct Lifecycle<E: NetEnv>(Rc<Inner<E>>);
+
+impl<E: NetEnv> Clone for Lifecycle<E> {
+    fn clone(&self) -> Self {
+        Lifecycle(self.0.clone())
+    }
+}
+
+struct Inner<E: NetEnv> {
+    shard: Shard<E>,
+    access: ControllerAccess<E>,
+    registration: RefCell<Registration>,
+    epoch: Cell<BrokerEpoch>,
+    pulses: Cell<usize>,
+    leaving: Cell<bool>,
+    /// Whether this machine's clock was far from those of the others when it was last compared.
+    is_apart: Cell<bool>,
+    /// Raised to 1 when the controller lets this broker go.
+    free: Watch,
+    /// Raised to 1 when it is unfenced for the first time.
+    active: Watch,
+    /// Why this process is the broker no more, if another one has taken its place …
+    successor: RefCell<String>,
+    /// … and raised to 1 by that.
+    succeeded: Watch,
+}
+
+impl<E: NetEnv> Lifecycle<E> {
+    /// Registers this broker, and goes on trying while no controller is reached. Answers the
+    /// offset at which images show the registration.
+    pub async fn register(
+        shard: &Shard<E>,
+        access: &ControllerAccess<E>,
+    ) -> Result<(Lifecycle<E>, Offset), StartError> {
+        let (env, options) = (shard.env(), shard.options());
+        let quorum = options.quorum.as_ref();
+        let registration = Registration {
+            incarnation: quorum.map_or_else(
+                || Incarnation::random([env.random(), env.random()]),
+                |quorum| quorum.run,
+            ),
+            directory: quorum.map_or(DirectoryId::UNKNOWN, |quorum| quorum.directory),
+            features: FEATURES.iter().map(|one| (one.name.to_string(), one.range)).collect(),
+            lost: quorum.map_or(Loss::Nothing, |quorum| quorum.lost),
+            previous: quorum.and_then(|quorum| quorum.previous.clone()),
+            succeeds: quorum.is_some_and(|quorum| quorum.succeeds),
+            clock: None,
+            id: options.me,
+            endpoints: options.broker.advertised.clone(),
+            rack: options.broker.rack.clone(),
+            cluster: Some(options.cluster.clone()),
+        };
+        let membership = Lifecycle(Rc::new(Inner {
+            shard: shard.clone(),
+            access: access.clone(),
+            registration: registration.into(),
+            epoch: Cell::new(BrokerEpoch(-1)),
+            pulses: Cell::new(0),
+            leaving: Cell::new(false),
+            is_apart: Cell::new(false),
+            free: Watch::new(0),
+            active: Watch::new(0),
+            successor: RefCell::default(),
+            succeeded: Watch::new(0),
+        }));
+        let mut until = None;
+        loop {
+            match membership.register_once().await {
+                // Logs are opened and judged by the time: a clock that is wrong must not come first.
+                Some(Ok((_, at))) => {
+                    let until = *until.get_or_insert(env.now().after(TIME_MAX));
+                    if shard.knows_time() {
+                        return Ok((membership, at));
+                    }
+                    if env.now() >= until {
+                        tracing::warn!(
+                            "too few clocks of the cluster agree: nothing is deleted for \
+                            its age until more do"
+                        );
+                        return Ok((membership, at));
+                    }
+                }
+                // The session of whoever had this id may still be valid.
+                Some(Err(refusal)) if refusal.why != Why::DuplicateBroker => {
+                    return Err(StartError::Refused(refusal.message));
+                }
+                Some(Err(refusal)) => tracing::warn!(why = refusal.message, "not registered yet"),
+                None if shard.options().quorum.is_none() => {
+                    return Err(StartError::Refused("the controller did not answer".into()));
+                }
+                None => tracing::info!("no controller is reached yet; trying again"),
+            }
+            env.sleep_until(env.now().after(REGISTER_PAUSE)).await;
+            if shard.0.phase.stopping.value() > 0 {
+                return Err(StartError::Refused("stopped before it could join".into()));
+            }
+        }
+    }
+
+    async fn register_once(&self) -> Option<Result<(Registered, Offset), Refusal>> {
+        let inner = &self.0;
+        let clock = self.own_clock();
+        let registration = Registration { clock, ..inner.registration.borrow().clone() };
+        let request = Request::RegisterBroker(registration);
+        let answer = inner.access.request(request).await?;
+        match answer.reply {
+            Reply::Registered(Ok(registered)) => {
+                inner.epoch.set(registered.epoch);
+                // Told, and so over: what may have been lost is lost once.
+                inner.registration.borrow_mut().lost = Loss::Nothing;
+                self.on_clock(registered.clock);
+                tracing::info!(epoch = %registered.epoch, cluster = %registered.cluster,
+                    "registered");
+                Some(Ok((registered, answer.at)))
+            }
+            Reply::Registered(Err(refusal)) => Some(Err(refusal)),
+            _ => None,
+        }
+    }
+
+    /// This broker's present uptime session.
+    pub fn epoch(&self) -> BrokerEpoch {
+        self.0.epoch.get()
+    }
+
+    /// Tells the controller once that it is there, and waits for the answer: this broker has seen
+    /// its registration, so that it may lead from now on.
+    pub async fn appear(&self) {
+        self.pulse().await;
+    }
+
+    /// Waits until the controller counts on this broker: it has been unfenced once.
+    pub async fn active(&self) {
+        let _ = self.0.active.reach(1).await;
+    }
+
+    /// Tells the controller that it is there, at a fixed rate, until the shard has stopped.
+    pub fn begin(&self) {
+        let membership = self.clone();
+        self.0.shard.env().spawn(Queue::Replication, async move { membership.beat().await });
+    }
+
+    async fn beat(&self) {
+        let shard = &self.0.shard;
+        let Some(every) = shard.options().quorum.as_ref().map(|quorum| quorum.heartbeat) else {
+            return self.stay().await;
+        };
+        while self.0.free.value() == 0 && !self.0.free.is_closed() {
+            if self.0.pulses.get() < PULSES_MAX {
+                let membership = self.clone();
+                shard.env().spawn(Queue::Replication, async move { membership.pulse().await });
+            }
+            let due = shard.env().sleep_until(shard.env().now().after(every));
+            let freed = async {
+                let _ = self.0.free.reach(1).await;
+            };
+            future::or(due, freed).await;
+        }
+    }
+
+    /// A broker that is the whole cluster has no session that could end. It beats when somebody has
+    /// struck it off, until it is a member again.
+    async fn stay(&self) {
+        let Inner { shard, free, .. } = &*self.0;
+        let published = &shard.0.metadata.published;
+        let mut next = 0;
+        loop {
+            let news = async { published.reach(next).await.is_ok() };
+            let freed = async {
+                let _ = free.reach(1).await;
+                false
+            };
+            if !future::or(news, freed).await {
+                return;
+            }
+            next = published.value() + 1;
+            if shard.image().broker(shard.options().me).is_none_or(|me| me.fenced) {
+                self.pulse().await;
+            }
+        }
+    }
+
+    async fn pulse(&self) {
+        let inner = &self.0;
+        let epoch = inner.epoch.get();
+        let heartbeat = Heartbeat {
+            broker: inner.shard.options().me,
+            epoch,
+            reached: Offset::new(inner.shard.0.metadata.image_offset.value()),
+            want_shutdown: inner.leaving.get(),
+            clock: self.own_clock(),
+        };
+        inner.pulses.set(inner.pulses.get() + 1);
+        let answer = inner.access.request(Request::Heartbeat(heartbeat)).await;
+        inner.pulses.set(inner.pulses.get() - 1);
+        match answer.map(|answer| answer.reply) {
+            Some(Reply::Heartbeat(Ok(pulse))) => self.on_pulse(pulse),
+            Some(Reply::Heartbeat(Err(refusal))) if epoch == inner.epoch.get() => {
+                self.on_refusal(&refusal).await;
+            }
+            _ => {}
+        }
+    }
+
+    /// What the controller is told about the time. A broker that is alone has nobody to compare with,
+    /// and goes by its clock however that jumps.
+    fn own_clock(&self) -> Option<Timestamp> {
+        let shard = &self.0.shard;
+        shard.options().quorum.as_ref().map(|_| shard.env().own_wall())
+    }
+
+    /// All shards go by the time on which the cluster agrees.
+    fn on_clock(&self, clock: Option<Timestamp>) {
+        let Some(wall) = clock else { return };
+        let (inner, env) = (&self.0, self.0.shard.env());
+        let clock = Clock::Agreed(Agreed { at: env.now(), wall });
+        env.set_clock(clock);
+        inner.shard.call_others(move |shard| shard.env().set_clock(clock));
+        let is_apart = env.wall() != env.own_wall();
+        if inner.is_apart.replace(is_apart) != is_apart {
+            let ahead_secs = (env.own_wall().0.saturating_sub(wall.0)) / 1_000;
+            match is_apart {
+                // Also after a process that stood still for a while; then it is right again soon.
+                true => tracing::warn!(
+                    ahead_secs,
+                    "the clock of this machine is wrong: this \
+                    broker goes by those of the others"
+                ),
+                false => tracing::info!("the clock of this machine is right again"),
+            }
+        }
+    }
+
+    fn on_pulse(&self, pulse: Pulse) {
+        self.on_clock(pulse.clock);
+        if !pulse.fenced {
+            self.0.active.raise(1);
+        }
+        if self.0.leaving.get() && pulse.should_shut_down {
+            self.0.free.raise(1);
+        }
+    }
+
+    /// The controller does not know this session (any more): a new one begins.
+    async fn on_refusal(&self, refusal: &Refusal) {
+        tracing::warn!(why = refusal.message, "the controller does not know this broker's session");
+        if self.0.leaving.get() || self.0.free.is_closed() {
+            self.0.free.raise(1);
+        } else if let Some(Err(refusal)) = self.register_once().await {
+            tracing::error!(why = refusal.message, "this broker was not registered again");
+            if matches!(refusal.why, Why::DuplicateBroker | Why::RegistrationInvalid) {
+                self.0.successor.replace(refusal.message);
+                self.0.succeeded.raise(1);
+            }
+        }
+    }
+
+    /// Waits until another process is this broker; answers how the controller says it.
+    pub async fn successor(&self) -> String {
+        let _ = self.0.succeeded.reach(1).await;
+        self.0.successor.borrow().clone()
+    }
+
+    /// Has others lead what this broker leads, before it stops; gives up after a while.
+    pub async fn leave(&self) {
+        let inner = &self.0;
+        if inner.shard.options().quorum.is_some() {
+            inner.leaving.set(true);
+            let env = inner.shard.env();
+            let late = async {
+                env.sleep_until(env.now().after(LEAVE_MAX)).await;
+                false
+            };
+            let freed = async {
+                self.pulse().await;
+                let _ = inner.free.reach(1).await;
+                true
+            };
+            if !future::or(freed, late).await {
+                tracing::warn!("stopping though some partitions have no other leader yet");
+            }
+        }
+        inner.free.close();
+    }
+}

@@ -1,0 +1,311 @@
+//! The cluster's metadata in this process. Shard 0 keeps it, gives every shard the images of it,
+//! and knows how to have something decided: by the coordinator in this process where there is one
+//! ([`coordinator::metadata`]), otherwise by the others ([`crate::cluster::controller_client`]).
+//!
+//! A reply of the controller is told only when every shard has an image that shows what it did:
+//! whoever is told that a topic exists can use it on any connection.
+
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::controller::{Reply, Request};
+use coordinator::image::Image;
+use coordinator::metadata::{Metadata, MetadataError};
+use coordinator::observer::Observer;
+use coordinator::quorum;
+use coordinator::runtime::{Answer, RequestError};
+use engine::env::{Env, Queue};
+use engine::ids::Offset;
+use engine::wait::{Closed, Watch};
+use futures_lite::future;
+
+use crate::broker::maintenance;
+use crate::broker::shard::{Options, QuorumOptions, Shard};
+use crate::cluster::controller_client::Controllers;
+use crate::cluster::controller_server;
+use crate::cluster::upgrade;
+use crate::env::NetEnv;
+
+/// Pause after a coordinator that could not tell the news.
+const NEWS_PAUSE: Duration = Duration::from_millis(100);
+/// How often a broker looks whether the coordinator in its process is still told what is decided.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Why the metadata is not to be had.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// It cannot be opened.
+    #[error(transparent)]
+    Open(#[from] MetadataError),
+    /// The controller refuses this broker.
+    #[error("this broker cannot join: {0}")]
+    Refused(String),
+}
+
+/// Directory of the metadata.
+pub fn metadata_dir(data: &Path) -> PathBuf {
+    data.join("metadata")
+}
+
+/// What this node knows of the cluster, and by whom it has things decided. Cloning shares it.
+pub struct ControllerAccess<E: NetEnv>(Rc<Inner<E>>);
+
+impl<E: NetEnv> Clone for ControllerAccess<E> {
+    fn clone(&self) -> Self {
+        ControllerAccess(self.0.clone())
+    }
+}
+
+struct Inner<E: NetEnv> {
+    env: E,
+    /// Where this node holds a vote.
+    voter: Option<Metadata<E>>,
+    /// The coordinators of a cluster of several nodes.
+    others: Option<Controllers<E>>,
+    /// What a node was told whose own coordinator, if it has one, does not belong to the quorum.
+    seen: RefCell<Arc<Image>>,
+    seen_offset: Watch,
+}
+
+impl<E: NetEnv> ControllerAccess<E> {
+    /// Opens what this node has of the metadata, and begins to follow what is decided. `stopping`
+    /// ends that.
+    pub async fn open(env: &E, options: &Options, stopping: Watch) -> Result<Self, StartError> {
+        let quorum = options.quorum.as_ref();
+        let voter = match quorum {
+            Some(quorum) if !quorum.votes => None,
+            _ => Some(join(env, options).await?),
+        };
+        let others = quorum.map(|quorum| Controllers::new(env, options.me, quorum.voters.clone()));
+        let access = ControllerAccess(Rc::new(Inner {
+            env: env.clone(),
+            voter,
+            others,
+            seen: RefCell::new(Arc::new(Image::empty())),
+            seen_offset: Watch::new(0),
+        }));
+        match &access.0.voter {
+            Some(metadata) if quorum.is_some() => {
+                env.spawn(
+                    Queue::Replication,
+                    controller_server::deliver_all(env.clone(), metadata.clone()),
+                );
+            }
+            _ => {}
+        }
+        if quorum.is_some() {
+            env.spawn(Queue::Replication, follow(access.clone(), stopping));
+        }
+        Ok(access)
+    }
+
+    /// The coordinator in this process.
+    pub fn voter(&self) -> Option<&Metadata<E>> {
+        self.0.voter.as_ref()
+    }
+
+    /// Has the controller decide, wherever it is; `None`: nobody knows whether it did.
+    pub async fn request(&self, request: Request) -> Option<Answer<Reply>> {
+        if let Some(metadata) = &self.0.voter {
+            let decided = upgrade::decide(&self.0.env, metadata, request.clone()).await;
+            match (decided, &self.0.others) {
+                (Ok(answer), _) => return Some(answer),
+                (Err(RequestError::NotController { leader }), Some(others)) => others.hint(leader),
+                (Err(error), _) => {
+                    tracing::warn!(%error, "the controller did not decide");
+                    return None;
+                }
+            }
+        }
+        match self.0.others.as_ref()?.request(&request).await {
+            Ok(answer) => Some(answer),
+            Err(error) => {
+                tracing::warn!(%error, "nothing was decided");
+                None
+            }
+        }
+    }
+
+    /// The newest image.
+    pub fn image(&self) -> Arc<Image> {
+        let seen = self.0.seen.borrow().clone();
+        let own = self.0.voter.as_ref().map(Metadata::image);
+        own.filter(|own| own.offset() >= seen.offset()).unwrap_or(seen)
+    }
+
+    /// Waits for an image that has reached `offset`.
+    pub async fn at_least(&self, offset: Offset) -> Result<Arc<Image>, Closed> {
+        let told = self.0.seen_offset.reach(offset.value());
+        match &self.0.voter {
+            Some(metadata) => {
+                future::or(async { metadata.at_least(offset).await.map(drop) }, told).await?;
+            }
+            None => told.await?,
+        }
+        Ok(self.image())
+    }
+
+    /// Ends it in good order.
+    pub async fn close(&self) -> std::io::Result<()> {
+        self.0.seen_offset.close();
+        match &self.0.voter {
+            Some(metadata) => metadata.close().await,
+            None => Ok(()),
+        }
+    }
+}
+
+/// Opens the coordinator in this process.
+pub(crate) async fn join<E: Env>(env: &E, options: &Options) -> Result<Metadata<E>, StartError> {
+    let dir = metadata_dir(&options.data);
+    let mut config = options.broker.topics.clone();
+    let snapshot_bytes = config.snapshot_bytes;
+    // What topics are told that say nothing themselves, as far as the controller must know.
+    let number = |name| options.log.text(name).and_then(|text| text.parse().ok());
+    config.min_insync_replicas =
+        number("min.insync.replicas").map_or(config.min_insync_replicas, |n: u64| n as u32);
+    config.flush_messages = number("flush.messages").unwrap_or(config.flush_messages);
+    let unclean = options.log.text("unclean.leader.election.enable");
+    config.unclean_election = unclean.as_deref() == Some("true");
+    config.cluster = options.quorum.as_ref().map(|_| options.cluster.clone());
+    config.own_clock = options.broker.cluster.as_ref().is_some_and(|cluster| !cluster.serves);
+    let quorum = match &options.quorum {
+        Some(quorum) => voter_options(options, quorum, snapshot_bytes),
+        None => {
+            // This node is the whole cluster: nobody could take over from it, and there is no
+            // other leader to prefer.
+            (config.session_timeout, config.leader_rebalance) = (None, None);
+            quorum::Options { snapshot_bytes, ..quorum::Options::alone(options.me) }
+        }
+    };
+    let (metadata, opened) = Metadata::join(env, &dir, quorum, config).await?;
+    tracing::debug!(?opened, "metadata opened");
+    Ok(metadata)
+}
+
+fn voter_options(
+    options: &Options,
+    quorum: &QuorumOptions,
+    snapshot_bytes: u64,
+) -> quorum::Options {
+    let election_timeout = options.broker.election_timeout;
+    quorum::Options {
+        me: options.me,
+        cluster: Some(options.cluster.as_str().to_string()),
+        voters: quorum.voters.clone(),
+        election_timeout,
+        heartbeat: election_timeout / 5,
+        snapshot_bytes,
+        mutant: None,
+    }
+}
+
+/// Follows what is decided, by asking one coordinator after the other for news. Rests while the
+/// coordinator in this process is told it.
+async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
+    let inner = &access.0;
+    let others = inner.others.as_ref().expect("without a vote, there are others");
+    let (mut observer, mut link, mut nth) =
+        (Observer::default(), None, inner.env.random() as usize);
+    let mut unreadable = None;
+    while stopping.value() == 0 && !inner.seen_offset.is_closed() {
+        if let Some(own) = inner.voter.as_ref().filter(|own| own.belongs()) {
+            if own.image().offset() >= inner.seen.borrow().offset() {
+                inner.seen.replace(Arc::new(Image::empty()));
+                (observer, link) = (Observer::default(), None);
+            }
+            let late = inner.env.sleep_until(inner.env.now().after(LOOK));
+            let stopped = async {
+                let _ = stopping.reach(1).await;
+            };
+            future::or(late, stopped).await;
+            continue;
+        }
+        let told = match others.since(nth, &mut link, observer.offset()).await {
+            Ok(since) => {
+                others.hint(since.leader);
+                observer.on_since(&since).map_err(|error| {
+                    if unreadable.replace(observer.offset()) != Some(observer.offset()) {
+                        tracing::error!(%error, "what the cluster agreed on cannot be read here");
+                    }
+                    error.to_string()
+                })
+            }
+            Err(error) => Err(error.to_string()),
+        };
+        match told {
+            Ok(None) => {}
+            Ok(Some(image)) => {
+                let offset = image.offset().value();
+                inner.seen.replace(image);
+                inner.seen_offset.raise(offset);
+            }
+            Err(error) => {
+                tracing::debug!(error, "no news from a coordinator");
+                (link, nth) = (None, nth.wrapping_add(1));
+                inner.env.sleep_until(inner.env.now().after(NEWS_PAUSE)).await;
+            }
+        }
+    }
+}
+
+/// Opens the metadata on shard 0, and lets the shards ask the controller.
+pub async fn start<E: NetEnv>(shard: &Shard<E>) -> Result<ControllerAccess<E>, StartError> {
+    let stopping = shard.0.phase.stopping.clone();
+    let access = ControllerAccess::open(shard.env(), shard.options(), stopping).await?;
+    let control = {
+        let (shard, access) = (shard.clone(), access.clone());
+        move |request| {
+            let (shard, access) = (shard.clone(), access.clone());
+            let decided: Pin<Box<dyn Future<Output = Option<Reply>>>> =
+                Box::pin(async move { decide(&shard, &access, request).await });
+            decided
+        }
+    };
+    *shard.0.metadata.control.borrow_mut() = Some(Box::new(control));
+    if let Some(described) = access.voter().cloned() {
+        *shard.0.metadata.quorum_status.borrow_mut() = Some(Box::new(move || described.status()));
+    }
+    Ok(access)
+}
+
+/// Has the controller decide, and waits until every shard has an image that shows it.
+async fn decide<E: NetEnv>(
+    shard: &Shard<E>,
+    access: &ControllerAccess<E>,
+    request: Request,
+) -> Option<Reply> {
+    let answer = access.request(request).await?;
+    shard.0.metadata.published.reach(answer.at.value()).await.ok()?;
+    Some(answer.reply)
+}
+
+/// Gives every shard each image from `from` on; those that are overtaken meanwhile are left out.
+///
+/// `from` is where this broker's registration stands, never what was known before: registering
+/// raises the epoch of every leader, and a partition that was opened in the old one would refuse
+/// clients that have heard of the new one, or write in a term that is over.
+pub(crate) async fn publish_all<E: NetEnv>(
+    shard: Shard<E>,
+    access: ControllerAccess<E>,
+    from: Offset,
+) {
+    let mut next = from;
+    while let Ok(image) = access.at_least(next).await {
+        next = image.offset().plus(1);
+        let offset = image.offset().value();
+        shard.publish(image).await;
+        shard.0.metadata.published.raise(offset);
+    }
+}
+
+/// Begins what shard 0 does when this broker is registered.
+pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>, access: &ControllerAccess<E>, from: Offset) {
+    let env = shard.env();
+    env.spawn(Queue::Request, publish_all(shard.clone(), access.clone(), from));
+    env.spawn(Queue::Background, maintenance::purge(shard.clone()));
+}

@@ -1,0 +1,92 @@
+//! Before the cluster switches a feature on, every coordinator is asked whether it can do it: what
+//! the metadata log holds from then on, all of them must read. Brokers say so when they register.
+
+use std::time::Duration;
+
+use coordinator::cluster::features::{FeatureRange, SILENT};
+use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, Why};
+use coordinator::metadata::Metadata;
+use coordinator::runtime::{Answer, RequestError};
+
+use crate::env::NetEnv;
+use crate::transport::link::{Link, LinkError};
+use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+
+/// How long a coordinator may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// The version of ApiVersions in which coordinators are asked: the first that tells all features.
+const VERSION: i16 = 4;
+
+/// Has the controller of this node decide, if all coordinators can do what is asked for.
+pub async fn decide<E: NetEnv>(
+    env: &E,
+    metadata: &Metadata<E>,
+    request: Request,
+) -> Result<Answer<Reply>, RequestError> {
+    if let Request::UpdateFeatures { updates, .. } = &request
+        && metadata.status().leader == Some(metadata.status().me)
+        && let Some(update) = updates.iter().find(|update| !can(&silent(&update.name), update))
+        && let Err(message) = ask_all(env, metadata, update).await
+    {
+        let refusal = Refusal { why: Why::FeatureUpdateInvalid, message };
+        let reply = Reply::UpdatedFeatures(Err((update.name.clone(), refusal)));
+        return Ok(Answer { reply, at: metadata.image().offset() });
+    }
+    metadata.request(request).await
+}
+
+/// What a coordinator can do that does not say it.
+fn silent(name: &str) -> FeatureRange {
+    let known = SILENT.iter().find(|(known, _)| *known == name);
+    known.map_or(FeatureRange::OFF, |(_, range)| *range)
+}
+
+fn can(range: &FeatureRange, update: &FeatureUpdate) -> bool {
+    range.contains(update.level)
+}
+
+/// Why the update cannot be, if one of the other coordinators cannot do it, or does not say.
+async fn ask_all<E: NetEnv>(
+    env: &E,
+    metadata: &Metadata<E>,
+    update: &FeatureUpdate,
+) -> Result<(), String> {
+    let status = metadata.status();
+    let FeatureUpdate { name, level, .. } = update;
+    for voter in status.voters.iter().filter(|voter| voter.id != status.me) {
+        let id = voter.id;
+        let range = ask(env, &voter.endpoint, name).await.map_err(|error| {
+            format!(
+                "Invalid update version {level} for feature {name}. Coordinator {id} cannot be \
+                 asked whether it supports it: {error}"
+            )
+        })?;
+        if !can(&range, update) {
+            return Err(format!(
+                "Invalid update version {level} for feature {name}. Coordinator {id} only supports \
+                 versions {range}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn ask<E: NetEnv>(env: &E, endpoint: &str, name: &str) -> Result<FeatureRange, LinkError> {
+    let mut link = Link::connect(env, endpoint, ANSWER_MAX).await?;
+    let request = ApiVersionsRequest {
+        client_software_name: "ringbolt",
+        client_software_version: env!("CARGO_PKG_VERSION"),
+        ..Default::default()
+    };
+    let answer = link.call(&request, VERSION, ANSWER_MAX).await?;
+    let response: ApiVersionsResponse<'_> = answer.decode(VERSION)?;
+    let mut told = response.supported_features.iter().peekable();
+    if told.peek().is_none() {
+        return Ok(silent(name));
+    }
+    let found = told.find(|feature| feature.name == name);
+    Ok(found.map_or(FeatureRange::OFF, |one| FeatureRange {
+        min: one.min_version,
+        max: one.max_version,
+    }))
+}

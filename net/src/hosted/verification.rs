@@ -1,0 +1,213 @@
+//! Before the first batch of a transaction is appended to a partition, the leader makes sure that
+//! the transaction's coordinator knows of the partition (KIP-890): otherwise nobody would ever end
+//! the transaction there, and no reader of committed data would get past it.
+//!
+//! This happens before [`crate::api::produce::start`], in the turn of the request on its connection, so
+//! that batches which a producer has sent one after the other keep their order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinator::transaction::request::Producer;
+use engine::batch::{self, Header};
+use engine::ids::{PartitionIndex, TopicPartition};
+use replication::partition::{Guard, Verification};
+
+use crate::broker::errors;
+use crate::broker::shard::Shard;
+use crate::broker::topic_of;
+use crate::env::NetEnv;
+use crate::hosted::transactions::{Confirm, confirm};
+use crate::wire::ErrorCode;
+use crate::wire::produce::ProduceRequest;
+
+/// First version of Produce whose clients leave it to the leader to add partitions to transactions
+/// (`transaction.version` 2).
+pub const ADDING_VERSION_MIN: i16 = 12;
+/// First version of Produce that knows TRANSACTION_ABORTABLE.
+const ABORTABLE_VERSION_MIN: i16 = 11;
+
+/// While the markers of the transaction before are on their way, the coordinator adds no partitions
+/// to the next. It is asked again this often …
+const AGAIN: Duration = Duration::from_millis(5);
+/// … for so long; then the client tries again (`add.partitions.to.txn.retry.backoff.max.ms`).
+const AGAIN_MAX: Duration = Duration::from_millis(100);
+
+/// What the leader of a partition has to know of a transactional batch.
+#[derive(Clone, Copy, Debug)]
+pub struct Begin {
+    /// The partition.
+    pub id: TopicPartition,
+    /// The producer, and the sequence with which its batch begins.
+    pub producer: batch::Producer,
+    /// Whether the client speaks `transaction.version` 2.
+    pub bumps: bool,
+}
+
+/// By partition: the right to begin a transaction there, or why it must not be begun. Partitions
+/// where it is open already are left out.
+pub type Verified = BTreeMap<TopicPartition, Result<Guard, ErrorCode>>;
+
+/// Verifies the batches of a request with a transactional id. What is wrong with a batch itself is
+/// found when it is appended.
+pub async fn verify<E: NetEnv>(
+    shard: &Shard<E>,
+    request: &ProduceRequest<'_>,
+    transactional_id: &str,
+    version: i16,
+) -> Verified {
+    let bumps = version >= ADDING_VERSION_MIN;
+    let (begins, names) = begins(shard, request, bumps);
+    let mut verified = Verified::new();
+    let mut needed: Vec<(TopicPartition, batch::Producer, Guard)> = Vec::new();
+    for (Begin { id, producer, .. }, found) in look_all(shard, begins).await {
+        match found {
+            Ok(Verification::Ongoing) => {}
+            Ok(Verification::Needed(guard)) => needed.push((id, producer, guard)),
+            Err(code) => _ = verified.insert(id, Err(code)),
+        }
+    }
+    let Some(&(_, by, _)) = needed.first() else { return verified };
+    let mut partitions: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for (id, ..) in &needed {
+        partitions.entry(&names[id]).or_default().push(id.partition.0);
+    }
+    let partitions = partitions.into_iter().map(|(name, all)| (name.to_owned(), all)).collect();
+    let ask = Confirm {
+        transactional_id: transactional_id.to_owned(),
+        producer: Producer { id: by.id, epoch: by.epoch },
+        partitions,
+        adds: bumps,
+    };
+    let confirmed = confirm_patiently(shard, &ask).await;
+    let missing = confirmed.as_ref().map_or(&[][..], |missing| missing);
+    let missing: BTreeSet<(&str, i32)> =
+        missing.iter().map(|(name, index)| (&**name, *index)).collect();
+    for (id, producer, guard) in needed {
+        let outcome = match &confirmed {
+            // One request is of one producer (Kafka's `ReplicaManager.handleProduceAppend`).
+            _ if (producer.id, producer.epoch) != (by.id, by.epoch) => {
+                Err(ErrorCode::InvalidProducerIdMapping)
+            }
+            Ok(_) if missing.contains(&(&names[&id], id.partition.0)) => {
+                Err(ErrorCode::TransactionAbortable)
+            }
+            Ok(_) => Ok(guard),
+            Err(code) => Err(*code),
+        };
+        verified.insert(id, outcome.map_err(|code| code_for(code, version)));
+    }
+    verified
+}
+
+/// Asks the coordinator, again for a short time while it is busy with the transaction before.
+pub(crate) async fn confirm_patiently<E: NetEnv>(
+    shard: &Shard<E>,
+    ask: &Confirm,
+) -> Result<Vec<(String, i32)>, ErrorCode> {
+    let until = shard.env().now().after(AGAIN_MAX);
+    loop {
+        let confirmed = confirm(shard, ask.clone()).await;
+        let busy = confirmed == Err(ErrorCode::ConcurrentTransactions);
+        if !busy || !ask.adds || shard.env().now() >= until {
+            return confirmed;
+        }
+        shard.env().sleep_until(shard.env().now().after(AGAIN)).await;
+    }
+}
+
+/// What the producer is told (Kafka's `ReplicaManager.handleProduceAppend` and
+/// `AddPartitionsToTxnManager`). Clients retry NOT_ENOUGH_REPLICAS, and do not look for another
+/// leader because of it.
+fn code_for(code: ErrorCode, version: i16) -> ErrorCode {
+    match code {
+        ErrorCode::CoordinatorLoadInProgress
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::NotCoordinator => ErrorCode::NotEnoughReplicas,
+        ErrorCode::ConcurrentTransactions if version < ADDING_VERSION_MIN => {
+            ErrorCode::NotEnoughReplicas
+        }
+        // From a leader, clients expect the older name.
+        ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        ErrorCode::TransactionAbortable if version < ABORTABLE_VERSION_MIN => {
+            ErrorCode::InvalidTxnState
+        }
+        code => code,
+    }
+}
+
+/// The transactional batches of a request for partitions that exist, and the names of their topics.
+fn begins<E: NetEnv>(
+    shard: &Shard<E>,
+    request: &ProduceRequest<'_>,
+    bumps: bool,
+) -> (Vec<Begin>, BTreeMap<TopicPartition, String>) {
+    let image = shard.image();
+    let (mut begins, mut names) = (Vec::new(), BTreeMap::new());
+    for asked in request.topics.iter() {
+        let Some(topic) = topic_of(&image, asked.name, asked.topic_id) else { continue };
+        if coordinator::controller::is_internal(&topic.name) {
+            // The batch will be refused, and must not bring its partition into the transaction.
+            continue;
+        }
+        for part in asked.partitions.iter() {
+            let id = TopicPartition { topic: topic.id, partition: PartitionIndex(part.index) };
+            let header = part.records.and_then(|records| Header::peek(records.bytes()).ok());
+            let header = header.filter(|header| header.attributes().is_transactional());
+            let producer = header.and_then(Header::producer);
+            if let Some(producer) = producer
+                && topic.partition(id.partition).is_some()
+                && names.insert(id, topic.name.to_string()).is_none()
+            {
+                begins.push(Begin { id, producer, bumps });
+            }
+        }
+    }
+    (begins, names)
+}
+
+type Found = Result<Verification, ErrorCode>;
+
+/// Looks whether the transactions are open, on the shards that own the partitions.
+async fn look_all<E: NetEnv>(shard: &Shard<E>, begins: Vec<Begin>) -> Vec<(Begin, Found)> {
+    let look = async |shard: &Shard<E>, begins: Vec<Begin>| {
+        let found = look(shard, &begins).await;
+        begins.into_iter().zip(found).collect()
+    };
+    shard.scatter(begins, |begin| begin.id, look).await
+}
+
+/// Looks whether the transactions are open in partitions of this shard.
+pub(crate) async fn look<E: NetEnv>(shard: &Shard<E>, begins: &[Begin]) -> Vec<Found> {
+    let mut found = Vec::with_capacity(begins.len());
+    for begin in begins {
+        let partition = shard.0.partitions.get(shard, begin.id).await;
+        found.push(match partition {
+            Ok(partition) => partition
+                .verification(begin.producer, begin.bumps)
+                .map_err(|refused| errors::of_refused(&refused)),
+            Err(error) => Err(errors::of_unavailable(&error)),
+        });
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn producers_are_told_in_words_that_they_know() {
+        let told = |code| [10, 11, 12].map(|version| code_for(code, version));
+        let abortable = ErrorCode::TransactionAbortable;
+        assert_eq!(told(abortable), [ErrorCode::InvalidTxnState, abortable, abortable]);
+        let (again, busy) = (ErrorCode::NotEnoughReplicas, ErrorCode::ConcurrentTransactions);
+        assert_eq!(told(busy), [again, again, busy]);
+        assert_eq!(told(ErrorCode::NotCoordinator), [again; 3]);
+        assert_eq!(told(ErrorCode::ProducerFenced), [ErrorCode::InvalidProducerEpoch; 3]);
+        assert_eq!(
+            told(ErrorCode::InvalidProducerIdMapping)[0],
+            ErrorCode::InvalidProducerIdMapping
+        );
+    }
+}

@@ -1,0 +1,412 @@
+//! From a configuration to a running broker, and back: what each shard does from its first to its
+//! last turn. Generic over the environment; the process around it is `process.rs`.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::metadata::Metadata;
+use coordinator::quorum::Refusal;
+use engine::env::{Queue, Trouble};
+use engine::journal::{self, Journal};
+use engine::log::Mutant;
+use engine::wait::Watch;
+use futures_lite::future;
+use nix::libc;
+
+use crate::broker::calls::ShardEnds;
+use crate::broker::concurrency::together;
+use crate::broker::maintenance;
+use crate::broker::roles;
+use crate::broker::shard::{Options, Shard};
+use crate::cluster::controller_server;
+use crate::cluster::lifecycle::Lifecycle;
+use crate::cluster::metadata::{self, ControllerAccess, StartError};
+use crate::env::{Listener, NetEnv};
+use crate::hosted;
+use crate::replica;
+use crate::server;
+
+/// How long connections may take to end when the broker stops.
+const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// Pause after an accept that failed.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Why a shard could not begin, or did not end well.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// The cluster metadata.
+    #[error(transparent)]
+    Metadata(#[from] StartError),
+    /// It was not closed in good order.
+    #[error("the metadata was not closed in good order: {0}")]
+    Close(io::Error),
+    /// What a crash took from the logs could not be put back.
+    #[error("the journal could not be read back: {0}")]
+    Journal(io::Error),
+    /// A listener could not be opened.
+    #[error("cannot listen: {0}")]
+    Listen(io::Error),
+    /// The vote of this node can no longer be kept: there was no room for it, or no descriptor, or
+    /// its directory is a copy of an older state.
+    #[error("this coordinator has ended: {0}")]
+    Vote(String),
+    /// The cluster has agreed on something that this release cannot read.
+    #[error(
+        "this release cannot read what the cluster has agreed on: {0}. Start the release that the \
+         other nodes run; the data directory is sound"
+    )]
+    Newer(String),
+    /// Two processes cannot be one broker.
+    #[error("another process has taken the place of this broker: {0}")]
+    Succeeded(String),
+    /// The device failed while running.
+    #[error("the data directory failed: {0}")]
+    Disk(String),
+    /// Logs were not closed in good order; they will be recovered at the next start.
+    #[error("{0} logs were not closed in good order")]
+    Unclean(usize),
+}
+
+/// The process around a shard, as far as the shard has something to tell it.
+pub trait Process {
+    /// The shard serves.
+    fn ready(&self);
+
+    /// The controller has taken this broker's registration. When this returns, the data directory
+    /// says so and will go on saying so. Nothing is promised in the new session before.
+    fn registered(&self) -> impl Future<Output = ()> {
+        std::future::ready(())
+    }
+
+    /// The device of a log directory has failed: which one of [`Options::dirs`].
+    fn log_dir_failed(&self, _at: usize) {}
+}
+
+impl<F: Fn()> Process for F {
+    fn ready(&self) {
+        self();
+    }
+}
+
+/// Runs one shard until `stop` completes or the device fails. `doors` come with the names of
+/// their listeners.
+pub async fn run_shard<E: NetEnv>(
+    env: E,
+    (index, count): (usize, usize),
+    options: Arc<Options>,
+    ends: ShardEnds<E>,
+    doors: Vec<(String, E::Door)>,
+    process: impl Process,
+    stop: impl Future<Output = ()>,
+) -> Result<(), NodeError> {
+    let shard = Shard::new(&env, index, count, options, ends, hosted::on_image);
+    let control = shard.options().broker.cluster.as_ref().and_then(|c| c.control.clone());
+    let control = control.map(|listener| listener.name);
+    let mut stop = Box::pin(stop);
+    let controller = match index {
+        0 => {
+            recover(&shard).await?;
+            shard.prepare().await?;
+            let access = metadata::start(&shard).await?;
+            let mut doors = doors;
+            if let Some(at) = doors.iter().position(|(name, _)| Some(name) == control.as_ref()) {
+                // The others must reach this coordinator before anything can be decided.
+                let listener = env.listen(doors.remove(at).1).await.map_err(NodeError::Listen)?;
+                let metadata = access.voter().expect("it has a coordinators' listener").clone();
+                let stopping = shard.0.phase.released.clone();
+                env.spawn(
+                    Queue::Replication,
+                    controller_server::serve(env.clone(), listener, metadata, stopping),
+                );
+            }
+            let joining = async { join(&shard, &access, &process).await.map(Some) };
+            let stopped = async {
+                stop.as_mut().await;
+                Ok(None)
+            };
+            // Without its own vote it might wait for ever to become a member.
+            let lost = async { vote_lost(access.voter()).await.map(|()| None) };
+            let Some(lifecycle) = future::or(future::or(lost, joining), stopped).await? else {
+                // Told to stop before it was a member of anything; but the other shards may have
+                // their image already, and wait for their release.
+                shard.release();
+                shard.stop().await?;
+                return access.close().await.map_err(NodeError::Close);
+            };
+            listen(&shard, doors).await?;
+            Some((access, lifecycle))
+        }
+        _ => {
+            // Shard 0 sends the first image when this broker is registered.
+            let has_image = async {
+                let _ = shard.0.metadata.image_offset.reach(1).await;
+                true
+            };
+            let stopped = async {
+                stop.as_mut().await;
+                false
+            };
+            if !future::or(has_image, stopped).await {
+                return shard.stop().await;
+            }
+            shard.prepare().await?;
+            listen(&shard, doors).await?;
+            None
+        }
+    };
+    env.spawn(Queue::Request, server::guard::run(shard.clone()));
+    maintenance::begin(&shard);
+    if shard.options().quorum.is_some() {
+        env.spawn(Queue::Replication, replica::follower::run(shard.clone()));
+        env.spawn(Queue::Replication, roles::alter_partitions(shard.clone()));
+    }
+    process.ready();
+    let stopped = async {
+        stop.await;
+        Ok(())
+    };
+    let disk = async { Err(NodeError::Disk(shard.0.stores.shared(0).disk.failure().await)) };
+    let log_dirs = async {
+        lose_log_dirs(&shard, &process).await;
+        std::future::pending().await
+    };
+    let disk = future::or(disk, log_dirs);
+    let voter = controller.as_ref().and_then(|(access, _)| access.voter());
+    let succeeded = async {
+        match &controller {
+            Some((_, lifecycle)) => Err(NodeError::Succeeded(lifecycle.successor().await)),
+            None => std::future::pending().await,
+        }
+    };
+    future::or(future::or(disk, vote_lost(voter)), future::or(succeeded, stopped)).await?;
+    if let Some((_, lifecycle)) = &controller {
+        lifecycle.leave().await;
+        shard.release();
+    } else if shard.options().quorum.is_some() {
+        let _ = shard.0.phase.released.reach(1).await;
+    }
+    shard.stop().await?;
+    if let Some((access, _)) = controller {
+        access.close().await.map_err(NodeError::Close)?;
+    }
+    Ok(())
+}
+
+/// Puts back what a crash has taken from the logs, of all shards.
+pub(crate) async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
+    let stores = &shard.0.stores;
+    for (at, dir) in stores.dirs.all.iter().enumerate().filter(|(_, dir)| !dir.has_failed()) {
+        let mutant = shard.options().journal.mutant;
+        let dir = if mutant == Some(Mutant::ReplayOtherDevice) { &stores.dirs.all[0] } else { dir };
+        match journal::recover(shard.env(), &dir.path, mutant).await {
+            Ok(replayed) if replayed.lacked_bytes > 0 => {
+                let (dir, bytes) = (dir.path.display(), replayed.lacked_bytes);
+                tracing::info!(%dir, bytes, "the logs have back what a power cut took");
+            }
+            Ok(_) => {}
+            Err(error) if at == 0 => return Err(NodeError::Journal(error)),
+            Err(error) => _ = stores.fail(at, &format!("reading its journal back: {error}")),
+        }
+    }
+    Ok(())
+}
+
+/// Takes log directories out of use whose device fails, but for the first: that one ends the process.
+pub(crate) async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) {
+    let stores = &shard.0.stores;
+    let each = (1..stores.dirs.all.len()).map(|at| async move {
+        let why = stores.shared(at).disk.failure().await;
+        let is_news = stores.fail(at, &why);
+        let lost = stores.lose(at);
+        if is_news {
+            let dir = stores.dirs.all[at].path.display();
+            tracing::error!(%dir, why, "a log directory has failed: its partitions are offline");
+            process.log_dir_failed(at);
+            shard.call_others(move |shard| shard.0.stores.fail(at, &why));
+        }
+        shard.0.partitions.lose(shard, lost);
+    });
+    together(each.collect()).await;
+}
+
+/// Waits until the coordinator of this process, if it has one, can go on no more.
+async fn vote_lost<E: NetEnv>(voter: Option<&Metadata<E>>) -> Result<(), NodeError> {
+    let Some(metadata) = voter else { return std::future::pending().await };
+    let why = metadata.failure().await;
+    if let Some(unreadable) = metadata.unreadable() {
+        return Err(NodeError::Newer(unreadable));
+    }
+    // What was found wrong comes as a text through the consensus library. A full device is sound:
+    // it must not keep the next start from trusting what it holds.
+    // So is one that holds an older state than others remember.
+    let passes = [libc::ENOSPC, libc::EDQUOT, libc::EMFILE, libc::ENFILE]
+        .map(|code| io::Error::from_raw_os_error(code).to_string());
+    let is_old = why.contains(&Refusal::OldCopy.to_string());
+    let passes = is_old || passes.iter().any(|text| why.contains(text));
+    Err(if passes { NodeError::Vote(why) } else { NodeError::Disk(why) })
+}
+
+/// Makes this broker a member of its cluster, and has every shard see that.
+async fn join<E: NetEnv>(
+    shard: &Shard<E>,
+    access: &ControllerAccess<E>,
+    process: &impl Process,
+) -> Result<Lifecycle<E>, NodeError> {
+    let (lifecycle, at) = Lifecycle::register(shard, access).await?;
+    if shard.options().quorum.is_some() {
+        process.registered().await;
+    }
+    metadata::begin(shard, access, at);
+    let _ = shard.0.metadata.published.reach(at.value()).await;
+    lifecycle.appear().await;
+    lifecycle.begin();
+    // The doors open when the controller counts on this broker, as Kafka's do: a client that was
+    // told "ready" may ask for as many replicas as there are brokers.
+    lifecycle.active().await;
+    if shard.options().quorum.is_none() {
+        // It leads everything from now on; clients need not find out one by one.
+        let _ = access.at_least(at.plus(1)).await;
+        let _ = shard.0.metadata.published.reach(access.image().offset().value()).await;
+    }
+    Ok(lifecycle)
+}
+
+/// Opens the doors for clients and brokers.
+pub(crate) async fn listen<E: NetEnv>(
+    shard: &Shard<E>,
+    doors: Vec<(String, E::Door)>,
+) -> Result<(), NodeError> {
+    for (name, door) in doors {
+        let listener = shard.env().listen(door).await.map_err(NodeError::Listen)?;
+        let accepting = accept_all(shard.clone(), listener, name.as_str().into());
+        shard.env().spawn(Queue::Request, accepting);
+    }
+    Ok(())
+}
+
+/// Runs a coordinator without partitions until `stop` completes or the device fails.
+pub async fn run_coordinator<E: NetEnv>(
+    env: E,
+    options: Arc<Options>,
+    door: E::Door,
+    ready: impl FnOnce(),
+    stop: impl Future<Output = ()>,
+) -> Result<(), NodeError> {
+    let metadata = metadata::join(&env, &options).await?;
+    env.spawn(Queue::Replication, controller_server::deliver_all(env.clone(), metadata.clone()));
+    let listener = env.listen(door).await.map_err(NodeError::Listen)?;
+    let stopping = Watch::new(0);
+    let serving =
+        controller_server::serve(env.clone(), listener, metadata.clone(), stopping.clone());
+    env.spawn(Queue::Replication, serving);
+    ready();
+    let stopped = async {
+        stop.await;
+        Ok(())
+    };
+    future::or(vote_lost(Some(&metadata)), stopped).await?;
+    stopping.raise(1);
+    metadata.close().await.map_err(NodeError::Close)
+}
+
+impl<E: NetEnv> Shard<E> {
+    /// Opens the journals; from then on logs may be opened. After shard 0 has put back what a crash took.
+    pub(crate) async fn prepare(&self) -> Result<(), NodeError> {
+        let (env, stores, index) = (self.env(), &self.0.stores, self.0.index);
+        for (at, dir) in stores.dirs.all.iter().enumerate() {
+            let disk = &stores.shared(at).disk;
+            if dir.has_failed() {
+                disk.fail("it could not be used at the start");
+                continue;
+            }
+            match Journal::open(env, &dir.path, index, disk, self.options().journal).await {
+                Ok(journal) => {
+                    self.metrics().writes(journal.writes());
+                    stores.shared(at).set_journal(journal);
+                }
+                Err(error) if Trouble::of(&error) == Trouble::Full => {
+                    tracing::warn!(dir = %dir.path.display(),
+                        "there is no room for a journal: each partition is flushed by itself");
+                }
+                Err(error) if at == 0 => return Err(NodeError::Journal(error)),
+                Err(error) => disk.fail(&format!("opening its journal: {error}")),
+            }
+        }
+        for one in stores.look(env, |id| self.owns(id)).await.map_err(NodeError::Journal)? {
+            self.0.partitions.settle_twice(self, one).await;
+        }
+        self.0.phase.prepared.raise(1);
+        Ok(())
+    }
+
+    /// Lets all shards stop. In a cluster they have waited for that: until this broker has given
+    /// its leaderships away, all of them serve.
+    fn release(&self) {
+        self.0.phase.released.raise(1);
+        self.call_others(|shard| shard.0.phase.released.raise(1));
+    }
+
+    /// Ends in good order: no new connections, no new requests, answers for those begun, logs
+    /// synced and checkpointed. Logs stay open until all shards have given their answers: a
+    /// request of one may wait for a partition of another.
+    async fn stop(&self) -> Result<(), NodeError> {
+        self.0.phase.stopping.raise(1);
+        hosted::stop(self);
+        let until = self.env().now().after(DRAIN_MAX);
+        let drained = async {
+            self.0.phase.gate.close().await;
+            true
+        };
+        let late = async {
+            self.env().sleep_until(until).await;
+            false
+        };
+        if !future::or(drained, late).await {
+            let left = self.0.phase.gate.inside();
+            tracing::warn!(shard = self.0.index, left, "connections were cut off");
+        }
+        self.call_others(|shard| shard.0.phase.drained.raise(shard.0.phase.drained.value() + 1));
+        let others = self.0.count as u64 - 1;
+        let all = async {
+            let _ = self.0.phase.drained.reach(others).await;
+        };
+        future::or(all, self.env().sleep_until(until)).await;
+        let failed = self.0.partitions.close(self).await;
+        if failed > 0 {
+            return Err(NodeError::Unclean(failed));
+        }
+        for journal in self.0.stores.journals() {
+            journal.close().await.map_err(NodeError::Journal)?;
+        }
+        Ok(())
+    }
+}
+
+/// Takes connections until the shard stops.
+async fn accept_all<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name: Rc<str>) {
+    loop {
+        let stopping = async {
+            let _ = shard.0.phase.stopping.reach(1).await;
+            None
+        };
+        let accepted = async { Some(listener.accept().await) };
+        let stream = match future::or(stopping, accepted).await {
+            None => return,
+            Some(Ok(stream)) => stream,
+            Some(Err(error)) => {
+                tracing::warn!(%error, "a connection was not accepted");
+                shard.env().sleep_until(shard.env().now().after(ACCEPT_PAUSE)).await;
+                continue;
+            }
+        };
+        if shard.connections().len() >= shard.options().connections_max {
+            shard.connections().make_way();
+        }
+        let Some(pass) = shard.0.phase.gate.enter() else { return };
+        let serving = server::serve(shard.clone(), stream, name.clone(), pass, None);
+        shard.env().spawn(Queue::Request, serving);
+        shard.env().turn().await;
+    }
+}

@@ -1,0 +1,137 @@
+//! A connection moves to the shard that owns most of the partitions that it uses. Its requests then wake
+//! one thread instead of two, and shards that own nothing busy sleep.
+//!
+//! It moves between two requests, when all earlier ones are answered, so that order is kept. The bytes that
+//! have arrived go with it. A follower moves before its first request: its stream cannot be taken along.
+
+use engine::env::Queue;
+use engine::ids::{PartitionIndex, TopicPartition};
+
+use super::{Connection, serve};
+use crate::broker::shard::Shard;
+use crate::broker::topic_of;
+use crate::env::{NetEnv, Stream};
+use crate::wire::fetch::FetchRequest;
+use crate::wire::produce::ProduceRequest;
+use crate::wire::{Message, Reader, RequestHeader};
+
+/// Requests whose partitions decide where a connection belongs.
+const SAMPLE_REQUESTS: u32 = 8;
+/// Requests between two samples.
+const REST_REQUESTS: u32 = 1_000;
+/// Largest request that a connection takes along, in bytes.
+const CARRIED_BYTES_MAX: usize = 2 << 20;
+
+/// Counts whose partitions a connection uses.
+#[derive(Default)]
+pub(super) struct Affinity {
+    /// Requests until the next sample begins.
+    rest: u32,
+    sampled: u32,
+    /// Partitions of the sample, by shard.
+    counts: Vec<usize>,
+}
+
+impl Affinity {
+    /// Of a connection that has just been placed.
+    pub fn settled() -> Affinity {
+        Affinity { rest: REST_REQUESTS, ..Affinity::default() }
+    }
+
+    /// Looks at the next request. At the end of a sample, answers the shard that owns more than two thirds.
+    fn on_request<E: NetEnv>(&mut self, shard: &Shard<E>, frame: &[u8]) -> Option<usize> {
+        if self.rest > 0 {
+            self.rest -= 1;
+            return None;
+        }
+        self.counts.resize(shard.0.count, 0);
+        let image = shard.image();
+        let mut count = |name: &str, id, index| {
+            if let Some(topic) = topic_of(&image, name, id) {
+                let id = TopicPartition { topic: topic.id, partition: PartitionIndex(index) };
+                self.counts[shard.owner(id)] += 1;
+            }
+        };
+        let mut reader = Reader::of_request(frame);
+        let header = RequestHeader::decode(&mut reader).ok()?;
+        self.sampled += match header.api.key {
+            ProduceRequest::KEY => {
+                for topic in ProduceRequest::decode(&mut reader, header.version).ok()?.topics.iter()
+                {
+                    topic
+                        .partitions
+                        .iter()
+                        .for_each(|of| count(topic.name, topic.topic_id, of.index));
+                }
+                1
+            }
+            FetchRequest::KEY => {
+                let request = FetchRequest::decode(&mut reader, header.version).ok()?;
+                for topic in request.topics.iter() {
+                    topic
+                        .partitions
+                        .iter()
+                        .for_each(|of| count(topic.topic, topic.topic_id, of.partition));
+                }
+                if request.stream_seq < 0 { 1 } else { SAMPLE_REQUESTS }
+            }
+            _ => 0,
+        };
+        if self.sampled < SAMPLE_REQUESTS {
+            return None;
+        }
+        let counts = std::mem::replace(self, Affinity::settled()).counts;
+        let all: usize = counts.iter().sum();
+        counts.iter().position(|count| 3 * count > 2 * all)
+    }
+}
+
+impl<E: NetEnv> Connection<E> {
+    /// The shard that should serve this request and the following ones, if that is another one.
+    pub(super) fn better_shard(&self, affinity: &mut Affinity, frame: &[u8]) -> Option<usize> {
+        let shard = &self.shard;
+        if shard.0.count == 1 || self.follower.borrow().is_some() || frame.len() > CARRIED_BYTES_MAX
+        {
+            return None;
+        }
+        affinity.on_request(shard, frame).filter(|&to| to != shard.0.index)
+    }
+
+    /// Moves to shard `to`, with the bytes that have `arrived`. Says whether it did.
+    pub(super) async fn move_to(&self, to: usize, arrived: impl FnOnce() -> Vec<u8>) -> bool {
+        // Half of a shard's room is kept for the connections that are dealt to it.
+        let has_room = |shard: &Shard<E>| {
+            shard.connections().len() < shard.options().connections_max / 2
+                && shard.0.budget.left() > shard.0.budget.bytes_max() / 2
+                && shard.0.phase.stopping.value() == 0
+        };
+        if self.answered.reach(self.started.value()).await.is_err()
+            || !self.shard.call_now(to, has_room).answer().await
+        {
+            return false;
+        }
+        let Ok(detached) = self.stream.detach() else { return false };
+        self.has_moved.set(true);
+        self.shard.connections().leave(self.number);
+        let (listener, arrived) = (self.listener.to_string(), arrived());
+        self.shard.call_now(to, move |shard| take_over(shard, detached, &listener, arrived));
+        true
+    }
+}
+
+fn take_over<E: NetEnv>(
+    shard: &Shard<E>,
+    detached: <E::Stream as Stream>::Detached,
+    listener: &str,
+    arrived: Vec<u8>,
+) {
+    let Some(pass) = shard.0.phase.gate.enter() else { return };
+    match shard.env().attach(detached) {
+        Ok(stream) => {
+            tracing::debug!(peer = %stream.peer(), shard = shard.0.index, "a connection has moved");
+            let serving = serve(shard.clone(), stream, listener.into(), pass, Some(arrived));
+            shard.env().spawn(Queue::Request, serving);
+        }
+        Err(error) => tracing::debug!(%error, "a connection was lost while it moved"),
+    }
+}

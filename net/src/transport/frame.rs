@@ -1,0 +1,38 @@
+//! A whole request in memory. Crosses lanes: `Arc`-backed, so that a produce for another shard
+//! moves a pointer and the one copy happens where the batch is stored.
+
+use std::ops::{Deref, Range};
+use std::sync::Arc;
+
+use crate::transport::budget::Held;
+
+/// The bytes of one request, without its 4-byte length. Cloning shares them; they count as held
+/// until the last clone is dropped.
+#[derive(Clone)]
+pub struct Frame {
+    bytes: Arc<(Vec<u8>, Option<Held>)>,
+    from: usize,
+}
+
+impl Frame {
+    /// Takes over a buffer in which the request begins at `from`, and what counts it, if it is counted.
+    pub fn new(bytes: Vec<u8>, from: usize, held: Option<Held>) -> Frame {
+        assert!(from <= bytes.len());
+        Frame { bytes: Arc::new((bytes, held)), from }
+    }
+
+    /// Where in this frame `part`, a slice of it, stands.
+    pub fn range_of(&self, part: &[u8]) -> Range<usize> {
+        let start = part.as_ptr() as usize - self.as_ptr() as usize;
+        assert!(start + part.len() <= self.len(), "the slice is of this frame");
+        start..start + part.len()
+    }
+}
+
+impl Deref for Frame {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes.0[self.from..]
+    }
+}

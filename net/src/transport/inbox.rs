@@ -1,0 +1,307 @@
+//! Framing: bytes from a socket in, whole requests out. Pure. Memory follows what has arrived,
+//! never what a length claims: a 2 GiB prefix costs its sender the connection and nothing else.
+
+use std::sync::Arc;
+
+use crate::transport::budget::{Account, Held};
+use crate::transport::frame::Frame;
+
+/// Bytes of the length in front of each frame.
+const LEN_BYTES: usize = 4;
+/// What is read at once while no large frame is being received, in bytes …
+const READ_BYTES: usize = 16 << 10;
+/// … and where the last frame was a little larger: a producer's batches of 16 KiB, Kafka's default,
+/// come with one read.
+const READ_BYTES_LARGE: usize = 20 << 10;
+/// Least room that is offered for the rest of a large frame, in bytes.
+const GROW_BYTES_MIN: usize = 64 << 10;
+/// Most room that is offered at once, in bytes.
+const GROW_BYTES_MAX: usize = 1 << 20;
+/// Smallest request: API key, version, correlation id.
+const FRAME_BYTES_MIN: usize = 8;
+
+/// Why the bytes are not frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InboxError {
+    /// The length is none.
+    #[error("a request cannot have length {0}{hint}", hint = hint(*.0))]
+    Length(i32),
+    /// Larger than allowed.
+    #[error("a request of {len} bytes is larger than socket.request.max.bytes = {max}{hint}",
+        hint = hint(*.len))]
+    TooLarge {
+        /// What it claims.
+        len: i32,
+        /// The limit.
+        max: usize,
+    },
+    /// The connection ended within a frame.
+    #[error("the peer closed it in the middle of a request")]
+    Half,
+}
+
+/// Says what speaks another protocol.
+fn hint(len: i32) -> &'static str {
+    match &len.to_be_bytes() {
+        b"GET " | b"POST" | b"HEAD" | b"PUT " => " (this looks like HTTP)",
+        [0x16, 3, ..] => " (this looks like TLS)",
+        _ => "",
+    }
+}
+
+/// What has arrived and was not taken.
+pub struct Inbox {
+    /// `buffer[start..end]` has arrived.
+    buffer: Vec<u8>,
+    start: usize,
+    end: usize,
+    frame_bytes_max: usize,
+    /// Bytes of the first room.
+    read_bytes: usize,
+    /// Whose memory it is, and what is counted of it now: all beyond the first room.
+    account: Option<(Arc<Account>, Held)>,
+}
+
+impl Inbox {
+    /// An empty inbox that refuses frames larger than `frame_bytes_max`.
+    pub fn new(frame_bytes_max: usize) -> Inbox {
+        Inbox {
+            buffer: Vec::new(),
+            start: 0,
+            end: 0,
+            frame_bytes_max,
+            read_bytes: READ_BYTES,
+            account: None,
+        }
+    }
+
+    /// The same, whose memory is counted.
+    pub fn counted(frame_bytes_max: usize, account: &Arc<Account>) -> Inbox {
+        let account = Some((account.clone(), account.hold(0)));
+        Inbox { account, ..Inbox::new(frame_bytes_max) }
+    }
+
+    /// All that has arrived from `last` on, which was taken last: for [`Inbox::resume`] on another shard.
+    pub fn arrived_from(&self, last: &[u8]) -> Vec<u8> {
+        [&(last.len() as u32).to_be_bytes(), last, &self.buffer[self.start..self.end]].concat()
+    }
+
+    /// Begins with bytes that arrived elsewhere.
+    pub fn resume(&mut self, arrived: Vec<u8>) {
+        (self.start, self.end, self.buffer) = (0, arrived.len(), arrived);
+        self.count();
+    }
+
+    /// Whether nothing of another frame has arrived.
+    pub fn is_empty(&self) -> bool {
+        self.start == self.end
+    }
+
+    /// How many bytes of room the next read wants. Memory follows what has arrived: a sender that
+    /// has not filled the first room gets no more of it, whatever length its frame claims. Hundreds
+    /// of slow senders cost a room each.
+    fn want(&self) -> usize {
+        let have = self.end - self.start;
+        match self.claimed() {
+            _ if have < self.read_bytes => self.read_bytes - have,
+            Some(len) => {
+                let missing = (LEN_BYTES + len).saturating_sub(have);
+                missing.min(have.clamp(GROW_BYTES_MIN, GROW_BYTES_MAX)).max(READ_BYTES)
+            }
+            None => READ_BYTES,
+        }
+    }
+
+    /// By how many bytes [`Inbox::room`] will make the memory for a large frame larger.
+    pub fn growth(&self) -> usize {
+        let have = self.end - self.start;
+        (have + self.want()).saturating_sub(self.buffer.len().max(READ_BYTES))
+    }
+
+    /// Where the next bytes are to be read into; never empty.
+    pub fn room(&mut self) -> &mut [u8] {
+        if self.start == self.end {
+            (self.start, self.end) = (0, 0);
+        }
+        let (have, want) = (self.end - self.start, self.want());
+        if self.buffer.len() - self.end < want {
+            self.buffer.copy_within(self.start..self.end, 0);
+            (self.start, self.end) = (0, have);
+            if self.buffer.len() < have + want {
+                self.buffer.resize(have + want, 0);
+                self.count();
+            }
+        }
+        &mut self.buffer[self.end..]
+    }
+
+    /// `count` bytes were read into the room.
+    pub fn filled(&mut self, count: usize) {
+        self.end += count;
+        assert!(self.end <= self.buffer.len());
+    }
+
+    /// The next whole frame, if it has arrived.
+    pub fn take(&mut self) -> Result<Option<Frame>, InboxError> {
+        let Some(head) = self.buffer[self.start..self.end].first_chunk::<LEN_BYTES>() else {
+            return Ok(None);
+        };
+        let len = i32::from_be_bytes(*head);
+        let bytes = usize::try_from(len).unwrap_or(0);
+        if bytes < FRAME_BYTES_MIN {
+            return Err(InboxError::Length(len));
+        }
+        if bytes > self.frame_bytes_max {
+            return Err(InboxError::TooLarge { len, max: self.frame_bytes_max });
+        }
+        let from = self.start + LEN_BYTES;
+        if self.end - from < bytes {
+            return Ok(None);
+        }
+        let fits = (READ_BYTES..=READ_BYTES_LARGE).contains(&(LEN_BYTES + bytes));
+        self.read_bytes = if fits { READ_BYTES_LARGE } else { READ_BYTES };
+        let frame = if bytes >= READ_BYTES && self.end - from < 2 * bytes {
+            // A large frame leaves with the buffer, without a copy. The start of the next one stays.
+            let behind = &self.buffer[from + bytes..self.end];
+            let mut next = Vec::with_capacity(if behind.is_empty() { 0 } else { self.read_bytes });
+            next.extend_from_slice(behind);
+            (self.start, self.end) = (0, next.len());
+            let mut buffer = std::mem::replace(&mut self.buffer, next);
+            buffer.truncate(from + bytes);
+            let held = self.hold(buffer.len());
+            self.count();
+            Frame::new(buffer, from, held)
+        } else {
+            let held = self.hold(bytes);
+            let frame = self.buffer[from..from + bytes].to_vec();
+            self.start = from + bytes;
+            Frame::new(frame, 0, held)
+        };
+        if self.start == self.end && self.buffer.len() > 4 * READ_BYTES {
+            self.buffer = Vec::new();
+            (self.start, self.end) = (0, 0);
+            self.count();
+        }
+        Ok(Some(frame))
+    }
+
+    fn hold(&self, bytes: usize) -> Option<Held> {
+        self.account.as_ref().map(|(account, _)| account.hold(bytes))
+    }
+
+    /// Counts the buffer as large as it is now.
+    fn count(&mut self) {
+        if let Some((_, held)) = &mut self.account {
+            held.resize(self.buffer.len().saturating_sub(READ_BYTES));
+        }
+    }
+
+    /// The length that the frame being received claims, if that has arrived and is allowed.
+    fn claimed(&self) -> Option<usize> {
+        let head = self.buffer[self.start..self.end].first_chunk::<LEN_BYTES>()?;
+        usize::try_from(i32::from_be_bytes(*head)).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn feed(inbox: &mut Inbox, mut bytes: &[u8], step: usize) -> Vec<Vec<u8>> {
+        let mut frames = Vec::new();
+        while !bytes.is_empty() {
+            let room = inbox.room();
+            let count = step.min(room.len()).min(bytes.len());
+            room[..count].copy_from_slice(&bytes[..count]);
+            inbox.filled(count);
+            bytes = &bytes[count..];
+            while let Some(frame) = inbox.take().unwrap() {
+                frames.push(frame.to_vec());
+            }
+        }
+        frames
+    }
+
+    #[test]
+    fn frames_come_out_as_they_went_in_however_they_are_cut() {
+        let sizes = [8usize, 9, 20_000, 300_000, 8, 16 << 10, 70_000, 12];
+        let frames: Vec<Vec<u8>> =
+            sizes.iter().enumerate().map(|(i, &len)| vec![i as u8 + 1; len]).collect();
+        let mut bytes = Vec::new();
+        for frame in &frames {
+            bytes.extend_from_slice(&(frame.len() as i32).to_be_bytes());
+            bytes.extend_from_slice(frame);
+        }
+        for step in [1, 7, 4096, usize::MAX] {
+            let mut inbox = Inbox::new(1 << 20);
+            assert_eq!(feed(&mut inbox, &bytes, step), frames, "step {step}");
+            assert!(inbox.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_length_that_lies_allocates_nothing() {
+        for (len, expected) in [
+            (i32::MAX, InboxError::TooLarge { len: i32::MAX, max: 1000 }),
+            (1001, InboxError::TooLarge { len: 1001, max: 1000 }),
+            (-1, InboxError::Length(-1)),
+            (0, InboxError::Length(0)),
+        ] {
+            let mut inbox = Inbox::new(1000);
+            let room = inbox.room();
+            room[..4].copy_from_slice(&len.to_be_bytes());
+            inbox.filled(4);
+            assert_eq!(inbox.take().err(), Some(expected));
+        }
+        let mut inbox = Inbox::new(100 << 20);
+        inbox.room()[..4].copy_from_slice(&(100i32 << 20).to_be_bytes());
+        inbox.filled(4);
+        assert!(inbox.take().unwrap().is_none());
+        assert!(inbox.room().len() <= GROW_BYTES_MAX && inbox.buffer.capacity() <= GROW_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_slow_sender_of_a_large_frame_gets_one_room() {
+        let mut inbox = Inbox::new(100 << 20);
+        let frame = [(90i32 << 20).to_be_bytes().as_slice(), &[1; READ_BYTES - 5]].concat();
+        for byte in frame {
+            inbox.room()[0] = byte;
+            inbox.filled(1);
+            assert!(inbox.take().unwrap().is_none());
+            assert!(inbox.buffer.capacity() <= READ_BYTES, "{}", inbox.buffer.capacity());
+        }
+        assert!(!inbox.room().is_empty());
+    }
+
+    #[test]
+    fn memory_counts_while_a_frame_arrives_and_until_it_is_dropped() {
+        let account = crate::transport::budget::Budget::new(0).account();
+        let mut inbox = Inbox::counted(1 << 20, &account);
+        let len = 500_000;
+        let frame = [(len as i32).to_be_bytes().as_slice(), &vec![1; len]].concat();
+        let mut taken = None;
+        for part in frame.chunks(READ_BYTES) {
+            let mut part = part;
+            while !part.is_empty() {
+                let (before, growth) = (account.held(), inbox.growth());
+                let room = inbox.room();
+                let count = room.len().min(part.len());
+                room[..count].copy_from_slice(&part[..count]);
+                assert_eq!(account.held(), before + growth);
+                inbox.filled(count);
+                part = &part[count..];
+            }
+            taken = inbox.take().unwrap();
+        }
+        let taken = taken.expect("it has arrived");
+        assert_eq!(account.held(), LEN_BYTES + len, "the frame, and nothing else");
+        drop(taken);
+        assert_eq!(account.held(), 0);
+    }
+
+    #[test]
+    fn other_protocols_are_named() {
+        let http = InboxError::TooLarge { len: i32::from_be_bytes(*b"GET "), max: 1 };
+        assert!(http.to_string().contains("HTTP"));
+    }
+}
