@@ -2,12 +2,15 @@
 partitions: there is one at a time."""
 
 import asyncio
+import logging
 import sys
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.errors import KafkaError
 
 import copy_rule as rule
+
+logging.disable(logging.ERROR)  # a line for each connection that a dead broker refuses
 
 
 async def rewind(consumer):

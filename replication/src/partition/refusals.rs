@@ -70,7 +70,7 @@ impl Refusals {
     }
 }
 
-/// Whether the same batch may be taken when it comes again.
+/// Whether the same batch may be taken when it comes again, by this broker or by the next leader.
 fn passes(refused: &Refused) -> bool {
     match refused {
         Refused::NotLeader | Refused::Replicas(_) => true,
@@ -80,8 +80,10 @@ fn passes(refused: &Refused) -> bool {
             | AppendError::NoDescriptor
             | AppendError::TooManyProducers
             | AppendError::Closed
-            | AppendError::Truncating => true,
-            AppendError::DiskFailed | AppendError::Producer(_) | AppendError::Epochs(_) => false,
+            | AppendError::Truncating
+            | AppendError::DiskFailed
+            | AppendError::Epochs(_) => true,
+            AppendError::Producer(_) => false,
         },
     }
 }
@@ -133,6 +135,13 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_behind_one_that_met_a_dead_disk_is_not_out_of_order() {
+        let (mut refusals, dead) = (Refusals::default(), Refused::Log(AppendError::DiskFailed));
+        let _ = refusals.told::<()>(&batch(1, 0, 7), Err(dead.clone()));
+        assert_eq!(refusals.behind(&batch(1, 0, 8)), Some(dead));
+    }
+
+    #[test]
     fn no_batch_waits_for_one_that_was_given_up() {
         let mut refusals = Refusals::default();
         let _ = refusals.told::<()>(&batch(1, 0, 7), Err(NO_SPACE));
@@ -147,7 +156,7 @@ mod tests {
     #[test]
     fn only_what_passes_is_remembered_and_of_so_many_producers() {
         let mut refusals = Refusals::default();
-        let _ = refusals.told::<()>(&batch(1, 0, 7), Err(Refused::Log(AppendError::DiskFailed)));
+        let _ = refusals.told::<()>(&batch(1, 0, 7), Err(Refused::Unverified));
         assert_eq!(refusals.behind(&batch(1, 0, 8)), None);
         for id in 0..PRODUCERS_MAX as i64 {
             let _ = refusals.told::<()>(&batch(id, 0, 7), Err(NO_SPACE));

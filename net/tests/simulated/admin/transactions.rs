@@ -107,16 +107,6 @@ fn operators_are_told_of_transactions() {
         let producer = init(&on, "id", MINUTE_MS).await.expect("a producer");
         assert_eq!(add(&on, producer, &[1]).await, [ErrorCode::None]);
 
-        let ids = ["id", "nobody"];
-        let request = DescribeTransactionsRequest { transactional_ids: (&ids).into() };
-        let answer = on.call(&request, 0).await;
-        let response: DescribeTransactionsResponse<'_> = answer.read();
-        let told: Vec<_> = response.transaction_states.iter().collect();
-        assert_eq!(told[0].transaction_state, "Ongoing");
-        assert_eq!((told[0].producer_id, told[0].producer_epoch), producer);
-        assert_eq!(told[0].transaction_timeout_ms, MINUTE_MS);
-        assert_eq!(told[1].error_code, ErrorCode::TransactionalIdNotFound);
-
         let list = async |states: &[&str], pattern| {
             let request = ListTransactionsRequest {
                 state_filters: states.into(),
@@ -135,6 +125,16 @@ fn operators_are_told_of_transactions() {
         assert_eq!(list(&[], Some("i")).await, (ErrorCode::None, 0, 0));
         assert_eq!(list(&["Happy"], None).await, (ErrorCode::None, 0, 1));
         assert_eq!(list(&[], Some("(")).await.0, ErrorCode::InvalidRegularExpression);
+
+        let ids = ["id", "nobody"];
+        let request = DescribeTransactionsRequest { transactional_ids: (&ids).into() };
+        let answer = on.call(&request, 0).await;
+        let response: DescribeTransactionsResponse<'_> = answer.read();
+        let told: Vec<_> = response.transaction_states.iter().collect();
+        assert_eq!(told[0].transaction_state, "Ongoing");
+        assert_eq!((told[0].producer_id, told[0].producer_epoch), producer);
+        assert_eq!(told[0].transaction_timeout_ms, MINUTE_MS);
+        assert_eq!(told[1].error_code, ErrorCode::TransactionalIdNotFound);
     });
 }
 
