@@ -87,7 +87,8 @@ impl Watch {
     /// Waits until the number is at least `value`. What was reached before a close still counts.
     pub async fn reach(&self, value: u64) -> Result<(), Closed> {
         let mut waiting = Waiting { watch: self, key: None };
-        poll_fn(move |cx| {
+        // Not `move`: the closure would copy the two fields, and the guard would never learn its key.
+        poll_fn(|cx| {
             let state = &waiting.watch.0;
             if state.value.get() >= value {
                 return Poll::Ready(Ok(()));
@@ -247,6 +248,18 @@ impl Drop for Turn<'_> {
 mod tests {
     use super::*;
     use futures_lite::future::{block_on, poll_once, zip};
+
+    #[test]
+    fn a_wait_that_is_dropped_leaves_nothing_behind() {
+        let watch = Watch::new(0);
+        let mut wait = Box::pin(watch.reach(1));
+        assert!(
+            wait.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending()
+        );
+        assert!(watch.is_awaited());
+        drop(wait);
+        assert!(!watch.is_awaited());
+    }
 
     #[test]
     fn a_watch_wakes_those_who_waited_for_what_was_reached() {
