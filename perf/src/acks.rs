@@ -203,6 +203,8 @@ fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
     for _ in 0..args.rounds {
         take(bench, every(bench, |_, _| vec![(Point::Equal, equal)]))?;
     }
+    // Most turns are the ladder's: at full length one system would take more than five minutes.
+    bench.load.seconds /= 2;
     for _ in 0..if args.no_ladder { 0 } else { LADDER_ROUNDS } {
         let step = |most: f64| {
             move |percent| {
@@ -213,6 +215,7 @@ fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
         let points = every(bench, |s, p| LADDER.map(step(most(bench, s, p))).to_vec());
         take(bench, points)?;
     }
+    bench.load.seconds = args.load.seconds;
     if args.kill {
         for (system, promise, ..) in all {
             progress.set_message(format!("{}: SIGKILL under load", bench.systems[system].name));

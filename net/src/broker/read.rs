@@ -182,6 +182,10 @@ pub async fn grew<E: NetEnv>(shard: &Shard<E>, growth: &Growth) {
     for &(id, seen) in &growth.partitions {
         match shard.0.partitions.opened(id) {
             Some(partition) => {
+                // Batches came while this consumer was away, and the journal still lingers over them.
+                if partition.log().end() > partition.high_watermark() {
+                    partition.log().hurry();
+                }
                 watches.push((partition.watch_for(growth.isolation), seen.value() + 1))
             }
             None => return,

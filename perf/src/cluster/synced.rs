@@ -26,7 +26,7 @@ use crate::topic::Topic;
 use crate::units::{self, Rate};
 
 /// Of the p50 to two syncs and two round trips.
-const TARGET_RATIO: f64 = 1.5;
+const TARGET_RATIO: f64 = 1.4;
 /// Bytes of a message.
 const MESSAGE_BYTES: usize = 1 << 10;
 /// Bytes of an answer to a message, about.
