@@ -1,6 +1,5 @@
 """A copier: kafka-python; see copy_rule.py."""
 
-import signal
 import sys
 
 from kafka import KafkaConsumer, KafkaProducer
@@ -26,14 +25,6 @@ producer = KafkaProducer(
 )
 
 
-def in_time(action, *arguments):
-    """kafka-python 3.0.12 drops a transactional request whose coordinator it cannot reach, and waits for its answer for ever.
-    The alarm then ends this copier, and the suite starts another."""
-    signal.alarm(6)
-    action(*arguments)
-    signal.alarm(0)
-
-
 def rewind():
     for partition in consumer.assignment():
         consumer.seek(partition, consumer.committed(partition) or 0)
@@ -57,11 +48,11 @@ def copy(batch):
 consumer.partitions_for_topic(rule.source)
 consumer.subscribe([rule.source])
 try:
-    in_time(producer.init_transactions)
+    producer.init_transactions()
     while not rule.stopping.is_set():
         batch = consumer.poll(timeout_ms=1000, max_records=rule.BATCH)
         if batch:
-            in_time(copy, batch)
+            copy(batch)
 except KafkaError as error:
     rule.say("a new producer is needed", error)
     sys.exit(1)

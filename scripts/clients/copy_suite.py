@@ -21,6 +21,10 @@ from confluent_kafka.admin import AdminClient, NewTopic
 PARTITIONS = 4
 KEYS = 97
 PATIENCE = 120  # seconds without progress: a hang, not a measurement
+# Seconds without progress after which copiers are killed and started again, while brokers die (--hold). Two libraries hang then
+# without asking a broker: kafka-python 3.0.12 drops a transactional request whose coordinator it cannot reach, and librdkafka
+# 2.12 waits for a group coordinator whose handle it has given up. A broker that hangs still runs into PATIENCE.
+STALL = 12
 QUIET = {"log_level": 2, "reconnect.backoff.max.ms": 500}
 
 
@@ -47,6 +51,8 @@ class Copier:
         self.process.wait()
 
     def stop(self):
+        if self.suite.options.hold:
+            return self.kill()  # see STALL
         self.process.stdin.close()
         try:
             self.process.wait(40)
@@ -120,7 +126,7 @@ class Suite:
         readers = {isolation: Reader(self, isolation) for isolation in ("read_committed", "read_uncommitted")}
         committed = readers["read_committed"]
         copiers = [Copier(self, n) for n in range(self.options.copiers)]
-        killed = 0
+        killed, stalls, restarted = 0, 0, begin
         rest = threading.Thread(target=self.produce, args=(self.later(),), daemon=True)
         while (rest.is_alive() or len(committed.records) < self.expected) and time.monotonic() - committed.changed < PATIENCE:
             time.sleep(0.1)
@@ -130,6 +136,11 @@ class Suite:
                 killed += 1
                 if killed == 1:
                     rest.start()
+            if self.options.hold and killed and time.monotonic() - max(committed.changed, restarted) > STALL * (stalls + 1):
+                print(f"     {self.options.client} stands still: its copiers are started again")
+                stalls, restarted = stalls + 1, time.monotonic()
+                for copier in copiers:
+                    copier.kill()
             for copier in copiers:
                 copier.look()
         if rest.is_alive():
