@@ -331,7 +331,8 @@ fn nothing(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePa
 }
 
 /// The answer before there were several groups in one. Before version 2 there is no error for the
-/// whole, and each partition has it.
+/// whole, and each partition has it. Here they have it in versions 2 and 3 as well: aiokafka 0.14 reads only
+/// theirs, takes an empty list for "nothing is committed", and consumes everything again.
 fn of_one<'a>(
     question: &Question<'a>,
     version: i16,
@@ -345,7 +346,7 @@ fn of_one<'a>(
             });
             OffsetFetchResponse { topics: topics.collect(), ..Default::default() }
         }
-        Err(error_code) if version < 2 => {
+        Err(error_code) if version < 4 => {
             let topics = question.topics.iter().flatten().map(|(topic, partitions)| {
                 let each = partitions.iter().map(|&index| nothing(index, error_code));
                 OffsetFetchResponseTopic {
@@ -353,7 +354,7 @@ fn of_one<'a>(
                     partitions: each.collect(),
                 }
             });
-            OffsetFetchResponse { topics: topics.collect(), ..Default::default() }
+            OffsetFetchResponse { error_code, topics: topics.collect(), ..Default::default() }
         }
         Err(error_code) => OffsetFetchResponse { error_code, ..Default::default() },
     }
