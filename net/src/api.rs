@@ -27,6 +27,7 @@ pub mod produce;
 pub mod producers;
 pub mod quorum;
 pub mod reassignments;
+pub mod refusals;
 pub mod topics;
 pub mod transactions;
 pub mod txn_offsets;

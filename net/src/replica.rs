@@ -3,7 +3,7 @@
 //!
 //! * [`leader`]: answers a follower, on a connection that came by the brokers' own listener.
 //! * `ready_set`: whatever its partitions have to say, without looking at all of them.
-//! * [`throttle`]: how fast replicas are served that need not be in sync yet.
+//! * [`crate::broker::throttle`]: how fast replicas are served that need not be in sync yet.
 //! * [`follower`]: fetches from each leader, for the partitions of one shard.
 //!
 //! On the wire a stream's session is the session id, the number of a request in it a private field

@@ -33,6 +33,7 @@ use futures_lite::{FutureExt, future};
 use crate::api::admin;
 use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
+use crate::api::refusals::Refusals;
 use crate::broker::append;
 use crate::broker::shard::Shard;
 use crate::env::{NetEnv, Stream};
@@ -115,6 +116,9 @@ pub(crate) struct Connection<E: NetEnv> {
     looked_at: Cell<u64>,
     /// Another shard has the socket now.
     has_moved: Cell<bool>,
+    refusals: RefCell<Refusals>,
+    /// Whether a large request waits for room.
+    lacks_room: Cell<bool>,
 }
 
 /// Why a connection ends. One log line each; the others never notice.
@@ -165,6 +169,8 @@ pub async fn serve<E: NetEnv>(
         goes_on: Cell::new(false),
         looked_at: Cell::new(u64::MAX),
         has_moved: Cell::new(false),
+        refusals: RefCell::default(),
+        lacks_room: Cell::new(false),
     });
     shard.connections().enter(&connection);
     let writer = connection.clone();
@@ -276,7 +282,9 @@ impl<E: NetEnv> Connection<E> {
             let growth = inbox.growth();
             if growth > 0 {
                 self.times.arrives(self.shard.env().now());
+                self.lacks_room.set(true);
                 self.room(growth).await;
+                self.lacks_room.set(false);
             }
             let read = self.read_some(inbox.room()).await?;
             if read == 0 {
@@ -421,6 +429,7 @@ impl<E: NetEnv> Connection<E> {
         while self.started.reach(self.answered.value() + 1).await.is_ok() {
             let next = self.queue.borrow_mut().pop_front();
             let Started { pending, key, mut since } = next.expect("what was started is queued");
+            self.times.waits.set(Some(since));
             let answer = match pending {
                 Pending::Produce(..) => {
                     let count = self.answer_produces(Started { pending, key, since }).await?;
@@ -451,7 +460,7 @@ impl<E: NetEnv> Connection<E> {
         while let Some(Started { pending: Pending::Produce(produce, _held), since, .. }) =
             next.take()
         {
-            match produce.finish(&self.shard, &self.listener).await {
+            match produce.finish(&self.shard, &self.listener, &self.refusals).await {
                 Ok(Some(answer)) if !self.takes(answer.len()) => {
                     ended = Err(End::NoRoom(answer.len()))
                 }
@@ -481,7 +490,6 @@ impl<E: NetEnv> Connection<E> {
             true => Some(self.set_aside().await),
             false => None,
         };
-        self.times.works.set(Some(shard.env().now()));
         let from = (&*self.listener, self.stream.peer());
         let answer = admin::answer(shard, from, &header, reader);
         let answer = async { Some(answer.await) };
@@ -494,7 +502,6 @@ impl<E: NetEnv> Connection<E> {
             None
         };
         let answer = future::or(answer, left).await;
-        self.times.works.set(None);
         let malformed = |error| End::Body { api: header.api.name, error };
         let answer = answer.transpose().map_err(malformed)?;
         drop(held);
@@ -509,6 +516,7 @@ impl<E: NetEnv> Connection<E> {
         if let Some(answer) = answers.iter().find(|answer| answer.is_too_large()) {
             return Err(End::Answer(answer.len()));
         }
+        self.times.waits.set(None);
         if !answers.is_empty() {
             let bytes = answers.iter().map(Outgoing::len).sum();
             let _held = self.account.hold(bytes);

@@ -99,7 +99,17 @@ pub fn binary(given: Option<&Path>) -> Result<PathBuf, PerfError> {
     let release: &[&str] = if dir.ends_with("release") { &["--release"] } else { &[] };
     if let Some(cargo) = std::env::var_os("CARGO") {
         let built = Command::new(cargo)
-            .args(["build", "--quiet", "--package", "net", "--bin", "ringbolt"])
+            // With this package, too: `net` alone has other features, and would be built again.
+            .args([
+                "build",
+                "--quiet",
+                "--package",
+                "perf",
+                "--package",
+                "net",
+                "--bin",
+                "ringbolt",
+            ])
             .args(release)
             .current_dir(env!("CARGO_MANIFEST_DIR"))
             .status()

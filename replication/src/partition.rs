@@ -32,7 +32,6 @@ use crate::role::{Assignment, Change, PartitionEpoch, Replica};
 
 mod newcomers;
 pub mod notices;
-mod refusals;
 pub mod replicate;
 pub mod ticket;
 pub mod transactions;
@@ -45,7 +44,6 @@ pub use transactions::{Isolation, Marker};
 pub use verifications::{Guard, Verification};
 
 use newcomers::Newcomers;
-use refusals::Refusals;
 use ticket::{End, Reach};
 use verifications::Verifications;
 
@@ -78,7 +76,6 @@ struct Inner<E: Env> {
     /// Raised at each change of the configuration.
     configured: Watch,
     newcomers: RefCell<Newcomers>,
-    refusals: RefCell<Refusals>,
     verifications: RefCell<Verifications>,
     turn: Turn,
     notices: Notices,
@@ -128,7 +125,6 @@ impl<E: Env> Partition<E> {
             following: Cell::new(false),
             configured: Watch::new(0),
             newcomers: RefCell::default(),
-            refusals: RefCell::default(),
             verifications: RefCell::default(),
             turn: Turn::default(),
             notices: notices.clone(),
@@ -179,16 +175,9 @@ impl<E: Env> Partition<E> {
         if admitted.is_ok() {
             return Ok(());
         }
-        self.told(producer, self.greet(producer).and(admitted))
-    }
-
-    /// The answer to a batch, for the sake of those that its producer had sent before it.
-    fn told<T>(&self, producer: Option<Producer>, done: Result<T, Refused>) -> Result<T, Refused> {
-        match producer {
-            Some(_) if done.is_err() && self.0.has(Mutant::RefusalsForgotten) => done,
-            Some(producer) => self.0.refusals.borrow_mut().told(&producer, done),
-            None => done,
-        }
+        // A replica that takes no batch does not judge its sequence either.
+        let greeted = self.greet(producer);
+        if self.0.has(Mutant::RefusalsForgotten) { greeted.and(admitted) } else { admitted }
     }
 
     /// Remembers where a producer begins that the log does not know.
@@ -208,13 +197,11 @@ impl<E: Env> Partition<E> {
         acks: Acks,
         guard: Option<Guard>,
     ) -> Result<Ticket, Refused> {
-        let ticket = self.greet(batch.producer()).and_then(|()| {
-            self.try_append(acks, |log, epoch| {
-                self.0.ensure_verified(batch, guard)?;
-                Ok(log.append(batch, epoch)?)
-            })
-        });
-        self.told(batch.producer(), ticket)
+        self.greet(batch.producer())?;
+        self.try_append(acks, |log, epoch| {
+            self.0.ensure_verified(batch, guard)?;
+            Ok(log.append(batch, epoch)?)
+        })
     }
 
     /// Lets `append` write to the log, if the role allows it.

@@ -405,9 +405,9 @@ const OLD_CLIENT: Producer =
     Producer { id: ProducerId(7), epoch: ProducerEpoch(0), base_sequence: None };
 
 /// A producer has several batches on their way when the partition refuses the first one for a moment.
-/// None behind it is called out of order, and none gets in before it.
+/// None behind it gets in before it, and a follower calls none out of order.
 #[test]
-fn a_batch_behind_a_refused_one_is_refused_for_the_same_reason() {
+fn no_batch_passes_a_refused_one() {
     in_world(1, async |world, node| {
         let partition = &world.partition;
         let append = |sequence| {
@@ -438,15 +438,19 @@ fn a_batch_behind_a_refused_one_is_refused_for_the_same_reason() {
             node.disk().fail(Fault::enospc(OpKind::Put).times(1));
             assert_eq!(append(first), full);
             world.pause(2_000_000).await;
-            assert_eq!(append(first + 1), full, "there is room, but not before the other");
+            assert!(append(first + 1).is_err(), "there is room, but not before the other");
             assert_eq!(append(first), Ok(first as u64));
         }
 
         // Another broker leads, until this one does.
         assert_eq!(led_by(BrokerId(2), 5).await, Change::Follows { cut: None });
         assert_eq!(append(2), Err(Refused::NotLeader));
+        for base_sequence in [0, 9].map(Sequence::from_wire) {
+            let new = Producer { id: ProducerId(8), base_sequence, ..OLD_CLIENT };
+            assert_eq!(partition.admits_from(Some(new), Acks::All), Err(Refused::NotLeader));
+        }
         assert_eq!(led_by(ME, 6).await, Change::Leads);
-        assert_eq!(append(3), Err(Refused::NotLeader));
+        assert!(append(3).is_err());
         assert_eq!((append(2), append(3)), (Ok(2), Ok(3)));
         let gap = append(7);
         assert!(matches!(gap, Err(Refused::Log(AppendError::Producer(_)))), "{gap:?}");

@@ -21,6 +21,13 @@ impl Slice {
         Slice { read: self.read.clone(), range: from + range.start..from + range.end }
     }
 
+    /// Lets go of the memory around it, where that is most: only its own length is counted as held.
+    pub fn shrink(&mut self) {
+        if self.len() < self.read.len() / 2 {
+            *self = self.to_vec().into();
+        }
+    }
+
     /// Grows by `next` if that follows in the same memory; says whether it did.
     pub fn join(&mut self, next: &Slice) -> bool {
         let follows = Arc::ptr_eq(&self.read, &next.read) && self.range.end == next.range.start;
@@ -96,5 +103,17 @@ impl Piece {
             Piece::Memory(slice) => slice.len(),
             Piece::File(region) => (region.range.end - region.range.start) as usize,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_part_does_not_keep_a_large_read_alive() {
+        let mut part = Slice::from((0..100).collect::<Vec<u8>>()).part(5..20).part(1..3);
+        part.shrink();
+        assert_eq!(*part.read, [6, 7]);
     }
 }

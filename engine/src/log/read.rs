@@ -90,7 +90,7 @@ impl<E: Env> Log<E> {
             if from < start || from > end {
                 return Err(ReadError::OutOfRange { asked: from, start, end });
             }
-            if from >= limit.bound || from == end {
+            if from >= limit.bound || from == end || (limit.bytes_max == 0 && !limit.at_least_one) {
                 return Ok(Chunk::empty(from));
             }
             let truncations = self.0.truncations();
@@ -150,6 +150,7 @@ impl<E: Env> Inner<E> {
             }
             after = Some(segment.base);
         }
+        chunk.slices.iter_mut().for_each(Slice::shrink);
         Ok(chunk)
     }
 

@@ -70,6 +70,7 @@ struct Part {
     diverging: Option<(LeaderEpoch, Offset)>,
     pieces: Vec<Piece>,
     bytes: usize,
+    next: Option<Offset>,
     aborted: Vec<Aborted>,
 }
 
@@ -192,7 +193,16 @@ impl Fetch {
             // Where memory is short, the client may never get as much as it waits for. Batches are
             // whole, so that the room is rarely filled to its end.
             let most = if room < self.bytes_max { room / 2 } else { usize::MAX };
-            let enough = bytes >= self.min_bytes.min(most)
+            // A read that stops short of the end counts as a full one: waiting would not make it longer.
+            // Kafka's `DelayedFetch` likewise counts what is there, up to each partition's limit.
+            let counted = |(part, (_, want)): (&Part, &(Key, Want))| match part.next {
+                Some(next) if next.to_wire() < part.end(self.isolation) => {
+                    part.bytes.max(self.bytes_max.min(want.bytes_max.max(0) as usize))
+                }
+                _ => part.bytes,
+            };
+            let enough = parts.iter().zip(&plan.wants).map(counted).sum::<usize>()
+                >= self.min_bytes.min(most)
                 || parts
                     .iter()
                     .any(|part| part.error != ErrorCode::None || part.diverging.is_some());
@@ -371,7 +381,7 @@ fn keep_within(parts: &mut [Part], bytes_max: usize) {
     for part in parts {
         if total > 0 && total + part.bytes > bytes_max {
             part.pieces.clear();
-            part.bytes = 0;
+            (part.bytes, part.next) = (0, None);
         }
         total += part.bytes;
     }
@@ -414,6 +424,7 @@ impl Part {
             diverging: None,
             pieces: Vec::new(),
             bytes: 0,
+            next: None,
             aborted: Vec::new(),
         }
     }
@@ -428,7 +439,7 @@ impl Part {
 
     fn found(part: ReadPart) -> Part {
         match part.read {
-            Ok(Found { pieces, bytes, diverging, aborted }) => Part {
+            Ok(Found { pieces, bytes, next, diverging, aborted }) => Part {
                 high_watermark: part.high_watermark.to_wire(),
                 last_stable: part.last_stable.to_wire(),
                 log_start: part.log_start.to_wire(),
@@ -436,6 +447,7 @@ impl Part {
                 diverging,
                 pieces,
                 bytes,
+                next,
                 aborted,
             },
             Err(fault) => {

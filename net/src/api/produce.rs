@@ -11,15 +11,18 @@
 //! Deliberately absent: batches of the formats 0 and 1 (Kafka 4 has no down-conversion either).
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
+use replication::mutant::Mutant;
 use replication::{Acks, Ticket};
 
 use super::admin;
 use super::leaders::Leaders;
+use super::refusals::Refusals;
 use crate::broker::append::{self, Appended, Appending, Failure, Outcome, Part, ProduceCall, done};
 use crate::broker::calls::Awaited;
 use crate::broker::deadline::{self, in_time};
@@ -233,6 +236,7 @@ impl<E: NetEnv> Produce<E> {
         mut self,
         shard: &Shard<E>,
         listener: &str,
+        refusals: &RefCell<Refusals>,
     ) -> Result<Option<Encoded>, ErrorCode> {
         let deadline = shard.env().now().after(self.timeout);
         let deadline = (self.acks == Acks::All).then_some(deadline);
@@ -252,7 +256,26 @@ impl<E: NetEnv> Produce<E> {
                 self.topics[topic].partitions[partition].1 = Some(outcome);
             }
         }
-        self.encode(&shard.image(), listener)
+        let image = shard.image();
+        if shard.options().broker.replication.mutant != Some(Mutant::RefusalsForgotten) {
+            self.share_refusals(&image, &mut refusals.borrow_mut());
+        }
+        self.encode(&image, listener)
+    }
+
+    fn share_refusals(&mut self, image: &Image, refusals: &mut Refusals) {
+        for Topic { name, id, partitions } in &mut self.topics {
+            for (index, outcome) in partitions {
+                if let Some(outcome) = outcome
+                    && (outcome.is_err() || !refusals.is_empty())
+                    && let Some(topic) = topic_of(image, name, *id)
+                    && topic.partition(PartitionIndex(*index)).is_some()
+                {
+                    let id = TopicPartition { topic: topic.id, partition: PartitionIndex(*index) };
+                    refusals.on_outcome(id, outcome);
+                }
+            }
+        }
     }
 
     fn encode(self, image: &Image, listener: &str) -> Result<Option<Encoded>, ErrorCode> {

@@ -1,5 +1,5 @@
 //! Calls between shards. A call is a closure that runs on the other shard, and its answer has the type
-//! that the closure returns. The [`mesh`](crate::broker::mesh) carries both, and knows nothing of them.
+//! that the closure returns. The [`mesh`] carries both, and knows nothing of them.
 //!
 //! | the other shard | call | when the caller drops its [`Awaited`] |
 //! |---|---|---|

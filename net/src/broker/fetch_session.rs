@@ -163,9 +163,12 @@ impl Sessions {
         Some(session)
     }
 
-    /// A session of another shard goes on here.
+    /// A session of another shard goes on here. Without room it ends, and its client begins another.
     pub fn put(&mut self, id: i32, session: Session) {
         self.take(id);
+        if !self.has_room(session.bytes) {
+            return;
+        }
         self.bytes += session.bytes;
         self.sessions.insert(id, session);
     }
@@ -241,13 +244,17 @@ impl Sessions {
         known.is_none_or(|(_, known)| *known != Some(seen))
     }
 
+    fn has_room(&self, bytes: usize) -> bool {
+        self.sessions.len() < self.sessions_max && self.bytes + bytes <= SESSIONS_BYTES_MAX
+    }
+
     fn begin(&mut self, now: Instant, wants: &[(Key, Want)], random: u64) -> i32 {
         let is_large = wants.len() > SESSION_PARTITIONS_MAX;
         let bytes = wants.iter().map(|(key, _)| bytes_of(key)).sum::<usize>();
-        if wants.is_empty() || is_large || self.bytes + bytes > SESSIONS_BYTES_MAX {
+        if wants.is_empty() || is_large {
             return 0;
         }
-        if self.sessions.len() >= self.sessions_max {
+        while !self.has_room(bytes) {
             let idlest = self.sessions.iter().min_by_key(|(id, session)| (session.used, **id));
             let Some((&idlest, session)) = idlest else { return 0 };
             if now.since(session.used) < EVICTABLE_AFTER {
@@ -325,6 +332,9 @@ mod tests {
         let plan = there.plan(at(1), (id, 1), vec![], [key(0)].into_iter(), 0).unwrap();
         assert_eq!(plan.wants, [(key(1), want(0))]);
         assert_eq!(there.bytes, bytes_of(&key(1)));
+        let more = here.plan(at(0), (0, 0), plan.wants, [].into_iter(), 8).unwrap().session;
+        there.put(more, here.take(more).unwrap());
+        assert!(!there.has(more), "the limit holds for those that move, too");
     }
 
     #[test]

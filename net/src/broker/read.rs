@@ -57,6 +57,8 @@ pub struct Found {
     pub pieces: Vec<Piece>,
     /// Their length.
     pub bytes: usize,
+    /// The offset behind them, if there are any.
+    pub next: Option<Offset>,
     /// Where the client's log parts from this one, if it does: the epoch and its end.
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The aborted transactions of which batches are among them, where the client passes over those.
@@ -138,8 +140,13 @@ async fn read_one<E: NetEnv>(
     if spec.from == partition.log().end() {
         return answer(Ok(Found::default()));
     }
-    if let Some(Span { piece, .. }) = partition.span(spec.from, bytes_max, spec.isolation).await {
-        return answer(Ok(Found { bytes: piece.size(), pieces: vec![piece], ..Found::default() }));
+    if let Some(Span { piece, next }) = partition.span(spec.from, bytes_max, spec.isolation).await {
+        return answer(Ok(Found {
+            bytes: piece.size(),
+            next: Some(next),
+            pieces: vec![piece],
+            ..Found::default()
+        }));
     }
     let read = partition.read(spec.from, bytes_max, at_least_one, spec.isolation).await;
     let chunk = match read {
@@ -160,7 +167,8 @@ async fn read_one<E: NetEnv>(
         },
     };
     let pieces = chunk.slices.into_iter().map(Piece::Memory).collect();
-    answer(Ok(Found { pieces, bytes: chunk.bytes, diverging: None, aborted }))
+    let next = (chunk.bytes > 0).then_some(chunk.next);
+    answer(Ok(Found { next, pieces, bytes: chunk.bytes, diverging: None, aborted }))
 }
 
 impl ReadPart {

@@ -106,6 +106,8 @@ impl<E: NetEnv> Connection<E> {
                 && shard.0.phase.stopping.value() == 0
         };
         if self.answered.reach(self.started.value()).await.is_err()
+            // A batch whose time was over may still wait at its owner, and later ones would pass it.
+ || !self.refusals.borrow().is_empty()
             || !self.shard.call_now(to, has_room).answer().await
         {
             return false;

@@ -31,8 +31,6 @@ const EVERY: Duration = Duration::from_secs(1);
 const HOLD_MAX: Duration = Duration::from_secs(5);
 /// A connection that holds less is not ended for its memory, in bytes.
 const HELD_BYTES_MIN: usize = 64 << 10;
-/// A connection that waits for records to come may hold so many bytes for as long as it likes.
-const POLL_BYTES_MAX: usize = 1 << 20;
 /// Connections that are ended together when there are too many: the search costs more than they do.
 const ENDED_TOGETHER: usize = 16;
 /// Lines that are logged in one second about clients that broke the protocol. The rest is counted.
@@ -95,7 +93,9 @@ impl<E: NetEnv> Connections<E> {
             *counts.entry(host(connection)).or_default() += 1;
         }
         let most = counts.into_iter().max_by_key(|(_, count)| *count).map(|(ip, _)| ip);
-        let is_of_most = |one: &&Rc<Connection<E>>| Some(host(one)) == most && !one.may_follow();
+        let is_of_most = |one: &&Rc<Connection<E>>| {
+            Some(host(one)) == most && one.left.value() == 0 && one.follower.borrow().is_none()
+        };
         let mut silent: Vec<_> = all.iter().filter(is_of_most).collect();
         silent.sort_by_key(|connection| connection.times.asked.get());
         silent.truncate(ENDED_TOGETHER);
@@ -121,8 +121,8 @@ pub(super) struct Times {
     pub active: Cell<Instant>,
     /// A large request arrives.
     arrives: Cell<Option<Instant>>,
-    /// A request is carried out, other than Produce and Fetch.
-    pub works: Cell<Option<Instant>>,
+    /// The oldest request waits for its answer.
+    pub waits: Cell<Option<Instant>>,
     /// An answer is sent.
     pub sends: Cell<Option<Instant>>,
 }
@@ -134,7 +134,7 @@ impl Times {
             asked,
             active: Cell::new(now),
             arrives: nothing(),
-            works: nothing(),
+            waits: nothing(),
             sends: nothing(),
         }
     }
@@ -153,7 +153,7 @@ impl Times {
 
     /// Since when it has been at the oldest of these.
     fn since(&self) -> Option<Instant> {
-        [&self.arrives, &self.works, &self.sends].into_iter().filter_map(Cell::get).min()
+        [&self.arrives, &self.waits, &self.sends].into_iter().filter_map(Cell::get).min()
     }
 }
 
@@ -235,10 +235,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
 fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) {
     let is_late = |one: &&Rc<Connection<E>>| {
         let held = one.account.held();
-        // A long poll waits for its records, and holds little.
-        let polls = (held >= POLL_BYTES_MAX).then(|| one.times.asked.get());
-        let since = one.times.since().or(polls);
-        since.is_some_and(|since| now.since(since) >= HOLD_MAX)
+        one.times.since().is_some_and(|since| now.since(since) >= HOLD_MAX)
             && held >= HELD_BYTES_MIN
             && !one.may_follow()
     };
@@ -252,7 +249,7 @@ fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) 
         freed += connection.account.held();
         connection.end("it holds memory that others wait for");
     }
-    let arriving = all.iter().filter(|one| one.left.value() == 0);
+    let arriving = all.iter().filter(|one| one.left.value() == 0 && one.lacks_room.get());
     let arriving = arriving.filter_map(|one| Some((one.times.arrives.get()?, one)));
     if let Some((_, eldest)) = arriving.min_by_key(|(since, _)| *since) {
         eldest.goes_on.set(true);

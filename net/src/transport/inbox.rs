@@ -115,7 +115,7 @@ impl Inbox {
     /// By how many bytes [`Inbox::room`] will make the memory for a large frame larger.
     pub fn growth(&self) -> usize {
         let have = self.end - self.start;
-        (have + self.want()).saturating_sub(self.buffer.len().max(READ_BYTES))
+        (have + self.want()).saturating_sub(self.buffer.len().max(self.read_bytes))
     }
 
     /// Where the next bytes are to be read into; never empty.

@@ -145,3 +145,31 @@ fn outcomes_of_produces_that_nobody_reads_are_counted() {
     let grown = broker.resident_bytes().saturating_sub(before);
     assert!(grown < (2 * SHARDS * SHARD_MIB + 150) * MIB, "{} MiB more", grown / MIB);
 }
+
+#[test]
+fn requests_behind_long_polls_make_room_for_others() {
+    let data = tempfile::tempdir().expect("a directory");
+    let variables = [("RINGBOLT_SHARD_QUEUED_BYTES_MAX", "16777216"), ("RINGBOLT_SHARDS", "1")];
+    let broker = Broker::start_with(data.path(), &variables);
+    create(&mut broker.client(), "t");
+    let partitions = vec![fetch::RequestPartition::default()].into();
+    let topics = vec![fetch::RequestTopic { topic: "t", partitions, ..Default::default() }].into();
+    let poll = FetchRequest { max_wait_ms: 300_000, min_bytes: 1, topics, ..Default::default() };
+    let mut behind = encode_request(&MetadataRequest::default(), 9, 2, None).into_bytes();
+    behind.resize(4 + 900_000, 0);
+    behind[..4].copy_from_slice(&900_000u32.to_be_bytes());
+    let frames = [encode_request(&poll, 11, 1, None).into_bytes(), behind].concat();
+    let mut hostile = [(); 20].map(|()| connect(&broker));
+    for stream in &mut hostile {
+        stream.set_write_timeout(Some(Duration::from_secs(1))).expect("it can be set");
+        // Until the broker reads no more.
+        let _ = stream.write_all(&frames);
+        stream.set_nonblocking(true).expect("it can be set");
+    }
+    // The first ones have arrived in full: they only wait.
+    let begun = Instant::now();
+    while !hostile[..15].iter_mut().any(|stream| stream.read(&mut [0]).is_ok()) {
+        assert!(begun.elapsed() < PATIENCE, "they keep all the memory");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}

@@ -84,3 +84,25 @@ fn a_connection_that_says_nothing_is_closed() {
     assert_eq!(connect(&broker).read(&mut [0]).expect("it is closed in time"), 0);
     assert!(begun.elapsed() >= Duration::from_millis(1_500));
 }
+
+#[test]
+fn a_consumer_with_a_backlog_does_not_wait_for_its_minimum() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start(data.path());
+    let mut client = broker.client();
+    fill(&mut client, "t", 4);
+    let bytes = MIB as i32;
+    let partitions =
+        vec![fetch::RequestPartition { partition_max_bytes: bytes, ..Default::default() }];
+    let topic =
+        fetch::RequestTopic { topic: "t", partitions: partitions.into(), ..Default::default() };
+    let topics = vec![topic].into();
+    let request = FetchRequest {
+        max_wait_ms: 300_000,
+        min_bytes: bytes,
+        max_bytes: bytes,
+        topics,
+        ..Default::default()
+    };
+    client.call_in(&request, 11).expect("whole batches never fill the minimum, yet it answers");
+}

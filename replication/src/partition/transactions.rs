@@ -50,15 +50,6 @@ impl<E: Env> Partition<E> {
     /// sequence (none for what a coordinator writes in its name). `bumps`: it gets a new epoch for
     /// each transaction (transaction.version 2), so that one that is not known here begins at 0.
     pub fn verification(&self, producer: Producer, bumps: bool) -> Result<Verification, Refused> {
-        let verification = self.verify(producer, bumps);
-        match verification {
-            // Nothing is appended yet.
-            Ok(_) => verification,
-            Err(_) => self.told(Some(producer), verification),
-        }
-    }
-
-    fn verify(&self, producer: Producer, bumps: bool) -> Result<Verification, Refused> {
         let partition = &self.0;
         let (id, epoch) = (producer.id, producer.epoch);
         let term = partition.replica.borrow().leader().ok_or(Refused::NotLeader)?.epoch();

@@ -148,8 +148,11 @@ impl Consuming {
             };
             for part in topic.partitions.iter() {
                 let place = Place { topic: at, partition: part.partition_index };
-                bytes += part.records.map_or(0, |records| records.bytes().len());
+                let read = part.records.map_or(0, |records| records.bytes().len());
                 failed = self.part(request, place, &part)?.or(failed);
+                // More is there than one read gives: that need not wait.
+                let is_cut = read > 0 && (self.positions[&place] as i64) < part.high_watermark;
+                bytes += if is_cut { request.min_bytes } else { read };
             }
         }
         let elapsed = self.client.env.now().since(request.at);

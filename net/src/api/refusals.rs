@@ -1,0 +1,84 @@
+//! Batches that a producer had sent behind one that it is told to send again.
+//!
+//! A producer has up to five requests in flight. The first may be refused for a reason that has passed when
+//! the second comes. The second must not be called out of order then: librdkafka would begin a new epoch for
+//! all partitions, and write uncertain batches a second time. So the second gets the first one's error.
+//!
+//! The connection remembers that, because it sees every refusal, in the order in which the client does.
+
+use std::collections::BTreeMap;
+
+use engine::ids::TopicPartition;
+
+use crate::broker::append::{Failure, Outcome};
+use crate::broker::errors;
+use crate::wire::ErrorCode;
+
+/// Batches behind a refused one that share its error. A client that sends more has given the first one up.
+const BEHIND_MAX: u8 = 4;
+/// Partitions that one connection remembers. With one more it forgets them all.
+const PARTITIONS_MAX: usize = 2_000;
+
+/// By partition, the last error of one connection, and how many more batches may share it.
+#[derive(Default)]
+pub struct Refusals(BTreeMap<TopicPartition, (ErrorCode, u8)>);
+
+impl Refusals {
+    /// Whether no batch is expected to come again.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Notes the next outcome for a partition, and changes it if it stands behind a refusal.
+    pub fn on_outcome(&mut self, id: TopicPartition, outcome: &mut Outcome) {
+        match (outcome.as_ref().map_err(errors::of_produce), self.0.remove(&id)) {
+            (Err(ErrorCode::OutOfOrderSequenceNumber), Some((code, left @ 1..))) => {
+                *outcome = Err(Failure::Request(code, "the batch before this one was refused"));
+                self.0.insert(id, (code, left - 1));
+            }
+            (Err(code), _) if code.is_retriable() && code != ErrorCode::CorruptMessage => {
+                if self.0.len() == PARTITIONS_MAX {
+                    self.0.clear();
+                }
+                self.0.insert(id, (code, BEHIND_MAX));
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::ids::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    const LATE: ErrorCode = ErrorCode::OutOfOrderSequenceNumber;
+    const FULL: ErrorCode = ErrorCode::KafkaStorageError;
+
+    fn told(refusals: &mut Refusals, partition: i32, code: ErrorCode) -> ErrorCode {
+        let id =
+            TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(partition) };
+        let mut outcome = Err(Failure::Request(code, ""));
+        refusals.on_outcome(id, &mut outcome);
+        errors::of_produce(&outcome.expect_err("it stays refused"))
+    }
+
+    #[test]
+    fn the_batches_in_flight_share_a_refusal() {
+        let refusals = &mut Refusals::default();
+        told(refusals, 0, FULL);
+        told(refusals, 1, ErrorCode::InvalidRecord);
+        assert_eq!(told(refusals, 1, LATE), LATE, "that batch does not come again");
+        assert_eq!([LATE; 5].map(|code| told(refusals, 0, code)), [FULL, FULL, FULL, FULL, LATE]);
+    }
+
+    #[test]
+    fn only_so_many_partitions_are_remembered() {
+        let refusals = &mut Refusals::default();
+        (0..PARTITIONS_MAX as i32).for_each(|partition| _ = told(refusals, partition, FULL));
+        assert_eq!(told(refusals, 0, LATE), FULL);
+        told(refusals, -1, FULL);
+        assert_eq!(told(refusals, 0, LATE), LATE);
+    }
+}
