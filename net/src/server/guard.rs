@@ -249,9 +249,15 @@ fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) 
         freed += connection.account.held();
         connection.end("it holds memory that others wait for");
     }
-    let arriving = all.iter().filter(|one| one.left.value() == 0 && one.lacks_room.get());
-    let arriving = arriving.filter_map(|one| Some((one.times.arrives.get()?, one)));
-    if let Some((_, eldest)) = arriving.min_by_key(|(since, _)| *since) {
+    // One at a time. It keeps that right only while it holds enough to be ended for it.
+    let mut arriving = Vec::new();
+    for one in all.iter().filter(|one| one.left.value() == 0) {
+        let goes_on = one.goes_on.take() && one.account.held() >= HELD_BYTES_MIN;
+        if goes_on || one.lacks_room.get() {
+            arriving.push(((!goes_on, one.times.arrives.get()), one));
+        }
+    }
+    if let Some((_, eldest)) = arriving.into_iter().min_by_key(|(rank, _)| *rank) {
         eldest.goes_on.set(true);
     }
 }
