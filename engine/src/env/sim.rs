@@ -44,6 +44,7 @@ pub mod executor;
 mod file;
 mod node;
 pub mod random;
+pub mod seeds;
 
 pub use self::disk::{Cut, DiskCopy, End, Fault, OpKind, Side};
 pub use self::executor::Executor;
