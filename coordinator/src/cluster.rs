@@ -1,4 +1,4 @@
-//! What a cluster agrees on, as a value: brokers, topics, partitions, settings, producer ids.
+//! The cluster's metadata as a value: brokers, topics, partitions, settings, producer ids.
 //!
 //! It is the controller's hard state and, frozen at an offset, the content of an
 //! [`crate::image::Image`]. Copies are cheap ([`map::SharedMap`]); only [`Cluster::apply`] changes
@@ -49,12 +49,12 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// What happens to a broker between its registration and its end.
+/// A change in the state of a registered broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BrokerChange {
-    /// It may not lead nor be in sync with others any more; a controlled shutdown is over.
+    /// The broker may no longer lead or share an ISR with others. Ends a controlled shutdown.
     Fenced,
-    /// It may.
+    /// The broker may lead and join ISRs.
     Unfenced,
     /// It is in controlled shutdown.
     Stopping,
@@ -103,11 +103,11 @@ pub struct DeletedTopic {
     pub holders: Vec<BrokerId>,
 }
 
-/// How a name begins that no group may have.
+/// A prefix that no group name may have.
 pub const NO_GROUP: char = '\0';
 
-/// Under which name the records of group settings keep those that a broker was given while it runs;
-/// with `None` those that all were given. Releases that know only groups read such records, too.
+/// The name under which records of group settings store a broker's dynamic settings; with `None`,
+/// the cluster-wide ones. Releases that know only group settings can read such records too.
 pub fn broker_settings(broker: Option<BrokerId>) -> String {
     match broker {
         Some(broker) => format!("{NO_GROUP}broker {broker}"),
@@ -118,7 +118,7 @@ pub fn broker_settings(broker: Option<BrokerId>) -> String {
 /// Settings that differ from the brokers', by name.
 pub type Overrides = BTreeMap<String, String>;
 
-/// The whole of it.
+/// All metadata of a cluster.
 #[derive(Clone, Default, Debug)]
 pub struct Cluster {
     id: Option<ClusterId>,
@@ -131,11 +131,11 @@ pub struct Cluster {
     /// For names with `.` or `_`: the name with all `_` → the name. See [`Cluster::colliding`].
     unified: SharedMap<Arc<str>, Arc<str>>,
     deleted: SharedMap<TopicId, Arc<DeletedTopic>>,
-    /// Groups that have settings of their own: those, by name; never none. Those that brokers were
-    /// given while they run are among them ([`broker_settings`]).
+    /// The settings of each group that has its own, by name; no entry is empty. Includes the
+    /// dynamic settings of brokers ([`broker_settings`]).
     groups: SharedMap<Arc<str>, Arc<Overrides>>,
     partitions: usize,
-    /// Every record that made, grew or deleted a topic stands below this offset.
+    /// Every record that created, grew or deleted a topic is below this offset.
     topics_changed: Offset,
     last_broker_epoch: BrokerEpoch,
     next_producer_id: i64,
@@ -210,8 +210,8 @@ impl Cluster {
         self.by_id.len()
     }
 
-    /// The offset above the last record that made, grew or deleted a topic; of a cluster from a
-    /// snapshot, that of the snapshot at least.
+    /// The offset after the last record that created, grew or deleted a topic. For a cluster
+    /// restored from a snapshot, at least the snapshot's offset.
     pub fn topics_changed(&self) -> Offset {
         self.topics_changed
     }
@@ -257,7 +257,7 @@ impl Cluster {
         self.groups.iter().map(|(name, overrides)| (name, &**overrides))
     }
 
-    /// The settings that a broker was given while it runs; with `None` those that all were given.
+    /// A broker's dynamic settings; with `None`, the cluster-wide ones.
     pub fn broker_overrides(&self, broker: Option<BrokerId>) -> Option<&Overrides> {
         self.group_overrides(&broker_settings(broker))
     }
@@ -297,8 +297,8 @@ impl Cluster {
         &self.deleted
     }
 
-    /// Makes the record at metadata offset `at` true. Panics on one that contradicts the state: no
-    /// log of ours holds it.
+    /// Applies the record at metadata offset `at`. Panics if it contradicts the state: Ringbolt
+    /// never writes such a record.
     pub fn apply(&mut self, at: Offset, record: &Record) {
         if let Record::TopicCreated(_)
         | Record::PartitionsAdded { .. }
@@ -521,7 +521,7 @@ pub(crate) struct Parts {
     pub next_producer_id: ProducerId,
 }
 
-/// Puts changes in force: a new value each, or none.
+/// Applies changes: each one sets or removes a value.
 pub fn change_overrides(overrides: &mut Overrides, changes: &[(String, Option<String>)]) {
     for (name, value) in changes {
         match value {

@@ -12,19 +12,19 @@ pub const PRODUCER_ID_BLOCK: i64 = 1000;
 /// Most requests of one machine that wait for their answer.
 pub const REQUESTS_WAITING_MAX: usize = 10_000;
 
-/// How many requests that a machine answers in one turn are woken at once; the others follow, so
-/// many after each turn of the shard's reactor. An answer costs 20–60 µs, so that these keep others
-/// waiting for less than a millisecond.
+/// How many of the requests that a machine answers in one turn are woken at once. The rest follow,
+/// this many after each turn of the shard's reactor. A response costs 20–60 µs, so they delay other
+/// work by less than a millisecond.
 pub const ANSWERS_AT_ONCE_MAX: usize = 4;
 
-/// Largest batch of a machine's records, in bytes: what one request can make it remember.
+/// Largest batch of a machine's records, in bytes: the most that one request can write.
 pub const BATCH_BYTES_MAX: u32 = 16 << 20;
 
-/// What the controller goes by. The same for its whole life.
+/// The controller's settings. They do not change while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The cluster's name, where the coordinators' operator gave one (`cluster.id`); otherwise the
-    /// first broker names it.
+    /// The cluster's id, if the operator set one on the controllers (`cluster.id`). Otherwise the
+    /// first broker determines it.
     pub cluster: Option<ClusterId>,
     /// Partitions of a topic whose creator names no number (`num.partitions`); at least 1.
     pub num_partitions: i32,
@@ -47,33 +47,32 @@ pub struct Config {
     pub override_bytes_max: usize,
     /// Most groups that have settings of their own.
     pub configured_groups_max: usize,
-    /// Between what groups may have times of their own.
+    /// The bounds of the time settings that groups may override.
     pub group_times: Bounds,
     /// Bytes of metadata records after which a snapshot is taken
     /// (`metadata.log.max.record.bytes.between.snapshots`).
     pub snapshot_bytes: u64,
-    /// How long a broker may be silent before it is fenced (`broker.session.timeout.ms`); `None`:
-    /// for ever, which is for a node that is the whole cluster and that nobody could replace.
+    /// How long a broker may be silent before it is fenced (`broker.session.timeout.ms`). `None`:
+    /// for ever, for a single-node cluster, where no other broker could take over.
     pub session_timeout: Option<Duration>,
-    /// How often preferred leaders are elected unasked (`leader.imbalance.check.interval.seconds`,
-    /// `auto.leader.rebalance.enable`); `None`: never.
+    /// How often preferred leaders are elected automatically
+    /// (`leader.imbalance.check.interval.seconds`, `auto.leader.rebalance.enable`); `None`: never.
     pub leader_rebalance: Option<Duration>,
     /// Most elections of one such round; further rounds follow at once (Kafka's
     /// `maxElectionsPerImbalance`).
     pub elections_max: usize,
-    /// In-sync replicas without which nothing is committed, of topics that do not say
-    /// (`min.insync.replicas`); at least 1.
+    /// Default number of in-sync replicas that a commit needs (`min.insync.replicas`); at least 1.
     pub min_insync_replicas: u32,
-    /// Whether replicas that may lack what was committed become leaders when nobody else is left,
-    /// in topics that do not say (`unclean.leader.election.enable`).
+    /// Whether, by default, a replica that may lack committed records becomes leader when no other
+    /// is left (`unclean.leader.election.enable`).
     pub unclean_election: bool,
-    /// Records that may be unsynced, in topics that do not say (`log.flush.interval.messages`);
-    /// 1: none that was promised.
+    /// Default number of records that may be unsynced (`log.flush.interval.messages`). With 1,
+    /// every acknowledged record is synced.
     pub flush_messages: u64,
-    /// Whether the clock of this node is another one than those of the brokers; not where it is a
-    /// broker, too.
+    /// Whether this node's clock is separate from the brokers' clocks. False if it is also a
+    /// broker.
     pub own_clock: bool,
-    /// A bug on purpose, for tests that prove that they would see it. `None` everywhere else.
+    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
     pub mutant: Option<Mutant>,
 }
 

@@ -1,18 +1,18 @@
-//! The controller: the machine that owns what a cluster agrees on.
+//! The controller: the machine that owns the cluster's metadata.
 //!
-//! Its hard state is a [`Cluster`], its records are [`Record`]s; its soft state is who of the
-//! brokers was heard of when ([`Soft`]). Rules and messages follow Kafka's controller
+//! Its hard state is a [`Cluster`] and its records are [`Record`]s. Its soft state is the time of
+//! the last contact with each broker ([`Soft`]). Rules and messages follow Kafka's controller
 //! (`ReplicationControlManager`, `ClusterControlManager`, `BrokerHeartbeatManager`,
-//! `ConfigurationControlManager`, `ControllerApis`); the refusals are domain values that `net`
-//! maps to error codes. One request's records are appended together, so a request is remembered
-//! whole or not at all.
+//! `ConfigurationControlManager`, `ControllerApis`). Refusals are domain values that `net` maps to
+//! error codes. One request's records are appended together, so a request is stored whole or not at
+//! all.
 //!
-//! Every change of a partition goes through one function, `change::Target::settle`: it alone
-//! elects, keeps the eligible replicas, ends reassignments and raises epochs. Whatever happens to a
-//! broker is told to it as "leaves", "has lost", "is back".
+//! Every change of a partition goes through one function, `change::Target::settle`. Only that
+//! function elects leaders, tracks eligible replicas, ends reassignments and raises epochs. Every
+//! broker event reaches it as "leaves", "has lost" or "is back".
 //!
-//! It does not know the wire, who may do what (authorization happens before), or how its log is
-//! kept. What happens to one broker costs a look at every partition of the cluster.
+//! The controller knows nothing of the wire protocol, authorization (which happens earlier) or the
+//! storage of its log. An event of one broker costs a scan of all partitions of the cluster.
 
 use std::convert::Infallible;
 

@@ -1,24 +1,23 @@
-//! The machine of groups: who consumes together, and how far they are.
+//! The group coordinator's machine: group membership and committed offsets.
 //!
-//! One machine is one partition of `__consumer_offsets`; it holds the groups whose names hash
-//! there ([`hash::partition_of`]), in Kafka's record formats ([`records`]). What the log remembers
-//! of a group is its last assigned generation and its offsets; the life in between, who is
-//! joining and whose session lasts how long, is soft ([`classic`]). After a failover the members
-//! of the last assigned generation go on as if nothing had happened, and a rebalance that was
-//! under way is begun anew by its members. Groups of the consumer protocol (KIP-848) remember all
-//! of what they are ([`consumer`]); a group goes over from one protocol to the other while it lives
-//! ([`consumer::convert`]).
+//! One machine is one partition of `__consumer_offsets`. It holds the groups whose names hash there
+//! ([`hash::partition_of`]), in Kafka's record formats ([`records`]). The log stores a group's last
+//! assigned generation and its offsets. Joins in progress and session deadlines are soft state
+//! ([`classic`]). After a failover the members of the last assigned generation continue
+//! undisturbed, and the members restart any rebalance that was in progress. Groups of the consumer
+//! protocol (KIP-848) store their whole state ([`consumer`]). A live group can convert from one
+//! protocol to the other ([`consumer::convert`]).
 //!
-//! Invariants, tried by `tests/groups.rs` on seeds, and by [`mutant`] on the code itself:
-//! * **OneOwnerPerGeneration**: within a generation no two members are told the same partition.
-//! * **CommittedOffsetsNeverRegress**: what was acknowledged is what is fetched, until somebody
-//!   who may commits something else.
+//! Invariants, tested by `tests/groups.rs` on seeds, and by [`mutant`] on the code itself:
+//! * **OneOwnerPerGeneration**: within a generation no two members are given the same partition.
+//! * **CommittedOffsetsNeverRegress**: a fetch returns the acknowledged offset, until a client
+//!   that may commit replaces it.
 //! * **GenerationNeverRegresses**: an assigned generation is followed by larger ones only, as long
 //!   as the group is there.
 //! * **EveryoneIsServed**: once faults end, every member that behaves gets an assignment.
 //!
-//! It knows not the wire, which `net` looks at. Which topics there are, and which settings groups
-//! have of their own, it is shown with requests ([`consumer::topics::View`]).
+//! The machine knows nothing of the wire protocol, which `net` handles. Requests bring it the
+//! current topics and the groups' own settings ([`consumer::topics::View`]).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -66,22 +65,22 @@ pub use table::{Group, GroupTable};
 /// The machine.
 pub enum Groups {}
 
-/// What the log remembers.
+/// The state that the log stores.
 #[derive(Clone, Default)]
 pub struct Hard {
-    /// Every group that is there, by name.
+    /// Every existing group, by name.
     pub groups: GroupTable,
-    /// What they committed. Of groups that are there only.
+    /// The committed offsets, of existing groups only.
     pub offsets: OffsetTable,
-    /// What open transactions are about to commit; also of groups that are not there yet.
+    /// The offsets of open transactions, also for groups that do not exist yet.
     pub pending: Pending,
 }
 
-/// What is forgotten with the machine.
+/// The state that is lost when the machine stops.
 #[derive(Default)]
 pub struct Soft {
-    /// Classic groups with members, or with somebody about to become one. Each is in
-    /// [`Hard::groups`], or its record is on the way there.
+    /// Classic groups with members or pending members. Each is in [`Hard::groups`], or its record
+    /// is about to be applied.
     live: BTreeMap<Rc<str>, Live>,
     /// Consumer groups with members. Each is in [`Hard::groups`].
     consumers: BTreeMap<Rc<str>, consumer::Soft>,
@@ -96,35 +95,34 @@ pub struct Soft {
     said: Said,
 }
 
-/// The bytes that all members of classic groups say about themselves.
+/// The total size of the metadata of all members of classic groups.
 #[derive(Default)]
 struct Said {
-    /// At most so much: those who leave are counted out later.
+    /// An upper bound: members that leave are subtracted later.
     bytes: usize,
-    /// Was said since the last count.
+    /// Bytes added since the last count.
     since: usize,
     /// When it may be counted again.
     next: Instant,
 }
 
-/// Longest name that a request may bring, in bytes, such as a group's: together with what is put
-/// behind it the log can hold it.
+/// Longest name in a request, such as a group's, in bytes. The name still fits in the log with a
+/// suffix appended.
 pub const NAME_BYTES_MAX: usize = STRING_BYTES_MAX - 64;
 
-/// Most protocols that a member of a classic group offers. Consumers offer one for each assignor;
-/// all of all members are looked at when they elect one.
+/// Most protocols that a member of a classic group offers. Consumers offer one per assignor.
+/// Selecting a protocol scans all protocols of all members.
 pub const PROTOCOLS_MAX: usize = 100;
 
-/// Most bytes of all that a member says about itself in these protocols. What the group agrees on
-/// has to fit into one batch of the log; the rest is remembered as long as the member is there.
+/// Most bytes of one member's metadata in all these protocols. The selected protocol's metadata
+/// must fit into one batch of the log. The rest stays in memory until the member leaves.
 pub const PROTOCOLS_BYTES_MAX: usize = 4 * config::RECORDS_BYTES_MAX;
 
-/// Most bytes that all members of classic groups say about themselves together, in one partition of
-/// `__consumer_offsets`.
+/// Most bytes of metadata of all members of classic groups, per partition of `__consumer_offsets`.
 pub const MEMBERS_BYTES_MAX: usize = 32 << 20;
 /// These bytes are counted again at most so often …
 const COUNT_PAUSE: Duration = Duration::from_secs(1);
-/// … or when so much was said since.
+/// … or when this many bytes were added since.
 const COUNT_BYTES: usize = MEMBERS_BYTES_MAX / 8;
 
 impl Machine for Groups {
@@ -266,8 +264,8 @@ impl Machine for Groups {
             let Some(alarm) = soft.timers.due(seen.at.now) else { return };
             let name = match &alarm {
                 Alarm::Sweep => {
-                    // By itself: it looks at what is remembered, and nothing else may have
-                    // changed that in the same turn.
+                    // This runs alone: it reads the hard state, which nothing else may have changed
+                    // in the same turn.
                     if out.records.is_empty() && out.replies.is_empty() {
                         sweep::step(seen, soft, &mut out.records);
                     } else {
@@ -305,7 +303,8 @@ impl Machine for Groups {
                 hard.offsets.remove(&key.group, &key.topic, key.partition);
             }
             Record::Classic(name, value) => {
-                // Somebody else's log may have offsets left: we forget them first.
+                // A log written by other software may leave offsets behind. Ringbolt deletes them
+                // first.
                 let has_offsets = hard.offsets.has_group(name);
                 hard.groups.apply_classic(name, value.as_ref(), has_offsets);
             }
@@ -334,7 +333,7 @@ impl Machine for Groups {
 }
 
 impl Hard {
-    /// An offset counts; its record stands at `at`.
+    /// Applies a committed offset whose record is at `at`.
     fn commit(&mut self, key: &OffsetKey, at: Offset, value: &OffsetValue) {
         self.pending.supersede(key, at);
         let name = self.groups.name_of(&key.group);
@@ -362,7 +361,7 @@ fn until_full<Q, A>(
 }
 
 impl Soft {
-    /// Lets a life go that is over.
+    /// Drops a group's live state once it is no longer needed.
     fn tidy(&mut self, name: &str) {
         if self.live.get(name).is_some_and(Live::is_over) {
             self.live.remove(name);
@@ -389,7 +388,7 @@ fn check_name(group: &str) -> Result<(), GroupFault> {
     (!group.is_empty()).then_some(()).ok_or(GroupFault::InvalidGroupId)
 }
 
-/// Whether a join can be looked at: its names fit into the log, and its session into the bounds.
+/// Validates a join: its names must fit into the log, and its session timeout must be in bounds.
 fn check_join(seen: Seen<'_, Groups>, join: &Join) -> Result<(), GroupFault> {
     check_name(&join.group)?;
     let millis = |limit: std::time::Duration| i64::try_from(limit.as_millis()).unwrap_or(i64::MAX);
@@ -407,7 +406,7 @@ fn check_join(seen: Seen<'_, Groups>, join: &Join) -> Result<(), GroupFault> {
     if is_long { Err(GroupFault::InvalidRequest) } else { Ok(()) }
 }
 
-/// Refuses a member where others have said too much already.
+/// Refuses a member if the metadata of other members has used up the limit.
 fn check_room(seen: Seen<'_, Groups>, soft: &mut Soft, join: &Join) -> Result<(), GroupFault> {
     let before = soft.live.get(&*join.group).and_then(|live| live.members().get(&*join.member));
     let before = before.map_or(0, Member::bytes);
@@ -466,7 +465,7 @@ fn decide_join(
     live.join(&mut desk, from, join);
     if !is_there && !live.is_over() {
         if desk.out.records.len() == before {
-            // It is there from now on, for those who list groups, too.
+            // The group exists from now on, and appears in lists of groups.
             desk.remember(Live::new(seen.at.wall).to_value());
         }
         let gone = |change| Record::Consumer(consumer::Record { group: name.clone(), change });
@@ -554,7 +553,7 @@ fn decide_delete(
     mut names: Vec<String>,
     out: &mut Outcome<Groups>,
 ) -> Vec<(String, Option<GroupFault>)> {
-    // Twice the same would be forgotten twice.
+    // A duplicate name would be deleted twice.
     names.sort_unstable();
     names.dedup();
     let mut room = seen.config.records_bytes_max;

@@ -1,4 +1,4 @@
-//! The picture of the cluster that every broker carries: what is committed, as of one offset.
+//! The metadata image that every broker holds: the committed metadata as of one offset.
 //!
 //! Immutable and `Send + Sync`: shards share one behind an `Arc` and never ask each other who
 //! leads what. A newer one is made by applying committed records; [`delta`] says what changed.
@@ -26,12 +26,12 @@ const _: () = {
 };
 
 impl Image {
-    /// The picture of `cluster`, which knows every record below `offset`.
+    /// The image of `cluster`, which reflects every record below `offset`.
     pub fn new(cluster: Cluster, offset: Offset, controller: Option<BrokerId>) -> Image {
         Image { cluster, offset, controller }
     }
 
-    /// The picture before anything was remembered.
+    /// The image before any record.
     pub fn empty() -> Image {
         Image::new(Cluster::default(), Offset::ZERO, None)
     }
@@ -46,7 +46,7 @@ impl Image {
         self.controller
     }
 
-    /// All of it.
+    /// All of its metadata.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
@@ -86,7 +86,7 @@ impl Image {
         self.cluster.group_overrides(group)
     }
 
-    /// The settings that a broker was given while it runs; with `None` those that all were given.
+    /// A broker's dynamic settings; with `None`, the cluster-wide ones.
     pub fn broker_overrides(&self, broker: Option<BrokerId>) -> Option<&Overrides> {
         self.cluster.broker_overrides(broker)
     }
@@ -96,9 +96,8 @@ impl Image {
         self.cluster.topic_by_id(topic)?.partition(partition)
     }
 
-    /// Makes the next record, which stands at offset `at`, part of the picture. Records of one
-    /// entry share its offset; offsets between entries may hold no records. The picture may be
-    /// shown only between entries.
+    /// Applies the next record, at offset `at`. Records of one entry share its offset; offsets
+    /// between entries may hold no records. The image may be published only between entries.
     pub fn apply(&mut self, at: Offset, record: &Record) {
         assert!(at.plus(1) >= self.offset, "an image is a prefix of the metadata log");
         self.cluster.apply(at, record);

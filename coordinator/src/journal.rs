@@ -24,11 +24,12 @@ use crate::machine::Stored;
 /// Bytes that one step of a replay reads.
 const READ_BYTES: usize = 1 << 20;
 
-/// A machine's log during one term of this broker's lead. Cloning shares it; it lives on one shard.
+/// A machine's log during one leader epoch of this broker. Cloning shares it; it lives on one
+/// shard.
 pub struct Journal<E: Env> {
     partition: Partition<E>,
-    /// The term. Nothing is appended in another one, even if this broker leads in that, too:
-    /// somebody else may have written in between.
+    /// The leader epoch. Nothing is appended in another one, even if this broker leads again,
+    /// because another leader may have written in between.
     epoch: LeaderEpoch,
 }
 
@@ -38,35 +39,35 @@ impl<E: Env> Clone for Journal<E> {
     }
 }
 
-/// In whose open transaction records are written.
+/// The open transaction that records belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InTransaction {
     /// The producer.
     pub producer: ProducerId,
     /// Its epoch.
     pub epoch: ProducerEpoch,
-    /// What [`Journal::verification`] gave, once the transaction's coordinator has confirmed the
-    /// transaction; none where nothing was to be confirmed.
+    /// The guard from [`Journal::verification`], once the transaction coordinator has confirmed the
+    /// transaction; none if no confirmation was needed.
     pub guard: Option<Guard>,
 }
 
 impl InTransaction {
-    /// As it stands in a batch. Coordinators number nothing.
+    /// The producer as written in a batch. Coordinators use no sequence numbers.
     fn writer(&self) -> Producer {
         Producer { id: self.producer, epoch: self.epoch, base_sequence: None }
     }
 }
 
-/// What a log holds, one after the other.
+/// One entry of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry<R> {
     /// A record.
     Record {
         /// Its offset.
         at: Offset,
-        /// The producer of whose transaction it is part.
+        /// The producer whose transaction it belongs to.
         of: Option<ProducerId>,
-        /// What it says.
+        /// Its content.
         record: R,
     },
     /// The transaction of a producer ends, if it has one here.
@@ -83,10 +84,10 @@ pub enum Entry<R> {
 /// Why records were not appended. None of them was.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// They are more than one request may bring about.
+    /// The records exceed the limit for one request.
     #[error("the records of one request exceed {max} bytes")]
     TooLarge {
-        /// How much they may be.
+        /// The limit, in bytes.
         max: u32,
     },
     /// Nodes of an older release could not read them.
@@ -103,7 +104,7 @@ pub enum ProposeError {
     /// Too few replicas are in sync; later attempts may succeed.
     #[error("too few replicas are in sync")]
     NotEnoughReplicas,
-    /// This broker does not lead any more, or in another term.
+    /// This broker no longer leads, or leads in another leader epoch.
     #[error("this broker does not lead the log any more")]
     NotLeader,
     /// They are not part of an ongoing transaction. Kafka: INVALID_TXN_STATE.
@@ -125,28 +126,28 @@ pub enum ReplayError<D: std::error::Error + 'static> {
     /// It cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// A batch is not what was written.
+    /// A batch is corrupt.
     #[error("batch at offset {at}: {error}")]
     Batch {
-        /// Where it stands.
+        /// Its offset.
         at: Offset,
-        /// What is wrong with it.
+        /// The cause.
         error: BatchError,
     },
     /// A batch does not hold the records that it says.
     #[error("batch at offset {at}: {error}")]
     Fault {
-        /// Where it stands.
+        /// Its offset.
         at: Offset,
-        /// What is wrong with it.
+        /// The cause.
         error: RecordFault,
     },
-    /// A record is none of the machine's.
+    /// The machine cannot decode a record.
     #[error("record at offset {at}: {error}")]
     Record {
-        /// Where it stands.
+        /// Its offset.
         at: Offset,
-        /// What is wrong with it.
+        /// The cause.
         error: D,
     },
     /// The log starts later than the replay must.
@@ -178,27 +179,27 @@ impl From<Refused> for ProposeError {
 }
 
 impl<E: Env> Journal<E> {
-    /// On a partition that this broker leads, for its present term.
+    /// A journal on a partition that this broker leads, for its current leader epoch.
     pub fn new(partition: Partition<E>) -> Journal<E> {
         let epoch = partition.epoch();
         Journal { partition, epoch }
     }
 
-    /// Whether this broker leads in the journal's term, and the log takes records.
+    /// Whether this broker leads in the journal's leader epoch, and the log accepts records.
     pub fn is_led(&self) -> bool {
         self.partition.is_leader() && self.partition.epoch() == self.epoch && self.is_open()
     }
 
-    /// The term.
+    /// The leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// Waits until [`Journal::is_led`] may no longer be so: look again.
+    /// Waits until [`Journal::is_led`] may have become false. The caller must check again.
     pub async fn led(&self) {
         while self.is_led() {
-            // Closed with the term, and when the watermark falls. Nothing is ever committed at
-            // the end of all numbers.
+            // The watch closes when the leader epoch ends or the watermark falls. The largest
+            // offset is never committed.
             let watch = self.partition.watch();
             if watch.is_closed() {
                 return;
@@ -243,8 +244,8 @@ impl<E: Env> Journal<E> {
         Ok(ticket.appended.base)
     }
 
-    /// What has to be done before records are proposed for a transaction of `producer`; `bumps` as in
-    /// [`Partition::verification`].
+    /// The verification needed before records are proposed for a transaction of `producer`; `bumps`
+    /// as in [`Partition::verification`].
     pub fn verification(
         &self,
         producer: ProducerId,
@@ -264,7 +265,7 @@ impl<E: Env> Journal<E> {
         Ok(self.partition.admits_part(part.writer(), part.guard)?)
     }
 
-    /// Ends a transaction. Whether the marker was appended: one that comes again changes nothing.
+    /// Ends a transaction. Returns whether the marker was appended: a repeated one changes nothing.
     /// Synchronous.
     pub fn end_transaction(&self, marker: &Marker) -> Result<bool, ProposeError> {
         if !self.is_led() {
@@ -288,13 +289,13 @@ impl<E: Env> Journal<E> {
         self.partition.high_watermark()
     }
 
-    /// Whether what was proposed so far becomes committed, to wait for. Take it in the same turn
-    /// as the proposal that is awaited.
+    /// A handle to wait until all proposals so far are committed. Take it in the same turn as the
+    /// awaited proposal.
     pub fn commit(&self) -> Commit {
         self.partition.commit()
     }
 
-    /// What the next record will get. Falls when proposals were given up.
+    /// The offset of the next record. Falls when proposals are given up.
     pub fn end(&self) -> Offset {
         self.partition.log().end()
     }
@@ -309,7 +310,7 @@ impl<E: Env> Journal<E> {
         self.partition.log().counters().batch_bytes
     }
 
-    /// Where the log begins: what is before it was compacted or deleted.
+    /// The log's start offset. Earlier records were compacted or deleted.
     pub fn start(&self) -> Offset {
         self.partition.log().start()
     }
@@ -345,7 +346,7 @@ impl<E: Env> Journal<E> {
         Ok((at, bytes))
     }
 
-    /// Waits until everything in the log is committed; what cannot be is given up by the log.
+    /// Waits until everything in the log is committed; the log gives up records that cannot be.
     /// `None` when the log has ended.
     async fn settle(&self) -> Option<()> {
         loop {
@@ -364,13 +365,13 @@ impl<E: Env> Journal<E> {
         self.partition.delete_before(Some(to)).await.map(|_| ())
     }
 
-    /// Syncs it and ends it in good order.
+    /// Syncs the log and closes it cleanly.
     pub async fn close(&self) -> std::io::Result<()> {
         self.partition.close().await
     }
 }
 
-/// Hands what stands in a run of whole batches to `each`, leaving out what is before `from`.
+/// Passes the entries of a run of whole batches to `each`, skipping those before `from`.
 fn replay_batches<R: Stored>(
     bytes: &[u8],
     from: Offset,
@@ -401,7 +402,7 @@ fn replay_batches<R: Stored>(
     Ok(())
 }
 
-/// What a control batch says, if it ends a transaction.
+/// The entry for a control batch, if it ends a transaction.
 fn end_by<R>(batch: &Batch<'_>) -> Option<Entry<R>> {
     let (at, producer) = (batch.base_offset(), batch.producer()?.id);
     let commit = batch.end_marker()?.marker == batch::Marker::Commit;

@@ -1,13 +1,13 @@
 //! # coordinator: what a cluster agrees on
 //!
-//! Machines whose memory is a log. A [`machine::Machine`] looks at its state and answers a request
-//! with records and replies; a driver appends the records to the machine's log, applies them, and
-//! lets a reply out when everything that the machine had seen is committed. A start replays the
-//! log. There are three machines: the [`controller`], whose state is a [`cluster::Cluster`] and whose
-//! committed state every broker carries as an [`image::Image`]; the [`group`] machine, one for each
-//! partition of `__consumer_offsets`; and the [`transaction`] machine, one for each partition of
-//! `__transaction_state`. What a decision sets off elsewhere is an effect of the machine: it waits
-//! until the decision is committed, and comes again after a failover.
+//! State machines backed by a log. A [`machine::Machine`] reads its state and answers a request
+//! with records and replies. A driver appends the records to the machine's log, applies them, and
+//! releases a reply when everything that the machine had seen is committed. A start replays the
+//! log. There are three machines: the [`controller`], whose state is a [`cluster::Cluster`] and
+//! whose committed state every broker holds as an [`image::Image`]; the [`group`] machine, one for
+//! each partition of `__consumer_offsets`; and the [`transaction`] machine, one for each partition
+//! of `__transaction_state`. An action that a decision triggers elsewhere is an effect. It waits
+//! until the decision is committed, and is repeated after a failover.
 //!
 //! There are two kinds of log. The controller's is that of the [`quorum`]: an odd number of nodes
 //! agree on it, and [`metadata`] drives the controller on the one that leads; brokers without a
@@ -22,13 +22,13 @@
 //!
 //! Invariants:
 //! - replay(log) = state: only `apply` changes hard state, and it reads nothing but the record.
-//! - A reply never reveals what is not committed; neither does an image.
+//! - Neither a reply nor an image ever reveals uncommitted state.
 //! - One request's records are one batch of the log: after a crash all of them are there or none.
 //! - An image is a prefix of the metadata log.
 //! - No core here reads a clock, draws a random number, waits, or touches a file; all of that is
 //!   in [`journal`], [`runtime`], [`metadata`] and [`quorum`].
 //!
-//! It knows neither sockets nor Kafka's wire, nor what partitions hold.
+//! The crate knows nothing of sockets, Kafka's wire protocol or the data in partitions.
 
 pub mod cluster;
 pub mod config;

@@ -1,11 +1,11 @@
-//! The shape of a replicated machine: a value whose memory is a log.
+//! The interface of a replicated machine: state that is stored in a log.
 //!
-//! A machine has *hard* state, which only [`Machine::apply`] changes and which replaying the log
-//! rebuilds, and *soft* state, which is lost when its driver ends. It decides by looking, and
-//! answers with the records that would make the decision true; [`crate::runtime`] appends them,
-//! applies them and lets no reply out before everything that the machine had seen is committed
-//! (but for replies that speak of soft state only, [`Outcome::reply_now`]).
-//! So a machine needs no rollback: whoever loses its log drops it and replays.
+//! A machine has *hard* state, which only [`Machine::apply`] changes and which a replay of the log
+//! rebuilds. Its *soft* state is lost when its driver ends. A decision reads the state and returns
+//! the records that carry it out. [`crate::runtime`] appends and applies them, and holds each reply
+//! until everything that the machine had seen is committed (except replies about soft state only,
+//! [`Outcome::reply_now`]). So a machine needs no rollback: a driver that loses its log drops the
+//! machine and replays.
 //!
 //! Pure: no clock, no randomness, no IO. Time and random words come with each [`Moment`].
 
@@ -14,19 +14,19 @@ use engine::time::{Instant, Timestamp};
 
 use crate::runtime::Mutant;
 
-/// Names the asker. The driver gives each request another; the machine only hands it back, perhaps much
-/// later (a parked request).
+/// Identifies a request. The driver gives each request a new token. The machine only hands it back,
+/// perhaps much later (a parked request).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Token(pub u64);
 
-/// What the world says while a machine decides.
+/// The time and randomness for one decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     /// The monotonic clock; timers are set in it.
     pub now: Instant,
-    /// The wall clock, for what people will read.
+    /// The wall clock, for timestamps that people read.
     pub wall: Timestamp,
-    /// The time by which things get too old ([`engine::env::Env::wall_for_ages`]).
+    /// The clock for expiry by age ([`engine::env::Env::wall_for_ages`]).
     pub ages_by: Timestamp,
     /// 128 random bits, fresh for this decision.
     pub random: [u64; 2],
@@ -48,23 +48,22 @@ pub trait Stored: Sized {
 pub trait Machine: Sized + 'static {
     /// Its limits and defaults; the same for its whole life.
     type Config: 'static;
-    /// What the log remembers. Only [`Machine::apply`] changes it.
+    /// The state that the log stores. Only [`Machine::apply`] changes it.
     type Hard: Default + Clone + 'static;
-    /// What may be forgotten: sessions, parked requests, timers.
+    /// State that may be lost: sessions, parked requests, timers.
     type Soft: Default + 'static;
-    /// What may be asked.
+    /// Its requests.
     type Request: 'static;
-    /// What it answers.
+    /// Its responses.
     type Reply: 'static;
-    /// What it remembers.
+    /// The records of its log.
     type Record: Stored + 'static;
-    /// What a committed decision sets off outside of the machine; [`std::convert::Infallible`]
-    /// where there is nothing.
+    /// An action outside the machine that a committed decision triggers;
+    /// [`std::convert::Infallible`] if there is none.
     type Effect: 'static;
 
-    /// Takes up what the log remembers: sets soft state up, which is new, before anything else is
-    /// decided. Called once for each soft state. States the effects again that may not have come to
-    /// their end. By default nothing is to be done.
+    /// Sets up new soft state from the hard state, before any decision. Called once for each soft
+    /// state. Emits again the effects that may not have finished. By default does nothing.
     fn begin(_seen: Seen<'_, Self>, _soft: &mut Self::Soft, _out: &mut Outcome<Self>) {}
 
     /// Whether deciding `request` may lead to records. If not, it is decided also while the log
@@ -73,14 +72,13 @@ pub trait Machine: Sized + 'static {
         true
     }
 
-    /// A bug on purpose of the driver, for tests that prove that they would see it. `None`
-    /// everywhere else.
+    /// A mutant of the driver, for tests that prove that they detect it. `None` everywhere else.
     fn runtime_mutant(_config: &Self::Config) -> Option<Mutant> {
         None
     }
 
-    /// Decides one request. Neither waits nor changes hard state: what shall be remembered goes
-    /// to `out.records`, answers (to this or to earlier requests) to `out.replies`.
+    /// Decides one request. Neither waits nor changes hard state: changes go to `out.records`, and
+    /// responses (to this or to earlier requests) go to `out.replies`.
     fn decide(
         seen: Seen<'_, Self>,
         soft: &mut Self::Soft,
@@ -89,15 +87,15 @@ pub trait Machine: Sized + 'static {
         out: &mut Outcome<Self>,
     );
 
-    /// Lets what is due by `seen.at.now` happen.
+    /// Handles the deadlines that are due by `seen.at.now`.
     fn expire(seen: Seen<'_, Self>, soft: &mut Self::Soft, out: &mut Outcome<Self>);
 
     /// When [`Machine::expire`] wants to be called next, if at all.
     fn deadline(soft: &Self::Soft) -> Option<Instant>;
 
-    /// Makes `record`, which stands at offset `at`, true. Cannot fail: what a log holds has been
-    /// decided. Panics on a record that contradicts the state, because then this log is not the
-    /// one that the machine wrote.
+    /// Applies `record`, at offset `at`. Cannot fail, because a logged record is already decided.
+    /// Panics on a record that contradicts the state, because then the machine did not write this
+    /// log.
     fn apply(hard: &mut Self::Hard, at: Offset, record: &Self::Record);
 
     /// `record`, at offset `at`, is part of an open transaction of `producer`: it counts once the
@@ -116,9 +114,9 @@ pub trait Machine: Sized + 'static {
     fn apply_end(_hard: &mut Self::Hard, _producer: ProducerId, _commit: bool) {}
 }
 
-/// What a machine may look at while it decides.
+/// The inputs that a machine may read while it decides.
 pub struct Seen<'a, M: Machine> {
-    /// Its memory, as of everything appended so far.
+    /// Its hard state, including everything appended so far.
     pub hard: &'a M::Hard,
     /// Its limits and defaults.
     pub config: &'a M::Config,
@@ -134,13 +132,13 @@ impl<M: Machine> Clone for Seen<'_, M> {
 
 impl<M: Machine> Copy for Seen<'_, M> {}
 
-/// What a decision leads to.
+/// The output of a decision.
 pub struct Outcome<M: Machine> {
     /// To append, all or none, in this order.
     pub records: Vec<M::Record>,
     /// To send once everything seen and everything in `records` is committed.
     pub replies: Vec<(Token, M::Reply)>,
-    /// To send at once. Only what is as true without the records that are not committed yet.
+    /// To send at once. These replies must not depend on uncommitted records.
     pub early: Vec<(Token, M::Reply)>,
     /// To set off once everything seen and everything in `records` is committed. An effect may be
     /// set off more than once.
@@ -154,7 +152,7 @@ impl<M: Machine> Default for Outcome<M> {
 }
 
 impl<M: Machine> Outcome<M> {
-    /// Remembers one more thing.
+    /// Adds a record.
     pub fn record(&mut self, record: M::Record) {
         self.records.push(record);
     }
@@ -164,8 +162,8 @@ impl<M: Machine> Outcome<M> {
         self.replies.push((to, reply));
     }
 
-    /// Answers `to` at once: about soft state only, such as that a session goes on. Nobody may
-    /// learn from it what is not committed.
+    /// Answers `to` at once, about soft state only, such as that a session continues. The reply
+    /// must not reveal uncommitted state.
     pub fn reply_now(&mut self, to: Token, reply: M::Reply) {
         self.early.push((to, reply));
     }

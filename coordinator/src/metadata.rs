@@ -1,12 +1,12 @@
-//! A node's copy of what the cluster agrees on: the controller on the quorum's log, and the newest
-//! committed image for everyone to look at.
+//! A node's copy of the cluster's metadata: the controller on the quorum's log, and the newest
+//! committed image.
 //!
 //! ```text
 //! request ─► control: decide ─► one entry ─► quorum: committed ─► published: apply ─► image
 //!                 └──────────────────────────── reply ◄──────────────────┘
 //! ```
-//! A node that votes is one of the quorum ([`Metadata::open`]); on the one that leads the
-//! controller is active. The files are the quorum's, see [`crate::quorum`].
+//! A node that votes is a member of the quorum ([`Metadata::open`]). The controller is active on
+//! the quorum's leader. For the files, see [`crate::quorum`].
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -32,7 +32,7 @@ pub use crate::quorum::Opened;
 mod control;
 mod published;
 
-/// What the cluster agrees on, as this node knows it. Cloning shares it; it lives on one shard.
+/// The cluster's metadata as this node knows it. Cloning shares it; it lives on one shard.
 pub struct Metadata<E: Env>(Rc<Inner<E>>);
 
 impl<E: Env> Clone for Metadata<E> {
@@ -72,9 +72,9 @@ impl<E: Env> Metadata<E> {
         Metadata::join(env, dir, options, config).await
     }
 
-    /// Opens the metadata of one voter of a quorum. Where it is the only one, its controller is
-    /// active when this returns; otherwise the others must be reachable ([`Metadata::outbox`],
-    /// [`Metadata::receive`]) before anybody's is.
+    /// Opens the metadata of one voter of a quorum. If it is the only voter, its controller is
+    /// active when this returns. Otherwise no controller becomes active until the other voters are
+    /// reachable ([`Metadata::outbox`], [`Metadata::receive`]).
     pub async fn join(
         env: &E,
         dir: &Path,
@@ -97,7 +97,8 @@ impl<E: Env> Metadata<E> {
         Ok((Metadata(Rc::new(Inner { quorum, control, published })), opened))
     }
 
-    /// Asks the controller. The answer's offset tells which image shows what it did.
+    /// Sends a request to the controller. The response's offset identifies the image that shows its
+    /// effect.
     pub async fn request(&self, request: Request) -> Result<Answer<Reply>, RequestError> {
         self.0.control.request(request).await
     }
@@ -123,18 +124,18 @@ impl<E: Env> Metadata<E> {
         self.0.quorum.leader()
     }
 
-    /// The answer to another coordinator's message; never fails, refusals are answers.
+    /// The response to another controller's message. Never fails: a refusal is a response too.
     pub async fn receive(&self, message: &[u8]) -> Vec<u8> {
         self.0.quorum.receive(message).await
     }
 
-    /// Messages to the other coordinators, for whoever delivers them.
+    /// Messages to the other controllers, for the transport to deliver.
     pub fn outbox(&self) -> Outbox {
         self.0.quorum.outbox()
     }
 
-    /// What is committed from `offset` on, for brokers that hold no vote: see
-    /// [`crate::observer::Observer`]. Empty when nothing is; [`Metadata::newer_than`] waits.
+    /// The committed metadata from `offset` on, for brokers without a vote: see
+    /// [`crate::observer::Observer`]. Empty if there is none; [`Metadata::newer_than`] waits.
     pub async fn committed_since(
         &self,
         offset: Offset,
@@ -148,8 +149,8 @@ impl<E: Env> Metadata<E> {
         self.0.quorum.status()
     }
 
-    /// Whether this node is given what is decided. One that waits for its vote, or has lost it, is
-    /// not: what it knows stays as it is.
+    /// Whether this node receives new entries. A node that waits for its vote or has lost it does
+    /// not, so its metadata stays unchanged.
     pub fn belongs(&self) -> bool {
         self.0.quorum.belongs()
     }
@@ -178,19 +179,19 @@ impl<E: Env> Metadata<E> {
         self.0.quorum.transfer(to).await
     }
 
-    /// Waits until the quorum ends on this node though nobody closed it, and tells why: the device
-    /// failed, or was full when something had to be written. Nothing but another start helps.
+    /// Waits until the quorum stops unexpectedly on this node, and returns the reason: the device
+    /// failed, or was full during a required write. Only a restart helps.
     pub async fn failure(&self) -> String {
         self.0.published.failure().await
     }
 
-    /// Why the quorum has ended on this node, if what others committed cannot be read by this release:
-    /// its device is sound then.
+    /// Why the quorum stopped on this node, if the cause is committed data that this release cannot
+    /// read. The device is sound in that case.
     pub fn unreadable(&self) -> Option<String> {
         self.0.published.unreadable()
     }
 
-    /// Ends it in good order: requests that wait are told, what was appended is synced.
+    /// Closes cleanly: fails the waiting requests and syncs the appended entries.
     pub async fn close(&self) -> std::io::Result<()> {
         self.0.control.stop();
         self.0.published.close();

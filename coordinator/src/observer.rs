@@ -1,5 +1,6 @@
-//! What a broker without a vote knows: it is told what was committed, and makes images of it. Pure:
-//! whoever asks a coordinator ([`crate::metadata::Metadata::committed_since`]) brings the answers.
+//! The metadata of a broker without a vote, which receives committed entries and builds images from
+//! them. Pure: the caller fetches the entries from a controller
+//! ([`crate::metadata::Metadata::committed_since`]).
 
 use std::sync::Arc;
 
@@ -19,10 +20,10 @@ pub struct Observer {
     offset: Offset,
 }
 
-/// Why an answer was not taken in. Nothing of it was.
+/// Why a response was rejected. No part of it was applied.
 #[derive(Debug, thiserror::Error)]
 pub enum ObserveError {
-    /// It does not end where its entries do: it is the answer to another question.
+    /// Its end offset does not match its entries: it answers another request.
     #[error("{entries} entries from {offset} on do not end at {end}")]
     Other {
         /// Where this observer is.
@@ -32,27 +33,27 @@ pub enum ObserveError {
         /// Where the answer says that they end.
         end: Offset,
     },
-    /// A record is none.
+    /// A record cannot be decoded.
     #[error("entry {at}: {error}")]
     Record {
         /// Its offset.
         at: Offset,
-        /// What is wrong with it.
+        /// The cause.
         error: DecodeError,
     },
-    /// A snapshot is none.
+    /// A snapshot cannot be decoded.
     #[error(transparent)]
     Snapshot(#[from] snapshot::SnapshotError),
 }
 
 impl Observer {
-    /// From where on it asks: it knows everything below.
+    /// The offset to fetch next. The observer has applied everything below it.
     pub fn offset(&self) -> Offset {
         self.offset
     }
 
-    /// Takes in what was committed since [`Observer::offset`]; the picture that this makes, or
-    /// `None` when there was nothing new.
+    /// Applies the metadata committed since [`Observer::offset`]. Returns the new image, or `None`
+    /// if there was nothing new.
     pub fn on_since(&mut self, since: &Since) -> Result<Option<Arc<Image>>, ObserveError> {
         match &since.news {
             News::Entries(entries) => self.on_entries(entries, since.end)?,
@@ -62,7 +63,7 @@ impl Observer {
         .map_or(Ok(None), |image| Ok(Some(Arc::new(image))))
     }
 
-    /// Takes in the records of the entries from its offset up to `end`; whether there were any.
+    /// Applies the entries from its offset up to `end`. Returns whether there were any.
     pub fn on_entries(
         &mut self,
         entries: &[Vec<Vec<u8>>],
@@ -85,7 +86,7 @@ impl Observer {
         Ok(end > offset)
     }
 
-    /// Becomes what a snapshot says, unless it knows as much already.
+    /// Loads a snapshot, unless the observer is already that far.
     pub fn on_snapshot(&mut self, body: &[u8], end: Offset) -> Result<bool, ObserveError> {
         let (cluster, at) = snapshot::decode(body)?;
         if at != end {

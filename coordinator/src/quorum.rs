@@ -1,9 +1,9 @@
-//! The metadata quorum: an odd number of coordinators that agree on one log.
+//! The metadata quorum: an odd number of controllers that agree on one log.
 //!
-//! Consensus is openraft's; this folder is its house: the environment it runs in ([`runtime`]), the
-//! device under it (`log`, `facts`, `snapshots`), the way to the others as data ([`outbox`],
-//! [`Quorum::receive`]), and the words in which everybody else speaks of it. It knows nothing of
-//! what the records say; a [`Memory`] does.
+//! openraft provides consensus. This module supplies its environment ([`runtime`]), its storage
+//! (`log`, `facts`, `snapshots`), messages to and from other nodes as data ([`outbox`],
+//! [`Quorum::receive`]), and the interface for the rest of the code. It does not interpret records;
+//! a [`Memory`] does.
 //!
 //! ```text
 //! DIR/facts.a, facts.b                 who this is, how it voted
@@ -11,13 +11,13 @@
 //! DIR/snapshot.00000000000000001234    every entry below 1234; the two newest are kept
 //! ```
 //! Invariants, proved by `tests/quorum.rs` on the simulator:
-//! - OneLeaderPerTerm: a vote is durable before it is told.
+//! - OneLeaderPerTerm: a vote is durable before it is sent.
 //! - CommittedIsNeverLost: an entry is acknowledged when it is durable, never earlier.
-//! - PrefixesAgree: what two nodes applied is the same as far as both have come.
-//! - A voter is its id and its directory; one without its past, or with an older one, is not let in
-//!   again under its name.
-//! - The log says who votes. What the settings name says whom to ask first, and with whom to begin
-//!   where nobody has a log.
+//! - PrefixesAgree: two nodes have applied the same entries, as far as both have come.
+//! - A voter is its id and its directory. A voter that has lost its history, or returns with an
+//!   older one, cannot rejoin under that identity.
+//! - The log determines the voters. The settings only name the nodes to contact first, and the
+//!   initial voters if no node has a log.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,7 +74,7 @@ pub use mutant::Mutant;
 pub use status::{Progress, Status};
 pub use wire::Refusal;
 
-/// Most voters: more cost more than they protect from.
+/// Most voters: with more, the cost outweighs the protection.
 pub const VOTERS_MAX: usize = 7;
 
 /// Entries of one message to another voter, at most.
@@ -91,20 +91,20 @@ pub struct Options {
     /// The cluster's name, where the operator gave one: another cluster's voters and directories
     /// are refused.
     pub cluster: Option<String>,
-    /// Whom to ask first (`controller.quorum.voters`): ids, and where they listen. When this node is
-    /// among them, all are there and none has a log, they begin a new quorum. Otherwise a node
-    /// without a log waits until it is added to a quorum.
+    /// The nodes to contact first (`controller.quorum.voters`): ids and addresses. They begin a new
+    /// quorum if this node is among them, all are up and none has a log. Otherwise a node without a
+    /// log waits until it is added to a quorum.
     pub voters: Vec<(BrokerId, String)>,
-    /// How long the leader may be silent before others believe that it is gone, at least; up to a
-    /// third longer (`controller.quorum.election.timeout.ms`). Before that they keep the lease that
-    /// it has with them, which is as long as that at the most.
+    /// Least time that the leader may be silent before the others consider it gone; up to a third
+    /// longer (`controller.quorum.election.timeout.ms`). They first honour the leader's lease,
+    /// which lasts as long as the longest such timeout.
     pub election_timeout: Duration,
-    /// How often the leader says that it is there.
+    /// How often the leader sends a heartbeat.
     pub heartbeat: Duration,
     /// Bytes of records after which a snapshot is taken
     /// (`metadata.log.max.record.bytes.between.snapshots`).
     pub snapshot_bytes: u64,
-    /// A bug on purpose, for the proof that tests see it.
+    /// A mutant, to prove that tests detect it.
     pub mutant: Option<Mutant>,
 }
 
@@ -126,18 +126,18 @@ impl Options {
 /// Why the quorum cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A number of voters that nobody should run.
+    /// An unsuitable number of voters.
     #[error("{count} voters: {why}")]
     Voters {
         /// How many.
         count: usize,
-        /// What is wrong with that.
+        /// Why that number is unsuitable.
         why: &'static str,
     },
-    /// The device said no.
+    /// An IO error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The directory is another's, or not whole.
+    /// The directory belongs to another node or cluster, or is incomplete.
     #[error(transparent)]
     Identity(#[from] FactsError),
     /// The entries cannot be used.
@@ -151,7 +151,7 @@ pub enum OpenError {
         /// Where the log begins.
         first: u64,
     },
-    /// openraft does not begin.
+    /// openraft fails to start.
     #[error("the quorum cannot begin: {0}")]
     Raft(String),
 }
@@ -170,8 +170,8 @@ pub struct Opened {
 /// Why something was not decided.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Another leads, or nobody does.
-    #[error("this coordinator does not lead")]
+    /// Another node leads, or there is no leader.
+    #[error("this controller does not lead")]
     NotLeader {
         /// The leader, where it is known.
         leader: Option<BrokerId>,
@@ -184,7 +184,7 @@ pub enum ProposeError {
     Ended(String),
 }
 
-/// One coordinator of a quorum. Cloning shares it; it lives on one shard.
+/// One controller of a quorum. Cloning shares it; it lives on one shard.
 pub struct Quorum<E: Env, S: Memory>(Rc<Inner<E, S>>);
 
 impl<E: Env, S: Memory> Clone for Quorum<E, S> {
@@ -206,17 +206,17 @@ struct Inner<E: Env, S: Memory> {
     memory: Rc<S>,
     state: Rc<State>,
     outbox: Outbox,
-    /// The right to append entries of one's own will; one task has it at a time.
+    /// The right to propose entries; one task holds it at a time.
     turn: Lock<()>,
     /// Closed when this ends.
     ended: Watch,
-    /// Why, if nobody closed it.
+    /// The reason, if it stopped unexpectedly.
     why: RefCell<Option<String>>,
     /// Bytes of records that were there when the last snapshot was begun.
     photographed: Cell<u64>,
 }
 
-/// What a directory holds.
+/// The contents of a directory.
 struct Found<E: Env> {
     facts: Facts<E>,
     snapshots: Snapshots<E>,
@@ -226,7 +226,7 @@ struct Found<E: Env> {
 }
 
 impl<E: Env> Found<E> {
-    /// Looks, and makes what is not there.
+    /// Reads the directory and creates the missing parts.
     async fn look(
         env: &E,
         dir: &Path,
@@ -250,7 +250,7 @@ impl<E: Env> Found<E> {
         Ok(Found { facts, snapshots, log, state, opened })
     }
 
-    /// Lets openraft begin with it.
+    /// Starts openraft on these contents.
     async fn take_part<S: Memory>(
         &self,
         env: &E,
@@ -290,8 +290,8 @@ pub struct Turn<'a> {
 }
 
 impl<E: Env, S: Memory> Quorum<E, S> {
-    /// Opens the coordinator in `dir`, which may be new, and begins to take part. `memory` is
-    /// empty; what is known to be committed is in there when this returns, more may come.
+    /// Opens the controller in `dir`, which may be new, and joins the quorum. `memory` must be
+    /// empty. On return it holds the entries known to be committed; more may follow.
     pub async fn open(
         env: &E,
         dir: &Path,
@@ -335,7 +335,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         Ok((quorum, *opened))
     }
 
-    /// Begins a new quorum where this node is to be alone, and lets one that is alone lead.
+    /// Creates a new quorum if this node is configured as the only voter, and makes a sole voter
+    /// the leader.
     async fn begin(&self) -> Result<(), OpenError> {
         let inner = &self.0;
         if let [(only, endpoint)] = &inner.options.voters[..]
@@ -383,12 +384,12 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         voters.next() == Some(self.0.options.me) && voters.next().is_none()
     }
 
-    /// The answer to another coordinator's message; never fails, refusals are answers.
+    /// The response to another controller's message. Never fails: a refusal is a response too.
     pub async fn receive(&self, message: &[u8]) -> Vec<u8> {
         self.0.world.within(self.0.desk.receive(message)).await
     }
 
-    /// Messages to the other coordinators, for whoever delivers them.
+    /// Messages to the other controllers, for the transport to deliver.
     pub fn outbox(&self) -> Outbox {
         self.0.outbox.clone()
     }
@@ -448,7 +449,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         lease.saturating_sub(self.0.env.now().since(heard.into_inner().0))
     }
 
-    /// Waits until what [`Quorum::leading`] looks at may have changed.
+    /// Waits until the inputs of [`Quorum::leading`] may have changed.
     pub async fn changed(&self, since: &mut Changes) {
         let (lease, known) = {
             let metrics = since.0.borrow_and_update();
@@ -476,8 +477,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         Changes(metrics)
     }
 
-    /// Waits for the right to append the next entry; while it is held, nobody else on this node
-    /// appends of its own will.
+    /// Waits for the right to append the next entry. While it is held, no other task on this node
+    /// proposes one.
     pub async fn turn(&self) -> Turn<'_> {
         Turn { _guard: self.0.turn.lock().await }
     }
@@ -495,8 +496,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         })
     }
 
-    /// Appends one entry, if this node leads in `term`; ready when it is committed and applied
-    /// here. After `NotLeader` it may still come to be, unless nothing had been appended.
+    /// Appends one entry, if this node leads in `term`. Returns when the entry is committed and
+    /// applied here. After `NotLeader` it may still be committed, unless nothing was appended.
     pub async fn propose(
         &self,
         _turn: &Turn<'_>,
@@ -520,8 +521,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         }
     }
 
-    /// Takes a snapshot when the log has grown enough, and lets go of what two snapshots cover. While
-    /// it leads nobody but itself, no clock ticks.
+    /// Takes a snapshot when the log has grown enough, and purges entries that two snapshots cover.
+    /// No clock ticks while this node leads only itself.
     async fn keep_short(self) {
         let inner = &self.0;
         let mut metrics = inner.raft.metrics();
@@ -548,7 +549,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
                         let _ = inner.world.within(purge).await;
                     }
                     Ok(_) => {}
-                    Err(error) => tracing::warn!(%error, "entries that a snapshot covers stay"),
+                    Err(error) => tracing::warn!(%error, "cannot purge entries behind a snapshot"),
                 }
             }
             let bytes = inner.log.record_bytes();
@@ -569,7 +570,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         }
     }
 
-    /// Ends it in good order: what was appended is on the device when this returns.
+    /// Closes cleanly: all appended entries are on the device when this returns.
     pub async fn close(&self) -> io::Result<()> {
         let inner = &self.0;
         inner.ended.close();
@@ -593,7 +594,7 @@ fn check_voters(options: &Options) -> Result<(), OpenError> {
         return Ok(());
     }
     if ids.len() < voters.len() {
-        let why = "one id stands there twice";
+        let why = "one id is listed twice";
         return Err(OpenError::Voters { count: voters.len(), why });
     }
     if let Some(why) = wrong_number(ids.len()) {
@@ -602,7 +603,7 @@ fn check_voters(options: &Options) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// What is wrong with that many voters.
+/// Why this number of voters is unsuitable, if it is.
 fn wrong_number(count: usize) -> Option<&'static str> {
     match count {
         0 => Some("somebody must decide"),
@@ -614,10 +615,10 @@ fn wrong_number(count: usize) -> Option<&'static str> {
     }
 }
 
-/// The longest that a voter's patience is drawn. It is the leader's lease, too, which passes before
-/// that patience begins to count: with twice the shortest, a leader's death would cost up to four
-/// times that. A third is 100 ms by default, and two voters that stand within a round trip of each
-/// other are rare enough then.
+/// The longest election timeout that a voter draws. It is also the leader's lease, which must pass
+/// before the timeout starts. At twice the shortest timeout, a leader's death would cost up to four
+/// times the shortest. A third is 100 ms by default, so two voters rarely become candidates within
+/// a round trip of each other.
 fn longest(election_timeout: Duration) -> Duration {
     election_timeout + election_timeout / 3
 }
@@ -639,7 +640,7 @@ fn config(options: &Options) -> openraft::Config {
         // State is in memory: a leader that comes back must learn what is committed.
         enable_leader_restore: Some(false),
         removed_leader_step_down: StepDownPolicy::After(election),
-        // So that a leader that is heard but does not hear gives way.
+        // Makes a leader step down if it can send but not receive.
         quorum_loss_probe_interval: Some(election * 4),
         ..openraft::Config::default()
     };

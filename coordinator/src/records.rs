@@ -1,12 +1,11 @@
-//! What the controller remembers, record by record, and how each stands in the log.
+//! The controller's records and their format in the log.
 //!
 //! A [`Record`] becomes the value of one Kafka record (without key). The value begins with three
-//! bytes, the record's type and the version of its layout; the rest is an rkyv archive of that
-//! version's struct in `layout`, checked (`bytecheck`) before it is believed. Layouts are never
-//! changed, only succeeded: a new field is a new version with a struct of its own, and every
-//! version that was ever written stays readable. A layout is written only when the finalized
-//! `metadata.version` says that every node can read it ([`Record::version_needed`]); until then what
-//! needs it is refused.
+//! bytes: the record's type and the version of its layout. The rest is an rkyv archive of that
+//! version's struct in `layout`, validated (`bytecheck`) before use. Layouts never change. A new
+//! field needs a new version with its own struct, and every version ever written stays readable. A
+//! layout is written only when the finalized `metadata.version` says that every node can read it
+//! ([`Record::version_needed`]). Until then, requests that need it are refused.
 
 use std::sync::Arc;
 
@@ -21,7 +20,7 @@ pub mod snapshot;
 
 pub(crate) use layout_v2::{PartitionV2, TopicV2};
 
-/// One change to a cluster. Decided by [`crate::controller::Controller`], made true by
+/// One change to a cluster. Decided by [`crate::controller::Controller`], applied by
 /// [`crate::cluster::Cluster::apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
@@ -33,8 +32,8 @@ pub enum Record {
     /// A broker began an uptime session, not fenced: the partitions that it leads enter a new
     /// leader epoch. Releases that knew no fencing wrote this; it is only read.
     BrokerReturned(Arc<Broker>),
-    /// A broker began an uptime session, or amended the registration of its present one. Of a new
-    /// session, `registered` is where the record stands, whatever it says.
+    /// A broker began an uptime session, or amended the registration of its current one. For a new
+    /// session, the record's offset replaces the value of `registered`.
     BrokerRegistered(Arc<Broker>),
     /// A broker was fenced, unfenced, or began its controlled shutdown.
     BrokerChanged {
@@ -42,10 +41,10 @@ pub enum Record {
         broker: BrokerId,
         /// Its uptime session.
         epoch: BrokerEpoch,
-        /// What happened.
+        /// The change.
         change: BrokerChange,
     },
-    /// A broker is no member any more.
+    /// A broker was removed from the cluster.
     BrokerUnregistered {
         /// The broker.
         broker: BrokerId,
@@ -91,7 +90,7 @@ pub enum Record {
         /// Names with their new values; `None`: the broker's again.
         changes: Vec<(String, Option<String>)>,
     },
-    /// A topic is no more; its replicas' brokers are to remove its files.
+    /// A topic was deleted. The brokers of its replicas must remove its files.
     TopicDeleted {
         /// The topic.
         topic: TopicId,
@@ -103,7 +102,7 @@ pub enum Record {
         /// The broker.
         broker: BrokerId,
     },
-    /// A broker was given the producer ids below `next` that nobody had.
+    /// A broker was given the unallocated producer ids below `next`.
     ProducerIdsAllocated {
         /// The broker.
         broker: BrokerId,
@@ -134,14 +133,14 @@ pub enum DecodeError {
         /// Its version.
         version: u16,
     },
-    /// The archive does not hold together.
+    /// The archive is corrupt.
     #[error("metadata record type {kind} version {version} is corrupt: {reason}")]
     Corrupt {
         /// Its type.
         kind: u8,
         /// Its version.
         version: u16,
-        /// What does not.
+        /// The cause.
         reason: String,
     },
 }

@@ -1,17 +1,17 @@
 //! The driver of a machine: decide → append → apply, and hold each reply until everything that the
 //! machine had seen is committed.
 //!
-//! The first three happen in one turn, without waiting, so a machine decides against everything
-//! appended so far and many requests can be on their way to the device together. When appended
-//! records are given up (the device was full), the log's end falls back; the machine then has seen
-//! what will never be, so it is dropped and replayed before the next request. Clients that waited for
-//! such a reply is told that it is lost: the request may be asked again, and nothing of it is
-//! remembered.
+//! The first three steps happen in one turn, without waiting. So a machine decides against
+//! everything appended so far, and many requests can be on their way to the device together. When
+//! appended records are given up (the device was full), the log's end falls back. The machine has
+//! then applied records that will never commit, so it is dropped and replayed before the next
+//! request. A request that waited for such records is reported as lost: it left no trace, and the
+//! client may retry.
 //!
-//! A machine on a partition that brokers take turns to lead lives for one term ([`Runtime::lead`]):
-//! while it loads, requests are told so at once; when the term ends, all who wait are told that it
-//! is elsewhere, and a late append cannot be ([`Journal::propose`] compares the term). It ends by
-//! itself; whoever leads again starts another.
+//! A machine on a partition with changing leaders lives for one leader epoch ([`Runtime::lead`]).
+//! While it loads, it refuses requests at once. When the epoch ends, all waiting requests learn
+//! that the coordinator has moved, and late appends fail ([`Journal::propose`] compares the epoch).
+//! The machine stops by itself; the next leader starts another.
 
 mod mutant;
 mod transactions;
@@ -49,8 +49,8 @@ struct Inner<E: Env, M: Machine> {
     journal: Journal<E>,
     config: M::Config,
     state: RefCell<State<M>>,
-    /// From where a replay starts: hard state as of an offset; `None`: with nothing, from where
-    /// the log begins. Then requests are not kept waiting for it, either.
+    /// The start of a replay: hard state as of an offset. `None`: empty state and the start of the
+    /// log; requests then do not wait for the replay.
     base: RefCell<Option<(M::Hard, Offset)>>,
     observer: Observer<M>,
     sink: Sink<M>,
@@ -83,7 +83,7 @@ enum Slot<R> {
     Lost,
 }
 
-/// A reply, and what must be committed before it may be told.
+/// A reply, and the commit that it waits for.
 struct Held<R> {
     reply: R,
     end: Offset,
@@ -91,7 +91,7 @@ struct Held<R> {
     commit: Option<Commit>,
 }
 
-/// A reply that may be told, and the state that it is true of.
+/// A reply that may be sent, and the state that it reflects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer<R> {
     /// The reply.
@@ -101,19 +101,19 @@ pub struct Answer<R> {
     pub at: Offset,
 }
 
-/// What an observer is shown after each change of hard state.
+/// The view that an observer gets after each change of hard state.
 pub struct Seeing<'a, M: Machine> {
     /// The state, not necessarily committed.
     pub hard: &'a M::Hard,
-    /// It is what the log says below this offset.
+    /// The state reflects the log below this offset.
     pub end: Offset,
-    /// Tells when that is committed, or that it will never be.
+    /// Reports when that is committed, or that it never will be.
     pub commit: Commit,
-    /// The machine was replayed: what was shown before and is not committed never will be.
+    /// The machine was replayed: uncommitted state that was shown before will never be committed.
     pub replayed: bool,
 }
 
-/// Is shown each change; not called often enough for its indirection to matter.
+/// Called for each change; too rarely for the indirection to matter.
 type Observer<M> = Box<dyn Fn(Seeing<'_, M>)>;
 
 /// Sets effects off; called once for each.
@@ -125,27 +125,27 @@ pub enum RequestError {
     /// Too many wait already. Nothing was done; ask again later.
     #[error("{REQUESTS_WAITING_MAX} requests wait already")]
     Busy,
-    /// What it would have brought about was not appended. Nothing was done.
+    /// The request's records were not appended. Nothing was done.
     #[error(transparent)]
     Refused(ProposeError),
-    /// It was given up before it was durable. Nothing of it is remembered; ask again.
+    /// The request was given up before it was durable. It left no trace; retry.
     #[error("the request was given up before it was durable")]
     Lost,
-    /// Another node's machine is the active one. Nothing was done, unless this node lost the lead
-    /// meanwhile: then it may still come to be. Ask that one.
+    /// Another node's machine is the active one; retry there. Nothing was done, unless this node
+    /// lost leadership meanwhile: then the request may still take effect.
     #[error("the active controller is elsewhere")]
     NotController {
-        /// Whose it is, where known.
+        /// The active node, if known.
         leader: Option<BrokerId>,
     },
     /// The machine is being loaded. Nothing was done; ask again soon.
     #[error("the machine is being loaded")]
     Loading,
-    /// This broker does not lead the machine's log any more. Nothing was done, or what was may
-    /// still come to be. Ask whoever leads.
+    /// This broker no longer leads the machine's log. The request did nothing, or may still take
+    /// effect. Retry on the leader.
     #[error("this broker does not lead the machine's log")]
     NotCoordinator,
-    /// The machine's log ended. What the request did is not known.
+    /// The machine's log ended. The request's outcome is unknown.
     #[error("the log ended: {0}")]
     Ended(String),
 }
@@ -172,10 +172,10 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         Ok((runtime, bytes))
     }
 
-    /// Serves a log that this broker leads, for the term of `journal`. Returns at once and loads
-    /// in the background; meanwhile requests are answered [`RequestError::Loading`]. Ends by
-    /// itself with the term: from then on every request, also one that waits, is answered
-    /// [`RequestError::NotCoordinator`]. If the log cannot be loaded, [`RequestError::Ended`].
+    /// Serves a log that this broker leads, for the leader epoch of `journal`. Returns at once and
+    /// loads in the background; meanwhile requests get [`RequestError::Loading`]. Stops by itself
+    /// when the epoch ends: all waiting and later requests get [`RequestError::NotCoordinator`]. If
+    /// the log cannot be loaded, they get [`RequestError::Ended`].
     pub fn lead(env: &E, journal: Journal<E>, config: M::Config) -> Runtime<E, M>
     where
         M: Machine<Effect = Infallible>,
@@ -183,10 +183,10 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         Runtime::lead_with(env, journal, config, |never| match never {})
     }
 
-    /// [`Runtime::lead`] for a machine that has effects. `sink` gets each once everything that the
-    /// machine had seen is committed. It gets one again when the machine states it again: after a
-    /// failover, and after its log gave records up. It is called on this shard, must not wait, and
-    /// must not ask the runtime itself; what it spawns may.
+    /// [`Runtime::lead`] for a machine that has effects. `sink` gets each effect once everything
+    /// that the machine had seen is committed. The machine may emit an effect again after a
+    /// failover, or after its log gave records up. The sink runs on this shard and must not wait or
+    /// call the runtime; tasks that it spawns may.
     pub fn lead_with(
         env: &E,
         journal: Journal<E>,
@@ -244,12 +244,12 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         }
     }
 
-    /// Asks the machine, and waits until its answer may be told.
+    /// Sends a request to the machine and waits until its response may be released.
     pub async fn request(&self, request: M::Request) -> Result<Answer<M::Reply>, RequestError> {
         self.ask(request, None).await
     }
 
-    /// Asks the machine; what is to be remembered is `part` of a transaction, if that is given.
+    /// Sends a request to the machine. Its records are `part` of a transaction, if that is given.
     async fn ask(
         &self,
         request: M::Request,
@@ -261,7 +261,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
             inner.journal.admits()?;
         }
         if let Some(part) = &part {
-            // Before the machine decides: a refused append takes its soft state along.
+            // Check before the machine decides, because a refused append discards its soft state.
             inner.journal.admits_part(part)?;
         }
         let waiting = Waiting { inner, token: inner.take_token()? };
@@ -287,7 +287,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         *base = (hard, end);
     }
 
-    /// Ends it: requests that wait are told. The journal stays open.
+    /// Stops the runtime and fails the waiting requests. The journal stays open.
     pub fn stop(&self) {
         self.0.end(RequestError::Ended("stopped".into()));
     }
@@ -307,12 +307,12 @@ impl<E: Env, M: Machine> Inner<E, M> {
         M::runtime_mutant(&self.config)
     }
 
-    /// The machine has seen what will never be: the log gave it up.
+    /// Whether the machine has applied records that the log gave up.
     fn is_stale(&self) -> bool {
         self.state.borrow().end != self.journal.end()
     }
 
-    /// Ends it, for the first reason given: who waits is told, and what it remembers is let go.
+    /// Stops the runtime, fails the waiting requests and drops the state. The first reason counts.
     fn end(&self, why: RequestError) {
         self.over.borrow_mut().get_or_insert(why);
         self.decided.close();
@@ -367,7 +367,7 @@ impl<E: Env, M: Machine> Inner<E, M> {
         {
             let state = &mut *self.state.borrow_mut();
             state.forget();
-            // Two of them would be twice the memory.
+            // Keeping the old state during the replay would double the memory.
             state.hard = M::Hard::default();
         }
         let bound = match self.mutant() {
@@ -414,8 +414,8 @@ impl<E: Env, M: Machine> Inner<E, M> {
         Ok(())
     }
 
-    /// Lets the machine act, appends and applies what comes of it, as `part` of a transaction if
-    /// there is one, and hands out the replies. One turn, from the first line to the last.
+    /// Runs the machine, appends and applies its records (as `part` of a transaction if there is
+    /// one), and hands out the replies. The whole function runs in one turn.
     fn act(
         &self,
         part: Option<&InTransaction>,
@@ -463,7 +463,7 @@ impl<E: Env, M: Machine> Inner<E, M> {
             env.spawn(Queue::Request, set_off);
         }
         let mut fill = |(token, reply), commit: Option<&Commit>| {
-            // Without a slot: whoever asked does not wait any more.
+            // Without a slot, the caller no longer waits.
             let slot = state.waiting.get_mut(&token)?;
             let held = Held { reply, end, commit: commit.cloned() };
             match std::mem::replace(slot, Slot::Filled(held)) {
@@ -502,7 +502,7 @@ impl<M: Machine> State<M> {
     }
 }
 
-/// Marks a replay as under way, also if whoever asked for it stops waiting.
+/// Marks a replay as under way, even if the task that asked for it stops waiting.
 struct Replaying<'a> {
     replaying: &'a Cell<bool>,
     replays: &'a Watch,
@@ -553,7 +553,7 @@ impl<E: Env, M: Machine> Drop for Waiting<'_, E, M> {
     }
 }
 
-/// Pause before it is tried again to let the machine act that could not.
+/// Pause before a machine that could not act tries again.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Pause between answers that are handed out a few at a time: until the reactor had its turn.
@@ -566,27 +566,26 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
         _ if inner.decided.is_closed() => {}
         Err(_) if !inner.journal.is_led() => inner.end(RequestError::NotCoordinator),
         Err(error) => {
-            // It is not tried again in this term, as in Kafka (`CoordinatorRuntime`, where it is
-            // FAILED and answers NOT_COORDINATOR until the next leader epoch): what was read here
-            // is what would be read again. The next leader reads another replica.
+            // No retry in this leader epoch, as in Kafka (`CoordinatorRuntime`, where it is FAILED
+            // and answers NOT_COORDINATOR until the next leader epoch): a retry would read the same
+            // bytes. The next leader reads another replica.
             tracing::error!(%error, "a machine's log cannot be loaded");
             inner.end(RequestError::Ended(error.to_string()));
         }
         Ok(bytes) => {
             let took = inner.env.now().since(begun);
             tracing::info!(epoch = %inner.journal.epoch(), bytes, ?took, "a machine is loaded");
-            // What fails here is tried again before the next request.
+            // A failure here is retried before the next request.
             let _ = inner.set_up();
         }
     }
 }
 
-/// Wakes those who were answered, a few at a time, once they may be told. Else a machine that
-/// answers a thousand at once (a generation of a large group begins) keeps everybody else on the
-/// shard waiting while all of them send, and once more when all of them come back with the next
-/// request.
+/// Wakes answered requests a few at a time, once their responses may be released. Otherwise a
+/// machine that answers a thousand at once (a large group begins a generation) stalls the shard
+/// while they all send, and again when all their next requests arrive.
 async fn hand_out<E: Env>(env: E, commit: Commit, end: Offset, wakers: Vec<Waker>) {
-    // If it never is, each finds out for itself.
+    // If the commit fails, each request finds that out itself.
     let _ = commit.reach(end).await;
     let mut left = wakers.into_iter().peekable();
     while left.peek().is_some() {
@@ -596,15 +595,15 @@ async fn hand_out<E: Env>(env: E, commit: Commit, end: Offset, wakers: Vec<Waker
     }
 }
 
-/// Sets effects off once everything below `end` is committed. If it never is, the machine is
-/// replayed here or elsewhere, and states those that are left.
+/// Triggers effects once everything below `end` is committed. If it never is, the machine is
+/// replayed here or elsewhere, and emits the remaining effects again.
 async fn set_off<T>(sink: Rc<dyn Fn(T)>, commit: Commit, end: Offset, effects: Vec<T>) {
     if commit.reach(end).await.is_ok() {
         effects.into_iter().for_each(|effect| sink(effect));
     }
 }
 
-/// Ends the machine with the term.
+/// Stops the machine when its leader epoch ends.
 async fn keep_term<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
     while !inner.decided.is_closed() {
         let stopped = async { _ = inner.decided.reach(u64::MAX).await };
@@ -612,7 +611,7 @@ async fn keep_term<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
         if !inner.journal.is_led() {
             return inner.end(RequestError::NotCoordinator);
         }
-        // Not over, and nothing to wait for: the log is on its way somewhere.
+        // The epoch is not over, but there is nothing to wait on: the log is changing state.
         inner.env.sleep_until(inner.env.now().after(RETRY)).await;
     }
 }
@@ -654,8 +653,8 @@ async fn keep_time<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
 }
 
 impl<E: Env, M: Machine> Inner<E, M> {
-    /// Lets what is due happen; not while the log takes nothing. What fails here fails for the
-    /// next request, too, and is told there.
+    /// Handles due deadlines, unless the log accepts no records. A failure here also hits the next
+    /// request, which reports it.
     async fn expire(self: &Rc<Self>) -> Result<(), RequestError> {
         self.ready().await?;
         self.journal.admits()?;

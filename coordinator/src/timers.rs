@@ -1,10 +1,10 @@
-//! When something is due, by what it is. Soft state: a machine that takes over sets them anew.
+//! Deadlines by alarm. Soft state: a machine that takes over sets them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::time::Instant;
 
-/// All that is set; `A` names what can be due.
+/// All pending alarms; `A` identifies an alarm.
 pub struct Timers<A> {
     /// In the order in which they ring.
     by_time: BTreeSet<(Instant, A)>,
@@ -18,7 +18,7 @@ impl<A> Default for Timers<A> {
 }
 
 impl<A: Clone + Ord> Timers<A> {
-    /// Sets `alarm`, in place of what it was set to.
+    /// Sets `alarm`, replacing its earlier deadline.
     pub fn set(&mut self, alarm: A, at: Instant) {
         if let Some(before) = self.by_alarm.insert(alarm.clone(), at) {
             self.by_time.remove(&(before, alarm.clone()));
@@ -33,12 +33,12 @@ impl<A: Clone + Ord> Timers<A> {
         }
     }
 
-    /// When it is set to.
+    /// The alarm's deadline.
     pub fn at(&self, alarm: &A) -> Option<Instant> {
         self.by_alarm.get(alarm).copied()
     }
 
-    /// When the first rings.
+    /// The earliest deadline.
     pub fn first(&self) -> Option<Instant> {
         self.by_time.first().map(|(at, _)| *at)
     }

@@ -17,10 +17,10 @@
 //! Clients of `transaction.version` 2 go on with another epoch after each transaction (KIP-890), so
 //! that nothing of the one before can touch the next. Older clients keep their epoch.
 //!
-//! Invariants, tried by `tests/transactions.rs` on seeds, and by [`mutant`] on the code itself:
+//! Invariants, tested by `tests/transactions.rs` on seeds, and by [`mutant`] on the code itself:
 //! * **ExactlyOnceCopy**: a copy that commits its offsets with its records has each record once,
 //!   for readers of committed data.
-//! * **OneDecision**: a client is told the decision that the partitions carry out.
+//! * **OneDecision**: a client receives the decision that the partitions carry out.
 //! * **NoHangingTransaction**: every transaction that a partition has seen ends.
 //!
 //! It knows neither the wire nor partitions. New producer ids come with requests.
@@ -57,26 +57,26 @@ pub use mutant::Mutant;
 /// The machine.
 pub enum Transactions {}
 
-/// What the log remembers: every transactional id.
+/// The state that the log stores: every transactional id.
 pub type Hard = BTreeMap<Rc<str>, Rc<Transaction>>;
 
-/// What is forgotten with the machine.
+/// The state that is lost when the machine stops.
 #[derive(Default)]
 pub struct Soft {
     timers: Timers<Alarm>,
-    /// The epoch before the present one, of producers that went on after an error. One that missed
-    /// the reply asks again with it.
+    /// The previous epoch of each producer that continued after an error. A producer that missed
+    /// the response retries with it.
     before: BTreeMap<Rc<str>, ProducerEpoch>,
     /// The last id that the sweep has looked at, while it is under way.
     swept: Option<Rc<str>>,
 }
 
-/// What can be due.
+/// The kinds of alarm.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Alarm {
     /// The transaction of this id has lasted for its timeout.
     Timeout(Rc<str>),
-    /// Ids are to be looked at that may have expired.
+    /// The check for expired ids is due.
     Sweep,
 }
 
@@ -151,7 +151,7 @@ impl Machine for Transactions {
         let mut room = seen.config.records_bytes_max;
         while let Some(alarm) = soft.timers.due(seen.at.now) {
             match alarm {
-                // By itself: it must not forget what was just decided.
+                // The sweep runs alone: it must not delete an id that was just changed.
                 Alarm::Sweep if out.records.is_empty() => return sweep::step(seen, soft, out),
                 Alarm::Sweep => return soft.timers.set(Alarm::Sweep, seen.at.now),
                 Alarm::Timeout(id) => {
@@ -198,7 +198,7 @@ impl Soft {
     }
 }
 
-/// Writes `transaction` down as what `id` is from now on.
+/// Records `transaction` as the new state of `id`.
 fn remember(id: &Rc<str>, transaction: Transaction, out: &mut Outcome<Transactions>) {
     out.record(Record::Transaction(id.clone(), Some(Rc::new(transaction))));
 }

@@ -52,7 +52,7 @@ fn assign(
     assignor.assign(&consumers, topics)
 }
 
-/// One owner for every partition of every topic with a subscriber, who is a subscriber.
+/// Every partition of a subscribed topic has one owner, which subscribes to that topic.
 fn check_owners(members: &[Member], topics: &BTreeMap<TopicId, i32>, assigned: &[Partitions]) {
     assert_eq!(members.len(), assigned.len());
     let mut owners: BTreeMap<(TopicId, PartitionIndex), usize> = BTreeMap::new();
@@ -107,7 +107,7 @@ fn group(random: &mut Random, same: bool) -> (Vec<Member>, BTreeMap<TopicId, i32
         .map(|i| {
             let mut topics = if same { shared.clone() } else { choose(random) };
             if random.below(10) == 0 {
-                // One that does not exist is no reason to stop.
+                // A missing topic must not stop the assignor.
                 topics.extend(same.then(|| topic(99)));
             }
             Member {
@@ -146,7 +146,7 @@ fn everything_has_one_owner_and_homogeneous_groups_are_even() {
                 assert!(most - least <= 1, "seed {seed}: {least}..{most}");
             }
             settle(&mut members, assigned);
-            // Somebody changes its mind, or what it has is damaged.
+            // A member changes its subscription, or its assignment is damaged.
             let at = random.below(members.len());
             if !same {
                 members[at].topics.remove(&topic(random.below(6)));

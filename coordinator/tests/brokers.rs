@@ -3,8 +3,8 @@
 //! AckedIsNeverLost · LastReplicaStanding · OneLeaderPerEpoch · LeaderIsInSync · FencedIsOutside ·
 //! EpochsOnlyGrow · SilentIsFenced · ReplayIsState · EverythingHealsAgain.
 //!
-//! The data of a partition is a count: how many acknowledged records a replica has. A controller
-//! that elects the wrong one, or believes the wrong one in sync, is seen by it.
+//! A partition's data is a count: the acknowledged records that a replica has. The count exposes a
+//! controller that elects the wrong replica, or wrongly considers one in sync.
 
 #[path = "brokers/oracle.rs"]
 mod oracle;

@@ -35,7 +35,7 @@ struct Desk {
 impl Desk {
     fn new() -> Desk {
         let mut config = GroupConfig::default();
-        // What a step leads to is seen at once.
+        // Each step takes effect at once.
         config.consumer.times.usual.assignment_interval = Duration::ZERO;
         Desk::with(config)
     }
@@ -48,7 +48,7 @@ impl Desk {
         self.beat_in("g", beat)
     }
 
-    /// Looks what the expression stands for, if the machine does not know it.
+    /// Resolves the regular expression if the machine has not seen it.
     fn beat_in(&mut self, group: &str, beat: Beat) -> Result<Beaten, Fault> {
         match self.beat_seeing(group, beat.clone(), self.topics.view()) {
             Err(Fault::PatternUnknown) => {
@@ -206,7 +206,7 @@ fn members_share_and_go_on_after_a_failover() {
     desk.g.fail_over();
     assert_eq!(format!("{:?}", desk.g.hard.groups), before, "the log is the group");
 
-    // a was giving something up: it has its whole time for that anew, and no more.
+    // a was revoking partitions: its timeout restarts in full, and is no longer than that.
     let kept = desk.topics.of("t", 0..2);
     desk.g.pass_ms(4_900);
     assert_eq!(desk.beat(having("a", 1, &kept)).expect("it lives").epoch, 2);
@@ -216,7 +216,7 @@ fn members_share_and_go_on_after_a_failover() {
     assert_eq!((described.state, described.epoch, described.members.len()), ("Stable", 2, 2));
     assert_eq!(described.members[1].client_host, "/h");
 
-    // Silence ends a membership, also after a failover before anybody has asked anything.
+    // A silent member expires, even if no request has arrived since a failover.
     desk.g.fail_over();
     desk.see();
     desk.g.pass_ms(44_900);
@@ -254,7 +254,7 @@ fn a_group_goes_by_its_own_times_and_is_told_when_they_change() {
         let told = desk.beat(living("a", 1)).expect("its session is its group's");
         assert_eq!(told.interval, Duration::from_secs(15));
     }
-    // From its next heartbeat on: the broker's.
+    // The broker's setting applies from the next heartbeat on.
     desk.topics.set_own("g", Own::default());
     desk.g.pass_ms(59_900);
     let told = desk.beat(living("a", 1)).expect("it was told 15 seconds");
@@ -264,7 +264,7 @@ fn a_group_goes_by_its_own_times_and_is_told_when_they_change() {
     desk.g.pass_ms(6_100);
     assert_eq!(desk.beat(living("a", 1)), Err(Fault::UnknownMemberId));
 
-    // What a broker's bounds do not allow is brought near.
+    // Values outside the broker's bounds are clamped.
     let (long, short) = (Duration::from_secs(100), Duration::from_secs(1));
     let own = Own { session: Some(long), heartbeat_interval: Some(short), ..Own::default() };
     let mut desk = with_own(own, None);
@@ -289,11 +289,11 @@ fn a_machine_that_takes_over_does_not_end_what_it_does_not_know() {
         desk.beat(living("a", 1)).map(|told| told.interval.as_secs())
     };
     let (gone, usual) = (Err(Fault::UnknownMemberId), Own::default());
-    // Its own session is longer than the broker's; nobody has shown it.
+    // The group's session timeout is longer than the broker's, but the machine has not seen it.
     assert_eq!(after(slow(), None, false, 15_000), Ok(15));
     assert_eq!(after(slow(), Some(Mutant::OwnTimesForgotten), false, 15_000), gone);
     assert_eq!(after(slow(), None, false, 60_000), gone, "the longest that there can be");
-    // As soon as it is shown, everybody has what they have.
+    // Once the machine sees the settings, each group has its own timeout.
     assert_eq!(after(slow(), None, true, 59_900), Ok(15));
     assert_eq!(after(usual, None, true, 5_900), Ok(5));
     assert_eq!(after(usual, None, true, 6_000), gone);
@@ -319,7 +319,7 @@ fn members_who_come_at_once_share_a_target() {
     desk.g.pass_ms(1);
     desk.beat(living("a", 1)).expect("it lives");
     assert_eq!(epochs(&mut desk), (4, 4));
-    // A group of its own mind.
+    // A group with its own setting.
     desk.topics.set_own("g", Own { assignment_interval: Some(Duration::ZERO), ..Own::default() });
     desk.beat(joining("e")).expect("it joins");
     assert_eq!(epochs(&mut desk), (5, 5));
@@ -339,7 +339,7 @@ fn what_one_batch_does_not_hold_is_refused_to_who_wants_it() {
         desk.g.config.consumer.records_bytes_max = most;
         desk
     };
-    // How much it is.
+    // Measure the size.
     let mut desk = desk_with(1 << 20);
     let before = desk.g.log.len();
     desk.beat(wanting_much("c")).expect("it joins");
@@ -356,7 +356,7 @@ fn what_one_batch_does_not_hold_is_refused_to_who_wants_it() {
     let before = desk.g.log.len();
     assert_eq!(desk.beat(wanting_much("c")), Err(Fault::GroupTooLarge));
     assert_eq!((desk.g.log.len(), desk.describe().expect("it is there")), (before, described));
-    // The others go on, and whoever wants less.
+    // The other members continue, and so does one that wants less.
     assert_eq!(desk.beat(living("a", 1)).expect("it lives").epoch, 1);
     assert_eq!(desk.beat(living("c", 1)), Err(Fault::UnknownMemberId));
     desk.beat(joining("b")).expect("it joins");
@@ -412,7 +412,7 @@ fn a_target_that_is_made_later_is_refused_to_who_wants_it_all_the_same() {
     let (joined, epochs_then) = late(Some(Mutant::LateTargetUnchecked));
     assert!(joined.is_ok() && epochs_then == (2, 1), "{epochs_then:?}: it never gets anything");
 
-    // A topic that grows does not end those who consume it: they go on with what they have.
+    // A growing topic does not evict its consumers: they keep their assignments.
     let mut desk = Desk::new();
     desk.g.config.consumer.records_bytes_max = 3_000;
     desk.topics.set("large", 100);
@@ -534,8 +534,8 @@ fn offsets_are_deleted_and_expire_unless_they_are_in_use() {
     assert_eq!(outcomes[1].1, [(0, None)]);
     assert_eq!(desk.g.fetch("v", 0), None);
 
-    // What nobody consumes expires under a living group; the rest with its members, and at last
-    // the group.
+    // Offsets of unconsumed topics expire in a live group. The rest expire with the members, and
+    // finally the group does.
     let hour = 3_600_000;
     for _ in 0..(169 * 120) {
         desk.g.pass_ms(30_000);
@@ -620,7 +620,7 @@ fn a_classic_group_becomes_a_consumer_group_and_a_classic_one_again() {
     assert_eq!((count, coordinator::group::assignor::count(&c)), (3, 1));
     assert_eq!(desk.describe().expect("it is there").state, "Stable");
 
-    // c leaves: what is left is a classic group, which calls its members together.
+    // c leaves. The group becomes a classic group and rebalances.
     desk.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
     assert_eq!((desk.kinds(), desk.g.state()), (vec!["classic"], "PreparingRebalance"));
     assert_eq!(desk.g.heartbeat(&b, 2), Err(GroupFault::RebalanceInProgress));
@@ -725,7 +725,7 @@ fn a_static_member_changes_its_protocol_in_place() {
     let first = desk.g.join(fixed.clone());
     desk.g.pass_ms(6_000);
     assert!(desk.g.joined(first).is_some() && desk.g.joined(other).is_some());
-    // It is restarted with the new protocol, and did not say good-bye.
+    // The member restarts with the new protocol, without leaving first.
     let new = Beat { instance: Some("i".into()), ..joining("new") };
     desk.beat(new).expect("it joins");
     assert_eq!(desk.kinds(), ["consumer"]);
@@ -771,7 +771,7 @@ fn matching(member: &str, pattern: &str) -> Beat {
 #[test]
 fn each_expression_in_use_is_looked_for_once_when_topics_come() {
     let mut desk = Desk::new();
-    // A member that brings a new one looks for it, among the present topics.
+    // A member's new pattern is resolved against the current topics.
     let view = desk.topics.view();
     let unknown = Err(Fault::PatternUnknown);
     assert_eq!(desk.beat_seeing("g", matching("a", "t.*"), view.clone()), unknown);
@@ -821,7 +821,7 @@ fn the_groups_of_a_partition_share_room_for_expressions() {
     desk.beat_in("g0", living("m0", LEAVE_EPOCH)).expect("it leaves");
     desk.beat_in("h", matching("b", "t")).expect("there is room again");
 
-    // The same for what they stand for.
+    // The same for the topics that the patterns match.
     let mut desk = Desk::new();
     let names = (0..GROUP_MAX.names).map(|at| format!("{at:x}"));
     let topics = Ok(std::sync::Arc::new(names.collect()));
@@ -847,7 +847,7 @@ fn members_may_name_so_many_topics_together() {
         desk.beat(beat(number, number)).unwrap();
     }
     assert_eq!(desk.beat(beat(10, 10)).unwrap_err(), Fault::TooManyTopics);
-    // Those who want the same cost nothing.
+    // Members with the same subscription cost nothing extra.
     desk.beat(beat(11, 9)).unwrap();
     assert_eq!(desk.describe().unwrap().members.len(), 11);
 }

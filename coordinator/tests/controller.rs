@@ -1,4 +1,4 @@
-//! What the controller allows and refuses, case by case. Expectations are Kafka's.
+//! The requests that the controller allows and refuses, case by case. Expectations are Kafka's.
 
 #[path = "controller/alone.rs"]
 mod alone;
@@ -377,7 +377,7 @@ fn groups_have_settings_of_their_own() {
     assert_eq!(c.alter_group("g", set(session, "50000")), Ok(()));
     assert_eq!(c.log.len(), end, "it was true already");
 
-    // What is refused changes nothing.
+    // A refused request changes nothing.
     let refused = c.alter_group("g", set(session, "60001")).unwrap_err();
     assert_eq!(refused.why, Why::ConfigInvalid);
     assert_eq!(

@@ -14,7 +14,7 @@ const SEEDS: u64 = 200;
 /// Kinds that the first layout had.
 const FIRST_KINDS: usize = 13;
 
-/// Of each variant one with this seed.
+/// One request of each variant, from this seed.
 fn requests(seed: u64) -> impl Iterator<Item = Request> {
     (0..REQUESTS).map(move |number| {
         let request = Any::new(seed * 100 + u64::from(number)).request(number);
@@ -23,7 +23,7 @@ fn requests(seed: u64) -> impl Iterator<Item = Request> {
     })
 }
 
-/// Of each variant one with this seed.
+/// One reply of each variant, from this seed.
 fn replies(seed: u64) -> impl Iterator<Item = Reply> {
     (0..REPLIES).map(move |number| {
         let reply = Any::new(seed * 100 + u64::from(number)).reply(number);
@@ -119,8 +119,7 @@ fn a_flipped_bit_is_noticed_and_never_panics() {
     }
 }
 
-/// What requests and replies were given later stands behind the first layout, where older nodes do
-/// not look.
+/// Fields added later follow the first layout, where older nodes do not look.
 #[test]
 fn what_came_later_is_read_and_older_nodes_miss_nothing() {
     let (clock, run) = (Some(Timestamp(-7)), Incarnation(9));
@@ -140,7 +139,7 @@ fn what_came_later_is_read_and_older_nodes_miss_nothing() {
         assert!(bytes.starts_with(&first) && bytes.len() > first.len());
         assert_eq!(Request::decode(&bytes), Ok(later));
         assert!(Request::decode(&bytes[..bytes.len() - 1]).is_err(), "cut short");
-        // A flipped version is one that nobody knows yet, and says nothing.
+        // A flipped version is an unknown one, and is ignored.
         flipped(&bytes, |bytes, summed| {
             let read = Request::decode(bytes);
             assert!(summed || read.is_err() || read == Ok(request.clone()), "{read:?}");

@@ -1,5 +1,5 @@
-//! Three coordinators with the real controller on the simulator, and a broker that only watches:
-//! who answers, who says who does, and that everybody sees the same cluster.
+//! Three real controllers on the simulator, and a broker that only observes. Checks which node
+//! answers, the hints to the active controller, and that all nodes see the same cluster.
 
 #[path = "controller/alone.rs"]
 mod alone;
@@ -52,7 +52,7 @@ impl Three {
                 ..Options::alone(BrokerId(at as i32))
             };
             let dir = Path::new("/data/metadata");
-            // The broker of this test says only once that it is there.
+            // This test's broker reports to the controller only once.
             let config = Config { session_timeout: None, ..Config::default() };
             let opened = Metadata::join(&env, dir, options, config).await;
             let (metadata, _) = opened.unwrap();
@@ -60,7 +60,7 @@ impl Three {
             while let Some(message) = metadata.outbox().next().await {
                 let there = all[message.to.0 as usize].borrow().clone();
                 env.spawn(Queue::Request, async move {
-                    // Gone without an answer if nobody is there.
+                    // A request to a node that is down gets no response.
                     let Some(there) = there else { return };
                     let answer = there.receive(&message.message).await;
                     message.reply.send(answer);
@@ -95,7 +95,7 @@ impl Three {
         panic!("nobody leads");
     }
 
-    /// Asks whoever is active, following the hints.
+    /// Sends a request to the active controller, following the hints.
     fn ask_controller(&self, from: usize, request: impl Fn() -> Request) -> (usize, Reply) {
         let mut at = from;
         for _ in 0..100 {
@@ -182,7 +182,7 @@ fn one_decides_and_all_see_it() {
         let shown = three.metadata(leader).image();
         assert_eq!(shown.offset(), end);
         assert_eq!(shown.cluster(), three.metadata(next).image().cluster());
-        // A late one is given a snapshot.
+        // A late observer gets a snapshot.
         let mut late = Observer::default();
         assert!(three.observe(&mut late, next, end), "the log is kept short");
         three.observe(&mut observer, leader, end);

@@ -24,8 +24,8 @@ use futures_lite::future::zip;
 const DIR: &str = "/data/metadata";
 
 fn config() -> Config {
-    // Small, so that snapshots are taken in the middle of everything.
-    // Nobody beats here: a broker is alive until it says otherwise.
+    // Small, so that snapshots happen in the middle of everything. There are no heartbeats here: a
+    // broker is alive until it says otherwise.
     Config {
         snapshot_bytes: 1500,
         session_timeout: None,
@@ -38,7 +38,7 @@ async fn open(env: &SimEnv) -> (Metadata<SimEnv>, Opened) {
     Metadata::open(env, Path::new(DIR), BrokerId(1), config()).await.unwrap()
 }
 
-/// What the outside world was told, and what it had asked for without hearing back.
+/// The acknowledged requests, and those without a response.
 #[derive(Default)]
 struct Told {
     /// Topics by name, as acknowledged; `None`: deletion acknowledged.
@@ -152,7 +152,7 @@ async fn work(
     Ok(())
 }
 
-/// What may be after a crash, by what was told before it. Afterwards everything is known.
+/// Checks the state after a crash against earlier responses. Afterwards every outcome is known.
 fn check(image: &Image, told: &Shown) {
     let told = &mut *told.borrow_mut();
     for names in std::mem::take(&mut told.open_creations) {
@@ -302,7 +302,7 @@ fn a_full_device_refuses_and_nothing_refused_is_remembered() {
                 create(&metadata, &inner, ["a".into(), "b".into()]).await.unwrap();
                 disk.set_capacity(Some(disk.used()));
                 let mut refusals = 0;
-                // What is preallocated still takes some.
+                // Preallocated space still accepts some writes.
                 for round in 0..5000 {
                     let names = [format!("x{round}"), format!("y{round}")];
                     match create(&metadata, &inner, names).await {

@@ -1,4 +1,4 @@
-//! What groups allow and refuse, case by case. Expectations are Kafka's.
+//! The requests that groups allow and refuse, case by case. Expectations are Kafka's.
 
 #[path = "groups/alone.rs"]
 mod alone;
@@ -664,7 +664,7 @@ fn members_are_described_with_what_they_have_once_it_is_settled() {
 
 #[test]
 fn assignments_that_one_batch_does_not_hold_are_refused_and_the_group_goes_on() {
-    // The leader assigns as many bytes; what it is told, and the other member.
+    // The leader assigns this many bytes. Returns its response and the other member's.
     let assigned = |bytes: usize| {
         let (mut g, a, b) = two();
         let join_a = g.join(Join { member: a.clone(), ..consumer_of(&["t", "u"]) });
@@ -720,8 +720,8 @@ fn a_member_offers_so_many_protocols_and_so_many_bytes() {
     assert_eq!(offer(1, PROTOCOLS_BYTES_MAX + 1), GroupFault::InvalidRequest);
 }
 
-/// What a machine needs for something that must not hold up others: many times what it takes, and a
-/// small part of what it took when it looked at all members again.
+/// Time limit for a step that must not delay others. It is many times the actual time, and a small
+/// fraction of the time when the step rescanned all members.
 const AT_ONCE: Duration = Duration::from_millis(500);
 
 #[test]
@@ -762,7 +762,7 @@ fn what_a_group_can_do_follows_its_members() {
             other => panic!("{other:?}"),
         }
     };
-    // Somebody may say the same twice.
+    // A member may offer a protocol twice.
     let (a, _) = g.enter(offer(&["x", "y", "x"]));
     assert!(takes(&mut g, "x") && takes(&mut g, "y") && !takes(&mut g, "z"));
     let (b, _) = g.enter(offer(&["y", "z"]));
@@ -815,7 +815,7 @@ fn a_generation_begins_without_a_look_at_every_subscription() {
     g.pass_ms(6_000);
     assert!(start.elapsed() < AT_ONCE, "{:?}", start.elapsed());
     assert!(!deleted(&mut g, "t7999") && deleted(&mut g, "t8000"));
-    // Where all say something else, too much to look at, nothing is deleted.
+    // If the subscriptions all differ and are too many to scan, nothing is deleted.
     let mut g = alone();
     for at in 0..=SUBSCRIBED_MAX / 8_000 {
         g.join(Join { takes_member_id: false, ..said(at * 8_000, 8_000) });

@@ -1,5 +1,5 @@
-//! What a committed offset costs: measured, not added up. In a file of its own, so that nothing
-//! else of the process grows meanwhile.
+//! The measured memory cost of a committed offset. The test has its own file, so that nothing else
+//! in the process grows meanwhile.
 
 use std::fs::read_to_string;
 
@@ -18,7 +18,7 @@ fn resident() -> usize {
     pages.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4096
 }
 
-/// Commits as many offsets, spread over groups and topics as said; what one of them took.
+/// Commits offsets spread over these groups and topics. Returns the memory per offset.
 fn cost(groups: u32, topics: u32) -> usize {
     let before = resident();
     let mut hard = Hard::default();
@@ -48,7 +48,7 @@ fn cost(groups: u32, topics: u32) -> usize {
     }
     assert_eq!(hard.offsets.len(), (groups * topics * partitions) as usize);
     let grown = resident() - before;
-    // What were freed could be used by the next one, which would then seem to cost nothing.
+    // The next case could reuse freed memory, and would then seem to cost nothing.
     std::mem::forget(hard);
     grown / OFFSETS as usize
 }

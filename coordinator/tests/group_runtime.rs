@@ -1,4 +1,4 @@
-//! Groups on a partition's log: one runtime for one term, from its loading to its end.
+//! Groups on a partition's log: one runtime per leader epoch, from its loading to its end.
 
 #[path = "groups/alone.rs"]
 mod alone;
@@ -52,7 +52,7 @@ async fn partition(env: &SimEnv) -> Partition<SimEnv> {
     Partition::open(env, log, ME, ReplicationConfig::default(), &Notices::default())
 }
 
-/// An assignment of a term: the leader and the replicas, all of them in sync.
+/// The assignment of a leader epoch: the leader and the replicas, all of them in sync.
 fn term(leader: BrokerId, epoch: i32, version: i32, replicas: &[BrokerId]) -> Assignment {
     Assignment {
         leader: Some(leader),
@@ -112,13 +112,13 @@ fn a_term_begins_with_loading_and_ends_for_all_who_wait() {
         let partition = partition(&env).await;
         assert_eq!(partition.assign(term(ME, 1, 1, &[ME])).await, Change::Leads);
         let first = lead(&env, &partition);
-        // What is spawned may have its first turn at once.
+        // A spawned task may run at once.
         let asked = first.request(commit(1)).await;
         assert!(asked.is_ok() || asked == Err(RequestError::Loading), "{asked:?}");
         first.loaded().await;
         first.request(commit(5)).await.unwrap();
         assert_eq!(fetch(&first).await, Ok(Some(5)));
-        // A new version of the same term is no new term.
+        // A new partition epoch is not a new leader epoch.
         assert_eq!(partition.assign(term(ME, 1, 2, &[ME])).await, Change::Version);
         assert_eq!(fetch(&first).await, Ok(Some(5)));
 
@@ -131,7 +131,7 @@ fn a_term_begins_with_loading_and_ends_for_all_who_wait() {
         assert_eq!(told, Err(RequestError::NotCoordinator), "it was parked");
         assert_eq!(fetch(&first).await, Err(RequestError::NotCoordinator));
 
-        // The same broker again, in another term: another runtime.
+        // The same broker in a new leader epoch gets a new runtime.
         let change = partition.assign(term(ME, 3, 4, &[ME])).await;
         assert_eq!(change, Change::Leads);
         let second = lead(&env, &partition);

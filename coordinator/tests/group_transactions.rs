@@ -35,7 +35,7 @@ fn commit(g: &mut Alone, producer: ProducerId, commit: CommitOffsets) -> Result<
     Groups::decide(seen, &mut g.soft, Token(0), Request::CommitOffsets(commit), &mut out);
     for record in &out.records {
         Groups::apply_pending(&mut g.hard, Offset::new(g.log.len() as u64), producer, record);
-        // It takes its place; who reads the log alone passes over it here.
+        // A placeholder takes its offset; a plain replay of the log skips it.
         g.log.push((Some(vec![0, 99]), None));
     }
     match out.replies.remove(0).1 {

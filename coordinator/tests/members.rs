@@ -1,4 +1,4 @@
-//! Brokers join, fall silent, stop and move, step by step: what each asks and what it is told.
+//! Brokers join, fall silent, stop and move, step by step: their requests and the responses.
 
 #[path = "controller/alone.rs"]
 mod alone;
@@ -300,7 +300,7 @@ fn a_number_of_replicas_is_kept_where_that_is_asked() {
     assert_eq!(reassign_as(&mut c, "t", Some(&[3]), true), changed);
     assert_eq!(reassign_as(&mut c, "t", Some(&[1, 2, 3]), true), changed);
     assert_eq!(reassign_as(&mut c, "t", Some(&[3, 4]), true), Ok(()));
-    // It has four replicas while they move, and two when they have.
+    // The partition has four replicas during the move, and two after it.
     assert_eq!(reassign_as(&mut c, "t", Some(&[1, 2, 3, 4]), true), changed);
     assert_eq!(reassign_as(&mut c, "t", Some(&[4, 3]), true), Ok(()));
     assert_eq!(reassign_as(&mut c, "t", None, true), Ok(()));

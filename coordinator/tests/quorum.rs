@@ -15,7 +15,7 @@ use coordinator::quorum::types::Voter;
 use coordinator::quorum::{ChangeError, Mutant, Refusal, Status};
 use engine::env::sim::End;
 
-/// A bug on purpose must be found within so many seeds.
+/// Each mutant must be found within this many seeds.
 const MUTANT_SEEDS: u64 = 200;
 
 /// One run: some seconds in which bad things happen, then all is well.
@@ -52,8 +52,8 @@ fn three_agree() {
     cluster.settle();
 }
 
-/// One run in which the power goes again and again, for one or for all at once, and comes back at
-/// once: what was told and not kept shows.
+/// One run with repeated short power cuts, on one node or on all at once. It exposes state that was
+/// acknowledged but not stored.
 fn storm(seed: u64, voters: usize, mutant: Option<Mutant>) {
     let mut cluster = Cluster::new(seed, voters, mutant);
     // So that the log lets go of entries several times between two cuts.
@@ -74,8 +74,8 @@ fn storm(seed: u64, voters: usize, mutant: Option<Mutant>) {
     cluster.settle();
 }
 
-/// One run in which whoever leads is cut off again and again, and goes on appending what nobody
-/// hears of, until the others' snapshot takes its place.
+/// One run in which the leader is cut off repeatedly. It keeps appending entries that no other node
+/// receives, until the others' snapshot replaces them.
 fn apart(seed: u64, voters: usize, mutant: Option<Mutant>) {
     let mut cluster = Cluster::new(seed, voters, mutant);
     cluster.options.snapshot_bytes = 60;
@@ -158,7 +158,7 @@ fn all_are_found(mutants: &[Mutant], attempt: impl Fn(u64, Mutant)) {
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
-/// The proof that the runs above can see.
+/// Proves that the runs above detect bugs.
 #[test]
 fn every_bug_on_purpose_is_found() {
     let (_, rest) = Mutant::ALL.split_at(upkeep::MUTANTS.len());
@@ -198,14 +198,14 @@ fn an_emptied_voter_is_not_let_in_again_under_its_name() {
     let trouble = leader.status().voters.into_iter().find(|voter| voter.id == id).unwrap().trouble;
     let directory = emptied.status().directory;
     assert_eq!(trouble, Some(Refusal::OtherDirectory(directory)));
-    // It is not heard either, also when the leader is gone and its vote would be needed.
+    // The node is ignored, even when the leader is gone and its vote is needed.
     let gone = cluster.leader().unwrap();
     cluster.places[gone].node.end(End::Kill);
     cluster.sim.run_for(Duration::from_secs(3));
     assert_eq!(cluster.leader(), None);
     cluster.start(gone);
     cluster.within(Duration::from_secs(5), "the two with a past", || cluster.leader().is_some());
-    // Taken out and let in with its new directory, it is one of them again.
+    // Once removed and added with its new directory, the node is a voter again.
     let at = cluster.leader().unwrap();
     let leader = cluster.voter(at).unwrap();
     let voter = Voter { directory: Some(directory), endpoint: format!("host-{}", id.0) };

@@ -55,10 +55,10 @@ fn a_directory_that_missed_a_session_is_in_sync_with_nothing() {
     c.register(restored.clone()).unwrap();
     let shared = c.partition("shared", 0);
     assert_eq!((isr(shared), shared.leader, shared.elr.len()), (vec![1], Some(BrokerId(1)), 0));
-    // What nobody else has is served as it is there.
+    // A partition that no other broker has is served as restored.
     assert!(!c.beat(2).fenced);
     assert_eq!(c.partition("own", 0).leader, Some(BrokerId(2)));
-    // The next run in it is believed again, though its predecessor had not heard the answer.
+    // The directory's next run is trusted again, though the previous run missed the response.
     let next = run_after(2, &[first.incarnation, restored.incarnation]);
     c.register(next).unwrap();
     assert_eq!(isr(c.partition("own", 0)), [2]);
@@ -72,7 +72,7 @@ fn an_old_copy_leads_nothing_of_which_others_may_have_more() {
     c.join(registration(1));
     c.join(first.clone());
     make(&mut c, "t", &[2, 1]);
-    // Broker 1 has left, and then 2 was alone with what came.
+    // Broker 1 has left, so only broker 2 has the later records.
     c.pass(Duration::from_secs(2), &[2]);
     let second = run_after(2, &[first.incarnation]);
     c.join(second);
@@ -100,7 +100,7 @@ fn a_copy_beside_the_original_is_refused() {
     // The same run after a restart in place is let in at once …
     let restarted = run_after(1, &[original.incarnation]);
     c.join(restarted.clone());
-    // … and the copy when nobody is there any more, as what it is.
+    // … and the copy once the original is gone, recognised as a copy.
     assert_eq!(c.register(copy.clone()).unwrap_err().why, Why::DuplicateBroker);
     c.pass(Duration::from_secs(2), &[]);
     c.register(copy).unwrap();
@@ -130,7 +130,7 @@ fn the_time_is_that_of_most_clocks() {
     assert_eq!(beat(&mut c, 3, 10 * DAY), None);
     assert_eq!(beat(&mut c, 2, 2_000), None);
     assert_eq!(beat(&mut c, 1, 2_000), Some(Timestamp(2_000)));
-    // All were down, and the one that is wrong is there first.
+    // All brokers were down, and the one with the wrong clock returns first.
     c.pass(Duration::from_secs(2), &[]);
     assert_eq!(beat(&mut c, 3, 10 * DAY), None);
     c.pass(Duration::from_secs(61), &[3]);
@@ -155,7 +155,7 @@ fn a_damaged_copy_is_made_anew_where_others_have_everything() {
     assert_eq!((now.leader, isr(now), now.elr.len()), (Some(BrokerId(2)), vec![2, 3], 0));
     assert!(now.leader_epoch > term);
     assert_eq!(c.partition("own", 0).leader, Some(BrokerId(1)), "it is the best copy there is");
-    // A follower's leader begins a new term, too: it forgets what the follower had.
+    // A follower's leader starts a new leader epoch, too: it forgets the follower's progress.
     let term = c.partition("led", 0).leader_epoch;
     assert_eq!(lose(&mut c, 3, vec![led]), [led]);
     assert!(isr(c.partition("led", 0)) == [2] && c.partition("led", 0).leader_epoch > term);

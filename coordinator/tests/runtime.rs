@@ -253,7 +253,8 @@ fn who_asks_meanwhile_does_not_wait_for_all_who_are_answered_at_once() {
                 assert_eq!(runtime.request(Ask::Park).await.unwrap().reply, Said::Now(1));
                 heard.set(heard.get() + 1);
                 if heard.get() == 1 {
-                    // The first who hears calls for somebody who comes in between.
+                    // The first task that gets its reply sends another request, which comes in
+                    // between.
                     env2.spawn(Queue::Request, async move {
                         runtime.request(Ask::Read).await.unwrap();
                         heard_before.set(Some(heard.get()));

@@ -112,7 +112,7 @@ fn random_deletion(random: &mut Random, cluster: &Cluster) -> coordinator::contr
     }
 }
 
-/// What was seen of each topic identity, over the whole run.
+/// The history of each topic id over the whole run.
 #[derive(Default)]
 struct History {
     dead: BTreeSet<TopicId>,

@@ -1,4 +1,5 @@
-//! What the transaction machine allows and refuses, case by case. Expectations are Kafka's.
+//! The requests that the transaction machine allows and refuses, case by case. Expectations are
+//! Kafka's.
 
 #[path = "transactions/alone.rs"]
 mod alone;

@@ -1,10 +1,10 @@
 //! Kafka's record batch, format v2: the only record format, on the wire and on disk.
 //!
-//! A view over bytes in three steps of trust. [`Header`] is 61 bytes whose fields are in range;
-//! [`Batch`] is a header with all its bytes behind it; [`Checked`] is a batch whose content was
-//! verified too, once, by [`check`] (from a client) or [`check_trusted`] (from a leader). A log
-//! appends only what is `Checked`, and recovery reads with [`Header::peek`] and
-//! [`Batch::verify_crc`]. Nothing here copies, and nothing allocates for uncompressed batches.
+//! A view over bytes at three levels of trust. [`Header`] is 61 bytes whose fields are in range.
+//! [`Batch`] is a header followed by all its bytes. [`Checked`] is a batch whose content was also
+//! verified, once, by [`check`] (from a client) or [`check_trusted`] (from a leader). A log appends
+//! only `Checked` batches, and recovery reads with [`Header::peek`] and [`Batch::verify_crc`].
+//! Nothing here copies, and nothing allocates for uncompressed batches.
 //!
 //! ```text
 //!   0 base offset i64 ┐ outside the CRC: stamped          21 attributes i16 ┐
@@ -45,9 +45,9 @@ pub use records::RecordFault;
 
 /// Length of the header in bytes; records follow it.
 pub const HEADER_BYTES: usize = 61;
-/// The bytes before those that the length field counts: base offset and the field itself.
+/// Bytes that the length field does not count: the base offset and the field itself.
 const LENGTH_OVERHEAD: usize = 12;
-/// Where the bytes begin that the CRC covers.
+/// Position of the first byte that the CRC covers.
 const CRC_FROM: usize = 21;
 /// The format version written here.
 pub const MAGIC: u8 = 2;
@@ -75,7 +75,7 @@ pub struct Header {
 
 const _: () = assert!(size_of::<Header>() == HEADER_BYTES);
 
-/// Why bytes are not even the shape of a batch. Says nothing about their content.
+/// Why bytes do not have the shape of a batch. Says nothing about their content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ShapeError {
     /// The bytes end before the batch does.
@@ -104,8 +104,8 @@ pub enum ShapeError {
 }
 
 impl Header {
-    /// Looks at the beginning of a batch: needs only the first 61 bytes, which may be all that was
-    /// read. [`ShapeError::Short`] tells that fewer are there.
+    /// Reads the header of a batch, which needs only the first 61 bytes. Returns
+    /// [`ShapeError::Short`] if there are fewer.
     pub fn peek(bytes: &[u8]) -> Result<&Header, ShapeError> {
         let header = Header::raw(bytes)?;
         header.ensure_length_and_magic()?;
@@ -142,7 +142,7 @@ impl Header {
         LENGTH_OVERHEAD + self.length.get() as usize
     }
 
-    /// Offset of the first record; what the batch was stamped with.
+    /// Offset of the first record, as stamped on the batch.
     pub fn base_offset(&self) -> Offset {
         Offset::new(self.base_offset.get() as u64)
     }
@@ -162,7 +162,7 @@ impl Header {
         self.last_offset().plus(1)
     }
 
-    /// Term of the leader that stamped the batch; a client's own value means nothing.
+    /// Epoch of the leader that stamped the batch. A client's own value means nothing.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(self.leader_epoch.get())
     }
@@ -177,7 +177,7 @@ impl Header {
         Attributes(self.attributes.get())
     }
 
-    /// What the records' timestamp deltas are relative to: the first record's timestamp.
+    /// The base of the records' timestamp deltas: the first record's timestamp.
     pub fn base_timestamp(&self) -> Timestamp {
         Timestamp(self.base_timestamp.get())
     }
@@ -187,19 +187,19 @@ impl Header {
         Timestamp(self.max_timestamp.get())
     }
 
-    /// From when on compaction may remove the deletion marks in it (KIP-534); none where it has
-    /// not come across any yet. It stands where the base timestamp does.
+    /// The time from which compaction may remove this batch's tombstones (KIP-534); none if
+    /// compaction has not found any yet. It is stored in place of the base timestamp.
     pub fn delete_horizon(&self) -> Option<Timestamp> {
         self.attributes().has_delete_horizon().then(|| self.base_timestamp())
     }
 
-    /// Whether a shard may look through the records in one turn, as far as the header tells. Behind
-    /// a codec there may yet be more than [`IN_TURN_BYTES_MAX`].
+    /// Whether a shard may scan the records in one turn, going by the header. Compressed records
+    /// may still expand to more than [`IN_TURN_BYTES_MAX`].
     pub fn may_fit_a_turn(&self) -> bool {
         let bytes_max = match self.attributes().codec() {
             Some(Codec::None) => PLAIN_IN_TURN_BYTES_MAX,
             Some(Codec::Gzip) => GZIP_IN_TURN_BYTES_MAX,
-            // What is larger mostly holds more, and would be looked at twice.
+            // A larger batch usually expands past the limit, and would be scanned twice.
             _ => IN_TURN_BYTES_MAX as usize / 4,
         };
         self.record_count() <= IN_TURN_RECORDS_MAX && self.size() <= bytes_max
@@ -278,7 +278,7 @@ impl Attributes {
         self.0 & Self::CONTROL != 0
     }
 
-    /// Whether its base timestamp is the time from which on deletion marks may go (KIP-534).
+    /// Whether the base timestamp is the time from which tombstones may be removed (KIP-534).
     pub fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }
@@ -362,7 +362,7 @@ impl Sequence {
     /// The number after which they begin again from 0.
     pub const MAX: Sequence = Sequence(i32::MAX);
 
-    /// What the wire carries; `None` for a negative number.
+    /// Converts the wire value; `None` for a negative number.
     pub const fn from_wire(value: i32) -> Option<Sequence> {
         if value < 0 { None } else { Some(Sequence(value)) }
     }
@@ -398,15 +398,15 @@ impl fmt::Display for Sequence {
     }
 }
 
-/// A header in range with exactly its bytes. The content is as trustworthy as its source: what a
-/// log appended was [`Checked`] then, but a disk may have changed it since.
+/// A valid header with exactly its bytes. The content is as trustworthy as its source: a batch was
+/// [`Checked`] when the log appended it, but the disk may have changed it since.
 #[derive(Clone, Copy)]
 pub struct Batch<'a> {
     bytes: &'a [u8],
 }
 
 impl<'a> Batch<'a> {
-    /// The first batch of `bytes`, which may go on behind it.
+    /// The first batch of `bytes`. More bytes may follow it.
     pub fn first(bytes: &'a [u8]) -> Result<Batch<'a>, ShapeError> {
         let need = Header::peek(bytes)?.size();
         match bytes.get(..need) {
@@ -420,12 +420,12 @@ impl<'a> Batch<'a> {
         self.bytes
     }
 
-    /// What follows the header, as it is stored: perhaps compressed.
+    /// The bytes after the header, as stored: possibly compressed.
     pub fn payload(&self) -> &'a [u8] {
         &self.bytes[HEADER_BYTES..]
     }
 
-    /// Whether the content is what the CRC was made of. Costs one pass (13 GB/s).
+    /// Whether the content matches the CRC. Costs one pass (13 GB/s).
     pub fn verify_crc(&self) -> bool {
         self.crc() == self.computed_crc()
     }
@@ -462,7 +462,7 @@ pub struct Batches<'a> {
 }
 
 impl<'a> Batches<'a> {
-    /// What was not taken yet.
+    /// The remaining bytes.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
@@ -489,11 +489,11 @@ impl<'a> Iterator for Batches<'a> {
 pub struct Stamp {
     /// Offset of its first record: the log end.
     pub base_offset: Offset,
-    /// The leader's term.
+    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Stamps offset and term in place. Both lie outside the CRC, which stays true.
+/// Stamps offset and leader epoch in place. Both are outside the CRC, which stays valid.
 ///
 /// `bytes` begin with a batch; only its first 16 bytes are touched.
 pub fn stamp(bytes: &mut [u8], stamp: Stamp) {

@@ -1,12 +1,12 @@
-//! Tiny facts of a log that must survive: where it starts, from where recovery has to scan, the
-//! leader epochs and the producers at that point. Written alternately to two files, each with a
-//! sequence number and a checksum, so that a torn write leaves the older one. Read with full
-//! validation (rkyv's bytecheck); a checkpoint is an accelerator, the segments are the truth. The
-//! exceptions are the [`Facts`], which no segment tells: what DeleteRecords removed stays removed,
-//! so its reply waits until both files have the new log start, and damage to one of them brings
-//! nothing back. They stand in front of the rest, in a form that is the same in every version, with
-//! a checksum of their own: a version that does not understand the rest scans the segments, and
-//! still knows where the log starts.
+//! The small durable state of a log: its start, the recovery point, and the leader epochs and
+//! producers at that point. It is written alternately to two files, each with a sequence number and
+//! a checksum, so that a torn write leaves the older one. It is read with full validation (rkyv's
+//! bytecheck). A checkpoint only speeds up recovery; the segments are the truth. The exceptions are
+//! the [`Facts`], which no segment holds. Records that DeleteRecords removed must stay removed, so
+//! its response waits until both files have the new log start, and damage to one file brings
+//! nothing back. The facts come first in the file, in the same form in every version, with their
+//! own checksum. A version that does not understand the rest scans the segments, and still knows
+//! where the log starts.
 
 use std::io;
 use std::path::Path;
@@ -23,8 +23,8 @@ pub use facts::Facts;
 
 /// "RBck": the first word of a slot.
 const MAGIC: u32 = 0x6b63_4252;
-/// Version of what stands behind the facts. 2 added `cut`, 3 `holes_below` and `cleaned`, 4 the
-/// facts, 5 transactions; 6 has lost what segments past the page cache needed.
+/// Version of the data after the facts. 2 added `cut`, 3 `holes_below` and `cleaned`, 4 the facts,
+/// 5 transactions; 6 dropped the fields for segments that bypassed the page cache.
 const VERSION: u32 = 6;
 /// The last version without facts.
 const BARE_VERSION: u32 = 3;
@@ -35,10 +35,10 @@ pub(crate) const SLOTS: [&str; 2] = ["checkpoint.a", "checkpoint.b"];
 /// Largest checkpoint that is read, in bytes: bounds memory against a damaged length.
 pub const CHECKPOINT_BYTES_MAX: u64 = 64 << 20;
 
-/// What is to be known of a log when it is opened.
+/// The state that a log needs when it is opened.
 #[derive(Debug, Clone, PartialEq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Checkpoint {
-    /// Rises with each one; the larger of two whole slots counts.
+    /// Rises with each checkpoint. If both slots are intact, the larger number wins.
     pub sequence: u64,
     /// Which partition this is: topic id and partition index.
     pub topic: [u8; 16],
@@ -50,18 +50,18 @@ pub struct Checkpoint {
     pub segment: u64,
     /// Position in it.
     pub position: u64,
-    /// Offset of the batch that stands there, or will.
+    /// Offset of the batch at that position, present or future.
     pub offset: u64,
     /// Largest timestamp of that segment's first batch, for rolling by time.
     pub first_timestamp: Option<i64>,
     /// Leader epochs as (epoch, start offset).
     pub epochs: Vec<(i32, u64)>,
-    /// What stands behind `offset` was about to be cut off: it may be gone without being gone for
-    /// good, so that recovery makes durable what it finds.
+    /// The log was about to be truncated at `offset`. The truncation may be visible but not
+    /// durable, so recovery syncs the state that it finds.
     pub cut: bool,
     /// Below this offset batches may leave out offsets: compaction removed them.
     pub holes_below: u64,
-    /// Below this offset there is one record of each key, and a key's deletion mark stands alone.
+    /// Below this offset each key has one record, and a tombstone is the only record of its key.
     pub cleaned: u64,
     /// Producers at `offset`.
     pub producers: ProducersSnapshot,
@@ -100,7 +100,7 @@ impl Checkpoint {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let file = env.open(&path, Open::Create).await?;
                 if let Err(error) = env.sync_dir(dir).await {
-                    // The next one must not take the name for durable.
+                    // The next checkpoint must not assume that the name is durable.
                     env.remove(&path).await?;
                     return Err(error);
                 }
@@ -141,7 +141,7 @@ impl Checkpoint {
         Ok(slots)
     }
 
-    /// Of the whole checkpoints that speak of nothing behind `offset`, the one that speaks of most.
+    /// The furthest intact checkpoint that covers nothing after `offset`.
     pub async fn read_up_to<E: Env>(
         env: &E,
         dir: &Path,
@@ -161,8 +161,7 @@ impl Checkpoint {
     }
 }
 
-/// What the head of a slot of this version says of the bytes that stand in `behind`: as many as
-/// there are, if their checksum is right.
+/// The part of `behind` that the head of a slot of this version describes, if its checksum matches.
 fn body<'b>(slot: &[u8], version: u32, behind: &'b [u8]) -> Option<&'b [u8]> {
     let word = |at: usize| {
         let bytes = slot.get(at..at + 4)?;
@@ -194,7 +193,7 @@ async fn read_slot<E: Env>(
     let len = file.len().await?.min(CHECKPOINT_BYTES_MAX);
     let bytes = file.read_at(0, len as usize).await?;
     let whole = Checkpoint::decode(&bytes);
-    // Of this version and not whole: it is torn, and what it was to say has not happened.
+    // A slot of this version that does not decode is torn: its checkpoint never took effect.
     let torn = whole.is_none() && bytes.get(4..8) == Some(&VERSION.to_le_bytes());
     let facts = Facts::decode(&bytes).filter(|_| !torn);
     if facts.as_ref().is_some_and(|facts| !facts.is_of(identity)) {
@@ -206,12 +205,12 @@ async fn read_slot<E: Env>(
     Ok(Some(Slot { file, facts, whole }))
 }
 
-/// What the two files of a log hold.
+/// The content of a log's two checkpoint files.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Slots {
     /// The checkpoint that counts.
     pub newest: Option<Checkpoint>,
-    /// The newest facts. They count where there is no whole checkpoint.
+    /// The newest facts. They apply if no checkpoint is intact.
     pub facts: Option<Facts>,
     /// A slot holds no whole checkpoint: perhaps its name is not durable either.
     pub suspect: bool,

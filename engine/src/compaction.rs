@@ -1,4 +1,4 @@
-//! Compaction: of each key, the newest record stays (`cleanup.policy=compact`).
+//! Compaction keeps the newest record of each key (`cleanup.policy=compact`).
 //!
 //! ```text
 //!  start        first dirty          known to        first uncleanable      end
@@ -7,26 +7,26 @@
 //!    │ of each key   │ these keys       │ round: map is full │ the watermark │
 //!    └──── these segments are written anew ────┘             │ or too young  │
 //! ```
-//! What is decided here is pure: [`plan`] says which segments, [`map`] remembers where the newest
-//! record of each key stands, [`filter`] judges batch by batch. [`crate::log`] carries it out.
+//! The decisions here are pure: [`plan`] picks the segments, [`map`] remembers the offset of each
+//! key's newest record, [`filter`] decides batch by batch. [`crate::log`] carries them out.
 //!
-//! A round reads the dirty part once, to fill the map, then writes all segments up to where the map
-//! knows every key, oldest first. Only what has a newer record *below that place* goes, so that a
-//! map that is too small costs a second round and never a record.
+//! A round reads the dirty part once, to fill the map. It then rewrites all segments, oldest first,
+//! up to the offset to which the map knows every key. A record is removed only if it has a newer
+//! one *below that offset*, so a map that is too small costs a second round and never a record.
 //!
-//! **Deletion marks** (records without a value) go last. The first round that comes across one has
-//! removed what was older; it writes `delete.retention.ms` from now into the batch as its delete
-//! horizon (KIP-534). A round after that time removes the mark. A reader that takes less time than
-//! that from the log start to the end sees either a key's mark or none of its records.
+//! **Tombstones** (records without a value) are removed last. The first round that finds one has
+//! removed the key's older records. It writes now plus `delete.retention.ms` into the batch as its
+//! delete horizon (KIP-534). A round after that time removes the tombstone. A consumer that reads
+//! the whole log in less time than that sees either a key's tombstone or none of its records.
 //!
-//! **Offsets** are kept; there are holes between batches and inside of them. The last batch of
-//! every segment stays, empty if need be, so that each segment still ends where the next one
-//! begins: a missing file is told from a hole. The last batch of each producer stays likewise
-//! ([`filter::LastWritten`]), because its sequence has to be known when producers are read back.
+//! **Offsets** are kept, so there are holes between and inside batches. The last batch of every
+//! segment stays, empty if need be, so that each segment still ends where the next one begins. That
+//! distinguishes a missing file from a hole. The last batch of each producer also stays
+//! ([`filter::LastWritten`]), because rebuilding the producer state needs its sequence.
 //!
-//! **Transactions** are compacted when they are decided: nothing at or above the last stable offset
-//! is touched. Records of aborted ones push out no others, and go at once. A marker stays until
-//! nothing of its transaction is left and a horizon has passed.
+//! **Transactions** are compacted once they are decided: nothing at or above the last stable offset
+//! is touched. Aborted records replace no others, and are removed at once. A marker stays until no
+//! record of its transaction is left and a horizon has passed.
 //!
 //! Source: Kafka's `Cleaner`, `LogCleanerManager` and `SkimpyOffsetMap`; KIP-58, KIP-354, KIP-534.
 

@@ -1,13 +1,13 @@
-//! Settings of logs: what a topic may set, in Kafka's names, and what the engine bounds itself by.
+//! Settings of logs: topic settings, under Kafka's names, and the engine's own limits.
 //!
 //! One table, [`SETTINGS`], holds every topic setting that Kafka 4.3 has: name, the broker
 //! properties that give its default, type, default, valid values and one sentence. The same table
 //! parses values, reads them back and answers DescribeConfigs. A topic's own values are
 //! [`LogOverrides`]; [`effective`] makes a typed [`LogConfig`] of them, once, when they change.
 //!
-//! A setting of Kafka's that is not built takes only the value that describes what happens anyway,
-//! usually Kafka's default: whoever copies a topic's settings from Kafka is not refused for
-//! nothing, and whoever asks for what is not there is told so.
+//! A Kafka setting that is not implemented accepts only the value that describes the actual
+//! behaviour, usually Kafka's default. So settings copied from a Kafka topic are not refused
+//! needlessly, and a request for a missing feature gets an error.
 //!
 //! Source: Kafka's `LogConfig`, `TopicConfig` and `ServerTopicConfigSynonyms` (KIP-1030 bounds).
 
@@ -18,10 +18,10 @@ use crate::ids::{BrokerId, Offset, PartitionIndex};
 use crate::producers::ProducerLimits;
 use crate::time::Timestamp;
 
-/// What bounds the engine of one shard, whatever its topics are set to.
+/// The limits of one shard's engine, independent of topic settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EngineLimits {
-    /// Largest batch after decompression, in bytes: what checking a small batch may cost.
+    /// Largest batch after decompression, in bytes. Bounds the cost of checking a small batch.
     pub decompressed_bytes_max: u64,
     /// Idempotent producers that one partition remembers.
     pub producers_max: usize,
@@ -29,14 +29,13 @@ pub struct EngineLimits {
     pub producer_expiration_ms: u64,
     /// Time between two checkpoints of a log that changed, in ms: bounds what recovery scans.
     pub checkpoint_ms: u64,
-    /// Time between two looks for segments that retention may delete, in ms
+    /// Interval between checks for segments that retention may delete, in ms
     /// (`log.retention.check.interval.ms`).
     pub retention_check_ms: u64,
-    /// Memory for maps of keys while logs are compacted, in bytes, for all shards together; one log
-    /// of a shard is, at a time (`log.cleaner.dedupe.buffer.size`).
+    /// Memory for compaction's key maps, in bytes, for all shards together. A shard compacts one
+    /// log at a time (`log.cleaner.dedupe.buffer.size`).
     pub dedupe_bytes: usize,
-    /// Time between two looks for logs that are worth compacting, in ms
-    /// (`log.cleaner.backoff.ms`).
+    /// Interval between checks for logs worth compacting, in ms (`log.cleaner.backoff.ms`).
     pub compaction_check_ms: u64,
 }
 
@@ -63,9 +62,9 @@ pub struct LogConfig {
     pub segment_ms: u64,
     /// How much earlier a segment may be closed, in ms: [`LogConfig::segment_ms_of`].
     pub segment_jitter_ms: u64,
-    /// Segments whose newest record is older than this many ms go; `None`: none does.
+    /// Segments whose newest record is older than this many ms are deleted; `None`: no limit.
     pub retention_ms: Option<u64>,
-    /// The oldest segments go while the log is larger than this many bytes; `None`: none does.
+    /// The oldest segments are deleted while the log exceeds this many bytes; `None`: no limit.
     pub retention_bytes: Option<u64>,
     /// Records that may be unsynced before a sync is forced; 1: synced before acks=all replies.
     pub flush_messages: u64,
@@ -85,13 +84,13 @@ pub struct LogConfig {
     pub timestamp_after_max_ms: u64,
     /// In-sync replicas that acks=all needs.
     pub min_insync_replicas: u32,
-    /// Of each key only the newest record stays (`cleanup.policy` has `compact`).
+    /// Only the newest record of each key is kept (`cleanup.policy` has `compact`).
     pub compacts: bool,
-    /// Old segments go by age and size (`cleanup.policy` has `delete`).
+    /// Old segments are deleted by age and size (`cleanup.policy` has `delete`).
     pub deletes: bool,
-    /// How long deletion marks stay after what they delete is gone, in ms.
+    /// How long a tombstone stays after the records that it deletes are gone, in ms.
     pub delete_retention_ms: u64,
-    /// How old a record is at the least when it is compacted away, in ms.
+    /// Minimum age of a record before compaction may remove it, in ms.
     pub min_compaction_lag_ms: u64,
     /// How old a dirty record may get before compaction is due; `None`: without a limit.
     pub max_compaction_lag_ms: Option<u64>,
@@ -105,8 +104,8 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    /// How old a segment's first record gets before the next one is begun, in ms: so that it can
-    /// be compacted in time (KIP-354).
+    /// Age of a segment's first record at which the log rolls, in ms: early enough to compact the
+    /// segment in time (KIP-354).
     pub fn segment_ms_max(&self) -> u64 {
         match self.max_compaction_lag_ms.filter(|_| self.compacts) {
             Some(lag) => self.segment_ms.min(lag),
@@ -114,8 +113,8 @@ impl LogConfig {
         }
     }
 
-    /// The same for the segment whose first record has the time `first` and the offset `base`: less
-    /// by a part of the jitter that is its own.
+    /// The same for the segment whose first record has the time `first` and the offset `base`,
+    /// minus that segment's share of the jitter.
     pub fn segment_ms_of(&self, base: Offset, first: Timestamp) -> u64 {
         let most = self.segment_ms_max();
         let jitter = self.segment_jitter_ms.min(most);
@@ -126,13 +125,13 @@ impl LogConfig {
         most - (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16) % jitter
     }
 
-    /// What bounds the producers that a partition remembers.
+    /// The limits on the producers that a partition remembers.
     pub fn producer_limits(&self) -> ProducerLimits {
         let expiration_ms = self.producer_expiration_ms;
         ProducerLimits { producers_max: self.producers_max, expiration_ms }
     }
 
-    /// What a client's batch must keep to in this log at the wall time `now`.
+    /// The rules for a client's batch in this log at the wall time `now`.
     pub fn rules(&self, limits: &EngineLimits, now: Timestamp) -> Rules {
         Rules {
             depth: Depth::Records,
@@ -191,9 +190,9 @@ pub enum Valid {
     /// These texts; their numbers are their positions.
     Only(&'static [&'static str]),
     /// Replicas as `PARTITION:BROKER`, separated by commas, or `*` for all. They have no number:
-    /// whoever needs them reads the text ([`replicas`]).
+    /// callers parse the text ([`replicas`]).
     Replicas,
-    /// Not built: only this text, which says what happens anyway.
+    /// Not implemented: only this text, which describes the actual behaviour.
     Fixed(&'static [&'static str; 1]),
 }
 
@@ -202,7 +201,7 @@ pub enum Valid {
 pub struct Synonym {
     /// Name of the property.
     pub name: &'static str,
-    /// What its value is multiplied by.
+    /// The factor applied to its value.
     pub unit: i64,
 }
 
@@ -215,7 +214,7 @@ pub struct Setting {
     pub kind: Kind,
     /// Its value where neither topic nor broker sets it.
     pub default: &'static str,
-    /// What it takes.
+    /// The values that it accepts.
     pub valid: Valid,
     /// Broker properties that give its default; the first that is set counts.
     pub synonyms: &'static [Synonym],
@@ -235,7 +234,7 @@ pub enum ConfigError {
     NotANumber {
         /// The setting, or the broker property.
         name: String,
-        /// What was given.
+        /// The given value.
         value: String,
     },
     /// The value is not one that the setting takes.
@@ -243,9 +242,9 @@ pub enum ConfigError {
     Invalid {
         /// The setting, or the broker property.
         name: String,
-        /// What was given.
+        /// The given value.
         value: String,
-        /// What it takes.
+        /// The accepted values.
         valid: Valid,
     },
     /// Kafka would take the value, this broker cannot do it yet.
@@ -253,9 +252,9 @@ pub enum ConfigError {
     NotBuilt {
         /// The setting, or the broker property.
         name: String,
-        /// What was given.
+        /// The given value.
         value: String,
-        /// What can be set.
+        /// The only supported value.
         only: &'static str,
     },
 }
@@ -281,7 +280,7 @@ impl fmt::Display for Valid {
 }
 
 impl Setting {
-    /// What it is for, in one or two sentences.
+    /// The purpose of the setting, in one or two sentences.
     pub fn documentation(&self) -> &'static str {
         self.doc.trim()
     }
@@ -365,8 +364,7 @@ impl NamedReplicas {
     }
 }
 
-/// The replicas that the text of such a setting names ([`Valid::Replicas`]); `None`: it is no such
-/// text.
+/// Parses the text of such a setting ([`Valid::Replicas`]); `None` if it is malformed.
 pub fn replicas(text: &str) -> Option<NamedReplicas> {
     if text.trim() == "*" {
         return Some(NamedReplicas::All);
@@ -391,7 +389,7 @@ pub fn setting_of_broker(property: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(gives)
 }
 
-/// What setting `name` of a topic to `text` means, if it may be.
+/// Parses and validates `text` as the value of the topic setting `name`.
 pub fn parse(name: &str, text: &str) -> Result<Change, ConfigError> {
     let setting = setting(name).ok_or_else(|| ConfigError::Unknown(name.to_owned()))?;
     Ok(Change { setting, value: setting.parse(text, name, 1)? })
@@ -457,7 +455,7 @@ impl LogOverrides {
 }
 
 /// The settings of a log: the topic's own, else the broker's, else Kafka's (or ours: see the
-/// table); and what the engine allows each.
+/// table), plus the engine's limits per log.
 pub fn effective(topic: &LogOverrides, broker: &LogOverrides, limits: &EngineLimits) -> LogConfig {
     let number = |name: &str| {
         let setting = setting(name).expect("a line of the table");

@@ -2,9 +2,9 @@
 //! [`epoll`] and [`uring`] implement them for a real machine, [`sim`] deterministically on a seed; all
 //! are always compiled, and one contract suite (`tests/contract.rs`) runs against each.
 //!
-//! There are two kinds of files. A [`File`] is for what must reach the device soon: whole blocks go
-//! past the page cache, and a write can be durable by itself. A [`Paged`] file is for what must only
-//! survive the process for now: bytes are in the page cache when the call returns.
+//! There are two kinds of files. A [`File`] is for data that must reach the device soon: whole
+//! blocks bypass the page cache, and a write can be durable by itself. A [`Paged`] file is for data
+//! that must only survive the process for now: bytes are in the page cache when the call returns.
 //!
 //! Static dispatch, `impl Future` in traits, futures are `!Send`. One type parameter, on shells
 //! only (`Log<E>`, `Partition<E>`, `Shard<E>`); cores have none.
@@ -47,7 +47,7 @@ pub trait Block: Deref<Target = [u8]> + 'static {
     fn trim(&mut self, len: usize);
 }
 
-/// What a write must have survived before it counts as complete.
+/// How durable a write must be before it counts as complete.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Persist {
     /// The device has taken it (survives the process, not the power).
@@ -101,13 +101,13 @@ pub trait Paged: 'static {
     fn put(&self, bytes: &[u8], pos: u64) -> io::Result<()> {
         self.put_gathered(&mut [IoSlice::new(bytes)], pos)
     }
-    /// The same for bytes that lie in several places. Uses `parts` up.
+    /// The same for bytes in several buffers. Consumes `parts`.
     fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()>;
-    /// Begins to write the bytes that were put to the device, in whole steps of so many (not 0), so that the
-    /// next [`Paged::sync`] finds little.
+    /// Starts writing the bytes that were put to the device, in whole steps of this size (not 0),
+    /// so that the next [`Paged::sync`] has little to do.
     fn begin_write_back(&self, _step_bytes: u64) {}
-    /// Reads `len` bytes at `pos`; shorter only at the end of the file. What is in the page cache is
-    /// there at the first poll.
+    /// Reads `len` bytes at `pos`; shorter only at the end of the file. Cached bytes are ready at
+    /// the first poll.
     fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>>;
     /// The bytes at `range` (not empty, inside the file), for a socket to take unless `gone` is set by then.
     /// `None` unless the page cache is known to have them all.
@@ -126,15 +126,15 @@ pub trait Paged: 'static {
 pub enum Queue {
     /// Connections and everything a client waits for.
     Request,
-    /// Followers and fetchers, and what a node says to the quorum: clients must not make that late.
+    /// Followers, fetchers, and a node's messages to the quorum. Clients must not delay these.
     Replication,
     /// Writes and syncs of the tails.
     Storage,
-    /// Retention, checkpoints, recovery of logs that nobody waits for.
+    /// Retention, checkpoints, recovery of logs that no request waits for.
     Background,
 }
 
-/// How [`Env::open`] finds or makes its file.
+/// How [`Env::open`] finds or creates its file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Open {
     /// It exists; reading only.
@@ -159,9 +159,9 @@ pub struct Entry {
 /// How large a volume is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Space {
-    /// All of it, in bytes.
+    /// Total size, in bytes.
     pub total_bytes: u64,
-    /// What this process may still write, in bytes.
+    /// Bytes that this process may still write.
     pub usable_bytes: u64,
 }
 
@@ -169,21 +169,21 @@ pub struct Space {
 ///
 /// Directory changes survive power loss only after [`Env::sync_dir`] of the parent.
 pub trait Env: Clone + 'static {
-    /// Its open files past the page cache.
+    /// An open file that bypasses the page cache.
     type File: File;
-    /// Its open files in the page cache.
+    /// An open file in the page cache.
     type Paged: Paged;
 
     /// The monotonic clock.
     fn now(&self) -> Instant;
     /// The wall clock of this machine, in Kafka's milliseconds. May jump, and may be wrong.
     fn own_wall(&self) -> Timestamp;
-    /// Whose clock it goes by; [`Clock::Own`] at first.
+    /// The clock that this shard uses; [`Clock::Own`] at first.
     fn clock(&self) -> Clock;
-    /// Goes by this clock from now on.
+    /// Uses this clock from now on.
     fn set_clock(&self, clock: Clock);
-    /// What time it is, in Kafka's milliseconds: this machine's clock, unless it is far from those
-    /// of the cluster. Data is stamped by this one.
+    /// The current time, in Kafka's milliseconds: this machine's clock, unless it is far from the
+    /// cluster's clocks. Data is stamped with this time.
     fn wall(&self) -> Timestamp {
         let own = self.own_wall();
         match self.clock() {
@@ -191,8 +191,8 @@ pub trait Env: Clone + 'static {
             Clock::Own | Clock::Unsure => own,
         }
     }
-    /// The time by which data gets too old: [`Env::wall`]; [`Timestamp::NONE`], by which nothing does,
-    /// as long as nobody knows what time it is.
+    /// The time by which data expires: [`Env::wall`]. While the time is unknown it is
+    /// [`Timestamp::NONE`], so that nothing expires.
     fn wall_for_ages(&self) -> Timestamp {
         match self.clock() {
             Clock::Unsure => Timestamp::NONE,
@@ -207,9 +207,9 @@ pub trait Env: Clone + 'static {
     /// (500 µs) since the last one; otherwise returns at once. Every loop that can stay ready
     /// calls it. Why it is needed: see [`uring`].
     fn turn(&self) -> impl Future<Output = ()>;
-    /// Does work on a blocking thread of the shard that would hold everybody else there for longer
-    /// than a turn. Those threads wait for devices, too: see [`crate::log::Shared::aside`]. What is
-    /// begun ends there, also if nobody waits for it any more.
+    /// Runs work that would stall the shard for more than a turn on one of its blocking threads.
+    /// Those threads also wait for devices: see [`crate::log::Shared::aside`]. Started work runs to
+    /// its end, even if the caller stops waiting.
     fn apart<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -222,10 +222,10 @@ pub trait Env: Clone + 'static {
 
     /// Opens a file.
     fn open(&self, path: &Path, how: Open) -> impl Future<Output = io::Result<Self::File>>;
-    /// Opens a file in the page cache, at once. The same file may be written past the cache only while
-    /// nobody has it open here.
+    /// Opens a file in the page cache, at once. Writes to the same file may bypass the cache only
+    /// while it is not open here.
     fn open_paged(&self, path: &Path, how: Open) -> io::Result<Self::Paged>;
-    /// Makes a directory and its missing parents; it may exist already.
+    /// Creates a directory and its missing parents; it may exist already.
     fn create_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Entries of a directory, sorted by name.
     fn list(&self, path: &Path) -> impl Future<Output = io::Result<Vec<Entry>>>;

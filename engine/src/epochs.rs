@@ -1,33 +1,33 @@
 //! Which leader wrote which part of a log: leader epoch → offset where it began.
 //!
-//! Truncation by epoch instead of by high watermark is what keeps logs of replicas equal (KIP-101,
-//! KIP-279); consumers detect lost records with it too (KIP-320). Only terms that wrote something
-//! have an entry. Pure; the log stores the entries in its checkpoint and can rebuild them from its
-//! batches. Source: Kafka's `LeaderEpochFileCache`.
+//! Truncation by epoch instead of by high watermark keeps the replicas' logs equal (KIP-101,
+//! KIP-279); consumers also detect lost records with it (KIP-320). Only epochs with records have an
+//! entry. Pure; the log stores the entries in its checkpoint and can rebuild them from its batches.
+//! Source: Kafka's `LeaderEpochFileCache`.
 
 use crate::ids::{LeaderEpoch, Offset};
 
-/// Most epochs that one log remembers. They go with the records that retention removes, so that
-/// only elections count of which records are still there: 30 years of one per hour. At the limit
+/// Most epochs that one log remembers: 30 years of one election per hour. Retention removes epochs
+/// with their records, so only epochs that still have records count. At the limit
 /// [`Epochs::assign`] refuses, because forgetting one would hide a divergence.
 pub const EPOCHS_MAX: usize = 1 << 18;
 
 /// One leader's part of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochStart {
-    /// The leader's term.
+    /// The leader's epoch.
     pub epoch: LeaderEpoch,
-    /// Offset of the first record of that term, or the log start where that lies later.
+    /// Offset of the epoch's first record, or the log start if that is later.
     pub start: Offset,
 }
 
-/// Where a term ended, as far as this log knows.
+/// Where a leader epoch ended, as far as this log knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest term in this log that is not above the one asked for; the one asked for when
-    /// all of the log is newer.
+    /// The largest epoch in this log that is not above the requested one; the requested one if the
+    /// whole log is newer.
     pub epoch: LeaderEpoch,
-    /// Exclusive end of that term here.
+    /// Exclusive end of that epoch in this log.
     pub end: Offset,
 }
 
@@ -43,9 +43,9 @@ pub struct Epochs {
 }
 
 impl Epochs {
-    /// From entries that were stored, in any order; those that are not monotonic give way to the
-    /// later ones, as in [`Epochs::assign`]. Negative epochs are left out: batches of followers
-    /// that came without a term have them, and they mean "none".
+    /// From stored entries, in any order. Entries that are not monotonic give way to the later
+    /// ones, as in [`Epochs::assign`]. Negative epochs mean "none" and are left out: they come from
+    /// replicated batches without a leader epoch.
     pub fn from_entries(entries: &[EpochStart]) -> Result<Epochs, TooManyEpochs> {
         let mut epochs = Epochs::default();
         for entry in entries {
@@ -54,17 +54,17 @@ impl Epochs {
         Ok(epochs)
     }
 
-    /// All of them, oldest first; what a checkpoint stores.
+    /// All entries, oldest first, as a checkpoint stores them.
     pub fn entries(&self) -> &[EpochStart] {
         &self.entries
     }
 
-    /// The term that wrote last.
+    /// The epoch of the last records.
     pub fn latest(&self) -> Option<EpochStart> {
         self.entries.last().copied()
     }
 
-    /// The term that wrote what is now the beginning.
+    /// The epoch at the current log start.
     pub fn earliest(&self) -> Option<EpochStart> {
         self.entries.first().copied()
     }
@@ -72,8 +72,8 @@ impl Epochs {
     /// Notes that records of `epoch` begin at `start`, before they are appended. Says whether this
     /// changed anything, so that the checkpoint is written.
     ///
-    /// Entries that contradict it (a later start, a term as high) are replaced: the log is the
-    /// truth, and entries without records are all that can contradict it there.
+    /// Conflicting entries (a later start, an epoch at least as high) are replaced. The log is the
+    /// truth, and only entries without records can conflict with it.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> Result<bool, TooManyEpochs> {
         if epoch.0 < 0 {
             return Ok(false);
@@ -98,8 +98,8 @@ impl Epochs {
     }
 
     /// Answers OffsetForLeaderEpoch: where `requested` ended in this log, whose end is `log_end`.
-    /// `None` is Kafka's undefined epoch and offset (-1, -1): the term is unknown and above all
-    /// that are known, or negative.
+    /// `None` is Kafka's undefined epoch and offset (-1, -1): the epoch is above all known ones, or
+    /// negative.
     pub fn end_of(&self, requested: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         if requested.0 < 0 {
             return None;
@@ -120,13 +120,14 @@ impl Epochs {
         Some(EpochEnd { epoch, end: self.entries[above].start })
     }
 
-    /// The term that wrote the record at `offset`; the latest one for offsets not yet written.
+    /// The epoch of the record at `offset`; the latest one for offsets not yet written.
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let above = self.entries.partition_point(|entry| entry.start <= offset);
         above.checked_sub(1).map(|floor| self.entries[floor].epoch)
     }
 
-    /// The log now ends at `end`: forgets terms that began there or later. Says whether any did.
+    /// The log now ends at `end`: forgets epochs that began there or later. Returns whether any
+    /// did.
     pub fn truncate_to(&mut self, end: Offset) -> bool {
         let kept = self.entries.partition_point(|entry| entry.start < end);
         let changed = kept < self.entries.len();
@@ -134,7 +135,7 @@ impl Epochs {
         changed
     }
 
-    /// The log now starts at `start`: forgets terms that ended there or before. Says whether
+    /// The log now starts at `start`: forgets epochs that ended there or before. Returns whether
     /// anything changed.
     pub fn delete_before(&mut self, start: Offset) -> bool {
         let above = self.entries.partition_point(|entry| entry.start <= start);
@@ -218,7 +219,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against a log that simply remembers the term of each record.
+        /// Compares with a log that simply remembers the epoch of each record.
         #[test]
         fn agrees_with_a_log_that_remembers_each_record(
             steps in prop::collection::vec(step(), 0..40)
@@ -255,8 +256,8 @@ mod tests {
                     prop_assert!(log[start as usize..].iter().all(|&epoch| epoch < asked));
                     continue;
                 };
-                // All that lies before the answer is of the term asked for or older, all after
-                // it is newer, as far as there are records.
+                // Records before the returned offset have the requested epoch or an older one.
+                // Records after it are newer.
                 let split = found.end.value();
                 let (below, above) = (start..split.max(start), split.max(start)..end);
                 prop_assert!(below.into_iter().all(|at| log[at as usize] <= asked));

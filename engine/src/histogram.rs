@@ -22,7 +22,7 @@ impl Default for Histogram {
     }
 }
 
-/// What was counted until a moment, of one histogram or of several together.
+/// A snapshot of one histogram, or the sum of several.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counted {
     /// How often, by bucket.
@@ -70,7 +70,7 @@ impl Histogram {
         raise(&self.sum_micros, micros);
     }
 
-    /// Adds what was counted so far.
+    /// Adds the counts so far.
     pub fn add_to(&self, all: &mut Counted) {
         for (sum, count) in all.counts.iter_mut().zip(&self.counts) {
             *sum += count.load(Ordering::Relaxed);
@@ -80,7 +80,7 @@ impl Histogram {
 }
 
 impl Counted {
-    /// How often in all.
+    /// The total count.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }

@@ -21,7 +21,7 @@ impl Offset {
         Offset(value)
     }
 
-    /// What the wire carries, or `None` for a negative number (Kafka's sentinels -1 … -6).
+    /// Converts the wire value; `None` for a negative number (Kafka's sentinels -1 … -6).
     pub const fn from_wire(value: i64) -> Option<Offset> {
         if value < 0 { None } else { Some(Offset(value as u64)) }
     }
@@ -48,7 +48,7 @@ impl Offset {
     }
 }
 
-/// Leadership term of a partition; monotonic. Stamped into every batch.
+/// Leader epoch of a partition; monotonic. Stamped into every batch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LeaderEpoch(pub i32);
 

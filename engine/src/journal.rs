@@ -1,5 +1,5 @@
-//! The journal makes appended batches survive power loss before their segments do: one file for all logs of
-//! a shard, into which everything that waits goes with one device write.
+//! The journal makes appended batches survive power loss before their segments do. It is one file
+//! for all logs of a shard, and all waiting batches go into it with one device write.
 //!
 //! ```text
 //!  put ──► filling ──► one write at a time (O_DSYNC), part after part ──► the logs are told
@@ -10,10 +10,9 @@
 //! its cost does not grow with their number. The segments have the same bytes in the page cache. They
 //! are flushed later and many at a time.
 //!
-//! After a crash [`recover`] puts into the segments what they lack, before any log is opened. It
-//! repeats what happened in its order, so that whatever changes a log in another way (truncation,
-//! compaction, a new log in an old place) first has the journal forget what it knows of it
-//! (`Journal::forget`).
+//! After a crash [`recover`] puts the missing bytes into the segments, before any log is opened. It
+//! replays events in order. So any other change of a log (truncation, compaction, a new log in an
+//! old place) first makes the journal forget that log's entries (`Journal::forget`).
 //!
 //! Source: the journal of Apache BookKeeper, and the write-ahead logs of databases.
 
@@ -42,16 +41,16 @@ use frame::{Entry, HEAD_BYTES, Head, Header, PARTS, begin_entry, entry_bytes};
 
 pub use recovery::{Replayed, recover};
 
-/// Directory of the journals, in the data directory. Each is called by the number of its shard.
+/// Directory of the journals, in the data directory. Each is named after its shard's number.
 pub const DIR: &str = "journal";
 
 /// Memory of a frame that begins while another one is written, in bytes.
 const FILLING_BYTES_MIN: usize = 32 << 10;
 /// Largest frame, in bytes.
 const FRAME_BYTES_MAX: u64 = 1 << 20;
-/// A frame of so many bytes waits for no more.
+/// A frame of this many bytes stops lingering.
 const LINGER_BYTES_MAX: usize = 128 << 10;
-/// The segments of so many logs are flushed one by one; of more, with the whole volume.
+/// Up to this many logs are flushed one by one. With more, the whole volume is flushed.
 const FLUSHED_APART_MAX: usize = 16;
 
 /// Numbers that bound a journal.
@@ -60,14 +59,14 @@ pub struct Limits {
     /// Bytes of each of its three parts; a multiple of [`BLOCK_ALIGN`]. A start after a crash reads at
     /// most all three.
     pub part_bytes: u64,
-    /// Batches of more bytes do not go through it: their segment is flushed instead.
+    /// Larger batches bypass the journal: their segment is flushed instead.
     pub batch_bytes_max: usize,
     /// Bytes that may wait for the device before connections are left unread ([`Journal::room`]).
     pub waiting_bytes_max: usize,
-    /// How long batches wait for others to share their write, at most, where nobody waits for them. A
-    /// device write costs as much processor time as the request that brought the batch.
+    /// Longest time that batches wait for others to share their write, if no request waits for
+    /// them. A device write costs as much processor time as the request that brought the batch.
     pub linger: Duration,
-    /// A bug, for the test of the crash test; `None` everywhere else.
+    /// A mutant, to test the crash test; `None` everywhere else.
     pub mutant: Option<Mutant>,
 }
 
@@ -102,12 +101,12 @@ struct Inner<E: Env> {
     state: RefCell<State<E>>,
     /// Serial of the newest frame that has something to write.
     wanted: Watch,
-    /// Serial of the newest frame that somebody waits for.
+    /// Serial of the newest frame that a caller waits for.
     hurried: Watch,
     /// Serial of the newest frame that is durable; closed when there will be no more.
     durable: Watch,
     waiting: Cell<usize>,
-    /// Rises when less is waiting.
+    /// Rises when the waiting bytes decrease.
     drained: Watch,
     /// How long its device writes take.
     writes: Arc<Histogram>,
@@ -122,7 +121,7 @@ struct State<E: Env> {
     /// Number of the next frame on the device.
     number: u64,
     parts: [Part<E>; PARTS],
-    /// Which is written to, and where in it.
+    /// The part being written, and the position in it.
     part: usize,
     at: u64,
     /// Bytes of the last frame: under load the next one will be like it.
@@ -134,13 +133,13 @@ struct Filling<E: Env> {
     serial: u64,
     block: BlockOf<E>,
     used: usize,
-    /// What is durable with it.
+    /// The log positions that become durable with this frame.
     marks: Vec<(Rc<Place<E>>, Mark)>,
     /// Logs that are only named in it.
     named: Vec<Rc<str>>,
 }
 
-/// What is left of a frame while its block is written.
+/// The rest of a frame while its block is being written.
 struct Sent<E: Env> {
     serial: u64,
     used: usize,
@@ -168,7 +167,7 @@ struct Part<E: Env> {
     first: u64,
     /// The logs that are named in it; `None` for one whose segments have everything.
     logs: BTreeMap<Rc<str>, Option<Weak<log::Inner<E>>>>,
-    /// 1 when everything in it is in the segments for good. Closed when that will never be.
+    /// 1 when all of the part's batches are durable in the segments. Closed if they never will be.
     settled: Watch,
 }
 
@@ -190,8 +189,8 @@ pub(crate) struct At {
 }
 
 impl<E: Env> Journal<E> {
-    /// Opens, or makes, the journal of shard `index` in a data directory from which [`recover`] has
-    /// taken what there was. [`io::ErrorKind::StorageFull`] where there is no room for it.
+    /// Opens or creates the journal of shard `index` in a data directory on which [`recover`] has
+    /// run. Returns [`io::ErrorKind::StorageFull`] if there is no room for it.
     pub async fn open(
         env: &E,
         data: &Path,
@@ -233,8 +232,8 @@ impl<E: Env> Journal<E> {
         Ok(Journal(journal))
     }
 
-    /// Waits until not too much is waiting for the device. Connections call it before they read the
-    /// next request: exhaustion stops reading the socket, there is no other back-pressure.
+    /// Waits until the bytes queued for the device are within the limit. Connections call it before
+    /// they read the next request. Not reading the socket is the only back-pressure.
     pub async fn room(&self) {
         while self.0.waiting.get() > self.0.limits.waiting_bytes_max {
             let drained = self.0.drained.value();
@@ -254,7 +253,7 @@ impl<E: Env> Journal<E> {
         self.0.waiting.get()
     }
 
-    /// Ends it in good order, after all logs: the next start has nothing to do.
+    /// Closes the journal cleanly, after all logs: the next start has nothing to replay.
     pub async fn close(&self) -> io::Result<()> {
         let journal = &self.0;
         for part in 0..PARTS {
@@ -274,25 +273,25 @@ impl<E: Env> Journal<E> {
         done.map_err(|_| io::Error::other("the journal has failed"))
     }
 
-    /// Somebody waits for what was put until now.
+    /// Signals that a caller waits for the batches put so far.
     pub(crate) fn hurry(&self) {
         let serial = self.0.state.borrow().serial;
         self.0.hurried.raise(serial);
     }
 
-    /// Its name for the log in `dir`, if that is in the data directory.
+    /// The journal's name for the log in `dir`, if that is in the data directory.
     pub(crate) fn name_of(&self, dir: &Path) -> Option<Rc<str>> {
         Some(dir.strip_prefix(&self.0.data).ok()?.to_str()?.into())
     }
 
-    /// Whether batches of so many bytes go through it.
+    /// Whether batches of this size go through the journal.
     pub(crate) fn takes(&self, name: &str, len: usize) -> bool {
         let room = FRAME_BYTES_MAX.min(self.0.limits.part_bytes) as usize;
         len <= self.0.limits.batch_bytes_max && HEAD_BYTES + entry_bytes(name, len) <= room
     }
 
-    /// Takes `len` bytes of batches, in `parts`, which their segment has already. The log is told with the
-    /// mark when they are durable.
+    /// Queues `len` bytes of batches, in `parts`, that are already in their segment. Reports the
+    /// mark to the log when they are durable.
     pub(crate) fn put<'b>(
         &self,
         place: &Rc<Place<E>>,
@@ -326,8 +325,8 @@ impl<E: Env> Journal<E> {
         journal.wanted.raise(serial);
     }
 
-    /// What it knows of a log counts no more, as far as it ends at or below `below`. Durable when this
-    /// returns. Everything there must be in the segments for good.
+    /// Invalidates a log's entries that end at or below `below`. Durable when this returns. Their
+    /// batches must already be durable in the segments.
     pub(crate) async fn forget(&self, name: &Rc<str>, below: Offset) -> io::Result<()> {
         let journal = &self.0;
         if !journal.knows(name) || journal.limits.mutant == Some(Mutant::ForgetNothing) {
@@ -369,7 +368,7 @@ impl<E: Env> Inner<E> {
             state.sealed.extend(state.filling.take());
             self.hurried.raise(state.serial);
             state.serial += 1;
-            // What comes while a frame is written shares the next one.
+            // Batches that arrive during a write share the next frame.
             let likely =
                 (state.last_used * 2).clamp(FILLING_BYTES_MIN, room.max(FILLING_BYTES_MIN));
             let capacity = align_up((HEAD_BYTES + len).max(likely)).min(room);
@@ -401,7 +400,7 @@ impl<E: Env> Inner<E> {
             || state.sealed.iter().chain(&state.filling).any(waits)
     }
 
-    /// Gives others time to share the frame that is filled, unless somebody waits for it.
+    /// Gives other batches time to join the current frame, unless a caller waits for it.
     async fn linger(&self) {
         let serial = match &*self.state.borrow() {
             State { sealed, filling: Some(filling), .. } if sealed.is_empty() => filling.serial,
@@ -478,7 +477,7 @@ impl<E: Env> Inner<E> {
         self.durable.raise(frame.serial);
     }
 
-    /// Nothing more will be durable.
+    /// Fails the journal: nothing more becomes durable.
     fn fail(&self, frame: Sent<E>, error: &io::Error) {
         let path = self.data.join(DIR);
         tracing::error!(path = %path.display(), %error, "a journal failed; the directory is lost");
@@ -527,7 +526,7 @@ async fn run<E: Env>(journal: Rc<Inner<E>>) {
     }
 }
 
-/// Has the segments of all logs that are named in a part flushed.
+/// Flushes the segments of all logs that a part names.
 async fn settle<E: Env>(journal: Rc<Inner<E>>, part: usize) {
     let (logs, settled) = {
         let state = journal.state.borrow();
@@ -543,7 +542,7 @@ async fn settle<E: Env>(journal: Rc<Inner<E>>, part: usize) {
         let flushing = |log: &Weak<log::Inner<E>>| log.upgrade().map(|log| log.flush_soon());
         let flushing: Vec<_> = logs.iter().map(flushing).collect();
         for flushed in flushing {
-            // One that has ended may have left something behind.
+            // A log that has ended may have left unflushed data.
             apart &= match flushed {
                 Some((flushed, to)) => flushed.reach(to).await.is_ok(),
                 None => false,
@@ -566,7 +565,7 @@ fn path_of(data: &Path, index: usize) -> PathBuf {
     data.join(DIR).join(index.to_string())
 }
 
-/// Opens the file, or makes it, with all of its space written once: a synced write into space that is
+/// Opens or creates the file, with all of its space written once. A synced write into space that is
 /// merely reserved would wait for the file system's own journal.
 async fn open_file<E: Env>(
     env: &E,
@@ -601,7 +600,7 @@ async fn open_file<E: Env>(
         env.sync_dir(data).await
     };
     if let Err(error) = made.await {
-        // Half of one would be taken for whole.
+        // A partial file would be mistaken for a complete one.
         env.remove(&path).await?;
         return Err(error);
     }

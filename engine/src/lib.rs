@@ -1,12 +1,13 @@
 //! # engine: one log on one disk
 //!
-//! A partition log on one device. What this crate promises: offsets are contiguous, but for what
-//! compaction removed; what [`log::Log::append`] returned can be read in that order; after a crash
-//! the log is a prefix of what was appended, at least up to the last completed sync (power), or all
-//! of it (process); what was truncated stays away; of each key of a compacted log the newest record
-//! is there. What it must not know: topics' names, leaders, clients, sockets.
+//! A partition log on one device. This crate guarantees that offsets are contiguous, except for
+//! those that compaction removed. Batches that [`log::Log::append`] accepted can be read in that
+//! order. After a crash the log is a prefix of the appended batches: at least up to the last
+//! completed sync (power), or all of them (process). Truncated records never come back. A compacted
+//! log has the newest record of each key. The crate must not know about topic names, leaders,
+//! clients or sockets.
 //!
-//! ## The way of a batch
+//! ## The path of a batch
 //!
 //! ```text
 //!  request ── pwritev ──► segment, in the page cache ── sendfile, or a checked copy ──► readers
@@ -15,7 +16,7 @@
 //!                                      (acks=all is answered; consumers may read)
 //! ```
 //!
-//! ## What it promises
+//! ## Guarantees
 //!
 //! | when this happens | this is left |
 //! |---|---|
@@ -24,19 +25,19 @@
 //! | either, during recovery | the same; opening is repeatable |
 //! | a write or sync fails | nothing is acknowledged any more, in the whole directory |
 //! | the device is full | an append is refused and leaves nothing behind; the log stays readable, and appending goes on when there is room |
-//! | any of these, while the end is taken back | a prefix of the old log, at least as long as the new one; once that has ended, the new one |
+//! | any of these, during a truncation | a prefix of the old log, at least as long as the new one; once that has ended, the new one |
 //! | stored bits flip | the damage is reported with its position, never served (checksums are verified when bytes come from the device: [`log::span`]) and never cut; checkpoints and indexes are rebuilt |
 //!
-//! And always: what was deleted stays deleted, a retry of an idempotent producer is recognised, a
-//! torn tail is cut and reported. Two things the format leaves open: a batch's checksum does not
-//! cover its leader epoch, and whether a whole lost sector at the very end had been synced cannot
-//! always be told (`log::judge` says when it can). `tests/crash.rs` tries all of this at every
-//! write boundary, and [`log::mutant`] proves that it can see.
+//! In every case, deleted records stay deleted, a retry of an idempotent producer is recognised,
+//! and a torn tail is cut and reported. The format has two gaps: a batch's checksum does not cover
+//! its leader epoch, and recovery cannot always tell whether a whole lost sector at the very end
+//! had been synced (`log::judge` says when it can). `tests/crash.rs` tests all of this at every
+//! write boundary, and [`log::mutant`] proves that the test detects bugs.
 //!
 //! ## Map
 //!
-//! * [`log`]: the log. Its segments stand in the page cache as soon as `append` returns. Reading,
-//!   recovery, retention, and what a follower needs: appending what a leader wrote, and truncation.
+//! * [`log`]: the log. Its segments are in the page cache as soon as `append` returns. Reading,
+//!   recovery, retention, and what a follower needs: appending a leader's batches, and truncation.
 //!   Start here; the drawing of the offsets is in it.
 //! * [`journal`]: makes that durable. One file for all logs of a shard, one write in flight: that is
 //!   the group commit.
@@ -44,8 +45,8 @@
 //!   Bytes on the wire are bytes on disk.
 //! * [`segment`]: one file of a log and its index, which is rebuilt and never trusted.
 //! * [`producers`]: idempotence. [`epochs`]: which leader wrote which part.
-//!   [`checkpoint`]: tiny facts that survive, in two slots.
-//! * [`compaction`]: of each key the newest record stays; what is decided there is pure.
+//!   [`checkpoint`]: small durable state, in two slots.
+//! * [`compaction`]: keeps the newest record of each key; its decisions are pure.
 //! * [`config`]: settings with Kafka's names, from one table.
 //! * [`env`](mod@env): the seams. Everything that can be learnt from outside (clock, disk, chance)
 //!   comes through them. [`env::epoll`] and [`env::uring`] are real, with one set of promises;

@@ -8,15 +8,14 @@
 //!    │ segments or in the journal  │ the segments' page cache  │
 //! ```
 //! Both ends are exclusive. Appending is synchronous: when `append` returns, the batch has its
-//! offsets, stands in its segment and can be read. [`Log::synced`] tells when it survives power loss:
-//! a log that asks for that has the journal do it ([`crate::journal`]), any other is flushed when its
-//! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
-//! device says no), `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
-//! elsewhere), [`truncation`] (taking back the end), [`read`], [`time`] (lookups by timestamp),
-//! [`transactions`], `cursor` (walking a file), [`recovery`] and `judge` (open after a crash),
-//! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
-//! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
-//! on purpose).
+//! offsets, is in its segment and can be read. [`Log::synced`] reports when it survives power loss.
+//! A log that requires this uses the journal ([`crate::journal`]); any other is flushed when its
+//! settings say so. The modules: `writer` (putting batches into segments, rolling, device errors),
+//! `syncs` (making them durable), [`replicated`] (a leader's batches on a follower), [`truncation`]
+//! (removing the end), [`read`], [`time`] (lookups by timestamp), [`transactions`], `cursor`
+//! (walking a file), [`recovery`] and `judge` (opening after a crash), [`retention`], `checkpoints`
+//! (small durable state), [`compact`] (keeping each key's newest record), `swap` (a new segment for
+//! old ones), `holes` (legitimately missing offsets), [`mutant`] (mutants for the crash test).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -74,7 +73,7 @@ use checkpoints::CheckpointState;
 use holes::Holes;
 use syncs::Reached;
 
-/// How far an appended batch has come, and what it survives there.
+/// How durable an appended batch is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Durability {
     /// In the page cache: survives the process (`kill -9`), not the power.
@@ -93,7 +92,7 @@ pub struct Bounds {
     pub unflushed_bytes_max: u64,
     /// Fewest bytes of a [`Span`]. Fewer cost less to copy than to send from the page cache.
     pub span_bytes_min: u64,
-    /// A bug, for the test of the crash test; `None` everywhere else.
+    /// A mutant, to test the crash test; `None` everywhere else.
     pub mutant: Option<Mutant>,
 }
 
@@ -114,10 +113,10 @@ impl Default for Bounds {
     }
 }
 
-/// Work on another thread than the shard's, by how long it may take. Each kind has a line of its own.
+/// Work that runs off the shard's thread, by how long it may take. Each kind has its own queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aside {
-    /// Looking through a batch: some 100 ms.
+    /// Scanning a batch: some 100 ms.
     Look,
     /// Compressing a few megabytes: some 100 ms.
     Pack,
@@ -125,7 +124,7 @@ pub enum Aside {
     Long,
 }
 
-/// What every log of one shard shares.
+/// The state that all logs of one shard share.
 #[derive(Clone)]
 pub struct Shared<E: Env> {
     /// The device: whether it has failed.
@@ -138,14 +137,14 @@ pub struct Shared<E: Env> {
 }
 
 impl<E: Env> Shared<E> {
-    /// Of logs that flush their own segments, unless they are given a journal.
+    /// For logs that flush their own segments, until a journal is set.
     pub fn new(bounds: Bounds) -> Shared<E> {
         Shared { disk: Disk::default(), journal: Rc::default(), aside: Rc::default(), bounds }
     }
 
-    /// Looks through a batch that would hold the shard for too long ([`IN_TURN_BYTES_MAX`]), or does
-    /// something like it, on another thread. One of each kind at a time, which bounds the memory that this
-    /// takes and leaves threads for the device.
+    /// Runs work on another thread, such as scanning a batch that would stall the shard
+    /// ([`IN_TURN_BYTES_MAX`]). One job of each kind runs at a time, which bounds memory and leaves
+    /// threads for the device.
     ///
     /// [`IN_TURN_BYTES_MAX`]: crate::batch::IN_TURN_BYTES_MAX
     pub async fn aside<T: Send + 'static>(
@@ -158,7 +157,7 @@ impl<E: Env> Shared<E> {
         env.apart(work).await
     }
 
-    /// Where batches become durable together, if there is one.
+    /// The shard's journal, if there is one.
     pub fn journal(&self) -> Option<&Journal<E>> {
         self.journal.get()
     }
@@ -183,18 +182,18 @@ pub(crate) struct Inner<E: Env> {
     pub dir: PathBuf,
     pub identity: TopicPartition,
     pub shared: Shared<E>,
-    /// How the journal knows it, if there is one.
+    /// The log's identity in the journal, if there is one.
     pub place: Option<Rc<Place<E>>>,
     pub state: RefCell<State<E>>,
-    /// How many of the bytes that were put since it was opened are in the segments for good.
+    /// How many of the bytes put since opening are durable in the segments.
     pub flushed: Watch,
     /// One checkpoint at a time.
     pub checkpoint: Cell<CheckpointState>,
     /// How many checkpoints have ended, well or not.
     pub checkpoints_ended: Watch,
-    /// Tasks that work for this log are inside.
+    /// Tracks the tasks that work for this log.
     pub gate: Gate,
-    /// For tasks that work for it.
+    /// A handle for those tasks.
     pub me: std::rc::Weak<Inner<E>>,
 }
 
@@ -211,30 +210,30 @@ pub(crate) struct State<E: Env> {
     pub holes: Holes,
     /// It was compacted up to here: the first dirty offset.
     pub cleaned: Offset,
-    /// The end, to wait for. Replaced by a new one when the end is taken back, so that nobody who
-    /// waited for an old offset is woken by a new batch that has it.
+    /// A watch on the log end. Truncation replaces it, so that a new batch at an old offset does
+    /// not wake that offset's old waiters.
     pub written: Watch,
     /// The synced end, likewise.
     pub synced: Watch,
-    /// Which it follows.
+    /// The positions from which the synced end is computed.
     pub reached: Reached,
-    /// Bytes that were put since it was opened; cutting off a refused one counts, too.
+    /// Bytes put since the log was opened. Cutting off a refused batch also counts.
     pub put_bytes: u64,
     pub syncing: bool,
-    /// So many of them somebody wants to have flushed.
+    /// A flush was requested up to this many bytes.
     pub sync_wanted: u64,
-    /// Appends are refused until so many bytes are flushed: the rest of a refused one was cut off, and
-    /// that must not come back.
+    /// Appends are refused until this many bytes are flushed: the remains of a refused batch were
+    /// cut off, and must not come back.
     pub stale_until: u64,
     /// Whether a timer for `flush.ms` runs.
     pub flush_timer: bool,
-    /// Appends are refused: the end is being taken back.
+    /// A truncation is running, so appends are refused.
     pub truncating: bool,
-    /// Somebody compacts it.
+    /// A compaction is running.
     pub compacting: bool,
-    /// How often it has been truncated: what was being read meanwhile may be gone.
+    /// Number of truncations. Data read while it changed may be gone.
     pub truncations: u64,
-    /// How often a sync or a truncation has come to its end.
+    /// Number of finished syncs and truncations.
     pub rests: Watch,
     pub counters: Counters,
 }
@@ -243,7 +242,7 @@ pub(crate) struct State<E: Env> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Status {
     Open,
-    /// Nothing is accepted any more; what was accepted is being synced.
+    /// No new batches are accepted; accepted ones are being synced.
     Closing,
     /// Its device failed; nothing is accepted any more.
     Failed,
@@ -253,13 +252,13 @@ pub(crate) enum Status {
 }
 
 impl Status {
-    /// Whether what was accepted is still being synced.
+    /// Whether accepted batches are still being synced.
     fn is_at_work(self) -> bool {
         matches!(self, Status::Open | Status::Closing)
     }
 }
 
-/// What a log has done since it was opened.
+/// A log's activity since it was opened.
 #[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
 pub struct Counters {
     /// Flushes of its segments.
@@ -299,12 +298,12 @@ pub enum AppendError {
     /// The log is being closed.
     #[error("the log is closed")]
     Closed,
-    /// The end of the log is being taken back; where it will be is not known yet.
+    /// The log is being truncated, and its new end is not known yet.
     #[error("the log is being truncated")]
     Truncating,
-    /// The partition remembers as many idempotent producers as it may, and each may still try a batch
-    /// again. Later attempts of this one may succeed.
-    #[error("so many producers write to the partition that it cannot remember another one yet")]
+    /// The partition is at its limit of idempotent producers, and each of them may still retry a
+    /// batch. Later attempts of this producer may succeed.
+    #[error("the partition has reached its limit of active producers; try again later")]
     TooManyProducers,
     /// Idempotence refuses it.
     #[error(transparent)]
@@ -314,13 +313,13 @@ pub enum AppendError {
     Epochs(#[from] TooManyEpochs),
 }
 
-/// What becomes of a batch that is to be appended.
+/// The decision about a batch that is to be appended.
 enum Judged {
-    /// It gets the next offsets.
+    /// The batch gets the next offsets.
     New,
-    /// It stands in the log already.
+    /// The batch is already in the log.
     Known(Written),
-    /// It would change nothing.
+    /// The batch would change nothing.
     Nothing,
 }
 
@@ -336,7 +335,7 @@ impl<E: Env> Log<E> {
         })
     }
 
-    /// Appends a batch unless `judge` knows better.
+    /// Appends a batch if `judge` finds that it is new.
     fn append_if(
         &self,
         batch: &Checked<'_>,
@@ -378,18 +377,18 @@ impl<E: Env> Log<E> {
         self.0.state.borrow().start
     }
 
-    /// Log end offset: what the next record will get.
+    /// Log end offset: the offset of the next record.
     pub fn end(&self) -> Offset {
         self.0.state.borrow().end
     }
 
-    /// The end as a number to wait for: what is below it survives the process. Closed when the end is
-    /// taken back, and when nothing will be appended any more.
+    /// A watch on the log end: records below it survive the process. Closed on truncation, and when
+    /// the log accepts no more appends.
     pub fn written(&self) -> Watch {
         self.0.state.borrow().written.clone()
     }
 
-    /// The synced end, likewise: what is below it survives power loss.
+    /// A watch on the synced end, likewise: records below it survive power loss.
     pub fn synced(&self) -> Watch {
         self.0.state.borrow().synced.clone()
     }
@@ -423,7 +422,7 @@ impl<E: Env> Log<E> {
             state.config = config;
             was
         };
-        // Where `flush.messages` was lowered, what is only written must become synced.
+        // If `flush.messages` was lowered, unsynced batches must be synced.
         self.0.maybe_sync();
         if self.required() != was {
             // Recovery goes by the class that the last checkpoint names.
@@ -436,7 +435,7 @@ impl<E: Env> Log<E> {
         self.0.state.borrow().status == Status::Open
     }
 
-    /// What it has done.
+    /// The log's counters.
     pub fn counters(&self) -> Counters {
         self.0.state.borrow().counters
     }
@@ -466,14 +465,14 @@ impl<E: Env> Log<E> {
         look(&self.0.state.borrow().producers)
     }
 
-    /// Somebody waits until what was appended so far is synced: the journal is not to wait for more.
+    /// Stops the journal from lingering: a caller waits for the appended batches to be synced.
     pub fn hurry(&self) {
         if let Some(journal) = self.0.shared.journal() {
             journal.hurry();
         }
     }
 
-    /// Waits until everything appended so far is synced; asks for that.
+    /// Requests a sync of everything appended so far, and waits for it.
     pub async fn flush(&self) -> Result<(), Closed> {
         let (end, synced, loose) = {
             let state = self.0.state.borrow();
@@ -486,17 +485,17 @@ impl<E: Env> Log<E> {
         synced.reach(end).await
     }
 
-    /// Takes nothing more, and tells whoever waits: the partition is not wanted any more. Afterwards
-    /// [`Log::close`] waits until nothing of it is at work.
+    /// Stops accepting batches and wakes all waiters, because the partition is no longer wanted.
+    /// Afterwards [`Log::close`] waits for the log's tasks to finish.
     pub fn retire(&self) {
         if self.is_open() {
             self.0.stop(Status::Retired);
         }
     }
 
-    /// Ends the log in good order: nothing is accepted any more, all segments are flushed, and a
-    /// checkpoint makes the next start instant. When this returns nothing of it is at work any
-    /// more, so that its directory can be opened again or removed. An error says that the device
+    /// Closes the log cleanly: stops accepting batches, flushes all segments, and writes a
+    /// checkpoint that makes the next start instant. When this returns the log's tasks have
+    /// finished, so its directory can be opened again or removed. An error means that the device
     /// failed or that the checkpoint was not written: then the next start has to scan.
     pub async fn close(&self) -> io::Result<()> {
         let status = self.0.state.borrow().status;
@@ -536,7 +535,7 @@ impl<E: Env> Log<E> {
 }
 
 impl<E: Env> State<E> {
-    /// Of a log that was just opened, ends at `end`, and has all of that on the device.
+    /// The state of a newly opened log that ends at `end` and is entirely on the device.
     fn opened(
         config: Rc<LogConfig>,
         (start, end): (Offset, Offset),
@@ -571,7 +570,7 @@ impl<E: Env> State<E> {
         }
     }
 
-    /// Whether batches may be looked at now, when so many bytes are flushed.
+    /// Checks that the log can accept batches now, with this many bytes flushed.
     fn ready(&self, disk: &Disk, flushed: u64) -> Result<(), AppendError> {
         match self.status {
             Status::Failed => Err(AppendError::DiskFailed),
@@ -583,7 +582,7 @@ impl<E: Env> State<E> {
         }
     }
 
-    /// A sync or a truncation has come to its end.
+    /// Records that a sync or a truncation has finished.
     fn on_rest(&self) {
         self.rests.raise(self.rests.value() + 1);
     }
@@ -600,8 +599,8 @@ impl<E: Env> State<E> {
         }
     }
 
-    /// Whether the batch belongs into a new segment, where it would stand at `pos` of the active one
-    /// (Kafka's `LogSegment.shouldRoll`).
+    /// Whether the batch needs a new segment instead of going to `pos` in the active one (Kafka's
+    /// `LogSegment.shouldRoll`).
     fn must_roll(&self, pos: u64, batch: &Checked<'_>, base: Offset, now: Timestamp) -> bool {
         if pos == 0 {
             return false;
@@ -611,8 +610,8 @@ impl<E: Env> State<E> {
         let last = base.plus(u64::from(batch.last_offset_delta()));
         let far = last.since(active.base) > i32::MAX as u64;
         let latest = if batch.max_timestamp().0 >= 0 { batch.max_timestamp() } else { now };
-        // One after the other: a client whose timestamps end a segment with each batch must not take a
-        // descriptor for each.
+        // One roll at a time: a client whose timestamps roll the log with each batch must not use
+        // up a descriptor per batch.
         let old = !self.has_rolled()
             && active.first_timestamp.get().is_some_and(|first| {
                 latest.millis_since(first) > self.config.segment_ms_of(active.base, first)
@@ -626,7 +625,7 @@ impl<E: Env> Inner<E> {
         self.me.upgrade().expect("a log is reached through its Rc")
     }
 
-    /// Starts a task that works for this log; its end waits for it.
+    /// Starts a task for this log. Closing the log waits for it.
     pub fn start(&self, queue: Queue, task: impl Future<Output = ()> + 'static) {
         if let Some(pass) = self.gate.enter() {
             self.env.spawn(queue, async move {

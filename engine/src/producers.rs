@@ -1,17 +1,17 @@
-//! What a partition remembers of its idempotent producers, so that a retry is not a second record.
+//! A partition's state of its idempotent producers, so that a retry does not duplicate records.
 //!
-//! Two phases: [`Producers::check`] decides purely, [`Producers::update`] is told what the log then
-//! appended. Both run in the same synchronous step as the append, so a retry that arrives while the
-//! first attempt is still being written finds it, too: it gets the same offsets, and its answer
-//! waits for the same durability as the first one's.
+//! Two phases: [`Producers::check`] decides purely, then [`Producers::update`] records the batch
+//! that the log appended. Both run in the same synchronous step as the append, so a retry is
+//! recognised even while the first attempt is still being written. It gets the same offsets, and
+//! its response waits for the same durability as the first one's.
 //!
-//! Source: Kafka's `ProducerStateManager`, `ProducerStateEntry` and `ProducerAppendInfo`. What is
-//! different here:
+//! Source: Kafka's `ProducerStateManager`, `ProducerStateEntry` and `ProducerAppendInfo`. The
+//! differences:
 //! - Idle time runs on the broker's clock, not on record timestamps: a producer that writes old
 //!   timestamps would otherwise be forgotten at once.
-//! - The number of producers has a maximum; beyond it the one that is idle for longest goes, but not
-//!   while it may still try a batch again ([`RETRY_MS`]). A forgotten producer that comes back is
-//!   unknown, and is taken at any sequence, as in Kafka.
+//! - The number of producers has a maximum. Beyond it the longest-idle producer is evicted, but not
+//!   while it may still retry a batch ([`RETRY_MS`]). An evicted producer that comes back is
+//!   unknown, and is accepted at any sequence, as in Kafka.
 //! - A snapshot keeps the whole window, not only its last batch, so that a retry is recognised
 //!   across a restart.
 //! - A marker that a coordinator repeats is not written again.
@@ -33,22 +33,21 @@ use transactions::Transactions;
 
 pub use snapshot::{ProducerSnapshot, ProducersSnapshot, SnapshotError, WrittenSnapshot};
 
-/// How many batches per producer are recognised when they come again: what a client may have in
-/// flight (`max.in.flight.requests.per.connection` of an idempotent producer).
+/// How many batches per producer are recognised as retries: as many as a client may have in flight
+/// (`max.in.flight.requests.per.connection` of an idempotent producer).
 pub const WINDOW_BATCHES: usize = 5;
 
-/// How long a producer may still try its last batch again, in ms: twice the `request.timeout.ms` of
-/// Kafka's clients. Nobody is forgotten for a newcomer's sake before that: the retry would be a second
-/// record.
+/// How long a producer may still retry its last batch, in ms: twice the `request.timeout.ms` of
+/// Kafka's clients. No producer is evicted for a new one before that, because its retry would be a
+/// duplicate.
 pub const RETRY_MS: u64 = 60_000;
 
-/// What bounds the table.
+/// The limits of the producer table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerLimits {
-    /// Most producers that one partition remembers; at least 1. At the limit a new one takes the
-    /// place of the one that is idle for longest, of those without an open transaction, or waits until
-    /// that one has been idle for [`RETRY_MS`]. So many
-    /// transactions may be open, too. About 300 bytes each.
+    /// Most producers that one partition remembers; at least 1. At the limit a new producer
+    /// replaces the longest-idle one without an open transaction, or waits until that one has been
+    /// idle for [`RETRY_MS`]. This also limits open transactions. About 300 bytes each.
     pub producers_max: usize,
     /// How long an idle producer is remembered, in ms (`producer.id.expiration.ms`).
     pub expiration_ms: u64,
@@ -85,7 +84,7 @@ impl Written {
 pub enum Verdict {
     /// It is new: append it, then [`Producers::update`].
     Append,
-    /// It was appended before, as this. Answer with its offsets once they are durable.
+    /// The batch was already appended as this one. Respond with its offsets once they are durable.
     Duplicate(Written),
 }
 
@@ -97,9 +96,9 @@ pub enum ProducerError {
     OldEpoch {
         /// The producer.
         id: ProducerId,
-        /// What the batch says.
+        /// The batch's epoch.
         epoch: ProducerEpoch,
-        /// What the partition knows.
+        /// The producer's current epoch in this partition.
         current: ProducerEpoch,
     },
     /// Records are missing before the batch, or it is too old to be recognised as a duplicate, or
@@ -108,7 +107,7 @@ pub enum ProducerError {
     OutOfOrder {
         /// The producer.
         id: ProducerId,
-        /// What the batch says.
+        /// The batch's epoch.
         epoch: ProducerEpoch,
         /// First sequence of the batch.
         found: Sequence,
@@ -117,11 +116,11 @@ pub enum ProducerError {
     },
     /// The producer has an open transaction, and the batch is not part of it. Kafka:
     /// INVALID_TXN_STATE.
-    #[error("producer {id} has an open transaction, of which a batch of epoch {epoch} is no part")]
+    #[error("producer {id} has an open transaction, but its batch of epoch {epoch} is not in it")]
     InTransaction {
         /// The producer.
         id: ProducerId,
-        /// What the batch says.
+        /// The batch's epoch.
         epoch: ProducerEpoch,
     },
     /// Another coordinator has written a marker for the producer since. Kafka:
@@ -132,20 +131,20 @@ pub enum ProducerError {
         id: ProducerId,
         /// Epoch of the coordinator that asks.
         found: i32,
-        /// What the partition knows.
+        /// The coordinator epoch that the partition knows.
         current: i32,
     },
     /// [`ProducerLimits::producers_max`] transactions are open. The client tries again:
     /// CONCURRENT_TRANSACTIONS.
-    #[error("{max} transactions are open, and no more may be")]
+    #[error("{max} transactions are open, which is the limit")]
     TooManyOpen {
         /// The limit.
         max: usize,
     },
 }
 
-/// What is remembered of one producer. `window` is oldest first, at most [`WINDOW_BATCHES`] long,
-/// and of one epoch.
+/// The state of one producer. `window` is oldest first, at most [`WINDOW_BATCHES`] long, and of one
+/// epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Entry {
     epoch: ProducerEpoch,
@@ -156,15 +155,15 @@ struct Entry {
     last_active: Timestamp,
     /// First offset of its open transaction.
     transaction: Option<Offset>,
-    /// Term of the coordinator that wrote its last marker.
+    /// Epoch of the coordinator that wrote the producer's last marker.
     coordinator_epoch: Option<i32>,
-    /// The first that was ever seen of it was a marker: what it wrote before, if anything, is gone,
-    /// and with it its sequence.
+    /// The producer's first known batch was a marker. Any earlier batches are gone, so its sequence
+    /// is unknown.
     any_sequence: bool,
 }
 
 impl Entry {
-    /// The batch that it has written as this one before.
+    /// The earlier batch that this one duplicates.
     fn duplicate(&self, producer: &Producer, delta: u32) -> Option<&Written> {
         let same = |old: &&Written| {
             Some(old.base_sequence) == producer.base_sequence && old.last_offset_delta == delta
@@ -172,7 +171,7 @@ impl Entry {
         self.window.iter().find(same).filter(|_| producer.epoch == self.epoch)
     }
 
-    /// Whether `found` is what comes next, in an epoch that is not older.
+    /// Checks that `found` is the next sequence, in an epoch that is not older.
     fn ensure_follows(&self, producer: &Producer, found: Sequence) -> Result<(), ProducerError> {
         let last = self.window.last().map(Written::last_sequence);
         let last = last.filter(|_| producer.epoch == self.epoch);
@@ -233,21 +232,20 @@ pub struct ActiveProducer {
     pub last_sequence: Option<Sequence>,
     /// Timestamp of its last batch.
     pub last_timestamp: Timestamp,
-    /// Term of the coordinator that wrote its last marker, if there was one.
+    /// Epoch of the coordinator that wrote the producer's last marker, if there was one.
     pub coordinator_epoch: Option<i32>,
     /// Offset of the first record of its open transaction, if there is one.
     pub transaction_start: Option<Offset>,
 }
 
-/// What a truncation left behind.
+/// The state of the table after a truncation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub enum Truncated {
     /// The state is exactly that of the shorter log.
     Exact,
-    /// What the shorter log had is not known here any more. The table is empty now: restore a
-    /// snapshot from at or below the new end, and replay the log from there with
-    /// [`Producers::update`].
+    /// The state of the shorter log is no longer known. The table is now empty: restore a snapshot
+    /// from at or below the new end, and replay the log from there with [`Producers::update`].
     Replay,
 }
 
@@ -256,11 +254,10 @@ pub enum Truncated {
 pub struct Producers {
     limits: ProducerLimits,
     entries: BTreeMap<ProducerId, Entry>,
-    /// Those without an open transaction, by the time they were last active: the first is the next
-    /// to go.
+    /// Producers without an open transaction, by last activity. The first is evicted next.
     idle: BTreeSet<(Timestamp, ProducerId)>,
     transactions: Transactions,
-    /// Everything below this offset has been told to `update`.
+    /// All batches below this offset have been passed to `update`.
     end: Offset,
 }
 
@@ -282,25 +279,25 @@ impl Producers {
         self.entries.len()
     }
 
-    /// Whether this one is remembered.
+    /// Whether this producer is remembered.
     pub fn knows(&self, id: ProducerId) -> bool {
         self.entries.contains_key(&id)
     }
 
-    /// Whether the next batch of this one may have any sequence, because its last one is not known.
+    /// Whether this producer's next batch may have any sequence, because its last one is unknown.
     pub fn takes_any_sequence(&self, id: ProducerId) -> bool {
         let known = self.entries.get(&id);
         known.is_none_or(|entry| entry.any_sequence && entry.window.last().is_none())
     }
 
-    /// Whether none is.
+    /// Whether no producer is remembered.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Decides about a batch of a client or of a coordinator, which was checked. Batches without a
-    /// producer are new, and so are control batches ([`Producers::check_marker`] decides about
-    /// those). Batches without a sequence are judged by their epoch only.
+    /// Decides about a checked batch from a client or a coordinator. Batches without a producer are
+    /// new, and so are control batches ([`Producers::check_marker`] decides about those). Batches
+    /// without a sequence are validated by their epoch only.
     pub fn check(&self, batch: &Header) -> Result<Verdict, ProducerError> {
         let attributes = batch.attributes();
         match batch.producer().filter(|_| !attributes.is_control()) {
@@ -351,14 +348,15 @@ impl Producers {
         }
     }
 
-    /// Notes a stamped batch that the log appended at the broker's time `now`: every batch, also
-    /// those without a producer, of followers and at replay (the log is the truth: nothing is
-    /// refused). Returns the producer that had to go to make room, if one had.
+    /// Records a stamped batch that the log appended at the broker's time `now`. Call it for every
+    /// batch, also without a producer, on followers and at replay (the log is the truth: nothing is
+    /// refused). Returns the producer that was evicted to make room, if any.
     pub fn update(&mut self, batch: &Batch<'_>, now: Timestamp) -> Option<ProducerId> {
         self.update_stamped(batch, batch.end_marker(), now)
     }
 
-    /// The same for a batch whose stamped header lies apart from its records. `marker` is what those say.
+    /// The same for a batch whose stamped header is separate from its records. `marker` is the
+    /// marker in those records.
     pub(crate) fn update_stamped(
         &mut self,
         batch: &Header,
@@ -407,7 +405,7 @@ impl Producers {
                 timestamp: batch.max_timestamp(),
             });
         }
-        // What compaction emptied was decided, and its marker may have gone.
+        // A batch that compaction emptied was decided, and its marker may be gone.
         if attributes.is_transactional() && batch.record_count() > 0 {
             self.on_transactional(producer.id, batch.base_offset());
         }
@@ -458,15 +456,15 @@ impl Producers {
         }
     }
 
-    /// The log now ends at `end`. Exact where every producer that wrote behind `end` has a batch
-    /// of its window left below it, and no transaction ended there: what a client has in flight
-    /// then still is in the window.
+    /// The log now ends at `end`. The result is exact if no transaction ended after `end`, and
+    /// every producer that wrote after it still has a batch of its window below it. A client's
+    /// in-flight batches are then still in the window.
     pub fn truncate_to(&mut self, end: Offset) -> Truncated {
         if end >= self.end {
             return Truncated::Exact;
         }
         if self.transactions.last_marker.is_some_and(|marker| marker >= end) {
-            // Open again: what the marker changed is not known any more.
+            // A transaction is open again, and the state before its marker is no longer known.
             *self = Producers::new(self.limits, Offset::ZERO);
             return Truncated::Replay;
         }
@@ -496,7 +494,7 @@ impl Producers {
         self.end = self.end.max(start);
     }
 
-    /// What each of them wrote last below `end`, as far as it is remembered, by producer id.
+    /// Each producer's last batch below `end`, as far as it is remembered, by producer id.
     pub fn last_below(&self, end: Offset) -> impl Iterator<Item = (ProducerId, LastWritten)> {
         self.entries.iter().map(move |(&id, entry)| {
             let below = entry.window.iter().rfind(|batch| batch.last_offset() < end);
@@ -509,7 +507,7 @@ impl Producers {
         })
     }
 
-    /// What DescribeProducers shows, by producer id.
+    /// The entries for DescribeProducers, by producer id.
     pub fn active(&self) -> impl Iterator<Item = ActiveProducer> {
         self.entries.iter().map(|(&id, entry)| ActiveProducer {
             id,

@@ -29,26 +29,26 @@ pub(crate) struct Segment<E: Env> {
     file: RefCell<Option<Rc<E::Paged>>>,
     /// Bytes of whole batches.
     pub size: Cell<u64>,
-    /// Something was put into it that no flush has begun to cover.
+    /// The segment has bytes that no flush has started to cover.
     pub dirty: Cell<bool>,
-    /// It has a successor, and all of it is on the device for good.
+    /// The segment has a successor, and is entirely durable.
     pub finished: Cell<bool>,
-    /// Covers the first `indexed` bytes; `None` until somebody needs it.
+    /// Covers the first `indexed` bytes; `None` until it is needed.
     pub index: RefCell<Option<Index>>,
     pub indexed: Cell<u64>,
-    /// A task is making the index.
+    /// A task is building the index.
     pub indexing: Cell<bool>,
-    /// The largest timestamp of its first so many bytes, for retention.
+    /// A number of leading bytes and their largest timestamp, for retention.
     pub latest: Cell<(u64, Option<Timestamp>)>,
-    /// Largest timestamp of the first batch, or when that was appended if it has none: what rolling
-    /// by time counts from.
+    /// Largest timestamp of the first batch, or its append time if it has none. Rolling by time
+    /// counts from here.
     pub first_timestamp: Cell<Option<Timestamp>>,
-    /// Not part of the log any more: its file is being cut or removed under whoever reads it.
+    /// No longer part of the log: the file is being truncated or removed under its readers.
     pub gone: Gone,
     /// The bytes that may be sent without another look at them.
     pub checked: CheckedRanges,
-    /// Its file is being replaced, or was: it keeps the descriptor that it has, for those who still
-    /// read it, and has no saved index.
+    /// The file is being replaced, or was. The segment keeps its descriptor for remaining readers,
+    /// and has no saved index.
     pub replaced: Cell<bool>,
     /// Used since the last round of housekeeping.
     pub touched: Cell<bool>,
@@ -92,14 +92,14 @@ impl<E: Env> Segment<E> {
         Ok(self.file.borrow_mut().insert(file).clone())
     }
 
-    /// Makes its file; whoever calls this syncs the directory.
+    /// Creates the segment's file. The caller syncs the directory.
     pub fn create(&self, env: &E, dir: &Path) -> io::Result<Rc<E::Paged>> {
         let file = Rc::new(env.open_paged(&log_path(dir, self.base), Open::Create)?);
         *self.file.borrow_mut() = Some(file.clone());
         Ok(file)
     }
 
-    /// Closes the file if nobody used it since the last call (readers in flight keep theirs).
+    /// Closes the file if it was not used since the last call (readers in flight keep theirs).
     pub fn rest(&self) {
         self.checked.forget();
         if !self.touched.replace(false) && !self.replaced.get() && !self.dirty.get() {
@@ -163,7 +163,8 @@ pub(crate) fn index_path(dir: &Path, base: Offset) -> PathBuf {
 pub(crate) struct Anew {
     pub base: Offset,
     pub end: Offset,
-    /// It is whole and durable, and what it replaces may be gone; otherwise it counts for nothing.
+    /// The file is complete and durable, and the segments it replaces may be gone. Otherwise it is
+    /// ignored.
     pub whole: bool,
 }
 
@@ -174,7 +175,7 @@ impl Anew {
         dir.join(format!("{base:020}-{end:020}.{suffix}"))
     }
 
-    /// What a file name says, if it is such a name.
+    /// Parses a file name of this kind.
     pub fn parse(name: &str) -> Option<Anew> {
         let (stem, suffix) = name.split_once('.')?;
         let whole = match suffix {
@@ -188,7 +189,7 @@ impl Anew {
     }
 }
 
-/// The base offset that a file name says, if it is the name of a segment's data file.
+/// The base offset in a file name, if it names a segment's data file.
 pub(crate) fn parse_log_name(name: &str) -> Option<Offset> {
     parse_offset(name.strip_suffix(".log")?)
 }

@@ -60,34 +60,34 @@ impl fmt::Debug for Timestamp {
     }
 }
 
-/// Whose clock a node goes by.
+/// The clock that a node uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Clock {
-    /// Its own: it is alone.
+    /// Its own: the node is standalone.
     #[default]
     Own,
-    /// Its own, but it is of a cluster that has not agreed on the time: nothing is deleted for its age.
+    /// Its own, in a cluster that has not agreed on the time: nothing is deleted by age.
     Unsure,
     /// The cluster's, where its own is far from that.
     Agreed(Agreed),
 }
 
-/// The time on which the nodes of a cluster agree, as one of them was told it.
+/// The time on which the nodes of a cluster agree, as one node received it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Agreed {
-    /// When it was told.
+    /// When the node received it.
     pub at: Instant,
-    /// What time it was then.
+    /// The agreed time at that moment.
     pub wall: Timestamp,
 }
 
 impl Agreed {
-    /// A node's own clock counts as long as it is no further from the agreed time than this, in
-    /// milliseconds: nothing is kept for so short that it would matter, and the way of the message
-    /// counts, too.
+    /// A node uses its own clock while that is within this many milliseconds of the agreed time. No
+    /// retention is short enough for this to matter, and the difference includes the message's
+    /// delay.
     pub const APART_MAX_MILLIS: u64 = 30_000;
 
-    /// What time it is `now`, where the node's own clock says `own`.
+    /// The wall time at `now`, when the node's own clock shows `own`.
     pub fn time(&self, now: Instant, own: Timestamp) -> Timestamp {
         let since = i64::try_from(now.since(self.at).as_millis()).unwrap_or(i64::MAX);
         let agreed = Timestamp(self.wall.0.saturating_add(since));

@@ -36,12 +36,12 @@ impl Watch {
         watch
     }
 
-    /// Where it stands.
+    /// The current value.
     pub fn value(&self) -> u64 {
         self.0.value.get()
     }
 
-    /// Raises it to `value` and wakes those who waited for that; lower values change nothing.
+    /// Raises the value and wakes the tasks that waited for `value`; lower values change nothing.
     pub fn raise(&self, value: u64) {
         if value <= self.0.value.get() {
             return;
@@ -65,7 +65,7 @@ impl Watch {
         arrival
     }
 
-    /// Ends it: everyone waiting, and everyone who will, gets [`Closed`].
+    /// Closes the watch: all current and future waiters get [`Closed`].
     pub fn close(&self) {
         self.0.closed.set(true);
         let waiters = std::mem::take(&mut *self.0.waiters.borrow_mut());
@@ -79,12 +79,12 @@ impl Watch {
         self.0.closed.get()
     }
 
-    /// Whether anybody waits for it to rise.
+    /// Whether any task waits for the value to rise.
     pub fn is_awaited(&self) -> bool {
         !self.0.waiters.borrow().is_empty()
     }
 
-    /// Waits until the number is at least `value`. What was reached before a close still counts.
+    /// Waits until the number is at least `value`. A value reached before a close still counts.
     pub async fn reach(&self, value: u64) -> Result<(), Closed> {
         let mut waiting = Waiting { watch: self, key: None };
         // Not `move`: the closure would copy the two fields, and the guard would never learn its key.
@@ -139,7 +139,8 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// Counts who is inside, and whether new ones may enter. `close` shuts the door and waits for the last.
+/// Counts the tasks inside, and decides whether new ones may enter. `close` refuses new ones and
+/// waits for the last to leave.
 #[derive(Clone, Default)]
 pub struct Gate(Rc<GateState>);
 
@@ -168,12 +169,12 @@ impl Gate {
         self.0.inside.get()
     }
 
-    /// Whether nobody may enter any more.
+    /// Whether the gate refuses new tasks.
     pub fn is_closed(&self) -> bool {
         self.0.closed.get()
     }
 
-    /// Shuts the door; returns when the last one has left.
+    /// Closes the gate; returns when the last task has left.
     pub async fn close(&self) {
         self.0.closed.set(true);
         poll_fn(|cx| {
@@ -200,14 +201,14 @@ impl Drop for Pass {
     }
 }
 
-/// Lets one at a time do something, in the order in which they ask.
+/// Lets one task at a time proceed, in the order in which they ask.
 #[derive(Default)]
 pub struct Turns {
     /// The next number that is given out.
     next: Cell<u64>,
     /// The number whose turn it is.
     now: Watch,
-    /// Numbers of those who left before it was their turn.
+    /// Numbers of the tasks that left before their turn.
     left: RefCell<BTreeSet<u64>>,
 }
 
@@ -218,7 +219,7 @@ pub struct Turn<'a> {
 }
 
 impl Turns {
-    /// Waits for the next turn that nobody else has asked for.
+    /// Waits for the next free turn.
     pub async fn take(&self) -> Turn<'_> {
         let number = self.next.get();
         self.next.set(number + 1);

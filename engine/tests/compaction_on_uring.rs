@@ -33,7 +33,7 @@ async fn reopen(env: &UringEnv, log: Log<UringEnv>, segment_bytes: u64) -> Log<U
     open(env, log.dir(), segment_bytes).await
 }
 
-/// What is appended.
+/// The records to append.
 #[derive(Clone, Copy)]
 struct Load {
     codec: Codec,
@@ -44,7 +44,7 @@ struct Load {
 }
 
 impl Load {
-    /// Appends it; answers where the newest record of each key stands.
+    /// Appends the load; returns the offset of each key's newest record.
     async fn append(self, log: &Log<UringEnv>) -> Vec<Option<u64>> {
         let mut newest = vec![None; self.keys as usize];
         let mut noise: u64 = 88_172_645_463_325_252;
@@ -125,7 +125,7 @@ async fn keeps_the_newest(env: UringEnv, dir: PathBuf, load: Load) {
     let check = |found: Vec<(u64, u64)>, cleaned: Offset| {
         for &(offset, key) in &found {
             let last = expected[key as usize].expect("it was appended");
-            // What is replaced by a record that no round has seen yet stays.
+            // A record stays until a round has seen its replacement.
             let seen = offset.max(last) < cleaned.value();
             assert!(offset == last || !seen, "{offset} of {key}, not {last}");
         }

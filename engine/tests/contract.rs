@@ -1,9 +1,9 @@
 //! The contract of the seams in `engine::env`: one suite, two worlds. Every case runs on the
-//! simulator under many seeds, and on epoll and io_uring in a real directory on disk and in memory (where
-//! there is no direct IO). What passes on both is what the rest of the house may rely on.
+//! simulator under many seeds, and on epoll and io_uring in a real directory on disk and in memory
+//! (where there is no direct IO). The rest of the code may rely on behaviour that passes in both.
 //!
 //! Left out: what only one of them can show. Power cuts and faults are in the simulator's own
-//! tests; a shard that must never sleep with work to do, under contention, is in `shards.rs`.
+//! tests; a shard that must never sleep with work to do, under contention, is in `shard_never_sleeps.rs`.
 
 use std::future::Future;
 use std::path::{Path, PathBuf};

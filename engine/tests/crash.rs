@@ -1,7 +1,7 @@
-//! The crash test: a log lives on a simulated disk, the power is cut or the process killed at a
-//! write boundary, and what comes back is compared with what was promised. Every boundary of every
-//! seed's life is tried; the recovery itself is crashed, too; and what survived goes on and has to
-//! survive once more. `faults` does the same with disks that rot, fail or are full.
+//! The crash test: a log runs on a simulated disk, and the power is cut or the process killed at a
+//! write boundary. The recovered log is then compared with its promises. Every boundary of every
+//! seed's workload is tried. Recovery itself is crashed too, and the recovered log continues and
+//! must survive another crash. `faults` does the same with disks that rot, fail or are full.
 //!
 //! `CRASH_SEEDS` says how many seeds are tried, `CRASH_FIRST_SEED` with which they begin. A failure
 //! names the seed and the cut: `CRASH_FIRST_SEED=… CRASH_SEEDS=1` repeats it.
@@ -41,13 +41,13 @@ use promise::{Invariant, Kept, broken};
 use seeds::{each_seed, number};
 use workload::World;
 
-/// Makes the world of a seed.
+/// Creates the world of a seed.
 type Make<'a> = &'a dyn Fn(u64) -> World;
 
 /// Most crashes of one recovery.
 const RECOVERY_CRASHES_MAX: u64 = 10;
 
-/// Lives the life of a seed once without a crash; says where its boundaries are.
+/// Runs a seed's workload once without a crash; returns its write boundaries.
 fn boundaries(seed: u64, make: Make<'_>) -> Kept<Range<u64>> {
     let world = make(seed);
     let first = world.node.disk().steps();
@@ -55,7 +55,7 @@ fn boundaries(seed: u64, make: Make<'_>) -> Kept<Range<u64>> {
     Ok(first..world.node.disk().steps())
 }
 
-/// Lives the life of a seed up to the cut, reopens, compares, goes on, and crashes again.
+/// Runs a seed's workload up to the cut, reopens, compares, continues, and crashes again.
 fn crash(seed: u64, make: Make<'_>, cut: Cut) -> Kept {
     let world = make(seed);
     world.node.disk().cut_at(cut);
@@ -64,14 +64,14 @@ fn crash(seed: u64, make: Make<'_>, cut: Cut) -> Kept {
     }
     let random = Random::new(seed, Stream::Workload, 1_000 + cut.step);
     let end = reopen(&world, &random, cut.end)?;
-    // It went on; now that is to survive.
+    // The log took more batches, which must now survive too.
     world.node.end(end);
     reopen(&world, &random, end)?;
     Ok(())
 }
 
 /// Opens a log after a crash, with more crashes on the way; compares it with the promise; appends
-/// some more. Answers how the next crash is to be.
+/// some more. Returns the kind of the next crash.
 fn reopen(world: &World, random: &Random, mut end: End) -> Kept<End> {
     let crashes = if random.chance(1, 4) { random.between(1, RECOVERY_CRASHES_MAX) } else { 0 };
     let mut least_end = world.promise.borrow().least_end(end);
@@ -86,7 +86,7 @@ fn reopen(world: &World, random: &Random, mut end: End) -> Kept<End> {
             return broken(Invariant::OpensAfterACrash, error.to_string());
         }
         world.node.end(end);
-        // What only survives the process may be lost now.
+        // Unsynced batches may be lost now.
         least_end = least_end.min(world.promise.borrow().least_end(end));
     }
     let env = world.node.env();

@@ -1,5 +1,5 @@
-//! A client can have a segment begun with each batch. What that takes of the process is bounded, and being
-//! out of descriptors is no end of a device.
+//! A client can make the log roll with each batch. The descriptors that this uses are bounded, and
+//! running out of them does not fail the device.
 
 use std::path::Path;
 use std::rc::Rc;

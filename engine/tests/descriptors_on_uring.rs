@@ -7,7 +7,7 @@ use engine::env::uring::run;
 use engine::env::{BLOCK_ALIGN, Block, Env, File, Open, Persist};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// What the process may open.
+/// The process's descriptor limit.
 const LIMIT: u64 = 160;
 /// Files: with two descriptors each they would be more than that.
 const FILES: u8 = 100;

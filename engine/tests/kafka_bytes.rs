@@ -373,7 +373,7 @@ fn walking_over_a_bomb_costs_a_window_and_not_its_size() {
         bombs.push(builder.build().expect("compresses"));
     }
     drop(zeros);
-    // Building needed the zeros; from here on nobody does.
+    // Only building needed the zeros.
     std::fs::write("/proc/self/clear_refs", "5").expect("the peak can be reset");
     let before = resident_peak_kib();
     let rules =

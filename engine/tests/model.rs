@@ -57,13 +57,13 @@ struct World {
     log: Log<SimEnv>,
     /// Everything that was ever appended and not truncated, deleted or not.
     batches: Vec<Stored>,
-    /// What compaction left of them.
+    /// The batches as compaction left them.
     visible: Vec<Stored>,
     /// Distinct keys of its records; 0: they have none, and it is not compacted.
     keys: u64,
     /// Nothing at or above this offset was compacted.
     compacted: u64,
-    /// The high watermark of that time. No leader lacks what it was decided by.
+    /// The high watermark at that compaction. Every leader has the records that it relied on.
     settled: u64,
     /// Leaders leave out offsets, and the log expects that.
     holes: bool,
@@ -71,14 +71,14 @@ struct World {
     shrunk: u64,
     /// The high watermark: what was durable once, in one class or the other.
     committed: Cell<u64>,
-    /// Where it ends without any.
+    /// The log end if there are no batches.
     origin: u64,
     start: u64,
     epoch: LeaderEpoch,
     /// By producer: positions of its batches in `batches`.
     producers: BTreeMap<i64, Vec<usize>>,
-    /// By producer: from which position on retries are recognised. What was truncated had pushed
-    /// earlier batches out of the window, and no client has more in flight than the window holds.
+    /// By producer: the position from which retries are recognised. Truncated batches had pushed
+    /// earlier ones out of the window, and no client has more in flight than the window holds.
     recognised: BTreeMap<i64, usize>,
     segment_bytes_max: u64,
 }
@@ -219,7 +219,7 @@ impl World {
         }
     }
 
-    /// What a producer sends next.
+    /// The shape of a producer's next batch.
     fn shape_of(&self, id: i64) -> Shape {
         let part = transactions::next_part(&self.batches, id, &self.random);
         let producer = Some((id, self.next_sequence(id)));
@@ -252,7 +252,7 @@ impl World {
         }
     }
 
-    /// It was appended.
+    /// Records an appended batch.
     fn note(&mut self, stored: Stored) {
         if let Some((id, _)) = stored.sent.producer {
             self.producers.entry(id).or_default().push(self.batches.len());
@@ -371,7 +371,7 @@ impl World {
             let next = logs[at + 1].rsplit('/').next().unwrap().strip_suffix(".log").unwrap();
             assert_eq!(held.last().unwrap().1, next.parse::<u64>().unwrap(), "{path}");
             let size = bytes.len() as u64;
-            // What compaction writes anew may be a little longer than it was.
+            // A segment that compaction rewrites may grow a little.
             let grown = if self.keys > 0 { self.segment_bytes_max / 10 } else { 0 };
             let fits = size <= self.segment_bytes_max + grown || held.len() == 1;
             assert!(fits, "{path} has {size} bytes");

@@ -17,8 +17,8 @@ use engine::env::{Block, Env, File, Open, Persist, Queue};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-/// No part of the shard may stand still longer than this. What contention costs is far below; the
-/// trap is for ever.
+/// No part of the shard may stall longer than this. Contention costs far less; the trap lasts for
+/// ever.
 const STOP_MAX: Duration = Duration::from_secs(1);
 
 /// Each worker's rounds, read by the test's thread.

@@ -1,4 +1,4 @@
-//! What the fuzzer calls, and the tests as well: every decoder behind one function of bytes.
+//! Entry points for the fuzzer and the tests: every decoder behind one function of bytes.
 //!
 //! The first byte chooses the message, the second its version, the rest is the body; so each input
 //! is understood by exactly one decoder. This file belongs to `net/fuzz` and is included by
@@ -86,7 +86,7 @@ pub struct Entry {
     pub max: i16,
     /// First flexible version.
     pub flexible: i16,
-    /// What it looks like.
+    /// Its structure.
     pub shape: Shape,
     /// Decodes a body and walks over all of it, without keeping anything.
     pub walk: fn(&[u8], i16) -> Result<usize, DecodeError>,
@@ -96,9 +96,9 @@ pub struct Entry {
     pub frame: fn(&[u8], i16) -> Result<Vec<u8>, DecodeError>,
 }
 
-/// Of every frame that is made here.
+/// The correlation id of every frame built here.
 pub const CORRELATION_ID: i32 = 0x0102_0304;
-/// Of every request frame that is made here.
+/// The client id of every request frame built here.
 pub const CLIENT_ID: &str = "me";
 
 impl Entry {

@@ -1,6 +1,6 @@
-//! The handlers: one file for each family of APIs. A handler decodes its request, has the rooms below do
-//! the work, and encodes the answer. [`produce`] and [`fetch`] must be fast; [`admin`] dispatches all
-//! others, with their [`admin::RequestContext`].
+//! The handlers: one file for each family of APIs. A handler decodes its request, calls the modules
+//! below to do the work, and encodes the response. [`produce`] and [`fetch`] must be fast;
+//! [`admin`] dispatches all others, with their [`admin::RequestContext`].
 
 use engine::ids::TopicId;
 
@@ -32,7 +32,7 @@ pub mod topics;
 pub mod transactions;
 pub mod txn_offsets;
 
-/// What a whole request names more than once, sorted.
+/// The partitions that a request names more than once, sorted.
 pub(crate) fn named_twice(mut all: Vec<(TopicId, i32)>) -> Vec<(TopicId, i32)> {
     all.sort_unstable();
     let mut twice: Vec<_> =

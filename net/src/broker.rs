@@ -29,7 +29,7 @@ pub mod roles;
 pub mod shard;
 pub mod throttle;
 
-/// The topic that a request names: by id where it has one, else by name.
+/// The topic that a request names: by id if the request has one, otherwise by name.
 pub(crate) fn topic_of<'i>(image: &'i Image, name: &str, id: TopicId) -> Option<&'i Topic> {
     let topic = if id == TopicId::ZERO { image.topic(name) } else { image.topic_by_id(id) };
     topic.map(|topic| &**topic)

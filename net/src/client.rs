@@ -2,8 +2,8 @@
 //! that talk to *any* broker. It agrees on versions, numbers its requests, bounds what it reads,
 //! and knows nothing of topics, leaders or retries: its callers do.
 //!
-//! [`Client::call`] asks and waits. [`Client::split`] gives the two directions to two threads, for
-//! many requests in flight. A connection after an error is of no use but to be dropped.
+//! [`Client::call`] sends a request and waits. [`Client::split`] gives the two directions to two
+//! threads, for many requests in flight. After an error, a connection can only be dropped.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -16,7 +16,7 @@ use crate::wire::{
     encode_request,
 };
 
-/// Largest answer that is read, in bytes; a longer one is an error before memory is taken for it.
+/// Largest response, in bytes. A longer one is an error before memory is allocated for it.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Room that a connection begins to read into. A frame with more than this left is read to its end
@@ -26,7 +26,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// Where the correlation id stands in a request's frame: behind length, API key and version.
 const CORRELATION_AT: usize = 8;
 
-/// Why a request was not answered.
+/// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection: refused, broken, timed out.
@@ -35,18 +35,18 @@ pub enum ClientError {
     /// The broker closed it.
     #[error("the broker closed the connection")]
     Closed,
-    /// The answer is longer than [`RESPONSE_BYTES_MAX`], or negative.
-    #[error("an answer of {0} bytes is not taken")]
+    /// The response's length is above [`RESPONSE_BYTES_MAX`], or negative.
+    #[error("invalid response length: {0} bytes")]
     Length(i32),
-    /// The answer is not what its version says.
+    /// The response is malformed for its version.
     #[error("malformed answer: {0}")]
     Malformed(#[from] DecodeError),
-    /// The answer to another request.
-    #[error("the answer to request {got} came where that to {want} was due")]
+    /// The response belongs to another request.
+    #[error("expected the response to request {want}, got the one to {got}")]
     Correlation {
-        /// The request that was to be answered.
+        /// The expected correlation id.
         want: i32,
-        /// What the answer says it answers.
+        /// The correlation id in the response.
         got: i32,
     },
     /// The broker and this codec have no version in common.
@@ -59,7 +59,7 @@ pub enum ClientError {
         /// First and last version here (after the caller's limit).
         ours: (i16, i16),
     },
-    /// The broker refused to tell its versions.
+    /// The broker refused to report its versions.
     #[error("ApiVersions: {0}")]
     Refused(ErrorCode),
 }
@@ -76,7 +76,7 @@ impl Versions {
         Versions(response.api_keys.iter().map(range).collect())
     }
 
-    /// First and last version of an API, as the broker tells; `None` if it lacks it.
+    /// The broker's first and last version of an API; `None` if it lacks the API.
     pub fn of_api(&self, key: i16) -> Option<(i16, i16)> {
         self.0.get(&key).copied()
     }
@@ -167,7 +167,7 @@ impl Client {
         }
     }
 
-    /// What the broker serves.
+    /// The versions that the broker serves.
     pub fn versions(&self) -> &Versions {
         &self.sender.versions
     }
@@ -184,7 +184,7 @@ impl Client {
         self.sender.stream.set_write_timeout(timeout)
     }
 
-    /// Asks in the highest common version and waits for the answer.
+    /// Sends a request in the highest common version and waits for the response.
     pub fn call<'c, 'q, R: Request<'q>>(
         &'c mut self,
         request: &R,
@@ -193,8 +193,8 @@ impl Client {
         self.call_in(request, version)
     }
 
-    /// Asks in `version`, which must be one that the message is declared for; whether the broker
-    /// has it is not looked at.
+    /// Sends a request in `version`, for which the message must be declared. Does not check that
+    /// the broker supports it.
     pub fn call_in<'c, 'q, R: Request<'q>>(
         &'c mut self,
         request: &R,
@@ -212,7 +212,7 @@ impl Client {
     }
 }
 
-/// The asking direction of a connection. Requests go out whole, in the order of the calls.
+/// The sending half of a connection. Requests go out whole, in the order of the calls.
 #[derive(Debug)]
 pub struct Sender {
     stream: TcpStream,
@@ -222,12 +222,12 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// What the broker serves.
+    /// The versions that the broker serves.
     pub fn versions(&self) -> &Versions {
         &self.versions
     }
 
-    /// Sends in `version` without waiting; answers the correlation id.
+    /// Sends in `version` without waiting. Returns the correlation id.
     pub fn send_in<'q>(
         &mut self,
         request: &impl Request<'q>,
@@ -237,13 +237,13 @@ impl Sender {
         self.send_frame(&mut frame)
     }
 
-    /// Makes the frame of a request, to be sent as often as wanted.
+    /// Encodes a request as a frame that can be sent repeatedly.
     pub fn frame<'q>(&self, request: &impl Request<'q>, version: i16) -> Encoded {
         encode_request(request, version, 0, Some(&self.client_id))
     }
 
-    /// Sends a whole frame, of [`Sender::frame`], under a correlation id of its own, and answers
-    /// that. Ids count up from 0 and wrap around.
+    /// Sends a frame from [`Sender::frame`] under a new correlation id, and returns the id. Ids
+    /// count up from 0 and wrap around.
     pub fn send_frame(&mut self, frame: &mut [u8]) -> Result<i32, ClientError> {
         let id = self.next;
         self.next = self.next.wrapping_add(1);
@@ -252,7 +252,7 @@ impl Sender {
         Ok(id)
     }
 
-    /// Says that nothing more will be asked; what was asked is still answered.
+    /// Signals that no more requests follow. Requests already sent still get responses.
     pub fn finish(&self) -> io::Result<()> {
         self.stream.shutdown(Shutdown::Write)
     }
@@ -263,17 +263,17 @@ impl Sender {
     }
 }
 
-/// The answering direction of a connection.
+/// The receiving half of a connection.
 #[derive(Debug)]
 pub struct Receiver {
     stream: TcpStream,
     buffer: Vec<u8>,
-    /// What was read and not yet handed out: `buffer[start..end]`.
+    /// Bytes read and not yet handed out: `buffer[start..end]`.
     start: usize,
     end: usize,
 }
 
-/// One answer, still undecoded.
+/// One response, still undecoded.
 #[derive(Clone, Copy, Debug)]
 pub struct Answer<'r> {
     /// The request that it answers.
@@ -283,7 +283,7 @@ pub struct Answer<'r> {
 }
 
 impl<'r> Answer<'r> {
-    /// Decodes it as the answer to a request of `version`.
+    /// Decodes the response to a request of `version`.
     pub fn decode<M: Message<'r>>(&self, version: i16) -> Result<M, DecodeError> {
         decode_response(self.frame, version).map(|(_, message)| message)
     }
@@ -297,7 +297,7 @@ impl<'r> Answer<'r> {
 }
 
 impl Receiver {
-    /// Waits for the next answer; they come in the order of the requests.
+    /// Waits for the next response. Responses come in request order.
     pub fn receive(&mut self) -> Result<Answer<'_>, ClientError> {
         self.fill(FRAME_LEN_BYTES)?;
         let length = self.at(self.start);

@@ -1,6 +1,7 @@
-//! This node among the others. Shard 0 keeps the [`metadata`] and gives each shard its image. A broker
-//! registers and sends heartbeats ([`lifecycle`]) through the [`controller_client`]; a coordinator answers
-//! in the [`controller_server`]. [`upgrade`] refuses a feature that some coordinator lacks.
+//! This node among the others. Shard 0 keeps the [`metadata`] and gives each shard its image. A
+//! broker registers and sends heartbeats ([`lifecycle`]) through the [`controller_client`]; a
+//! controller responds in the [`controller_server`]. [`upgrade`] refuses a feature that some
+//! controller lacks.
 
 pub mod controller_client;
 pub mod controller_server;

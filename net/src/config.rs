@@ -1,10 +1,9 @@
-//! One typed tree of settings, and how it comes about: defaults, then a file in the syntax and with
-//! the names of Kafka's `server.properties`, then `RINGBOLT_…` variables, then flags; a later layer
-//! wins. Parsed once and checked once; nothing looks a setting up by its name afterwards, except to
-//! show it.
+//! One typed tree of settings, built in layers: defaults, then a file with the syntax and names of
+//! Kafka's `server.properties`, then `RINGBOLT_…` variables, then flags. A later layer wins.
+//! Settings are parsed and validated once. Afterwards they are looked up by name only for display.
 //!
-//! Every complaint names its place: file and line, variable, or flag. All are reported together,
-//! and with one of them the broker does not start.
+//! Every error names its source: file and line, variable, or flag. All errors are reported
+//! together, and any error keeps the broker from starting.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,30 +43,30 @@ pub enum IoRuntime {
     Uring,
 }
 
-/// What a broker is told.
+/// A broker's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerConfig {
-    /// Its number.
+    /// Its node id.
     pub node_id: BrokerId,
-    /// Where it stands.
+    /// Its rack.
     pub rack: Option<String>,
     /// Where it accepts clients; never empty.
     pub listeners: Vec<Listener>,
     /// How clients reach each listener; a port of 0 stands for the one that was bound.
     pub advertised: Vec<Endpoint>,
-    /// `host:port` at which it tells how it is; `None`: nowhere.
+    /// `host:port` for metrics and health checks; `None`: disabled.
     pub admin: Option<String>,
-    /// Its place in a cluster of several nodes; `None`: it is all of it.
+    /// Its place in a cluster of several nodes; `None`: this node is the whole cluster.
     pub cluster: Option<ClusterConfig>,
-    /// How often it tells the controller that it is there.
+    /// Time between heartbeats to the controller.
     pub heartbeat: Duration,
-    /// How long the leading coordinator may be silent.
+    /// How long the active controller may be silent.
     pub election_timeout: Duration,
-    /// Numbers of replication.
+    /// Replication settings.
     pub replication: ReplicationConfig,
     /// The first of its log directories, which also has its metadata.
     pub data_dir: PathBuf,
-    /// The others, which have partitions only.
+    /// The other log directories, which hold only partitions.
     pub more_dirs: Vec<PathBuf>,
     /// How many shards; `None`: one for every two cores.
     pub shards: Option<NonZeroUsize>,
@@ -75,11 +74,11 @@ pub struct BrokerConfig {
     pub runtime: IoRuntime,
     /// Limits and defaults of the controller: topics, partitions, snapshots.
     pub topics: coordinator::config::Config,
-    /// What consumer groups go by.
+    /// Settings of consumer groups.
     pub groups: GroupConfig,
     /// Whether groups may speak the consumer protocol here, if the cluster has switched it on.
     pub consumer_protocol: bool,
-    /// Numbers of the topic in which groups are kept.
+    /// Settings of the topic that stores groups.
     pub offsets_topic: InternalTopic,
     /// Transactions.
     pub transactions: TransactionOptions,
@@ -92,14 +91,14 @@ pub struct BrokerConfig {
     /// Bytes of requests and responses of one connection beyond which its socket is not read. One
     /// request of any permitted length is always read.
     pub connection_queued_bytes_max: usize,
-    /// Bytes of requests and responses of all connections of one shard beyond which large ones
-    /// wait; after a while those that hold most are disconnected.
+    /// Limit on the request and response bytes of all connections of one shard. Beyond it, large
+    /// requests and responses wait. After a while, the connections that hold most are closed.
     pub shard_queued_bytes_max: usize,
     /// Most record bytes in one fetch response; its first batch is always whole.
     pub fetch_bytes_max: usize,
     /// Most incremental fetch sessions of the broker.
     pub fetch_sessions_max: usize,
-    /// Most partitions in one answer to DescribeTopicPartitions.
+    /// Most partitions in one DescribeTopicPartitions response.
     pub describe_partitions_max: usize,
     /// Broker-wide values of topic settings; only those given.
     pub log: LogOverrides,
@@ -148,7 +147,7 @@ impl Default for BrokerConfig {
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Nobody said; the default.
+    /// The default; no layer set the value.
     Default,
     /// A line of a file.
     File {
@@ -179,16 +178,16 @@ impl fmt::Display for Source {
 pub struct Given {
     /// The text.
     pub text: String,
-    /// Where it stood.
+    /// Its source.
     pub source: Source,
 }
 
-/// What is wrong, and where.
+/// An error in the configuration, with its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Where.
+    /// The source of the bad value.
     pub source: Source,
-    /// What.
+    /// The error message.
     pub message: String,
 }
 
@@ -198,7 +197,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Why there is no configuration: everything that is wrong with it.
+/// All errors of an invalid configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
     /// At least one.
@@ -219,7 +218,7 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// What may say something about the settings.
+/// The sources of settings.
 #[derive(Debug, Default)]
 pub struct Inputs {
     /// A file's path and text.
@@ -237,9 +236,9 @@ pub struct Inputs {
 pub struct Resolved {
     /// The typed tree.
     pub config: BrokerConfig,
-    /// What was given, by name.
+    /// The given values, by name.
     given: BTreeMap<&'static str, Given>,
-    /// What an operator should know.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
 
@@ -257,12 +256,12 @@ pub fn resolve(inputs: Inputs) -> Result<Resolved, ConfigError> {
     layers.finish(&inputs.hostname)
 }
 
-/// What was said so far.
+/// The values of the layers read so far.
 #[derive(Default)]
 struct Layers {
     /// By the setting's first name.
     given: BTreeMap<&'static str, Given>,
-    /// What the layer being read has given: the setting's first name, and the name it used.
+    /// The settings that the current layer gives: each one's first name, and the name used.
     layer: BTreeMap<&'static str, String>,
     ignored: Vec<String>,
     removed: Vec<String>,
@@ -271,7 +270,7 @@ struct Layers {
 }
 
 impl Layers {
-    /// A new layer begins: whatever it says wins over all before.
+    /// Begins a new layer, whose values override all earlier ones.
     fn begin(&mut self) {
         self.layer.clear();
     }
@@ -340,8 +339,8 @@ impl Layers {
         true
     }
 
-    /// A layer says a value. It wins over what earlier layers said of the same thing, under any
-    /// name; within a layer, the name that counts is decided in the end.
+    /// Records a layer's value. It overrides earlier layers' values of the same setting, under any
+    /// name. Within a layer, the name that wins is chosen at the end.
     fn give(&mut self, name: &str, text: String, source: Source) {
         if let Some(row) = settings::find(name) {
             if let Some(other) = self.layer.insert(row.name, name.to_string())
@@ -354,7 +353,7 @@ impl Layers {
             }
             self.given.insert(row.name, Given { text, source });
         } else if let Some(property) = log::find(name) {
-            // Others for the same topic setting count only if this layer gave them.
+            // Other synonyms of this topic setting count only if this layer gave them.
             for other in property.setting.synonyms {
                 if !self.layer.contains_key(other.name) {
                     self.given.remove(other.name);
@@ -387,11 +386,11 @@ impl Layers {
         Err(ConfigError { problems: self.problems })
     }
 
-    /// The times of groups have to hold together; the controller goes by the same.
+    /// Checks that the group timeouts are consistent. The controller uses the same values.
     fn finish_groups(&mut self, config: &mut BrokerConfig) {
         let groups = &config.groups;
         if groups.session_max < groups.session_min {
-            // Kafka starts, and no member can join.
+            // Kafka would start with these values, but no member could join.
             let setting = "group.max.session.timeout.ms";
             self.wrong(setting, "must be greater than or equal to group.min.session.timeout.ms");
         }
@@ -434,7 +433,7 @@ impl Layers {
                     let name = &listener.name;
                     format!(
                         "listener {name} is not opened: this node is the whole cluster; with \
-                         cluster.id it lets others in"
+                         cluster.id other nodes can join"
                     )
                 };
                 self.warnings.extend(resolved.control.iter().map(unopened));
@@ -462,7 +461,7 @@ impl Layers {
         let mut sentences = Vec::new();
         for (names, why) in [
             (&mut self.ignored, "settings of Kafka that mean nothing here were ignored"),
-            (&mut self.removed, "settings that Kafka 4 has no longer were ignored"),
+            (&mut self.removed, "settings that Kafka 4 has removed were ignored"),
         ] {
             names.sort();
             names.dedup();
@@ -476,13 +475,13 @@ impl Layers {
     }
 }
 
-/// How variables begin that may be settings.
+/// Prefix of the variables that may be settings.
 const VARIABLE_PREFIX: &str = "RINGBOLT_";
 
 /// Variables that are read elsewhere: by the command line, and by the log.
-const NOT_SETTINGS: [&str; 2] = ["RINGBOLT_CONFIG", "RINGBOLT_LOG"];
+const NOT_SETTINGS: [&str; 2] = ["RINGBOLT_CONFIG", "RINGBOLT_LOG_FILTER"];
 
-/// Variables called like flags, and the settings that they stand for.
+/// Variables named after flags, and the settings that they stand for.
 const FLAG_VARIABLES: [(&str, &str); 3] = [
     ("RINGBOLT_LISTEN", "listeners"),
     ("RINGBOLT_ADVERTISE", "advertised.listeners"),
@@ -495,7 +494,7 @@ pub fn variable_name(setting: &str) -> String {
     format!("{VARIABLE_PREFIX}{upper}")
 }
 
-/// Whether Kubernetes made the variable for a service called `ringbolt…` (`…_SERVICE_HOST`,
+/// Whether Kubernetes created the variable for a service called `ringbolt…` (`…_SERVICE_HOST`,
 /// `…_PORT_9092_TCP_ADDR`).
 fn is_service_link(variable: &str) -> bool {
     variable.contains("_SERVICE_HOST")
@@ -522,13 +521,13 @@ fn did_you_mean(name: &str) -> String {
 pub struct Shown {
     /// Its name.
     pub name: &'static str,
-    /// Its value; `None`: nothing.
+    /// Its value; `None`: unset.
     pub value: Option<String>,
     /// Where the value came from.
     pub source: Source,
     /// Its type.
     pub kind: Kind,
-    /// What it does, in a sentence or two.
+    /// Its description, in a sentence or two.
     pub sentence: &'static str,
 }
 
@@ -550,8 +549,8 @@ impl Resolved {
         }
     }
 
-    /// The broker-wide values of topic settings: each under its most exact name; under another
-    /// (minutes, hours) where that was given.
+    /// The broker-wide values of topic settings. Each appears under its most precise name, and
+    /// under another name (minutes, hours) if that one was given.
     fn shown_log(&self) -> impl Iterator<Item = Shown> {
         log::properties().filter_map(|log::Property { setting, synonym }| {
             let given = self.given.get(synonym.name);

@@ -29,26 +29,25 @@ pub const LANE_LEN_MAX: usize = 1_024;
 /// One connection. One task may read while another writes, both through `&self`; two tasks must
 /// not read, or write, at the same time.
 ///
-/// Dropping it closes it: what was written is still delivered, unless bytes of the peer lie here
-/// unread (then, as TCP has it, the connection is reset).
+/// Dropping the stream closes it. Written bytes are still delivered, unless received bytes remain
+/// unread: TCP then resets the connection.
 pub trait Stream: 'static {
     /// The connection on its way to another shard. Dropping it closes the connection.
     type Detached: Send + 'static;
 
-    /// Reads what is there, at least one byte, into the front of `into` (which is not empty);
-    /// waits if there is nothing. 0 means that the peer has finished. A read that is dropped has
-    /// taken nothing.
+    /// Reads at least one byte into the front of `into` (which is not empty), waiting if necessary.
+    /// 0 means that the peer has finished. A dropped read has consumed nothing.
     fn read(&self, into: &mut [u8]) -> impl Future<Output = io::Result<usize>>;
-    /// Writes all of `parts` in order, from where they lie. A write that is dropped may have sent
-    /// any prefix: the stream is of no use then but to be closed.
+    /// Writes all `parts` in order, without copying them. A dropped write may have sent any prefix,
+    /// so the stream can then only be closed.
     fn write_all(&self, parts: &[IoSlice<'_>]) -> impl Future<Output = io::Result<()>>;
     /// Writes a region of a file straight from the page cache, like [`Stream::write_all`]. An error, too,
     /// if the file was cut meanwhile.
     fn write_region(&self, region: &Region) -> impl Future<Output = io::Result<()>>;
     /// Holds half-filled packets back, or lets them go (`TCP_CORK`).
     fn cork(&self, _holds: bool) {}
-    /// Gives the connection away, for [`NetEnv::attach`]. This stream is only to be dropped then, which
-    /// closes nothing. After an error (no descriptor) it is as it was.
+    /// Gives the connection away, for [`NetEnv::attach`]. This stream may then only be dropped,
+    /// which closes nothing. After an error (no descriptor) the stream is unchanged.
     fn detach(&self) -> io::Result<Self::Detached>;
     /// The other side.
     fn peer(&self) -> SocketAddr;
@@ -62,14 +61,13 @@ pub trait Stream: 'static {
 
 /// One shard's share of a listening port.
 pub trait Listener: 'static {
-    /// What it accepts.
+    /// The type of accepted connections.
     type Stream: Stream;
 
     /// The address, with the port that was chosen where 0 was asked for.
     fn local(&self) -> SocketAddr;
-    /// The next connection for this shard. The connections of a port are dealt evenly over the
-    /// shards. Where the process is out of descriptors it waits (and says so once); an error is
-    /// final.
+    /// The next connection for this shard. A port's connections are spread evenly over the shards.
+    /// Waits, and logs once, while the process is out of descriptors. An error is final.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Stream>>;
 }
 
@@ -84,7 +82,7 @@ pub enum Refused<T> {
 
 /// The sending end of a lane: one direction between one pair of shards, bounded, in order.
 pub trait LaneSend<T: Send + 'static>: 'static {
-    /// Puts a value in, if there is room now and nobody waits for room.
+    /// Puts a value in, if there is room now and no other task waits for room.
     fn try_send(&self, value: T) -> Result<(), Refused<T>>;
     /// Puts a value in, waiting for room (first come, first served); gives it back if the other
     /// end is gone. Dropped while it waits, it has sent nothing.
@@ -129,8 +127,8 @@ pub trait NetEnv: Env {
     /// Receiving end of a lane.
     type LaneRx<T: Send + 'static>: LaneReceive<T>;
 
-    /// Opens this shard's door. Connections come once the first shard of the port has opened its
-    /// own, and end when that one drops its listener.
+    /// Opens this shard's listener. Connections arrive once the port's first shard has opened its
+    /// listener, and stop when that shard drops it.
     fn listen(&self, door: Self::Door) -> impl Future<Output = io::Result<Self::Listener>>;
     /// The address behind `host:port`; names are looked up, where there are any.
     fn resolve(&self, address: &str) -> impl Future<Output = io::Result<SocketAddr>>;
@@ -138,7 +136,7 @@ pub trait NetEnv: Env {
     fn connect(&self, to: SocketAddr) -> impl Future<Output = io::Result<Self::Stream>>;
     /// Takes over a connection that another shard has detached.
     fn attach(&self, detached: <Self::Stream as Stream>::Detached) -> io::Result<Self::Stream>;
-    /// Makes a lane of at most `len_max` values (at least 1), before the shards start.
+    /// Creates a lane of at most `len_max` values (at least 1), before the shards start.
     fn lane<T: Send + 'static>(len_max: usize) -> (Self::LaneTx<T>, Self::LaneRx<T>);
 }
 

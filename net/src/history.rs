@@ -1,9 +1,9 @@
-//! What clients did and saw, and whether a broker that keeps its promises can have caused it.
+//! A history of client operations, and a check that a correct broker could have produced it.
 //!
-//! Clients of any language (and those of a simulator) write a history; [`History::judge`] looks for
-//! what must never be: records lost, doubled, reordered, changed, or read although their write was
+//! Clients in any language, and simulated ones, write a history. [`History::judge`] looks for
+//! records that were lost, duplicated, reordered, changed, or read although their write was
 //! refused. The definitions are those of Jepsen's Kafka checker (`jepsen/tests/kafka.clj`), without
-//! transactions, over single operations; [`Anomaly`] names them, and adds some.
+//! transactions, over single operations. [`Anomaly`] names them, and adds some.
 //!
 //! ## The file
 //!
@@ -18,45 +18,45 @@
 //! {"op":"end","client":"b","topic":"t","partition":0,"offset":5}
 //! ```
 //!
-//! What there is to say, and the fields that it needs:
+//! The operations, and the fields that each needs:
 //!
-//! * `send` (client, topic, value; partition if known): a write is about to be tried. Before it can
-//!   be answered.
-//! * `ack` (client, topic, value; offset and partition, if told): it was acknowledged.
+//! * `send` (client, topic, value; partition if known): a write is about to be tried. It must come
+//!   before the write's outcome.
+//! * `ack` (client, topic, value; offset and partition, if reported): it was acknowledged.
 //! * `fail` (client, topic, value): it was refused for certain, and no reader may ever see it.
-//! * `info` (client, topic, value): nobody knows; the same as no line at all.
+//! * `info` (client, topic, value): the outcome is unknown; the same as no line at all.
 //! * `poll` (client, topic, partition, offset, value): a reader got a record.
 //! * `assign` (client): a reader moves, and what it reads next need not follow what it read last.
-//!   With topic and partition in that one, without in all that it reads.
+//!   It applies to the given topic and partition, or to all if none is given.
 //! * `end` (client, topic, partition, offset): a reader that began at the beginning, *after the
 //!   last fault*, has read up to this exclusive end.
-//! * `watermark` (client, topic, partition, offset): a reader was told this high watermark by
-//!   ListOffsets (KIP-207; what Fetch tells may fall when the leader changes).
+//! * `watermark` (client, topic, partition, offset): a reader received this high watermark from
+//!   ListOffsets (KIP-207; the one from Fetch may fall when the leader changes).
 //! * `commit` (group, topic, partition, offset, time): a group's offset was stored.
-//! * `committed` (the same): a group's offset was told, to a question asked after the
+//! * `committed` (the same): a group's offset was fetched, by a request sent after the
 //!   earlier lines.
 //!
 //! And the fields:
 //!
-//! * `client`: a name. A producer or consumer that is made anew (after a fatal error) takes a
+//! * `client`: a name. A producer or consumer that is recreated (after a fatal error) takes a
 //!   new one.
 //! * `value`: the record, as text; written once per partition, or once per topic where `send` does
 //!   not know the partition.
-//! * `offset`: -1 or absent where a client does not tell it.
+//! * `offset`: -1 or absent where a client does not report it.
 //! * `call`: a number for what one call of the client sent or got; lines in a row with the same one
 //!   belong together. Without it each line is a call.
 //! * `time_ns`: nanoseconds on a clock that all files share. `commit` and `committed` are ordered
-//!   by it, other files than the writer's considered; and [`History::gaps`] is about it.
+//!   by it across all files, and [`History::gaps`] uses it.
 //!
-//! `fail` is for errors after which the write cannot come to be: an invalid topic, an unknown
+//! `fail` is for errors after which the write cannot succeed: an invalid topic, an unknown
 //! producer epoch, a queue emptied before sending. A timeout, a lost connection, and
 //! NOT_LEADER_OR_FOLLOWER (KAFKA-13574) are not among them. If in doubt: `info`.
 //!
 //! ## What it costs
 //!
-//! Memory for each value (its text and about 150 bytes) and for each poll (40 bytes, three times
-//! that while judging), and for the names. Texts are bounded ([`TEXT_BYTES_MAX`]), and so are lines
-//! ([`LINE_BYTES_MAX`]) and what a report shows. Judging takes n log n.
+//! Memory for each value (its text and about 150 bytes), for each poll (40 bytes, three times that
+//! while checking), and for the names. Texts ([`TEXT_BYTES_MAX`]), lines ([`LINE_BYTES_MAX`]) and
+//! reports are bounded. Checking takes n log n.
 //!
 //! ```
 //! use net::history::{Anomaly, History};
@@ -100,7 +100,7 @@ pub enum HistoryError {
     /// It is not a flat JSON object.
     #[error("not a flat JSON object, from byte {at} on")]
     Syntax {
-        /// Where the trouble begins.
+        /// Where the error begins.
         at: usize,
     },
     /// A field is missing, or not of its kind.
@@ -120,7 +120,7 @@ pub enum HistoryError {
     AnsweredTwice(String),
 }
 
-/// Why a file is no history.
+/// Why a file is not a history.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// It cannot be read.
@@ -131,7 +131,7 @@ pub enum ReadError {
     Line {
         /// Its number, from 1.
         line: u64,
-        /// What is wrong with it.
+        /// The line's error.
         error: HistoryError,
     },
 }
@@ -160,7 +160,7 @@ impl Names {
     }
 }
 
-/// A partition that occurs; partition -1 of a topic has what was sent to it without saying where.
+/// A partition in the history. Partition -1 of a topic holds the values sent without a partition.
 #[derive(Debug)]
 struct Key {
     topic: u32,
@@ -168,10 +168,10 @@ struct Key {
     values: BTreeMap<Arc<str>, u32>,
 }
 
-/// What is known of a write.
+/// The known outcome of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Outcome {
-    /// Nobody said that it would be sent.
+    /// No client recorded sending it.
     NeverSent,
     /// Sent, and nothing certain is known.
     Unknown,
@@ -185,7 +185,7 @@ struct Value {
     /// Where it is known to be: partition -1 of the topic if that is unknown.
     key: u32,
     outcome: Outcome,
-    /// Of the acknowledgement; -1 if it told none.
+    /// The acknowledged offset; -1 if none was reported.
     offset: i64,
 }
 
@@ -209,7 +209,7 @@ struct Poll {
     call: i64,
 }
 
-/// A group's offset, stored or told.
+/// A group's offset, committed or fetched.
 #[derive(Clone, Copy, Debug)]
 struct Commit {
     time_ns: i64,
@@ -219,7 +219,7 @@ struct Commit {
     stored: bool,
 }
 
-/// What clients did; see the head of this file.
+/// The operations of all clients; see the head of this file.
 #[derive(Debug, Default)]
 pub struct History {
     clients: Names,
@@ -236,7 +236,7 @@ pub struct History {
     moves_in: BTreeMap<(u32, u32), u32>,
     /// Readers that got to the end, by partition.
     ends: BTreeMap<(u32, u32), i64>,
-    /// Highest watermark that a client was told.
+    /// The highest watermark returned to a client.
     watermarks: BTreeMap<(u32, u32), i64>,
     commits: Vec<Commit>,
     /// When something was sent to a partition, and when acknowledged, in nanoseconds.
@@ -248,7 +248,7 @@ pub struct History {
 }
 
 impl History {
-    /// One in which nothing happened.
+    /// An empty history.
     pub fn new() -> History {
         History::default()
     }
@@ -333,7 +333,7 @@ impl History {
         if *partition < 0 { topic.to_owned() } else { format!("{topic}/{partition}") }
     }
 
-    /// The value with this text that was sent: to this partition, or without saying where. Else
+    /// The value with this text that was sent to this partition, or without a partition. Otherwise
     /// one that was only read.
     fn find(&self, key: u32, text: &str) -> Option<u32> {
         let Key { topic, values, .. } = &self.keys[key as usize];

@@ -1,10 +1,9 @@
-//! Machines whose memory is an internal topic: consumer groups and transactions.
+//! State machines that are stored in an internal topic: consumer groups and transactions.
 //!
-//! A key (a group's id, a transactional id) hashes to a partition of the topic. The broker that
-//! leads the partition runs the machine, on the shard that owns it, from the beginning of its term
-//! to the end. [`Host`] begins and drops the machines of one kind on one shard; [`ask`] finds the
-//! machine of a key. Nothing here knows what a machine is about: [`groups`] and [`transactions`]
-//! say that through [`Hosted`].
+//! A key (a group id, a transactional id) hashes to a partition of the topic. The partition's
+//! leader runs the machine on the owning shard, for the length of its leader epoch. [`Host`] starts
+//! and drops the machines of one kind on one shard; [`ask`] finds the machine of a key. This module
+//! is generic: [`groups`] and [`transactions`] supply the specifics through [`Hosted`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -33,7 +32,7 @@ pub mod patterns;
 pub mod transactions;
 pub mod verification;
 
-/// How long a client that looks for a coordinator waits for the topic to be made, in milliseconds.
+/// How long a client that looks for a coordinator waits for the topic's creation, in milliseconds.
 const CREATION_WAIT_MS: i32 = 5_000;
 
 /// A kind of machine that lives on the partitions of an internal topic.
@@ -47,7 +46,7 @@ pub trait Hosted<E: NetEnv>: Machine<Request: Send, Reply: Send> {
     fn host(shard: &Shard<E>) -> &Host<E, Self>;
     /// Settings of the topic.
     fn topic(shard: &Shard<E>) -> &InternalTopic;
-    /// Begins a machine over the log that remembers it.
+    /// Starts a machine on the log that stores its state.
     fn begin(shard: &Shard<E>, id: TopicPartition, journal: Journal<E>) -> Runtime<E, Self>;
     /// Whether a request may wait for other clients, which has its own limits.
     fn waits(_request: &Self::Request) -> bool {
@@ -55,7 +54,7 @@ pub trait Hosted<E: NetEnv>: Machine<Request: Send, Reply: Send> {
     }
 }
 
-/// Tells the machines of topics that were made or deleted.
+/// Notifies the machines of created and deleted topics.
 pub fn on_image<E: NetEnv>(shard: &Shard<E>, delta: &Delta) {
     if !delta.created.is_empty() {
         patterns::look_soon(shard);
@@ -73,7 +72,7 @@ pub fn stop<E: NetEnv>(shard: &Shard<E>) {
 /// Where the machine of a key is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// The partition that remembers it.
+    /// The partition that stores the machine's state.
     pub partition: TopicPartition,
     /// The broker that leads the partition, if one does.
     pub leader: Option<BrokerId>,
@@ -95,7 +94,7 @@ pub fn locate<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, key: &str) -> Option<Lo
 pub struct Host<E: NetEnv, M: Machine> {
     /// By partition.
     machines: RefCell<BTreeMap<TopicPartition, Running<E, M>>>,
-    /// The log says why there is no topic yet.
+    /// Whether the reason for the missing topic has been logged.
     told: Cell<bool>,
 }
 
@@ -111,8 +110,8 @@ impl<E: NetEnv, M: Machine> Default for Host<E, M> {
 }
 
 impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
-    /// A partition has got its role. If it is one of the topic, its machine is loaded when the
-    /// broker's term begins, and dropped when it ends.
+    /// Called when a partition has its role. For a partition of the internal topic, loads the
+    /// machine when this broker's leader epoch begins, and drops it when the epoch ends.
     pub fn look(&self, shard: &Shard<E>, id: TopicPartition, partition: &Partition<E>) {
         let image = shard.image();
         if image.topic_by_id(id.topic).is_none_or(|topic| &*topic.name != M::TOPIC) {
@@ -132,7 +131,7 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
 }
 
 impl<E: NetEnv, M: Machine> Host<E, M> {
-    /// Ends all of them. Requests that wait are told to look for the coordinator elsewhere.
+    /// Stops all machines. Waiting clients get an error that makes them find the coordinator again.
     pub fn stop(&self) {
         for (_, running) in std::mem::take(&mut *self.machines.borrow_mut()) {
             running.runtime.stop();
@@ -150,15 +149,15 @@ impl<E: NetEnv, M: Machine> Host<E, M> {
     }
 }
 
-/// The topic `name`; made if it is not there. `None`: it cannot be made now, because too few
+/// The internal topic, created if it is missing. `None`: it cannot be created now, because too few
 /// brokers have registered or there is no controller.
 pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topic>> {
     if let Some(topic) = shard.image().topic(M::TOPIC) {
         return Some(topic.clone());
     }
     let settings = M::topic(shard);
-    // In a cluster, clients wait for as many brokers as the topic is to have replicas (as in
-    // Kafka): how many there are at this moment would decide for good.
+    // In a cluster, clients wait until there are enough brokers for the replication factor (as in
+    // Kafka). Otherwise the current number of brokers would fix it for good.
     let alone = shard.options().quorum.is_none();
     let min_in_sync = settings.min_in_sync.map(|min| if alone { 1 } else { min });
     let overrides = [
@@ -180,7 +179,8 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
     match deadline::decide(shard, request, CREATION_WAIT_MS).await {
         Ok(controller::Reply::CreatedTopics(created)) => {
             for refusal in created.into_iter().filter_map(|(_, created)| created.err()) {
-                // That another client was faster is no news; and clients ask again many times a second.
+                // Log once: clients retry many times a second. Losing a race with another client is
+                // normal.
                 if refusal.why != Why::TopicExists && !M::host(shard).told.replace(true) {
                     let hint = "clients wait for it; see its replication factor in the settings";
                     tracing::warn!(topic = M::TOPIC, %refusal, hint, "a topic cannot be created yet");
@@ -188,7 +188,7 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
             }
         }
         Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(error) => tracing::warn!(topic = M::TOPIC, %error, "an internal topic was not made"),
+        Err(error) => tracing::warn!(topic = M::TOPIC, %error, "cannot create internal topic"),
     }
     shard.image().topic(M::TOPIC).cloned()
 }
@@ -250,8 +250,8 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     }
 }
 
-/// What a client is told that has no reply; it looks for the coordinator again or asks again
-/// (Kafka's `GroupCoordinatorService.handleOperationException`).
+/// The error code for a request that got no reply. The client finds the coordinator again or
+/// retries (Kafka's `GroupCoordinatorService.handleOperationException`).
 pub(crate) fn code_of(error: &RequestError) -> ErrorCode {
     match error {
         RequestError::Loading => ErrorCode::CoordinatorLoadInProgress,

@@ -32,9 +32,10 @@
 //!
 //! ## The way of a Fetch
 //!
-//! `api::fetch` asks the owners → `broker::read` answers with a copy of a few batches, or with the place of
-//! many in the page cache → the connection's own shard sends them, the latter by `sendfile`. With too
-//! little to send it parks on the high watermarks, until its time is over or its client hangs up.
+//! `api::fetch` queries the owners → `broker::read` returns a copy of a few batches, or the
+//! location of many in the page cache → the connection's own shard sends them, the latter by
+//! `sendfile`. With too little to send, the Fetch parks on the high watermarks until it times out
+//! or its client disconnects.
 //!
 //! ## Absent on purpose
 //!

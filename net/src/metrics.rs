@@ -1,5 +1,5 @@
-//! What a broker counts about itself. Each shard counts for itself, without a lock and without being
-//! asked: [`text`] adds up on the thread that answers a scrape, so that no shard is disturbed by one.
+//! A broker's metrics. Each shard counts on its own, without a lock. [`text`] sums the counters on
+//! the thread that serves a scrape, so a scrape disturbs no shard.
 //!
 //! Requests are timed as Kafka's `RequestMetrics` times them, by API and stage ([`Stage`]).
 
@@ -24,14 +24,14 @@ pub enum Stage {
     /// taken in, any other request comes up for its turn (Kafka: `RequestQueueTimeMs` and
     /// `LocalTimeMs`).
     Local,
-    /// From there until there is an answer: a Produce is as durable as its acks ask, a Fetch has found
-    /// enough or waited long enough (Kafka: `RemoteTimeMs`).
+    /// From there until there is a response: a Produce is as durable as its acks ask, a Fetch has
+    /// found enough or waited long enough (Kafka: `RemoteTimeMs`).
     Remote,
-    /// From there until the system has taken the answer (Kafka: `ResponseSendTimeMs`).
+    /// From there until the system has taken the response (Kafka: `ResponseSendTimeMs`).
     Send,
     /// Before [`Stage::Local`], for a request that takes several reads: from the first to the last.
     Receive,
-    /// Part of a Produce's local time, for each batch: checksum and records are looked through.
+    /// Part of a Produce's local time, for each batch: validation of checksum and records.
     Check,
     /// Part of a Produce's local time, for each batch: it goes into the page cache and the journal's frame.
     Write,
@@ -72,18 +72,18 @@ impl Stage {
 /// Times of one API, by stage.
 type Times = [Histogram; Stage::ALL.len()];
 
-/// What one shard counts. Only its thread writes.
+/// One shard's metrics. Only its thread writes them.
 #[derive(Debug)]
 pub struct ShardMetrics {
     /// By place in [`APIS`].
     requests: Vec<Times>,
     /// Bytes of requests, their length prefixes not counted.
     bytes_in: AtomicU64,
-    /// Bytes of answers.
+    /// Bytes of responses.
     bytes_out: AtomicU64,
     /// Connections that are open.
     connections: AtomicU64,
-    /// Memory that connections make the shard hold, in bytes.
+    /// Memory that connections hold on the shard, in bytes.
     held_bytes: AtomicU64,
     /// Writes of the journals: one for each log directory.
     journals: Mutex<Vec<Arc<Histogram>>>,
@@ -103,25 +103,25 @@ impl Default for ShardMetrics {
 }
 
 impl ShardMetrics {
-    /// A stage of a request of this API took so long.
+    /// Records the duration of a request stage of this API.
     pub fn took(&self, api: i16, stage: Stage, time: Duration) {
-        // Those of other nodes are not counted.
+        // APIs between nodes are not counted.
         if let Ok(at) = APIS.binary_search_by_key(&api, |api| api.key) {
             self.requests[at][stage as usize].note(time);
         }
     }
 
-    /// A request of so many bytes has come.
+    /// Counts the bytes of a received request.
     pub fn received(&self, bytes: usize) {
         raise(&self.bytes_in, bytes as u64);
     }
 
-    /// An answer of so many bytes has gone.
+    /// Counts the bytes of a sent response.
     pub fn sent(&self, bytes: usize) {
         raise(&self.bytes_out, bytes as u64);
     }
 
-    /// The shard has so many connections at the moment, and holds so many bytes for them.
+    /// Sets the shard's current number of connections, and the bytes that they hold.
     pub fn has(&self, connections: usize, held_bytes: usize) {
         self.connections.store(connections as u64, Ordering::Relaxed);
         self.held_bytes.store(held_bytes as u64, Ordering::Relaxed);
@@ -133,7 +133,7 @@ impl ShardMetrics {
     }
 }
 
-/// What all shards of a broker count, and the image of the cluster that they go by.
+/// The metrics of all shards of a broker, and their metadata image.
 #[derive(Debug)]
 pub struct Metrics {
     /// By shard.
@@ -148,12 +148,12 @@ impl Metrics {
         Metrics { shards, image: Mutex::new(Arc::new(Image::empty())) }
     }
 
-    /// Shard 0 goes by this image from now on.
+    /// Records shard 0's current image.
     pub fn sees(&self, image: Arc<Image>) {
         *self.image.lock().unwrap_or_else(PoisonError::into_inner) = image;
     }
 
-    /// The image that it goes by.
+    /// Shard 0's current image.
     fn image(&self) -> Arc<Image> {
         self.image.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -189,14 +189,14 @@ impl Metrics {
     }
 }
 
-/// How the partitions are that one broker has a part in.
+/// The health of the partitions that have a replica on one broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replicas {
     /// Partitions that it leads.
     pub led: u64,
-    /// Of those, how many have fewer replicas in sync than they are to have.
+    /// The led partitions that have fewer replicas in sync than assigned.
     pub under_replicated: u64,
-    /// Partitions that nobody leads and of which it is to have a replica.
+    /// Partitions without a leader that have a replica assigned to this broker.
     pub offline: u64,
 }
 

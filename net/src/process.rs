@@ -1,4 +1,4 @@
-//! The process around the shards: start-up checks, threads, signals, the words that it prints.
+//! The process around the shards: start-up checks, threads, signals, and the banner.
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -36,12 +36,12 @@ pub mod quorum_tool;
 pub mod stop;
 pub mod watchdog;
 
-/// How long a port that is taken is waited for at the start …
+/// How long start-up waits for a port that is in use …
 const PORT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// … and between two attempts.
 const PORT_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a shard tells the main thread.
+/// A shard's message to the main thread.
 enum News {
     /// It serves.
     Ready,
@@ -54,13 +54,13 @@ enum News {
     Stop,
 }
 
-/// The memory that the log directories have of this broker.
+/// The state that the log directories keep about this broker.
 struct Directory {
     session: Session,
     others: OtherDirs,
 }
 
-/// What a shard is given before it exists.
+/// The resources that a shard starts with.
 struct Seat<E: Threads> {
     ends: ShardEnds<E>,
     doors: Vec<(String, Door)>,
@@ -70,7 +70,7 @@ struct Seat<E: Threads> {
     news: mpsc::Sender<News>,
 }
 
-/// Runs a broker until it is told to stop. The exit code says whether it ended in good order.
+/// Runs a broker until it is asked to stop. The exit code says whether it stopped cleanly.
 pub fn run(resolved: Resolved) -> ExitCode {
     for warning in &resolved.warnings {
         tracing::warn!("{warning}");
@@ -113,11 +113,11 @@ where
     let this = (&identity, session.run);
     let others = OtherDirs::begin(&lock, &data_dir, &config.more_dirs, this, random_words)?;
     if others.is_old {
-        // The same as if the first one were a copy: nobody can tell what it lacks.
+        // Treated as if the first directory were a copy: any data may be missing.
         (session.previous, session.succeeds) = (Some(Vec::new()), false);
     }
     let serves = config.cluster.as_ref().is_none_or(|cluster| cluster.serves);
-    // A coordinator without partitions is one thread, and small: huge pages would double it.
+    // A controller without partitions is one small thread: huge pages would double its memory.
     let shards = if serves { shards } else { 1 };
     if !serves {
         nix::sys::prctl::set_thp_disable(true)?;
@@ -146,8 +146,8 @@ where
         &running,
         &news,
         || {
-            // A coordinator without partitions is ready before it belongs to a quorum; its vote
-            // says to which.
+            // A controller without partitions is ready before it joins a quorum; its vote says
+            // which.
             if serves {
                 keep_identity(&lock, &data_dir, &identity)?;
                 directory.borrow_mut().others.ready(&lock, &identity)?;
@@ -188,7 +188,7 @@ fn quorum_options(config: &BrokerConfig, session: &Session) -> Option<QuorumOpti
     })
 }
 
-/// For each shard, its door of each listener.
+/// For each shard, its socket of each listener.
 type Doors = Vec<Vec<(String, Door)>>;
 
 /// Binds every listener, once for each shard; where a port was left to the system, notes which.
@@ -210,7 +210,7 @@ fn bind_all(config: &mut BrokerConfig, shards: usize) -> Result<(Doors, Vec<Sock
         }
     }
     if let Some(control) = config.cluster.as_ref().and_then(|cluster| cluster.control.as_ref()) {
-        // Coordinators are few, and shard 0 has what they ask for.
+        // Controllers are few, and shard 0 has the data that they ask for.
         let bound = bind_patiently(resolve(&control.host, control.port)?, 1)?;
         for door in bound {
             addresses.push(door.local());
@@ -360,7 +360,7 @@ fn random_words() -> [u64; 2] {
     [RandomState::new().hash_one(0), RandomState::new().hash_one(1)]
 }
 
-/// What is printed when the broker serves.
+/// The text printed when the broker is ready.
 struct Banner {
     lines: Vec<String>,
     addresses: Vec<SocketAddr>,
@@ -393,7 +393,7 @@ impl Banner {
     fn print(&self, took: Duration) {
         let addresses: Vec<_> = self.addresses.iter().map(SocketAddr::to_string).collect();
         let mut out = std::io::stdout().lock();
-        // Nobody may be listening; that is no reason not to serve.
+        // The output may have no reader; the broker serves anyway.
         let _ = writeln!(
             out,
             "ringbolt {} is ready on {} with {} shard{} after {} ms",

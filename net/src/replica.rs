@@ -1,14 +1,14 @@
-//! Replication on the wire: what followers and leaders of partitions say to each other, as Fetch
-//! requests and their answers (version 18, in a stream as [`replication::stream`] has it).
+//! Replication on the wire: the Fetch requests and responses between followers and leaders (version
+//! 18, in a stream as [`replication::stream`] defines it).
 //!
-//! * [`leader`]: answers a follower, on a connection that came by the brokers' own listener.
-//! * `ready_set`: whatever its partitions have to say, without looking at all of them.
-//! * [`crate::broker::throttle`]: how fast replicas are served that need not be in sync yet.
+//! * [`leader`]: serves a follower, on a connection to the inter-broker listener.
+//! * `ready_set`: finds the partitions that changed, without checking all of them.
+//! * [`crate::broker::throttle`]: limits the rate for replicas that need not be in sync yet.
 //! * [`follower`]: fetches from each leader, for the partitions of one shard.
 //!
-//! On the wire a stream's session is the session id, the number of a request in it a private field
-//! (Kafka's session epoch is too short for it), and what [`FetchFault`]s cannot say as an error
-//! code stands in the offsets beside it.
+//! On the wire, a stream's session is the session id. A request's number is in a private field,
+//! because Kafka's session epoch is too short. Details of [`FetchFault`]s that an error code cannot
+//! express go into the offsets beside it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -88,7 +88,7 @@ fn request_part(ask: &FetchAsk, part: &FetchPart) -> RequestPartition {
     }
 }
 
-/// A stream's request from what was decoded; `None`: it is not one.
+/// Converts a decoded Fetch to a stream's request; `None` if it is not one.
 pub fn decode_ask(request: &FetchRequest<'_>) -> Option<FetchAsk> {
     let mut parts = Vec::new();
     let mut partition_bytes_max = usize::MAX;
@@ -157,7 +157,7 @@ fn fault_of(part: &ResponsePartition<'_>) -> FetchFault {
     }
 }
 
-/// An answer's part as it stands on the wire; `records` bytes are announced under `slot`.
+/// A response part in wire form; `records` bytes are announced under `slot`.
 fn encode_part<'a>(
     id: TopicPartition,
     high_watermark: Offset,
@@ -191,7 +191,7 @@ fn encode_part<'a>(
     part
 }
 
-/// What an answer says, by partition; batches are slices of the frame.
+/// The content of a response, by partition; batches are slices of the frame.
 pub fn decode_answer<'a>(response: &FetchResponse<'a>) -> Vec<AnswerPart<&'a [u8]>> {
     let mut parts = Vec::new();
     for topic in response.topics.iter() {

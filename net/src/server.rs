@@ -1,22 +1,23 @@
-//! One connection: read a frame, begin what it asks, answer in request order.
+//! Serves one connection: reads frames, starts their requests, and responds in request order.
 //!
-//! Two tasks share it. The *reader* takes frames and starts them: a Produce is appended (or sent to
-//! its owner) before the next frame is looked at, so order is kept while many wait for the device.
-//! The *writer* finishes them one after the other and sends the answers. What is not Produce or
-//! Fetch is carried out by the writer when its turn comes, and a Produce is not started while such
-//! a request is ahead of it: a topic that is created on a connection exists for what follows.
+//! Two tasks share a connection. The *reader* takes frames and starts their requests. It appends a
+//! Produce (or sends it to the owning shard) before it looks at the next frame, so order is kept
+//! while many requests wait for the device. The *writer* finishes the requests one by one and sends
+//! the responses. The writer runs any request except Produce and Fetch when its turn comes. A
+//! Produce does not start while such a request is ahead of it, so a topic created on a connection
+//! exists for the requests that follow.
 //!
-//! A Produce that is done at once, with nothing ahead of it or behind it, is answered by the reader in the
-//! same poll. Answers that are ready together leave in one write.
+//! If a Produce completes at once, with no request ahead of it or behind it, the reader responds in
+//! the same poll. Responses that are ready together go out in one write.
 //!
-//! Memory is bounded: so many requests, so many bytes, per connection; and what all connections make
-//! their shard hold is drawn from one [`Budget`](crate::transport::budget::Budget). Small requests never wait
-//! for it, so that nobody can keep others from their heartbeats; large requests and answers do. No
-//! frame is read while too many appended bytes of this shard wait for the device. There is no other
-//! back-pressure: the socket is not read.
+//! Memory is bounded. Each connection has a limit on requests and on bytes, and all connections of
+//! a shard draw from one [`Budget`](crate::transport::budget::Budget). Large requests and responses
+//! wait for the budget. Small requests never do, so no client can block the heartbeats of others.
+//! No frame is read while too many appended bytes of this shard wait for the device. The only
+//! back-pressure is to stop reading the socket.
 //!
-//! When a client leaves, nothing waits for it any more (`Connection::left`): long polls and joins
-//! end at once. What it asked for is still done.
+//! When a client disconnects (`Connection::left`), its long polls and joins end at once. The broker
+//! still carries out its requests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -57,9 +58,9 @@ pub(crate) mod guard;
 use affinity::Affinity;
 use guard::Times;
 
-/// Answers that are ready together leave in one write, up to about so many bytes.
+/// Responses that are ready together go out in one write of up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
-/// What is set aside for an answer of unknown length while it is made, in bytes.
+/// Memory reserved while a response of unknown length is built, in bytes.
 const ANSWER_BYTES: usize = 4 << 20;
 
 /// A request that was started.
@@ -71,12 +72,13 @@ enum Pending<E: NetEnv> {
     Other(Frame),
 }
 
-/// A request that was started, and until when its stages are timed.
+/// A started request, and the time up to which its stages are measured.
 struct Started<E: NetEnv> {
     pending: Pending<E>,
     /// Its API.
     key: i16,
-    /// When this broker had done its own part; for one that is carried out in its turn, when it came.
+    /// When this broker finished its own part. For a request that runs in its turn, the arrival
+    /// time.
     since: Instant,
 }
 
@@ -87,41 +89,40 @@ impl<E: NetEnv> Started<E> {
     }
 }
 
-/// What both tasks see.
+/// The state that the reader and the writer share.
 pub(crate) struct Connection<E: NetEnv> {
-    /// Which of the shard's connections it is.
+    /// The connection's number on its shard.
     number: u64,
     shard: Shard<E>,
     stream: E::Stream,
-    /// Name of the listener that it came by.
+    /// Name of the listener that accepted the connection.
     listener: Rc<str>,
     queue: RefCell<VecDeque<Started<E>>>,
     /// Requests started over all time.
     started: Watch,
     /// Requests answered over all time.
     answered: Watch,
-    /// Others than Produce and Fetch that were started, over all time: (started, number of the
-    /// last one).
+    /// The value of `started` after the latest request other than Produce and Fetch.
     last_other: Cell<u64>,
-    /// The stream of the follower on the other side, if one is there.
+    /// The follower's stream, if the peer is a follower.
     follower: RefCell<Option<Rc<Session<E>>>>,
-    /// What it makes the shard hold.
+    /// The memory that this connection holds on its shard.
     account: Arc<Account>,
-    /// Raised to 1 when the client has left: nothing waits for it any more.
+    /// Raised to 1 when the client has disconnected, which ends all waits on its behalf.
     left: Watch,
     times: Times,
-    /// The large request that arrives may go on, though there is no room for it.
+    /// Whether the large request that is arriving may exceed the budget.
     goes_on: Cell<bool>,
-    /// How many requests were answered when it was last looked at.
+    /// The number of answered requests at the guard's last check.
     looked_at: Cell<u64>,
     /// Another shard has the socket now.
     has_moved: Cell<bool>,
     refusals: RefCell<Refusals>,
-    /// Whether a large request waits for room.
+    /// Whether a large request waits for memory.
     lacks_room: Cell<bool>,
 }
 
-/// Why a connection ends. One log line each; the others never notice.
+/// Why a connection ends. Each end logs one line and does not affect other connections.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error("the peer closed it")]
@@ -136,16 +137,16 @@ enum End {
     Body { api: &'static str, error: DecodeError },
     #[error("a produce without acks failed with {0:?}")]
     Unacknowledged(crate::wire::ErrorCode),
-    #[error("an answer of {0} bytes is larger than {RESPONSE_BYTES_MAX}")]
+    #[error("a response of {0} bytes is larger than {RESPONSE_BYTES_MAX}")]
     Answer(usize),
-    #[error("there is no memory for an answer of {0} bytes: other clients do not read theirs")]
+    #[error("there is no memory for a response of {0} bytes: other clients do not read theirs")]
     NoRoom(usize),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// Serves a connection that came by `listener` until it ends. `pass` keeps the shard from stopping
-/// before that. One that comes from another shard brings the bytes that have `arrived` there.
+/// Serves a connection of `listener` until it ends. `pass` keeps the shard from stopping before
+/// that. A connection that moves from another shard brings the bytes that `arrived` there.
 pub async fn serve<E: NetEnv>(
     shard: Shard<E>,
     stream: E::Stream,
@@ -181,7 +182,7 @@ pub async fn serve<E: NetEnv>(
             writer.log(&end);
             writer.answered.close();
         }
-        // What is still queued lets go of its memory.
+        // Free the memory of the requests that are still queued.
         writer.queue.borrow_mut().clear();
         writer.left.raise(1);
         if !writer.has_moved.get() {
@@ -193,8 +194,8 @@ pub async fn serve<E: NetEnv>(
     let end = connection.read_all(arrived).await;
     if let Err(end) = end {
         connection.log(&end);
-        // The writer answers what was started, then ends. It waits for nothing new, except where
-        // it is the broker that goes.
+        // The writer answers the started requests, then ends. It waits for nothing new, unless the
+        // connection ends because the broker is stopping.
         if !matches!(end, End::Stopping) {
             connection.left.raise(1);
         }
@@ -237,7 +238,7 @@ impl<E: NetEnv> Connection<E> {
             }
             let started = self.start(frame).await?;
             let count = self.started.value();
-            // The first request is always counted: it says whether this is a follower.
+            // The first request is always counted: it shows whether the peer is a follower.
             if count > 0 && count == self.answered.value() && inbox.is_empty() && started.is_ready()
             {
                 self.answer_produces(started).await?;
@@ -249,7 +250,7 @@ impl<E: NetEnv> Connection<E> {
         }
     }
 
-    /// Waits until another request may be taken. The first one of a connection always may.
+    /// Waits until the connection may take another request. The first request is always admitted.
     async fn admit(&self) -> Result<(), End> {
         let options = self.shard.options();
         let budget = &self.shard.0.budget;
@@ -300,8 +301,9 @@ impl<E: NetEnv> Connection<E> {
         Ok(frame)
     }
 
-    /// Waits until a large request may have so many bytes more. Where nobody else holds anything it
-    /// always may; so may a follower's: its promises may be all that the others wait for.
+    /// Waits until a large request may grow by `bytes`. It never waits if no other connection holds
+    /// memory. A follower's request never waits either: the others may be waiting only for its
+    /// acknowledgements.
     async fn room(&self, bytes: usize) {
         let budget = &self.shard.0.budget;
         while budget.left() < bytes
@@ -314,13 +316,13 @@ impl<E: NetEnv> Connection<E> {
         }
     }
 
-    /// Whether an answer of so many bytes may wait until its client reads it.
+    /// Whether a response of this size may stay in memory until the client reads it.
     fn takes(&self, bytes: usize) -> bool {
         let budget = &self.shard.0.budget;
         budget.takes(bytes) || budget.held() <= self.account.held() || self.may_follow()
     }
 
-    /// Sets memory aside for an answer of unknown length, when there is some, or soon after.
+    /// Reserves memory for a response of unknown length. Waits a short time if none is free.
     async fn set_aside(&self) -> Held {
         let (env, budget) = (self.shard.env(), &self.shard.0.budget);
         let until = env.now().after(budget::WAIT_MAX);
@@ -334,7 +336,7 @@ impl<E: NetEnv> Connection<E> {
         self.account.hold(ANSWER_BYTES)
     }
 
-    /// Reads, unless the shard stops. The guard ends a connection that is idle: a read needs no timer.
+    /// Reads, unless the shard stops. A read needs no timer: the guard closes idle connections.
     async fn read_some(&self, room: &mut [u8]) -> Result<usize, End> {
         let stopping = async {
             let _ = self.shard.0.phase.stopping.reach(1).await;
@@ -360,8 +362,8 @@ impl<E: NetEnv> Connection<E> {
                 self.answered.reach(last_other).await.map_err(|_| End::Closed)?;
                 let own = produce::own_partitions(shard, &request);
                 append::open_all(shard, own.into_iter()).await;
-                // Before the next request is looked at, so that batches keep their order. Boxed, so
-                // that connections without transactions pay nothing for it.
+                // Verify before the next request starts, so that batches keep their order. Boxed,
+                // so that connections without transactions pay nothing for it.
                 let verified = match request.transactional_id {
                     Some(id) => Box::pin(verification::verify(shard, &request, id, version)).await,
                     None => Verified::new(),
@@ -399,7 +401,7 @@ impl<E: NetEnv> Connection<E> {
         Ok(Started { pending, key: header.api.key, since })
     }
 
-    /// The stream of which a request is: only on the brokers' own listener is there one.
+    /// The follower stream that a request belongs to. Only the inter-broker listener has streams.
     fn follower_of(&self, request: &FetchRequest<'_>, version: i16) -> Option<Rc<Session<E>>> {
         if !self.is_of_peers() || version != replica::VERSION || request.stream_seq < 0 {
             return None;
@@ -411,13 +413,13 @@ impl<E: NetEnv> Connection<E> {
         follower.clone()
     }
 
-    /// Whether it came by the brokers' own listener.
+    /// Whether the connection uses the inter-broker listener.
     fn is_of_peers(&self) -> bool {
         let quorum = self.shard.options().quorum.as_ref();
         quorum.is_some_and(|quorum| *self.listener == *quorum.peer_listener)
     }
 
-    /// Whether a follower is on the other side, or may be: it has not said yet who it is.
+    /// Whether the peer is a follower, or may be one and has not identified itself yet.
     fn may_follow(&self) -> bool {
         let is_new = self.started.value() == 0;
         self.follower.borrow().is_some() || (is_new && self.is_of_peers())
@@ -452,7 +454,7 @@ impl<E: NetEnv> Connection<E> {
         Ok(())
     }
 
-    /// Answers a Produce, and with the same write those behind it that are ready. Says how many.
+    /// Answers a Produce, and in the same write the ready ones behind it. Returns their count.
     async fn answer_produces(&self, first: Started<E>) -> Result<u64, End> {
         let (mut answers, mut bytes, mut count) = (Vec::new(), 0, 0);
         let (key, mut ready, mut next) = (first.key, first.since, Some(first));
@@ -493,7 +495,7 @@ impl<E: NetEnv> Connection<E> {
         let from = (&*self.listener, self.stream.peer());
         let answer = admin::answer(shard, from, &header, reader);
         let answer = async { Some(answer.await) };
-        // Nobody joins others for a client that has left.
+        // Stop waiting for other members once the client has disconnected.
         let left = async {
             if !admin::waits_for_others(key) {
                 future::pending::<()>().await;
@@ -511,7 +513,7 @@ impl<E: NetEnv> Connection<E> {
         }
     }
 
-    /// Sends answers of one API, which have been `ready` since then.
+    /// Sends responses of one API. `ready` is the time at which they became ready.
     async fn send(&self, key: i16, ready: Instant, answers: &[Outgoing]) -> Result<(), End> {
         if let Some(answer) = answers.iter().find(|answer| answer.is_too_large()) {
             return Err(End::Answer(answer.len()));
@@ -531,14 +533,14 @@ impl<E: NetEnv> Connection<E> {
     }
 }
 
-/// Writes frames from where their bytes lie.
+/// Writes frames without copying their bytes.
 async fn write(stream: &impl Stream, frames: &[Outgoing]) -> io::Result<()> {
     let (mut parts, mut is_corked) = (Vec::new(), false);
     for run in frames.iter().flat_map(Outgoing::runs) {
         match run {
             Run::Memory(bytes) => parts.push(IoSlice::new(bytes)),
             Run::File(region) => {
-                // Without it each header would be a packet, and wake the client.
+                // Without corking, each header would be its own packet and wake the client.
                 if !std::mem::replace(&mut is_corked, true) {
                     stream.cork(true);
                 }

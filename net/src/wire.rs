@@ -1,10 +1,10 @@
-//! Kafka's wire protocol: frames in, frames out, nothing about what they mean.
+//! Kafka's wire protocol: decodes and encodes frames, and knows nothing of their meaning.
 //!
-//! One file per API declares its messages in a table-like form ([`message`]), from which structs,
-//! decoders and encoders follow. What is decoded borrows the frame and allocates nothing: strings
-//! and record sets are slices of it, arrays are checked views ([`Array`]) that are iterated by
-//! value. What is encoded has its exact size from the start; record bytes are not copied but
-//! announced ([`Records::Elsewhere`]) and joined when the frame is sent ([`Outgoing`]).
+//! One file per API declares its messages in a table-like form ([`message`]), which yields structs,
+//! decoders and encoders. A decoded message borrows the frame and allocates nothing: strings and
+//! record sets are slices of the frame, and arrays are checked views ([`Array`]) that are iterated
+//! by value. The encoder knows the exact size from the start. It does not copy record bytes: they
+//! are announced ([`Records::Elsewhere`]) and joined when the frame is sent ([`Outgoing`]).
 //!
 //! Both directions exist for every message: the broker decodes requests and encodes responses, our
 //! client (peers, tests, perf) the reverse.

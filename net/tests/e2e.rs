@@ -1,5 +1,5 @@
-//! The real binary from outside: hostile bytes cost their sender the connection and nothing else,
-//! SIGTERM drains, SIGKILL loses nothing that was acknowledged, a data directory is used by one.
+//! Black-box tests of the real binary. Hostile bytes cost only their sender's connection, SIGTERM
+//! drains, SIGKILL loses no acknowledged data, and only one process can use a data directory.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -169,7 +169,7 @@ fn fetch_all(client: &mut Client, topic: &str) -> Vec<u8> {
     partition.records.map_or(Vec::new(), |records| records.bytes().to_vec())
 }
 
-/// Sends bytes and waits until the broker closes; answers what it said before.
+/// Sends bytes and waits until the broker closes. Returns the bytes received before that.
 fn closed_after(address: SocketAddr, bytes: &[u8], half_close: bool) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).expect("it accepts");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
@@ -241,7 +241,7 @@ fn hostile_bytes_cost_their_sender_the_connection_and_nothing_else() {
     for (what, bytes, half_close) in attacks {
         let said = closed_after(broker.address, &bytes, half_close);
         assert!(said.is_empty(), "{what} was answered");
-        // The one that was there before is not disturbed, and new ones are welcome.
+        // The existing client is not disturbed, and new ones are accepted.
         produce(&mut good, "safe", what, -1);
         produce(&mut broker.client(), "safe", what, 1);
     }

@@ -1,6 +1,6 @@
-//! The first signal is given to whoever waits, the second ends the process. Without the test
-//! harness, whose main thread would take the signals; it starts itself again as the process to be
-//! signalled.
+//! The first signal goes to the waiting thread, the second ends the process. Runs without the test
+//! harness, whose main thread would take the signals. The test starts itself again as the process
+//! to signal.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};

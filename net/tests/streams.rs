@@ -1,5 +1,5 @@
-//! What every implementation of streams, listeners and lanes must do, whatever it runs on: one
-//! suite, generic over [`NetEnv`], and a list of tests for each implementation.
+//! The contract of streams, listeners and lanes: one suite, generic over [`NetEnv`], and a list of
+//! tests for each implementation.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -35,7 +35,7 @@ async fn pause<E: Env>(env: &E, millis: u64) {
     env.sleep_until(env.now().after(Duration::from_millis(millis))).await;
 }
 
-/// Two ends of a new connection: who connected, who accepted.
+/// Two ends of a new connection: the connecting one, then the accepted one.
 async fn pair<E: NetEnv>(env: &E, listener: &E::Listener) -> (E::Stream, E::Stream) {
     let (near, far) = zip(env.connect(listener.local()), listener.accept()).await;
     (near.unwrap(), far.unwrap())
@@ -276,7 +276,7 @@ async fn dropped_reads<E: NetEnv>(env: E, listener: E::Listener) {
     assert!(dropped >= 500, "only {dropped} reads were dropped");
 }
 
-/// Connecting where nobody listens is an error; so is connecting once the door is closed.
+/// Connecting to a port without a listener is an error, also after the listener is closed.
 async fn refused<E: NetEnv>(env: E, listener: E::Listener) {
     let to = listener.local();
     let (near, far) = pair(&env, &listener).await;

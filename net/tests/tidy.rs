@@ -20,7 +20,7 @@ use source::Source;
 /// The line of crates; each imports only what stands before it.
 const LINE: [&str; 5] = ["engine", "replication", "coordinator", "net", "perf"];
 
-/// What lies at the top, dot-files apart.
+/// The entries at the top of the repository, except dot-files.
 const TOP: [&str; 10] = [
     "Cargo.lock",
     "Cargo.toml",
@@ -38,7 +38,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a crate lies in the root").to_owned()
 }
 
-/// What `.gitignore` names, as a set of directory names at any depth.
+/// The entries of `.gitignore`, as a set of directory names at any depth.
 fn ignored() -> BTreeSet<String> {
     let text = std::fs::read_to_string(root().join(".gitignore")).expect("there is one");
     let names = text.lines().filter_map(|line| line.trim_matches('/').rsplit('/').next());
@@ -115,8 +115,8 @@ fn every_rule_finds_what_breaks_it_and_nothing_else() {
     assert_eq!(length.found_in(&of_lines(901)), [901]);
 }
 
-/// What is wrong with a tree of dependencies as `cargo tree --prefix depth` prints it: imports to
-/// the right in the line, and crates that are not in it.
+/// The violations in a dependency tree from `cargo tree --prefix depth`: imports to the right in
+/// the line, and crates that are not in it.
 fn wrong_imports(tree: &str) -> Vec<String> {
     let place = |name: &str| LINE.iter().position(|&of_line| of_line == name);
     let mut wrong = Vec::new();
@@ -170,7 +170,7 @@ fn crates_import_only_to_their_left() {
     assert_eq!(wrong_imports(bad), expected);
 }
 
-/// What is at the top and should not be, and the other way round.
+/// Unexpected and missing entries at the top.
 fn wrong_at_top<'n>(names: impl IntoIterator<Item = &'n str>) -> Vec<String> {
     let (ignored, expected) = (ignored(), BTreeSet::from(TOP));
     let names: BTreeSet<&str> = names

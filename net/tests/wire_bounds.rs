@@ -1,10 +1,10 @@
-//! What hostile bytes can cost: nothing but the time to look at them.
+//! Hostile bytes cost nothing but the time to read them.
 //!
-//! The limit that was asked for is 64 KiB + 8 × input of memory for every decoder. Decoding into
-//! views of the frame reaches more: not a byte, which is what the tests demand, since "a little"
-//! would have to be argued for message by message. Frames come from `wire/frames.rs`, are damaged
-//! in the ways below, and go to every decoder in every version; the fuzzer's entry functions run
-//! here, too, bounded and seeded (unbounded: `scripts/fuzz`).
+//! The required memory limit for every decoder is 64 KiB + 8 × input. Decoding into views of the
+//! frame allocates nothing, and the tests demand that, since "a little" would need an argument for
+//! each message. Frames come from `wire/frames.rs`, are damaged in the ways below, and go to every
+//! decoder in every version. The fuzzer's entry functions run here too, bounded and seeded
+//! (unbounded: `scripts/fuzz`).
 
 #[path = "wire/counting.rs"]
 mod counting;
@@ -223,7 +223,7 @@ fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
     }
 }
 
-/// What the fuzzer does with a frame. The name of the message, if it is one.
+/// Handles a frame as the fuzzer does. Returns the message's name, if the frame is one.
 fn enter_frame(frame: &[u8]) -> Option<&'static str> {
     let (found, asked) = counted(|| entries::walk_frame(frame));
     assert_eq!(asked, 0);

@@ -1,11 +1,12 @@
 //! Our codec against the published `kafka-protocol` crate (generated from Kafka 4.1's schemas).
 //!
-//! For every API and version that it knows, frames with random values, made from the declarations
-//! but by a third encoder (`wire/frames.rs`), pass through both codecs in both directions: the
-//! bytes must come out equal, and the fields must have the same names and values in the same order
-//! (those that the version lacks, their default). What it
-//! does not know yet (ListOffsets 11, DescribeLogDirs 5, ApiVersions 5, OffsetCommit 10, OffsetFetch
-//! 10, DeleteGroups 3, WriteTxnMarkers 2, TxnOffsetCommit 6) is held against frames written down by hand or by Kafka 4.3's own client.
+//! For every API and version that the crate knows, frames with random values pass through both
+//! codecs in both directions. A third encoder (`wire/frames.rs`) builds them from the declarations.
+//! The bytes must come out equal, and the fields must have the same names and values in the same
+//! order (fields that the version lacks have their default). Versions that the crate does not know
+//! yet (ListOffsets 11, DescribeLogDirs 5, ApiVersions 5, OffsetCommit 10, OffsetFetch 10,
+//! DeleteGroups 3, WriteTxnMarkers 2, TxnOffsetCommit 6) are compared with frames written by hand
+//! or by Kafka 4.3's own client.
 //!
 //! `kafka-protocol` panics on some malformed input; it is only given valid frames.
 
@@ -27,7 +28,7 @@ use net::wire::{FRAME_LEN_BYTES, HeaderError, Reader, RequestHeader};
 /// Frames per message and version.
 const ROUNDS: usize = 60;
 
-/// What the other codec makes of a body: the same body again, and its debug output.
+/// Passes a body through the other codec. Returns the re-encoded body and its debug output.
 type Pass = fn(&[u8], i16) -> (Vec<u8>, String);
 
 fn pass<M: Encodable + Decodable + Debug>(body: &[u8], version: i16) -> (Vec<u8>, String) {
@@ -567,7 +568,7 @@ mod newer {
         ];
         let response = DeleteGroupsResponse { throttle_time_ms: 5, results: (&results).into() };
         golden(&response, 3, &hex("0000000503026700000000036868004405627573790000"));
-        // The version before has no words.
+        // The previous version has no error message.
         let version = DeleteGroupsResponse::version(2).expect("a version that is spoken");
         let mut writer = Writer::default();
         net::wire::Field::write(&response, &mut writer, version);

@@ -1,5 +1,5 @@
-//! Instructions that a request costs at each station of its way, counted by Valgrind: the same number on a
-//! busy machine and on a quiet one. `scripts/bench` runs it, and compares with the run before.
+//! Instructions that a request costs at each stage, counted by Valgrind. The count is the same on a
+//! busy machine and on a quiet one. `scripts/bench` runs this and compares with the previous run.
 
 #![allow(missing_docs, reason = "the macros make modules that have none")]
 

@@ -1,9 +1,9 @@
 //! `perf acks`: what each kind of acknowledgement costs and survives, on this broker or on several
 //! side by side; with a report that shows how it was found.
 //!
-//! Everything is measured in turns of a second or two, in an order that chance decides, so that what
-//! disturbs the machine disturbs all of them. First each system goes as fast as it can with each
-//! promise; then all go at one rate that all can keep, and each at steps of its own maximum.
+//! Measurements run in turns of a second or two, in random order, so noise on the machine affects
+//! all of them. First each system runs at its maximum with each promise. Then all run at one rate
+//! that all can sustain, and each runs at fractions of its own maximum.
 
 use std::fs;
 use std::path::PathBuf;
@@ -36,9 +36,9 @@ mod turns;
 
 /// Steps of a system's maximum at which it is measured, in percent.
 const LADDER: [u32; 7] = [10, 25, 50, 70, 80, 90, 95];
-/// How often each step of the ladder is measured; what the tables show has `--rounds`.
+/// Rounds for each step of the ladder. The figures in the tables use `--rounds`.
 const LADDER_ROUNDS: usize = 2;
-/// Records per second that are the same for all, where all can do twice that.
+/// The common rate in records per second, if every system can do twice that.
 const EQUAL_RATE: f64 = 20_000.0;
 
 /// Options of `perf acks`.
@@ -49,10 +49,10 @@ pub struct Args {
     /// Systems to measure: ringbolt, kafka, or NAME=COMMAND LINE with {port} and {data} in it
     #[arg(long, value_name = "SYSTEM,…", value_delimiter = ',', value_parser = system::parse)]
     against: Vec<Wanted>,
-    /// Measure the broker that runs here instead
+    /// Measure the running broker at this address instead
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "against")]
     bootstrap: Option<String>,
-    /// Process of that broker, if it runs on this machine: its processor time is taken
+    /// That broker's process id, if it runs on this machine, to measure its processor time
     #[arg(long, value_name = "PID", requires = "bootstrap")]
     pid: Vec<u32>,
     /// Nodes of each system, with a replica of every partition on each; 1 or 3
@@ -61,16 +61,16 @@ pub struct Args {
     /// Promises to compare, by their names in the report [default: all]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = promise::parse)]
     promises: Vec<Promise>,
-    /// Records per second of the equal rate [default: 20,000, or half of what the slowest can do]
+    /// Common rate in records per second [default: 20,000, or half the slowest system's maximum]
     #[arg(long, value_parser = units::parse_rate)]
     rate: Option<Rate>,
-    /// How often each is measured at its maximum and at the equal rate
+    /// Number of measurements at the maximum and at the common rate
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Leave out the steps of each system's own maximum
+    /// Skip the measurements at fractions of each system's maximum
     #[arg(long)]
     no_ladder: bool,
-    /// Also end each broker with SIGKILL under load, and look for what it had acknowledged
+    /// Also kill each broker with SIGKILL under load, and check its acknowledged writes
     #[arg(long)]
     kill: bool,
     /// Also have Kafka's own tools measure each system
@@ -114,7 +114,7 @@ impl Args {
 pub struct ReportArgs {
     /// A run.json
     run: PathBuf,
-    /// Where to write
+    /// Output directory
     #[arg(long, value_name = "DIR", default_value = "target/perf")]
     out: PathBuf,
 }
@@ -125,10 +125,10 @@ pub fn report(args: &ReportArgs) -> Result<(), PerfError> {
     files::write(&args.out, &Recording::read(&args.run)?)
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     args.check()?;
-    // Before the work, so that it is not lost.
+    // Fail before the measurement, so that its results are not lost.
     fs::create_dir_all(&args.out).map_err(named("making", &args.out))?;
     let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let wanted = args.wanted();
@@ -156,7 +156,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     let mut bench = Bench { load, systems, subjects, kafka, promises: compared, recording };
     measure(args, &mut bench)?;
     let Bench { systems, recording, .. } = bench;
-    // They use the machine as long as they run.
+    // Running systems keep using the machine.
     drop(systems);
     for sheet in sheets(&recording, &cells(&recording)?) {
         report.table(&sheet.title, &sheet.header, sheet.rows);

@@ -19,7 +19,7 @@ use crate::machine;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two attempts to connect to a broker that starts.
 const RETRY: Duration = Duration::from_micros(500);
-/// How long an answer may take before the run is given up.
+/// How long a response may take before the run is given up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Name by which brokers know this client.
@@ -28,10 +28,10 @@ pub const CLIENT_ID: &str = "ringbolt-perf";
 /// Which broker to measure.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub struct BrokerArgs {
-    /// Measure the broker that runs here [default: start one]
+    /// Measure the running broker at this address [default: start one]
     #[arg(long, value_name = "HOST:PORT")]
     pub bootstrap: Option<String>,
-    /// Process of that broker, if it runs on this machine: its processor time is taken
+    /// That broker's process id, if it runs on this machine, to measure its processor time
     #[arg(long, value_name = "PID", requires = "bootstrap")]
     pub pid: Vec<u32>,
     #[command(flatten)]
@@ -44,13 +44,13 @@ pub struct OwnArgs {
     /// Binary of the broker to start [default: ringbolt beside perf, built if cargo runs perf]
     #[arg(long, value_name = "FILE")]
     pub broker: Option<PathBuf>,
-    /// Directory in which to make the data directory [default: one for temporary files]
+    /// Where to create the data directory [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Shards of the broker [default: its own choice]
     #[arg(long, value_name = "N")]
     pub shards: Option<usize>,
-    /// Its settings, in the syntax of Kafka's server.properties
+    /// The broker's settings, in the syntax of Kafka's server.properties
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
@@ -59,8 +59,8 @@ pub struct OwnArgs {
 pub struct DataDir(TempDir);
 
 impl DataDir {
-    /// In `parent`; without one in the directory for temporary files, or beside this program where
-    /// that is memory.
+    /// Creates the directory in `parent`. The default is the temporary directory, or this program's
+    /// directory if the former is in memory.
     pub fn new(parent: Option<&Path>) -> Result<DataDir, PerfError> {
         let temporary = std::env::temp_dir();
         let parent = match parent {
@@ -252,7 +252,7 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // It has ended already, or it must now.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -265,7 +265,7 @@ pub fn connect(address: &str) -> Result<Client, PerfError> {
 
 /// The broker under measurement.
 pub struct Target {
-    /// Ours, if it is. Before the launcher, so that it ends before its data goes.
+    /// The broker, if started here. Declared before the launcher, so it ends before its data goes.
     _own: Option<Broker>,
     launcher: Option<Launcher>,
     address: String,
@@ -273,7 +273,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// The one that runs where `args` say, or a new one.
+    /// Uses the running broker that `args` name, or starts one.
     pub fn open(args: &BrokerArgs) -> Result<Target, PerfError> {
         if let Some(address) = &args.bootstrap {
             let (address, pids) = (address.clone(), args.pid.clone());
@@ -304,10 +304,10 @@ impl Target {
     }
 }
 
-/// Ports that nobody listens on, below those that the kernel gives to outgoing connections: one of
-/// these would take the place of a node that is down.
+/// Free ports below the kernel's range for outgoing connections. Otherwise an outgoing connection
+/// could take the port of a node that is down.
 pub fn free_ports(count: usize) -> Result<Vec<u16>, PerfError> {
-    // Runs at the same time begin elsewhere.
+    // Concurrent runs start at different ports.
     let first = 20_000 + (std::process::id() % 100) as u16 * 100;
     let open = |port| TcpListener::bind(("127.0.0.1", port)).ok();
     let held: Vec<_> = (first..32_000).filter_map(open).take(count).collect();

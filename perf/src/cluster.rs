@@ -1,7 +1,7 @@
 //! `perf cluster`: what replication costs, and how long a cluster stands still.
 //!
-//! Three coordinators and three brokers run on this machine, beside the load: figures are ratios to
-//! what the same disk and loopback do in the same minute, or times that clients wait.
+//! Three controllers and three brokers run on this machine, beside the load. Figures are either
+//! client wait times, or ratios to the same disk and loopback in the same minute.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub mod retry;
 mod synced;
 pub mod view;
 
-/// What can be measured.
+/// The available measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum What {
     /// Writes with acks=all against what the device and the loopback take.
@@ -30,9 +30,9 @@ pub enum What {
     Replicas,
     /// How long a partition takes no writes while its leader is moved on purpose.
     Moves,
-    /// How long nothing can be decided after the leading coordinator was killed.
+    /// How long metadata changes stall after the active controller is killed.
     Failover,
-    /// Many partitions: making them, restarts of one broker, memory, idling.
+    /// Many partitions: creation, restarts of one broker, memory, idle cost.
     Many,
 }
 
@@ -41,7 +41,7 @@ pub enum What {
 pub struct Args {
     #[command(flatten)]
     nodes: NodeArgs,
-    /// What to measure [default: all]
+    /// Measurements to run [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     what: Vec<What>,
     /// Messages of 1 KiB per second, each a request of its own
@@ -50,13 +50,13 @@ pub struct Args {
     /// Seconds of each slice of load
     #[arg(long, default_value = "2", value_parser = units::parse_seconds)]
     seconds: Duration,
-    /// How often what is compared takes turns; how often something is moved or killed
+    /// Number of rounds of each comparison, leader move or kill
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Topics with many partitions
+    /// Number of topics in the many-partitions measurement
     #[arg(long, default_value_t = 10)]
     topics: usize,
-    /// Partitions of each
+    /// Partitions of each of those topics
     #[arg(long, default_value_t = 1_000)]
     partitions: usize,
 }
@@ -77,7 +77,7 @@ impl Args {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     args.check()?;
     let mut nodes = Nodes::start(&args.nodes)?;

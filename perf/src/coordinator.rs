@@ -1,4 +1,4 @@
-//! Coordinators of groups and transactional ids: where they are, and patience with them.
+//! Finds group and transaction coordinators, and retries requests to them.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,13 +9,13 @@ use net::wire::find_coordinator::FindCoordinatorRequest;
 
 use crate::error::{PerfError, accepted};
 
-/// How long a coordinator may refuse for the moment.
+/// How long a coordinator may return retriable errors.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Before it is asked again: the shortest time that Java's client waits.
+/// Pause before a retry: the shortest back-off of Java's client.
 pub const RETRY: Duration = Duration::from_millis(20);
 
-/// Address of the coordinator of `key`, which is of the kind [`GROUP`] or [`TRANSACTION`]. Waits until there
-/// is one: the first question makes the topic in which it writes.
+/// Address of the coordinator of `key`, which is of the kind [`GROUP`] or [`TRANSACTION`]. Waits
+/// until there is one: the first request creates its internal topic.
 ///
 /// [`GROUP`]: net::wire::find_coordinator::GROUP
 /// [`TRANSACTION`]: net::wire::find_coordinator::TRANSACTION
@@ -35,7 +35,7 @@ pub fn find(client: &mut Client, key_type: i8, key: &str) -> Result<String, Perf
     })
 }
 
-/// Asks until the answer is another than "not now". `retries` counts how often it was that.
+/// Retries while the response is a retriable error. `retries` counts those responses.
 pub fn insist<T>(
     what: &str,
     retries: &mut u64,

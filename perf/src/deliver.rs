@@ -1,5 +1,5 @@
-//! The other end: consumers that follow a topic while load is put on it, tell when each batch
-//! arrived, and hold what arrived against what was sent.
+//! Consumers that follow a topic under load. They record when each batch arrives, and compare the
+//! received batches with the sent ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,16 +19,16 @@ use crate::topic::{self, Seat, Topic};
 
 /// How long a fetch waits for something to come.
 const WAIT_MS: i32 = 100;
-/// Most that one answer brings, in all and of one partition.
+/// Most bytes in one response, in total and per partition.
 const ANSWER_BYTES: i32 = 4 << 20;
 /// After the last batch was sent: how long nothing may arrive before the rest counts as lost.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What arrived.
+/// The consumers' results.
 #[derive(Clone, Debug)]
 pub struct Delivered {
     /// From when a batch was due to be sent until it had been received, for batches that were due
-    /// in the time that counts.
+    /// in the measured time.
     pub latencies: Latencies,
     /// Batches of this run that arrived.
     pub batches: u64,
@@ -42,7 +42,7 @@ pub struct Following {
     progress: Arc<Progress>,
 }
 
-/// What the consumers share.
+/// The state that the consumers share.
 struct Progress {
     /// Batches that will have been sent; `u64::MAX` as long as that is not known.
     expected: AtomicU64,

@@ -28,13 +28,13 @@ use crate::{broker, machine, row, template, units};
 
 /// How long one side works before it is the other's turn.
 const SLICE: Duration = Duration::from_millis(200);
-/// What the log must reach of the raw ring (ratio of appends to writes per second).
+/// Target ratio of the log's appends per second to the raw ring's writes per second.
 const TARGET: f64 = 0.9;
 
 /// Options of `perf engine`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Batch sizes; what is no multiple of 4 KiB shares blocks with its neighbours
+    /// Batch sizes; a batch that is not a multiple of 4 KiB shares blocks with its neighbours
     #[arg(long, value_delimiter = ',', default_value = "4k,5000,64k,1m", value_parser = units::parse_size)]
     sizes: Vec<usize>,
     /// How many appends wait at a time
@@ -72,7 +72,7 @@ impl Side {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     let data = broker::DataDir::new(args.data.as_deref())?;
     let report = Report::begin(data.path(), &[]);
@@ -161,7 +161,7 @@ async fn measure(
     let mut sides: [Side; 3] = Default::default();
     let rounds = (time.as_secs_f64() / (3.0 * SLICE.as_secs_f64())).ceil().max(1.0) as usize;
     for round in 0..=rounds {
-        // Each round in the other order, so that nobody is always first.
+        // Reverse the order each round, so that no side is always first.
         let order = if round % 2 == 0 { [0, 1, 2] } else { [2, 1, 0] };
         for which in order {
             let mut latencies = Latencies::new();
@@ -240,7 +240,7 @@ async fn append(
     Ok((latencies.len() as u64, done.ended.get().since(begun)))
 }
 
-/// What the tasks of one turn leave behind.
+/// The results of one turn's tasks.
 #[derive(Default)]
 struct Done {
     latencies: RefCell<Vec<u64>>,

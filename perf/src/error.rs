@@ -1,4 +1,4 @@
-//! Why a measurement did not come about.
+//! The ways in which a measurement fails.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,20 +12,20 @@ pub enum PerfError {
     /// The system refused something outside of a connection.
     #[error("{what}: {source}")]
     System {
-        /// What was being done.
+        /// The operation that failed.
         what: String,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// A connection to a broker.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The broker said no.
+    /// The broker refused a request.
     #[error("{what}: {error}")]
     Refused {
-        /// What it was asked for.
+        /// The request.
         what: String,
-        /// Its answer.
+        /// The error code in the response.
         error: ErrorCode,
     },
     /// The broker that was started here.
@@ -34,7 +34,7 @@ pub enum PerfError {
     /// The options do not go together, or ask for something impossible.
     #[error("{0}")]
     Usage(String),
-    /// What was measured cannot be right: records lost, out of order, of another length.
+    /// The result cannot be right: records are lost, out of order or of the wrong length.
     #[error("{0}")]
     Wrong(String),
     /// A log of the engine.
@@ -42,12 +42,12 @@ pub enum PerfError {
     Log {
         /// Its directory.
         dir: PathBuf,
-        /// What it said.
+        /// The log's error message.
         why: String,
     },
 }
 
-/// Names what was being done when the system refused.
+/// Adds the name of the failed operation to a system error.
 pub fn system(what: impl Into<String>) -> impl FnOnce(io::Error) -> PerfError {
     let what = what.into();
     move |source| PerfError::System { what, source }

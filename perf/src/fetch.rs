@@ -21,7 +21,7 @@ use crate::topic::{self, Topic};
 use crate::units::{self, Rate};
 use crate::{loopback, row};
 
-/// What the tail must reach of a raw stream (ratio of bytes per second).
+/// Target ratio of tail fetches to a raw stream, in bytes per second.
 const TARGET: f64 = 0.6;
 /// Newest data that is read again and again: less than any broker keeps in memory.
 const TAIL_BYTES: usize = 24 << 20;
@@ -36,16 +36,16 @@ const FILL_BATCH: usize = 64 << 10;
 pub struct Args {
     #[command(flatten)]
     broker: BrokerArgs,
-    /// Topic to read; made, and filled if it is empty
+    /// Topic to read; created if missing, and filled if empty
     #[arg(long, default_value = "perf-fetch")]
     topic: String,
     /// Bytes to fill an empty topic with
     #[arg(long, default_value = "256m", value_parser = units::parse_size)]
     fill: usize,
-    /// Partitions of the topic, if it has to be made
+    /// Partitions of the topic, if it has to be created
     #[arg(long, default_value_t = 6)]
     partitions: i32,
-    /// Fetches per second over all connections (k and m are known), or max
+    /// Fetches per second over all connections (suffixes k and m are allowed), or max
     #[arg(long, default_value = "500", value_parser = units::parse_rate)]
     rate: Rate,
     /// Bytes that a fetch asks for at most
@@ -57,10 +57,10 @@ pub struct Args {
     /// Fetches in flight per connection at --rate max and with --tail
     #[arg(long, default_value_t = 2)]
     in_flight: usize,
-    /// Seconds that count (with --tail: for each chunk size)
+    /// Seconds to measure (with --tail: for each chunk size)
     #[arg(long, default_value = "5", value_parser = units::parse_seconds)]
     seconds: Duration,
-    /// Seconds before, that do not
+    /// Seconds of warm-up before the measurement
     #[arg(long, default_value = "1", value_parser = units::parse_seconds)]
     warm_up: Duration,
     /// How the fetches of a rate are spread over time
@@ -74,7 +74,7 @@ pub struct Args {
     chunks: Vec<usize>,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     if args.connections == 0 || args.in_flight == 0 || args.partitions < 1 || args.size == 0 {
         return Err(PerfError::Usage("sizes, partitions, connections are at least 1".into()));
@@ -203,8 +203,8 @@ fn lanes(
     }
 }
 
-/// Where a reader of one partition stands. It does not wait for an answer to know where the next
-/// one begins: it steps by what the first answer held.
+/// A reader's position in one partition. The reader does not wait for a response to learn the next
+/// offset: it advances by the size of the first response.
 struct Position {
     partition: i32,
     start: i64,
@@ -223,7 +223,7 @@ struct FetchAsk {
 }
 
 impl FetchAsk {
-    /// How many offsets one answer covers.
+    /// How many offsets one response covers.
     fn step(&self, client: &mut Client, partition: i32, start: i64) -> Result<i64, PerfError> {
         let request = request(&self.topic, partition, start, self.size);
         let response: FetchResponse<'_> = client.call_in(&request, self.version)?;

@@ -24,19 +24,19 @@ mod rebalance;
 mod share;
 mod steady;
 
-/// What a broker that is started here is told: the time that a new group waits for more members is
-/// the user's choice, not the broker's work.
+/// Settings for a broker started here. The time that a new group waits for more members is the
+/// user's choice, not the broker's work.
 const SETTINGS: &str =
     "group.initial.rebalance.delay.ms=0\ngroup.consumer.assignment.interval.ms=0\n";
 
-/// What can be measured.
+/// The available measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum What {
     /// Offsets committed at the maximum and at a rate.
     Commits,
-    /// How long a group stands still while its members come to terms.
+    /// How long a group pauses during a rebalance.
     Rebalance,
-    /// What members that come and go all the time cost another group.
+    /// The effect of constant joins and leaves on another group.
     Churn,
     /// How fast a log is compacted.
     Compaction,
@@ -47,13 +47,13 @@ pub enum What {
 pub struct Args {
     #[command(flatten)]
     broker: BrokerArgs,
-    /// What to measure [default: all]
+    /// Measurements to run [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     what: Vec<What>,
     /// Connections that commit
     #[arg(long, default_value_t = 64)]
     connections: usize,
-    /// Groups for which they do; each is kept, and synced, with others in one of 50 partitions
+    /// Groups to commit for; each is stored and synced with others in one of 50 partitions
     #[arg(long, default_value_t = 8)]
     groups: usize,
     /// Requests in flight on each connection at the maximum (the broker does one after the other)
@@ -74,10 +74,10 @@ pub struct Args {
     /// How often the group rebalances
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Members of the group in which they come and go
+    /// Members of the group with churn
     #[arg(long, default_value_t = 1_000)]
     crowd: usize,
-    /// Members that come or go per second
+    /// Members that join or leave per second
     #[arg(long, default_value_t = 10.0)]
     churn: f64,
     /// Turns with churn, each after one without
@@ -123,7 +123,7 @@ impl Args {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     args.check()?;
     let data = DataDir::new(args.broker.own.data.as_deref())?;

@@ -26,7 +26,7 @@ impl Encoded {
         Encoded(STANDARD.encode(bytes))
     }
 
-    /// What was encoded; errs if this is something else.
+    /// Decodes the histogram; fails on invalid input.
     pub fn decode(&self) -> Result<Latencies, PerfError> {
         let wrong = |why: String| PerfError::Wrong(format!("a histogram that is none: {why}"));
         let bytes = STANDARD.decode(&self.0).map_err(|error| wrong(error.to_string()))?;
@@ -37,7 +37,7 @@ impl Encoded {
 
 /// One entry of an interval log.
 pub struct Interval<'a> {
-    /// What it is of, without commas and spaces.
+    /// The name of the measurement, without commas and spaces.
     pub tag: String,
     /// Since the beginning of the run.
     pub start: Duration,

@@ -1,4 +1,4 @@
-//! Judges what real clients did and saw: the checker is [`net::history`], and here are its files.
+//! Checks the histories of real clients. The checker is [`net::history`]; this reads its files.
 
 use std::fs;
 use std::fs::File;
@@ -11,17 +11,17 @@ use crate::error::{PerfError, system};
 
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Histories of one run, in the form that net/src/history.rs describes; judged as one
+    /// Histories of one run, in the format that net/src/history.rs describes; checked together
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// An anomaly, by name, that is told but does not make the history wrong (may be repeated)
+    /// Report this anomaly without failing the check (may be repeated)
     #[arg(long, value_name = "NAME", value_parser = anomaly)]
     allow: Vec<Anomaly>,
-    /// What was done to the cluster, a line each (TIME_NS KIND TOPIC/PARTITION …): shows how long
-    /// those partitions went without an acknowledgement, by kind
+    /// File of injected faults, one per line (TIME_NS KIND TOPIC/PARTITION …); shows how long those
+    /// partitions went without an acknowledgement, by kind
     #[arg(long, value_name = "FILE")]
     faults: Option<PathBuf>,
-    /// The longest that a partition may go without one at a fault of this kind (may be repeated)
+    /// Longest allowed time without an acknowledgement at a fault of this kind (may be repeated)
     #[arg(long, value_name = "KIND=SECONDS", value_parser = limit, requires = "faults")]
     limit: Vec<(String, f64)>,
 }
@@ -39,7 +39,7 @@ fn anomaly(name: &str) -> Result<Anomaly, String> {
     })
 }
 
-/// Reads all files and tells what they show; an error if that must never be.
+/// Reads all files and prints the findings. Fails on a violation.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     let mut history = History::new();
     for path in &args.files {
@@ -56,12 +56,12 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     let report = history.judge();
     println!("{report}");
     if let Some(kind) = too_long {
-        return Err(PerfError::Wrong(format!("a partition was away for too long at: {kind}")));
+        return Err(PerfError::Wrong(format!("a partition was unavailable too long at: {kind}")));
     }
     match report.anomalies().find(|(anomaly, _)| !args.allow.contains(anomaly)) {
         None => Ok(()),
         Some((anomaly, _)) => Err(PerfError::Wrong(format!(
-            "the history shows what must never be: {}",
+            "the history has forbidden anomalies: {}",
             anomaly.name()
         ))),
     }

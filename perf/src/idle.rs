@@ -1,4 +1,4 @@
-//! `perf idle`: what a broker with many partitions costs while nobody asks it anything.
+//! `perf idle`: the cost of an idle broker with many partitions.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -26,12 +26,12 @@ pub struct Args {
     /// Seconds for each measurement
     #[arg(long, default_value = "10", value_parser = units::parse_seconds)]
     seconds: Duration,
-    /// Seconds for the broker to come to rest before each
+    /// Seconds to let the broker settle before each measurement
     #[arg(long, default_value = "3", value_parser = units::parse_seconds)]
     settle: Duration,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     let launcher = Launcher::new(&args.broker)?;
     let report = Report::begin(launcher.data().parent().unwrap_or(&launcher.data()), &[]);

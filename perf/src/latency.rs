@@ -24,7 +24,7 @@ impl Latencies {
         Latencies(Histogram::new_with_bounds(1, LONGEST, 3).expect("the bounds are valid"))
     }
 
-    /// That of a histogram with the same bounds; errs for others.
+    /// Wraps a histogram with the same bounds; fails for others.
     pub fn of(histogram: Histogram<u64>) -> Result<Latencies, PerfError> {
         let mut all = Latencies::new();
         let added = all.0.add(histogram);
@@ -38,7 +38,7 @@ impl Latencies {
         &self.0
     }
 
-    /// Adds one of `nanos`.
+    /// Adds a sample of `nanos`.
     pub fn record(&mut self, nanos: u64) {
         self.0.saturating_record(nanos.max(1));
     }
@@ -66,8 +66,8 @@ impl Latencies {
     /// Names of the columns of [`Latencies::cells`].
     pub const COLUMNS: [&str; 7] = ["p50", "p90", "p99", "p99.9", "p99.99", "max", "samples"];
 
-    /// p50, p90, p99, p99.9, p99.99, max and the number of samples, as text. What too few samples
-    /// carry is a dash.
+    /// p50, p90, p99, p99.9, p99.99, max and the number of samples, as text. A percentile with too
+    /// few samples is a dash.
     pub fn cells(&self) -> [String; 7] {
         let at = |percent, samples| {
             if self.count() < samples {
@@ -89,13 +89,13 @@ impl Latencies {
     }
 }
 
-/// What one request cost, from three points in time. They differ when a request goes out late:
-/// because this process was late, or because the connection took nothing.
+/// The latencies of a request, from three points in time. They differ when a request goes out late,
+/// because this process was late or the connection was blocked.
 #[derive(Clone, Debug)]
 pub struct Timings {
-    /// From when it was due to its answer: what a client feels.
+    /// From when it was due to its response: what a client feels.
     pub response: Latencies,
-    /// From when it was handed to the socket to its answer.
+    /// From when it was handed to the socket to its response.
     pub service: Latencies,
     /// From when it was due to when it was handed to the socket.
     pub delay: Latencies,
@@ -123,25 +123,25 @@ impl Timings {
     }
 }
 
-/// What came in each second of a run.
+/// The responses in each second of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Seconds(Vec<Histogram<u32>>);
 
-/// One of them.
+/// One second of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Second {
     /// Requests that were answered in it.
     pub done: u64,
-    /// Half of them took at most this, in ns.
+    /// Median latency, in ns.
     pub p50: u64,
-    /// All but a hundredth took at most this, in ns.
+    /// 99th percentile, in ns.
     pub p99: u64,
     /// The longest, in ns.
     pub max: u64,
 }
 
 impl Seconds {
-    /// Adds an answer that came `at` ns after the beginning, `nanos` after it was due.
+    /// Adds a response that came `at` ns after the beginning, `nanos` after it was due.
     pub fn record(&mut self, at: u64, nanos: u64) {
         let second = (at / 1_000_000_000) as usize;
         while self.0.len() <= second {
@@ -151,7 +151,7 @@ impl Seconds {
         self.0[second].record(nanos.max(1)).expect("it grows as needed");
     }
 
-    /// Adds the answers of another connection.
+    /// Adds the responses of another connection.
     pub fn merge(&mut self, other: &Seconds) {
         for (second, theirs) in other.0.iter().enumerate() {
             match self.0.get_mut(second) {
@@ -161,7 +161,7 @@ impl Seconds {
         }
     }
 
-    /// One after the other.
+    /// All seconds, in order.
     pub fn all(&self) -> Vec<Second> {
         let second = |all: &Histogram<u32>| Second {
             done: all.len(),
@@ -173,7 +173,7 @@ impl Seconds {
     }
 }
 
-/// The middle one of `values`, which are finite; 0 of none.
+/// The median of `values`, which are finite; 0 if there are none.
 pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

@@ -1,9 +1,9 @@
-//! Load: connections that send by a schedule, and what became of it.
+//! Load generation: connections that send on a schedule, and their results.
 //!
-//! Each connection is two threads: one sends what is due, whatever the answers do, the other takes
-//! the answers. A request that cannot go out in time, because this thread was late or the socket
-//! was full, goes out as soon as it can and keeps the time at which it was due; its latency counts
-//! from there. At [`Pace::Max`] there is no schedule: a connection keeps a fixed number of
+//! Each connection is two threads: one sends what is due, whatever the responses do, the other
+//! takes the responses. A request that cannot go out in time, because this thread was late or the
+//! socket was full, goes out as soon as it can and keeps the time at which it was due; its latency
+//! counts from there. At [`Pace::Max`] there is no schedule: a connection keeps a fixed number of
 //! requests in flight, which measures throughput, and latency only as what that queue costs.
 
 use std::sync::mpsc::{self, Receiver as Queue, SyncSender};
@@ -44,7 +44,7 @@ pub enum Pace {
     },
 }
 
-/// What a run is.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Run {
     /// When requests go out.
@@ -55,7 +55,7 @@ pub struct Run {
     pub time: Duration,
     /// Whether requests are answered (acks=0 is not).
     pub answered: bool,
-    /// Processes whose cost is taken.
+    /// Processes whose cost is measured.
     pub pids: Vec<u32>,
 }
 
@@ -65,9 +65,9 @@ pub trait Ask: Send {
     fn next(&mut self, mark: Mark) -> &mut [u8];
 }
 
-/// Looks at a connection's answers.
+/// Looks at a connection's responses.
 pub trait Take: Send {
-    /// How many payload bytes the answer stands for; an error ends the run.
+    /// How many payload bytes the response stands for; an error ends the run.
     fn take(&mut self, answer: Answer<'_>) -> Result<u64, PerfError>;
 }
 
@@ -77,18 +77,18 @@ pub struct Lane {
     pub client: Client,
     /// Its requests.
     pub ask: Box<dyn Ask>,
-    /// Its answers.
+    /// Its responses.
     pub take: Box<dyn Take>,
 }
 
-/// What became of a run.
+/// The results of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// Of requests that were due (at maximum: answered) in the time that counts.
+    /// Timings of requests that were due (at maximum: answered) in the measured time.
     pub timings: Timings,
-    /// How many requests were due in the time that counts; 0 at maximum.
+    /// How many requests were due in the measured time; 0 at maximum.
     pub due: u64,
-    /// How many of them were answered (sent, where there are no answers).
+    /// How many of them were answered (sent, where there are no responses).
     pub done: u64,
     /// Bytes that they stand for.
     pub bytes: u64,
@@ -96,11 +96,11 @@ pub struct Outcome {
     pub elapsed: Duration,
     /// All requests that were sent, those that do not count included.
     pub sent: u64,
-    /// What the watched processes used, from when the count began to the end.
+    /// The watched processes' resource use, from the start of the measured time to the end.
     pub cost: Cost,
     /// Processor time of this program in the same time.
     pub client: Duration,
-    /// The answers by the second in which they came: their latencies from when they were due.
+    /// The responses by the second in which they came: their latencies from when they were due.
     pub seconds: Seconds,
 }
 
@@ -134,7 +134,7 @@ struct Sent {
     begun: u64,
 }
 
-/// What one thread of a connection counted.
+/// The counts of one thread of a connection.
 struct Part {
     timings: Timings,
     due: u64,
@@ -152,7 +152,7 @@ impl Part {
     }
 }
 
-/// The time that counts, in ns of the run's clock.
+/// The measured time, in ns of the run's clock.
 #[derive(Clone, Copy)]
 struct Window {
     from: u64,
@@ -165,7 +165,7 @@ impl Window {
     }
 }
 
-/// When a run begins: it is given before, because requests carry times of it.
+/// The clock of a run. It is created first, because requests carry its timestamps.
 pub fn clock() -> Clock {
     Clock::starting(START)
 }
@@ -214,8 +214,8 @@ pub fn run(run: &Run, clock: Clock, lanes: Vec<Lane>) -> Result<Outcome, PerfErr
     gather(parts, costs, window)
 }
 
-/// What limits the requests in flight of one connection: a permit for each, given back with its
-/// answer. A schedule has none.
+/// Limits one connection's requests in flight: each takes a permit, and its response returns it. A
+/// scheduled run uses no permits.
 fn permits(run: &Run) -> (SyncSender<()>, Queue<()>) {
     let in_flight = match run.pace {
         Pace::Max { in_flight } => in_flight.max(1),
@@ -331,7 +331,7 @@ fn receive(
         want = Some(due.wrapping_add(1));
         let bytes = take.take(answer)?;
         if !place.scheduled {
-            // Nobody takes it any more when the time is up.
+            // The sender takes no more permits once the time is up.
             let _ = permits.try_send(());
         }
         if window.has(if place.scheduled { sent.due } else { over }) {

@@ -117,9 +117,9 @@ pub fn sharpen_timers() {
     let _ = set_timerslack(1);
 }
 
-/// Lets this thread, and those that it starts from now on, run only when nothing else would, as far
-/// as the system lets it: for load that would come from other machines. Not by `nice`: there a
-/// thousand threads weigh more together than the broker.
+/// Gives this thread and its future threads idle priority, as far as the system allows. This is for
+/// load that would come from other machines. `nice` is not enough: a thousand such threads together
+/// outweigh the broker.
 pub fn step_back() {
     let thread = nix::unistd::gettid().to_string();
     let mut idle = Command::new("chrt");
@@ -137,7 +137,7 @@ pub fn process_cpu(pid: u32) -> io::Result<Duration> {
     Ok(clock.now()?.into())
 }
 
-/// That of all `pids` together; `None` without any, or if one does not exist.
+/// Total processor time of `pids`; `None` if there are none, or if one does not exist.
 pub fn cpu_of(pids: &[u32]) -> Option<Duration> {
     let all: Option<Duration> = pids.iter().map(|pid| process_cpu(*pid).ok()).sum();
     all.filter(|_| !pids.is_empty())
@@ -176,14 +176,14 @@ pub struct Noise {
     own: Duration,
 }
 
-/// How busy it was, in shares (0 to 1) of all cores.
+/// How busy the machine was, in shares (0 to 1) of all cores.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Disturbance {
-    /// What this program and its subjects used.
+    /// The share of this program and its subjects.
     pub own: f64,
-    /// What others used.
+    /// The share of other processes.
     pub foreign: f64,
-    /// What the hypervisor took.
+    /// The share that the hypervisor took.
     pub stolen: f64,
 }
 
@@ -199,14 +199,15 @@ impl Disturbance {
 }
 
 impl Noise {
-    /// Begins to watch. What the processes `subjects` use is no noise.
+    /// Begins to watch. The processes `subjects` do not count as noise.
     pub fn watch(subjects: &[u32]) -> Noise {
         let subjects = subjects.to_vec();
         let own = own_cpu() + cpu_of(&subjects).unwrap_or_default();
         Noise { since: Instant::now(), total: busy_and_stolen(), subjects, own }
     }
 
-    /// How it was since. A subject that this program started and that has ended is still ours.
+    /// The disturbance so far. A subject that this program started counts as ours even after it
+    /// ends.
     pub fn since(&self) -> Disturbance {
         let cores = std::thread::available_parallelism().map_or(1, usize::from) as f64;
         let all = self.since.elapsed().as_secs_f64() * cores;

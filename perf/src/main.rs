@@ -3,7 +3,7 @@
 //! Measures this broker, and with `produce` and `fetch` any other that speaks Kafka's protocol.
 //!
 //! * Open loop: requests are due at times that do not depend on the answers ([`schedule`]), and a
-//!   latency counts from when its request was *due*, so that a stall is felt by everyone who
+//!   latency counts from when its request was *due*, so that a stall delays every request that
 //!   would have come during it.
 //! * Ratios in one run: what is compared is interleaved in short slices on the same machine in the
 //!   same minute; an absolute figure alone says little.
@@ -69,31 +69,33 @@ struct Line {
 enum Command {
     /// Append + sync through the engine's log, against raw io_uring writes of the same size
     Engine(engine_log::Args),
-    /// Produce at a rate, or as fast as answers come
+    /// Produce at a fixed rate, or as fast as possible
     Produce(produce::Args),
     /// Fetch at a rate; or the newest data as fast as possible, against a raw loopback stream
     Fetch(fetch::Args),
-    /// acks 0, 1 and all side by side, also beside Apache Kafka; leaves a report
+    /// Compare acks 0, 1 and all, also with Apache Kafka, and write a report
     Acks(acks::Args),
-    /// Writes the report of a run of `acks` again, from its run.json
+    /// Write the report of an `acks` run again, from its run.json
     Report(acks::ReportArgs),
-    /// Whether the second run of `acks` is worse than the first, beyond noise; then it exits with 1
+    /// Compare two `acks` runs; exit with 1 if the second is worse beyond noise
     Compare(regression::Args),
-    /// Runs a workload file of the OpenMessaging Benchmark
+    /// Run a workload file of the OpenMessaging Benchmark
     Workload(workload::Args),
-    /// What a disturbance does to clients that have nothing to do with it
+    /// The effect of a disturbance on unrelated clients
     Scenario(scenario::Args),
-    /// What a broker with many partitions costs while nobody asks anything
+    /// The cost of an idle broker with many partitions
     Idle(idle::Args),
     /// Consumer groups: offset commits, rebalances, churn, and compaction
     Groups(groups::Args),
-    /// Copies in transactions, also beside Apache Kafka, and what an open one costs others
+    /// Transactional copies, also on Apache Kafka, and an open transaction's effect on other
+    /// clients
     Transactions(transactions::Args),
-    /// Three coordinators and three brokers: what replication costs, and how long they stand still
+    /// Three controllers and three brokers: the cost of replication, and how long the cluster
+    /// stalls
     Cluster(cluster::Args),
     /// From start to the first acknowledged write: empty, and after SIGKILL
     Start(start::Args),
-    /// Judges what clients did and saw: is anything lost, doubled, reordered, changed?
+    /// Check client histories for lost, duplicated, reordered or changed records
     History(history::Args),
 }
 

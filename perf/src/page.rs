@@ -13,9 +13,9 @@ use chart::{Axis, Chart, Line};
 
 mod chart;
 
-/// The page's style, but for its charts.
+/// The page's style, except for its charts.
 const STYLE: &str = include_str!("page/style.css");
-/// That of the charts, wherever they stand.
+/// The charts' style, in the page and in their own files.
 const CHART_STYLE: &str = include_str!("page/chart.css");
 /// Percentiles at which a curve has a point: 1 in so many requests is slower.
 const ODDS: [f64; 15] =
@@ -48,7 +48,7 @@ pub fn render(run: &Recording) -> Result<String, PerfError> {
                 main {
                     (costs(run, &cells))
                     (drawn(
-                        "How long until a write is there",
+                        "Write and end-to-end latency",
                         &format!(
                             "At {} records/s, from the moment at which a request was due until it was acknowledged, \
                              and until a consumer had it. Right of 99 % is the slowest hundredth. Lower is better.",
@@ -146,13 +146,13 @@ fn costs(run: &Recording, cells: &[Cell<'_>]) -> Markup {
     }
 }
 
-/// What is drawn together: a name for each line, and the system and the promise that it is of.
+/// The lines of one chart, each with its name, system and promise.
 struct Panel<'r> {
     title: &'r str,
     lines: Vec<(&'r str, &'r str, &'r str)>,
 }
 
-/// Several systems are compared for each promise; of one system alone the promises are.
+/// With several systems, one panel per promise compares them. With one, the promises are compared.
 fn panels(run: &Recording) -> Vec<Panel<'_>> {
     let systems: Vec<&str> = run.systems.iter().map(|system| system.name.as_str()).collect();
     let promises: Vec<&str> = run.promises.iter().map(|promise| promise.name.as_str()).collect();
@@ -294,15 +294,15 @@ fn conditions(run: &Recording, foreign: f64, stolen: f64) -> Markup {
             }
             p {
                 "Load and brokers share the machine. Every system had the same requests from the same program, in \
-                 turns whose order chance decided; before each that flushes, what others had left in memory was written to \
+                 turns in random order. Before each turn that flushes, data that others had left in memory was written to \
                  the device. A latency counts from when its request was due, so that a stall \
-                 is felt by everyone who would have come during it. run.json beside this page has every figure."
+                 delays every request that was due during it. run.json beside this page has every figure."
             }
         }
     }
 }
 
-/// What disturbed the middle turn: others, and the hypervisor.
+/// The median disturbance of the turns: by other processes, and by the hypervisor.
 fn disturbance(run: &Recording) -> (f64, f64) {
     let middle = |of: fn(&Turn) -> f64| median(&run.turns.iter().map(of).collect::<Vec<_>>());
     (middle(|turn| turn.foreign), middle(|turn| turn.stolen))

@@ -1,4 +1,4 @@
-//! `perf produce`: writes at a rate, or at the maximum, and tells what that was like.
+//! `perf produce`: writes at a rate, or at the maximum, and reports the results.
 
 use std::time::{Duration, Instant};
 
@@ -25,22 +25,22 @@ use crate::units::{self, Rate};
 /// How long the broker may take to store what was sent without waiting.
 const STORE_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Whose copy a write waits for.
+/// The replicas that a write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Acks {
-    /// Nobody's; there is no answer.
+    /// None; there is no response.
     #[value(name = "0")]
     None,
-    /// The leader's.
+    /// The leader.
     #[value(name = "1")]
     Leader,
-    /// Every in-sync replica's.
+    /// All in-sync replicas.
     #[value(name = "all", alias = "-1")]
     All,
 }
 
 impl Acks {
-    /// As the protocol has it.
+    /// The value on the wire.
     pub fn to_wire(self) -> i16 {
         match self {
             Acks::None => 0,
@@ -49,7 +49,7 @@ impl Acks {
         }
     }
 
-    /// As people say it.
+    /// The name for reports.
     pub fn name(self) -> &'static str {
         match self {
             Acks::None => "0",
@@ -59,7 +59,7 @@ impl Acks {
     }
 }
 
-/// What is written, to where.
+/// Options of the write load.
 #[derive(clap::Args, Debug, Clone)]
 pub struct LoadArgs {
     /// Value bytes of a record (at least 28)
@@ -71,16 +71,16 @@ pub struct LoadArgs {
     /// Connections
     #[arg(long, default_value_t = 4)]
     pub connections: usize,
-    /// Partitions of the topic, if it has to be made
+    /// Partitions of the topic, if it has to be created
     #[arg(long, default_value_t = 6)]
     pub partitions: i32,
     /// Requests in flight per connection at --rate max
     #[arg(long, default_value_t = 5)]
     pub in_flight: usize,
-    /// Seconds that count
+    /// Seconds to measure
     #[arg(long, default_value = "5", value_parser = units::parse_seconds)]
     pub seconds: Duration,
-    /// Seconds before, that do not
+    /// Seconds of warm-up before the measurement
     #[arg(long, default_value = "1", value_parser = units::parse_seconds)]
     pub warm_up: Duration,
     /// How the requests of a rate are spread over time
@@ -99,16 +99,16 @@ pub struct LoadArgs {
 pub struct Args {
     #[command(flatten)]
     broker: BrokerArgs,
-    /// Topic to write to; made if it is not there
+    /// Topic to write to; created if missing
     #[arg(long, default_value = "perf-produce")]
     topic: String,
-    /// Records per second over all connections (k and m are known), or max
+    /// Records per second over all connections (suffixes k and m are allowed), or max
     #[arg(long, default_value = "10k", value_parser = units::parse_rate)]
     rate: Rate,
-    /// Whose copy each write waits for
+    /// The replicas that each write waits for
     #[arg(long, value_enum, default_value = "all")]
     acks: Acks,
-    /// Do not read along (reading along tells when records reach a consumer, and that none is lost)
+    /// Run no consumer (a consumer measures end-to-end latency and checks that no record is lost)
     #[arg(long)]
     no_deliver: bool,
     #[command(flatten)]
@@ -118,11 +118,11 @@ pub struct Args {
 /// One measurement.
 #[derive(Clone, Debug)]
 pub struct Measured {
-    /// Whose copy each write waited for.
+    /// The replicas that each write waited for.
     pub acks: Acks,
-    /// What became of the requests.
+    /// The results of the requests.
     pub outcome: Outcome,
-    /// What arrived at the consumers, if some followed.
+    /// The consumers' results, if there were consumers.
     pub delivered: Option<Delivered>,
     /// Batches that were stored, as the log ends tell, in `stored_in`.
     pub stored: u64,
@@ -133,7 +133,7 @@ pub struct Measured {
 }
 
 impl LoadArgs {
-    /// Refuses what cannot be.
+    /// Validates the options.
     pub fn check(&self) -> Result<(), PerfError> {
         let refuse = |why: String| Err(PerfError::Usage(why));
         match self {
@@ -160,7 +160,7 @@ impl LoadArgs {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     args.load.check()?;
     let target = Target::open(&args.broker)?;
@@ -199,7 +199,7 @@ pub fn measure(
     Ok(Measured { acks, outcome, delivered, stored, stored_in, batch_bytes: batch.len() })
 }
 
-/// Waits until the ends of the logs have grown by what was sent; answers by how many batches.
+/// Waits until the ends of the logs have grown by what was sent; returns by how many batches.
 fn wait_until_stored(
     topic: &Topic,
     before: &[i64],
@@ -310,8 +310,8 @@ pub fn first_error(response: &ProduceResponse<'_>) -> Result<(), PerfError> {
 }
 
 impl Measured {
-    /// Requests per second that were answered in the time that counts. Without answers: that were sent
-    /// on schedule, or, at the maximum, stored over the whole run.
+    /// Requests per second that were answered in the measured time. Without responses: that were
+    /// sent on schedule, or, at the maximum, stored over the whole run.
     pub fn rate(&self) -> f64 {
         match self.acks {
             Acks::None if self.outcome.due == 0 => {
@@ -332,7 +332,7 @@ impl Measured {
         Some(self.outcome.cost.cpu?.as_secs_f64() / gigabytes)
     }
 
-    /// Errs if something is lost, doubled or out of order.
+    /// Fails if something is lost, doubled or out of order.
     pub fn verify(&self) -> Result<(), PerfError> {
         let (sent, stored) = (self.outcome.sent, self.stored);
         if stored != sent {

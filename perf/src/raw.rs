@@ -1,5 +1,5 @@
-//! What the device and the kernel can do: synced appends on a raw ring, nothing in between. The
-//! baseline that the engine's log is held against.
+//! Synced appends on a raw ring, which show the limit of device and kernel. This is the baseline
+//! for the engine's log.
 //!
 //! Each write is one `IORING_OP_WRITE` with `RWF_DSYNC` on a file opened with `O_DIRECT`, from
 //! memory that was touched before, `depth` of them in flight, each resubmitted as soon as it
@@ -77,7 +77,7 @@ impl RawLog {
         Ok(RawLog { ring, dir, file, space, bytes, slots, files, pos, reserved, in_flight })
     }
 
-    /// Writes for that long; answers how many writes completed and how long it took.
+    /// Writes for that long; returns how many writes completed and how long it took.
     pub fn run(&mut self, time: Duration, into: &mut Latencies) -> io::Result<(u64, Duration)> {
         let begun = Instant::now();
         let mut completed = 0;

@@ -1,5 +1,5 @@
 //! `run.json`: everything that one run of `perf acks` measured, for people, scripts and
-//! `perf compare`. What is shown is computed from it, so that an old run can be shown again.
+//! `perf compare`. All reports are computed from it, so an old run can be shown again.
 
 use std::fs;
 use std::path::Path;
@@ -22,17 +22,17 @@ pub struct Recording {
     pub began: u64,
     /// Command, machine, disk, build: a name and a text each.
     pub machine: Vec<(String, String)>,
-    /// What was written.
+    /// The write load.
     pub load: Load,
-    /// The system that was measured.
+    /// The systems that were measured.
     pub systems: Vec<SystemFacts>,
-    /// What the modes promise.
+    /// The promises that were compared.
     pub promises: Vec<PromiseFacts>,
     /// Every measurement, in the order in which they were taken.
     pub turns: Vec<Turn>,
-    /// What was read back after SIGKILL, if that was asked for.
+    /// The results of reading back after SIGKILL, if requested.
     pub kills: Vec<Kill>,
-    /// What Kafka's own tools measured, if they were asked.
+    /// The results of Kafka's own tools, if requested.
     pub foreign: Vec<Foreign>,
 }
 
@@ -71,7 +71,7 @@ pub struct PromiseFacts {
     pub name: String,
     /// The topic's settings for it.
     pub settings: String,
-    /// What an acknowledged write survives.
+    /// The failures that an acknowledged write survives.
     pub survives: String,
 }
 
@@ -87,16 +87,16 @@ pub enum Point {
     Percent(u32),
 }
 
-/// What a part of the way through the broker took.
+/// The time spent in one stage inside the broker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StageTime {
-    /// Which.
+    /// The stage's name.
     pub stage: String,
     /// How often.
     pub count: u64,
     /// On average, in µs.
     pub micros: f64,
-    /// All but a hundredth took at most about this, in µs; `None` if that is more than two minutes.
+    /// Approximate 99th percentile, in µs; `None` if it is above two minutes.
     pub p99_micros: Option<f64>,
 }
 
@@ -107,21 +107,21 @@ pub struct Turn {
     pub system: String,
     /// Name of the promise.
     pub promise: String,
-    /// How hard.
+    /// The load level.
     pub point: Point,
     /// Records per second that were due; `None` at the maximum.
     pub offered: Option<f64>,
     /// Records per second that were acknowledged (acks=0: stored).
     pub achieved: f64,
-    /// Requests that this is.
+    /// The number of requests.
     pub requests: u64,
     /// Processor time of the broker for a request, in µs.
     pub broker_micros: Option<f64>,
-    /// That of this program.
+    /// The same for this program.
     pub client_micros: f64,
     /// System calls of the broker for a request.
     pub broker_calls: Option<f64>,
-    /// Where the time went inside of the broker, if it tells.
+    /// Time per stage inside the broker, if it reports that.
     #[serde(default)]
     pub stages: Vec<StageTime>,
     /// From due (at the maximum: sent) to acknowledged.
@@ -136,7 +136,7 @@ pub struct Turn {
     pub stolen: f64,
 }
 
-/// What was left of acknowledged writes after a SIGKILL in the middle of the load.
+/// The acknowledged writes that survived a SIGKILL under load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Kill {
     /// Name of the system.
@@ -151,8 +151,8 @@ pub struct Kill {
     pub doubled: u64,
 }
 
-/// What `ProducerPerformance`, `ConsumerPerformance` and `EndToEndLatency` said. Their latencies are whole
-/// milliseconds.
+/// The results of `ProducerPerformance`, `ConsumerPerformance` and `EndToEndLatency`. Their
+/// latencies are whole milliseconds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Foreign {
     /// Name of the system.
@@ -161,13 +161,13 @@ pub struct Foreign {
     pub promise: String,
     /// Records per second that were written.
     pub produced_per_second: f64,
-    /// Meanwhile all but a hundredth took at most this.
+    /// 99th percentile of the produce latency.
     pub produce_p99_ms: f64,
     /// Records per second that were read.
     pub consumed_per_second: f64,
-    /// From one end to the other, one record at a time.
+    /// Median end-to-end latency, one record at a time.
     pub end_to_end_p50_ms: f64,
-    /// All but a hundredth of them.
+    /// 99th percentile of the end-to-end latency.
     pub end_to_end_p99_ms: f64,
 }
 
@@ -180,10 +180,10 @@ impl Turn {
 }
 
 impl Recording {
-    /// Reads one. Errs if it is not there, or of another version.
+    /// Reads a recording. Fails if it is missing or has another version.
     pub fn read(path: &Path) -> Result<Recording, PerfError> {
         let text = fs::read(path).map_err(system(format!("reading {}", path.display())))?;
-        let wrong = |why| PerfError::Wrong(format!("{} is no run of perf: {why}", path.display()));
+        let wrong = |why| PerfError::Wrong(format!("{} is not a perf run: {why}", path.display()));
         let recording: Recording =
             serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
         match recording.schema {
@@ -198,7 +198,7 @@ impl Recording {
         fs::write(path, text).map_err(system(format!("writing {}", path.display())))
     }
 
-    /// What the machine says under `key`.
+    /// The entry `key` of the machine's description.
     pub fn about(&self, key: &str) -> &str {
         let found = self.machine.iter().find(|(name, _)| name == key);
         found.map_or("unknown", |(_, text)| text)

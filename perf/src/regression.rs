@@ -1,8 +1,8 @@
 //! `perf compare`: whether a later run is worse than an earlier one, beyond noise.
 //!
-//! Times on a shared machine differ by a third from hour to hour, whatever the broker does. What it is
-//! judged by is therefore its processor time for a request ÷ that of the client, which did the same work
-//! in the same seconds on the same cores; and all loads are judged together.
+//! Times on a shared machine differ by a third from hour to hour, whatever the broker does. So the
+//! metric is the broker's processor time per request ÷ that of the client, which did the same work
+//! in the same seconds on the same cores. All loads are evaluated together.
 
 use std::path::PathBuf;
 

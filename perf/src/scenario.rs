@@ -1,7 +1,7 @@
-//! `perf scenario`: what a disturbance does to clients that have nothing to do with it.
+//! `perf scenario`: the effect of a disturbance on unrelated clients.
 //!
-//! Every scenario has a calm phase and a disturbed one with the same load, in turns on the same brokers.
-//! Its figure is the p99 of the disturbed phase ÷ that of the calm one: 1 means that nobody noticed.
+//! Every scenario has a calm phase and a disturbed one with the same load, in turns on the same
+//! brokers. Its figure is the p99 of the disturbed phase ÷ that of the calm one: 1 means no effect.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::{row, units};
 mod cluster;
 mod single;
 
-/// What happens.
+/// The scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Name {
     /// 50 producers share the load of 4.
@@ -38,14 +38,14 @@ pub enum Name {
     SlowFollower,
     /// The broker that leads the partitions is killed, and stays away.
     KilledLeader,
-    /// Each broker is ended in good order and started again, one after the other.
+    /// Each broker is shut down cleanly and restarted, one after the other.
     RollingRestart,
 }
 
 /// Options of `perf scenario`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What happens [default: all]
+    /// Scenarios to run [default: all]
     #[arg(value_enum)]
     names: Vec<Name>,
     /// Records of 1 KiB per second; three brokers get a twentieth, each record a request of its own
@@ -58,14 +58,14 @@ pub struct Args {
     nodes: NodeArgs,
 }
 
-/// What clients felt.
+/// The latencies that clients saw.
 pub struct Felt {
     name: Name,
     calm: Latencies,
     disturbed: Latencies,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     if args.rate < 100.0 || args.seconds < Duration::from_secs(1) {
         return Err(PerfError::Usage("--rate is at least 100, and --seconds at least 1".into()));

@@ -1,4 +1,4 @@
-//! When requests are due: an arrival process that knows nothing of the answers. A request that is
+//! When requests are due: an arrival process that knows nothing of the responses. A request that is
 //! sent late keeps its slot, and later ones are not moved.
 
 use clap::ValueEnum;
@@ -82,7 +82,7 @@ pub fn split_mix(state: &mut u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// `all` in an order that chance decides (Fisher and Yates).
+/// `all` in random order (Fisher and Yates).
 pub fn shuffled<T>(mut all: Vec<T>, random: &mut u64) -> Vec<T> {
     for last in (1..all.len()).rev() {
         all.swap(last, (split_mix(random) % (last as u64 + 1)) as usize);

@@ -32,29 +32,29 @@ const BEFORE_KILL: Duration = Duration::from_millis(1_500);
 pub struct Args {
     #[command(flatten)]
     broker: OwnArgs,
-    /// Starts on an empty directory
+    /// Number of starts on an empty directory
     #[arg(long, default_value_t = 5)]
     runs: usize,
-    /// Kills and restarts
+    /// Number of kills and restarts
     #[arg(long, default_value_t = 3)]
     kills: usize,
     /// Partitions that the killed broker has
     #[arg(long, default_value_t = 1_000)]
     partitions: i32,
-    /// GiB of data that it has
+    /// GiB of data on the killed broker
     #[arg(long, default_value_t = 2.0)]
     gib: f64,
 }
 
-/// What one start took.
+/// The timings of one start.
 struct Start {
     accepted: Duration,
     acked: Duration,
-    /// Until every partition told its end.
+    /// Until every partition reported its end offset.
     all: Option<Duration>,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     let launcher = Launcher::new(&args.broker)?;
     let report = Report::begin(launcher.data().parent().unwrap_or(&launcher.data()), &[]);
@@ -148,7 +148,7 @@ fn start_killed(launcher: &Launcher, topic: &Topic) -> Result<Start, PerfError> 
     let mut broker = launcher.start()?;
     let mut client = broker.connect()?;
     let accepted = broker.started().elapsed();
-    // Its port is another one now.
+    // The broker has a new port.
     let leaders = vec![broker.address().to_owned(); topic.leaders.len()];
     let topic = Topic { leaders, ..topic.clone() };
     write_until_acked(&mut client, &topic, 0)?;

@@ -1,4 +1,4 @@
-//! What a run says: its turns brought together, by system, promise and load.
+//! The summary of a run: its turns grouped by system, promise and load.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use crate::latency::{Latencies, median};
 use crate::recording::{Point, Recording, Turn};
 use crate::schedule::split_mix;
 
-/// How often the turns are drawn again for an interval.
+/// Number of bootstrap resamples for an interval.
 const DRAWS: usize = 1_000;
-/// A turn of which the hypervisor took more than this share is about the machine's neighbours. It is left out
-/// where the same was measured in a quieter one.
+/// If the hypervisor took more than this share, a turn measures the machine's neighbours. Such a
+/// turn is left out if a quieter one measured the same.
 pub const STOLEN_MAX: f64 = 0.05;
 
 /// Everything that was measured of one system with one promise and one load.
@@ -23,16 +23,15 @@ pub struct Cell<'r> {
     pub point: Point,
     /// Each repetition.
     pub turns: Vec<&'r Turn>,
-    /// Of all repetitions: from due (at the maximum: sent) to acknowledged.
+    /// Over all repetitions: from due (at the maximum: sent) to acknowledged.
     pub acknowledged: Latencies,
     /// From due to consumed.
     pub consumed: Latencies,
-    /// The p99 of `acknowledged`, in ns: nine tenths of what it would be if the same turns were drawn
-    /// again lie between these.
+    /// The 90 % bootstrap interval of the p99 of `acknowledged`, in ns.
     pub p99: (u64, u64),
 }
 
-/// The middle of repeated measurements, and how far they lie apart.
+/// The median and range of repeated measurements.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
     /// The middle one.
@@ -44,7 +43,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// Of `values`; `None` of none.
+    /// The spread of `values`; `None` if there are none.
     pub fn of(values: &[f64]) -> Option<Spread> {
         let edge = |of: fn(f64, f64) -> f64| values.iter().copied().reduce(of);
         Some(Spread { median: median(values), min: edge(f64::min)?, max: edge(f64::max)? })
@@ -112,8 +111,8 @@ fn cell(turns: Vec<&Turn>) -> Result<Cell<'_>, PerfError> {
     Ok(Cell { system, promise, point: *point, turns, acknowledged, consumed, p99 })
 }
 
-/// Where a quantile lies when whole turns are drawn again, as often as there are, with putting back
-/// (a bootstrap by blocks: requests of one turn are not independent). 5 % and 95 % of the draws.
+/// The interval of a quantile, from 5 % to 95 % of the draws. Each draw resamples whole turns with
+/// replacement (a block bootstrap, since the requests of one turn are not independent).
 pub fn interval(turns: &[Latencies], quantile: f64) -> (u64, u64) {
     let mut counts: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     for (number, turn) in turns.iter().enumerate() {

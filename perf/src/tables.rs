@@ -8,13 +8,13 @@ use crate::units;
 
 /// A table. All columns but the first two are numbers.
 pub struct Sheet {
-    /// What it shows.
+    /// The title.
     pub title: String,
     /// Names of its columns.
     pub header: Vec<&'static str>,
     /// Its rows, as long as the header.
     pub rows: Vec<Vec<String>>,
-    /// What one has to know to read it.
+    /// A note on how to read the table.
     pub note: &'static str,
 }
 
@@ -61,7 +61,7 @@ fn maxima(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
     let per_record = run.load.batch_bytes as f64 / run.load.batch_records as f64;
     let row = |cell: &Cell<'_>| {
         let rate = cell.rate();
-        // A µs for each request of so many bytes, as seconds for 10⁹ bytes.
+        // Converts µs per request to seconds per 10⁹ bytes.
         let per_gb = |micros: f64| micros * 1e3 / run.load.batch_bytes as f64;
         let cost = cell.spread(|turn| turn.broker_micros.map(per_gb));
         row![
@@ -146,7 +146,7 @@ fn equal_rate(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
         ],
         rows: cells.iter().filter(|cell| cell.point == Point::Equal).map(row).collect(),
         note: "broker µs: processor time of the broker for a request, its consumer's fetches included. \
-               from–to: nine tenths of what p99 would be if the same turns were drawn again.",
+               from–to: the 90 % bootstrap interval of p99, from resampling the same turns.",
     }
 }
 

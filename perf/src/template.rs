@@ -6,7 +6,7 @@ use engine::time::Timestamp;
 
 use crate::schedule::split_mix;
 
-/// What a stamped value begins with.
+/// The prefix of a stamped value.
 const MAGIC: &[u8; 8] = b"ringperf";
 /// Smallest value that a stamp fits in, in bytes.
 pub const VALUE_BYTES_MIN: usize = MAGIC.len() + 8 + 8 + 4;
@@ -15,7 +15,7 @@ const CRC_AT: std::ops::Range<usize> = 17..21;
 /// Records of a foreign batch are not decompressed beyond this many bytes.
 const DECOMPRESSED_BYTES_MAX: u64 = 64 << 20;
 
-/// What the first record of a batch says about the batch.
+/// The stamp in a batch's first record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     /// When it was due, in ns since the start of the run.

@@ -1,4 +1,4 @@
-//! Topics of the broker under measurement: made, found, measured at their ends, removed.
+//! Creates, finds and deletes topics on the measured broker, and reads their end offsets.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use crate::error::{PerfError, accepted};
 /// How long a new topic may take until each partition has a leader.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A topic as its brokers tell it.
+/// A topic as its brokers report it.
 #[derive(Clone, Debug)]
 pub struct Topic {
     /// Its name.
@@ -87,7 +87,7 @@ pub fn is_readable(client: &Client) -> bool {
     client.versions().highest::<FetchRequest<'_>>().is_ok()
 }
 
-/// Makes a topic, and waits until every partition has a leader that knows it: Kafka names leaders
+/// Creates a topic, and waits until every partition has a leader that knows it: Kafka names leaders
 /// before they have heard of it.
 pub fn create(
     client: &mut Client,
@@ -111,7 +111,7 @@ pub fn wait(client: &mut Client, name: &str, partitions: usize) -> Result<Topic,
                 return Ok(topic);
             }
             _ if begun.elapsed() > PATIENCE => {
-                let why = format!("{name} has no {partitions} leaders after {PATIENCE:?}");
+                let why = format!("{name} lacks {partitions} leaders after {PATIENCE:?}");
                 return Err(PerfError::Broker(why));
             }
             _ => std::thread::sleep(Duration::from_millis(2)),
@@ -126,7 +126,7 @@ fn request_creation(
     configs: &[(&str, &str)],
 ) -> Result<(), PerfError> {
     let config = |&(name, value)| RequestConfig { name, value: Some(value) };
-    // From version 4 on the broker's default; before, a number must be said.
+    // Version 4 and later can use the broker's default; earlier ones need a number.
     let version = client.versions().highest::<CreateTopicsRequest<'_>>()?;
     let topic = create_topics::RequestTopic {
         name,

@@ -1,8 +1,8 @@
 //! `perf transactions`: records copied from topic to topic exactly once, on this broker or on several side by
 //! side; and what a transaction that stays open costs those who read other partitions.
 //!
-//! Everything is measured in short turns, in an order that chance decides. The topics in which coordinators
-//! keep transactions and offsets make the same promise as those that are copied to.
+//! Measurements run in short turns, in random order. The coordinators' topics for transactions and
+//! offsets make the same promise as the output topics.
 
 use std::fs;
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ mod open;
 mod producer;
 mod tables;
 
-/// Topics in which coordinators keep what they know.
+/// The coordinators' state topics.
 const STATE: [&str; 2] = ["__transaction_state", "__consumer_offsets"];
 /// How long a changed setting may take to be in force.
 const CHANGE: Duration = Duration::from_millis(500);
@@ -101,7 +101,7 @@ impl Args {
     }
 }
 
-/// What is measured in one turn; systems by their number.
+/// The measurement of one turn. Systems are given by index.
 #[derive(Clone, Copy, Debug)]
 enum Turn {
     /// At so many transactions per second, or as fast as it can.
@@ -110,19 +110,19 @@ enum Turn {
     Open { system: usize, held: bool },
 }
 
-/// What runs, and what was found.
+/// The running systems and the results.
 struct Bench {
     systems: Vec<System>,
-    /// What is copied on each.
+    /// The input topic on each system.
     inputs: Vec<Topic>,
     subjects: Vec<u32>,
     run: Run,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     args.check()?;
-    // Before the work, so that it is not lost.
+    // Fail before the measurement, so that its results are not lost.
     if let Some(dir) = args.out.parent() {
         fs::create_dir_all(dir).map_err(named("making", dir))?;
     }
@@ -150,7 +150,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     let mut bench = Bench { systems, inputs, subjects, run };
     measure(args, &mut bench, most)?;
     let Bench { systems, run, .. } = bench;
-    // They use the machine as long as they run.
+    // Running systems keep using the machine.
     drop(systems);
     for sheet in tables::sheets(&run) {
         report.table(&sheet.title, &sheet.header, sheet.rows);
@@ -196,7 +196,7 @@ fn measure(args: &Args, bench: &mut Bench, most: usize) -> Result<(), PerfError>
             let plan = Plan { time: Duration::from_secs(1), ..args.plan() };
             warm_up(|| {
                 let copied = copies::run(system, input, &promise, most, plan)?;
-                // Some spend their time waiting; what they have compiled shows in what they use.
+                // Some systems mostly wait, so their JIT progress shows in processor time.
                 let used = copied.broker.filter(|used| !used.is_zero()).unwrap_or(plan.time);
                 Ok(copied.transactions as f64 / used.as_secs_f64())
             })?;
@@ -210,10 +210,10 @@ fn measure(args: &Args, bench: &mut Bench, most: usize) -> Result<(), PerfError>
     Ok(())
 }
 
-/// Lets a system's coordinators promise for what they write the same as `promise` does for what is copied.
+/// Gives a system's coordinator topics the same `promise` as the copied records.
 fn keep_state(system: &System, promise: &Promise) -> Result<(), PerfError> {
     let mut client = system.connect()?;
-    // The first question makes their topics.
+    // The first request creates the coordinators' topics.
     coordinator::find(&mut client, GROUP, copies::GROUP)?;
     coordinator::find(&mut client, TRANSACTION, copies::GROUP)?;
     let entry = |(name, value)| ChangedEntry { name, config_operation: SET, value: Some(value) };
@@ -235,7 +235,7 @@ fn keep_state(system: &System, promise: &Promise) -> Result<(), PerfError> {
 }
 
 impl Bench {
-    /// Takes one turn, and answers what to tell who waits.
+    /// Runs one turn and returns a progress message.
     fn turn(&mut self, args: &Args, promise: &Promise, turn: Turn) -> Result<String, PerfError> {
         let noise = Noise::watch(&self.subjects);
         let promised = promise.name;

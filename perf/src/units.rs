@@ -20,7 +20,7 @@ pub fn parse_size(text: &str) -> Result<usize, String> {
 /// How fast requests come.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Rate {
-    /// This many records per second, whatever the answers do.
+    /// This many records per second, whatever the responses do.
     PerSecond(f64),
     /// As fast as answers come, with a bounded number in flight.
     Max,

@@ -1,4 +1,4 @@
-//! What processes cost while something is measured: processor time, which noise hardly touches, and
+//! The cost of processes during a measurement: processor time, which noise hardly affects, and
 //! system calls.
 
 use std::fs;
@@ -12,7 +12,7 @@ use crate::machine;
 /// Where the kernel names its trace points, once `tracefs` is mounted.
 const SYSTEM_CALLS: &str = "/sys/kernel/tracing/events/raw_syscalls/sys_enter/id";
 
-/// What processes have used since a [`Meter`] began.
+/// The resources that processes have used since a [`Meter`] began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
     /// Processor time of all of them, user and system; `None` if none is watched, or one is gone.
@@ -26,7 +26,7 @@ pub struct Cost {
 pub struct Meter {
     pids: Vec<u32>,
     cpu: Option<Duration>,
-    /// One for each thread that there was at the beginning; threads that it starts are in it.
+    /// One counter per initial thread. It includes the threads that this thread starts.
     calls: Option<Vec<Counter>>,
 }
 
@@ -37,7 +37,7 @@ impl Meter {
         Meter { pids: pids.to_vec(), cpu: machine::cpu_of(pids), calls }
     }
 
-    /// What they have used since.
+    /// The processes' resource use so far.
     pub fn read(&mut self) -> Cost {
         let cpu =
             machine::cpu_of(&self.pids).zip(self.cpu).map(|(now, begin)| now.saturating_sub(begin));

@@ -38,15 +38,15 @@ pub struct Args {
     /// Minutes to measure, instead of the file's
     #[arg(long)]
     minutes: Option<f64>,
-    /// Seconds before, that do not count
+    /// Seconds of warm-up before the measurement
     #[arg(long, default_value = "10", value_parser = units::parse_seconds)]
     warm_up: Duration,
-    /// Whose copy each write waits for
+    /// The replicas that each write waits for
     #[arg(long, value_enum, default_value = "all")]
     acks: Acks,
 }
 
-/// What such a file says. Numbers that are missing are 0, as in the benchmark.
+/// The content of a workload file. Missing numbers are 0, as in the benchmark.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Workload {
@@ -61,8 +61,8 @@ struct Workload {
     #[serde(rename = "consumerBacklogSizeGB")]
     consumer_backlog_size_gb: f64,
     test_duration_minutes: f64,
-    /// What does not matter here: payloads are random and have no keys, and a subscription has one
-    /// consumer for each leader.
+    /// Ignored keys: here payloads are random and have no keys, and a subscription has one consumer
+    /// for each leader.
     #[serde(flatten)]
     others: BTreeMap<String, Value>,
 }
@@ -100,7 +100,7 @@ impl Workload {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     let text = fs::read_to_string(&args.file).map_err(named("reading", &args.file))?;
     let workload: Workload = yaml_serde::from_str(&text)

@@ -1,5 +1,5 @@
-//! What this broker wants from others, and what they say to it, as data. net turns it into frames
-//! and back; nothing here knows bytes on a wire.
+//! The requests and responses of replication, as data. net encodes and decodes them; this module
+//! knows no wire format.
 
 use std::time::Duration;
 
@@ -8,45 +8,45 @@ use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 
 use crate::role::PartitionEpoch;
 
-/// What a partition wants from the controller: other in-sync replicas (Kafka's AlterPartition). It
-/// accepts if both epochs are current, this broker leads, and every member has the broker epoch named
-/// and is neither fenced nor shutting down. A proposal that names the ISR as it is must be accepted and
-/// raise the partition epoch: so a leader makes sure that an older proposal will not be carried out.
+/// A leader's request to the controller to change the ISR (Kafka's AlterPartition). The controller
+/// accepts it if both epochs are current, this broker leads, and every member has the given broker
+/// epoch and is neither fenced nor shutting down. A proposal of the unchanged ISR must be accepted
+/// and must raise the partition epoch: a leader uses that to invalidate an older proposal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[must_use]
 pub struct AlterIsr {
-    /// Number of this attempt within the term, to go with the answer.
+    /// Number of this attempt within the leader epoch, to match the response.
     pub attempt: u64,
-    /// The term.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The version of the partition that this builds on.
     pub partition_epoch: PartitionEpoch,
-    /// The new ISR with the registrations that are meant; `None`: this broker itself, or a member
-    /// that has not fetched in this term.
+    /// The new ISR with each member's broker epoch; `None` for this broker itself, or for a member
+    /// that has not fetched in this leader epoch.
     pub isr: Vec<(BrokerId, Option<BrokerEpoch>)>,
 }
 
-/// What became of a proposal.
+/// The result of a proposal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum IsrAnswer {
     /// It is committed.
     Accepted {
-        /// The partition's version since.
+        /// The new partition epoch.
         partition_epoch: PartitionEpoch,
-        /// The ISR since.
+        /// The new ISR.
         isr: Vec<BrokerId>,
     },
-    /// It was not carried out: a member is fenced, shutting down or registered anew
-    /// (INELIGIBLE_REPLICA).
+    /// Refused: a member is fenced, is shutting down or has registered again (INELIGIBLE_REPLICA).
     Ineligible,
-    /// It was not carried out: it builds on an older version of the partition, or on an older term
-    /// (INVALID_UPDATE_VERSION, FENCED_LEADER_EPOCH). The present one is on its way here.
+    /// Refused: the proposal builds on an older partition epoch or leader epoch
+    /// (INVALID_UPDATE_VERSION, FENCED_LEADER_EPOCH). The current one is on its way to this broker.
     Stale,
-    /// Nobody knows: no answer, or no controller (NOT_CONTROLLER, time-outs, lost connections).
+    /// The result is unknown: no response, or no controller (NOT_CONTROLLER, time-outs, lost
+    /// connections).
     Unknown,
 }
 
-/// Where a follower's log ends, as far as a leader must know to compare.
+/// The end of a follower's log, which the leader compares with its own log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
     /// Log end offset: where to go on.
@@ -60,28 +60,28 @@ pub struct Position {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[must_use]
 pub struct FetchAsk {
-    /// Which stream of this follower; a new one after each loss of the connection.
+    /// Identifies the follower's stream. Each lost connection starts a new session.
     pub session: u64,
     /// Number within the stream, from 0. The request 0 names every partition with its position.
     pub seq: u64,
-    /// Partitions about which there is something to say. The others go on.
+    /// Partitions whose state has changed. The others continue as before.
     pub parts: Vec<FetchPart>,
     /// Partitions that left the stream.
     pub forgotten: Vec<TopicPartition>,
-    /// About how many bytes to answer at most.
+    /// Approximate limit for the response, in bytes.
     pub bytes_max: usize,
-    /// About how many bytes of one partition.
+    /// Approximate limit per partition, in bytes.
     pub partition_bytes_max: usize,
     /// How long to wait for news.
     pub wait_max: Duration,
 }
 
-/// What a request says about one partition.
+/// One partition's entry in a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FetchPart {
     /// The partition.
     pub id: TopicPartition,
-    /// The term in which the follower follows.
+    /// The follower's leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The version of the partition that the follower knows.
     pub partition_epoch: PartitionEpoch,
@@ -91,18 +91,18 @@ pub struct FetchPart {
     pub durable_end: Offset,
 }
 
-/// The same with the sender, as the leader gets it.
+/// A partition's entry together with its sender, as the leader receives it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaFetch {
     /// The replica that fetches.
     pub replica: BrokerId,
-    /// Its registration.
+    /// The replica's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// What it says.
+    /// The partition's entry.
     pub part: FetchPart,
 }
 
-/// What an answer says about one partition. `B`: bytes of whole batches, possibly none.
+/// One partition's entry in a response. `B`: bytes of whole batches, possibly none.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AnswerPart<B> {
     /// The partition.
@@ -111,19 +111,19 @@ pub struct AnswerPart<B> {
     pub high_watermark: Offset,
     /// The leader's first readable offset; 0 with a failure.
     pub log_start: Offset,
-    /// The rest.
+    /// The batches, a divergence or an error.
     pub outcome: Outcome<B>,
 }
 
-/// What came of a fetch of one partition.
+/// The result of fetching one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome<B> {
-    /// Batches from the cursor on; `None` when only the head is news.
+    /// Batches from the cursor on; `None` when only the head has changed.
     Records(Option<B>),
-    /// The follower's log parts from the leader's: the largest epoch not above the follower's last
-    /// one, and its end on the leader.
+    /// The follower's log diverges from the leader's. Holds the largest epoch not above the
+    /// follower's last one, and its end on the leader.
     Diverging(EpochEnd),
-    /// Nothing, and the cursor is lost: the follower must say its position again.
+    /// The fetch failed and the cursor is lost: the follower must send its position again.
     Failed(FetchFault),
 }
 
@@ -134,17 +134,17 @@ pub enum FetchFault {
     /// UNKNOWN_TOPIC_ID).
     #[error("this broker does not lead the partition")]
     NotLeader,
-    /// The follower is in an older term (FENCED_LEADER_EPOCH).
-    #[error("the term is over")]
+    /// The follower is in an older leader epoch (FENCED_LEADER_EPOCH).
+    #[error("the leader epoch is over")]
     Fenced,
-    /// The follower is in a newer term than this broker (UNKNOWN_LEADER_EPOCH).
-    #[error("the term is not known here yet")]
+    /// The follower is in a newer leader epoch than this broker (UNKNOWN_LEADER_EPOCH).
+    #[error("the leader epoch is not known here yet")]
     UnknownEpoch,
     /// The follower is not one of the replicas, or its registration is not the latest
     /// (UNKNOWN_LEADER_EPOCH, STALE_BROKER_EPOCH).
     #[error("the sender is not a replica of this partition, in this registration")]
     NotReplica,
-    /// The follower must say its position before it may go on.
+    /// The follower must send its position before it may continue.
     #[error("the position is not known")]
     Unpositioned,
     /// The position is outside of the leader's log (OFFSET_OUT_OF_RANGE).

@@ -1,4 +1,4 @@
-//! Numbers of replication, with the reason for each default.
+//! Replication settings, with the reason for each default.
 
 use std::time::Duration;
 
@@ -7,27 +7,27 @@ use crate::mutant::Mutant;
 /// Settings of one broker that all its partitions and fetchers share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicationConfig {
-    /// `replica.lag.time.max.ms`: a replica that has not caught up for so long leaves the ISR.
-    /// Kafka says 30 s, because there it also has to notice the dead. Here a dead broker is
-    /// fenced when its session ends (1.5 s), so that this is for the slow only: 10 s is far above
-    /// a pause that a healthy disk makes, and bounds how long one slow replica delays producers.
+    /// `replica.lag.time.max.ms`: a replica that has not caught up for this long leaves the ISR.
+    /// Kafka uses 30 s, because there the setting also detects dead brokers. Here a dead broker is
+    /// fenced when its session ends (1.5 s), so the setting only affects slow replicas. 10 s is far
+    /// above any pause of a healthy disk, and bounds how long one slow replica delays producers.
     pub lag_max: Duration,
-    /// `replica.fetch.wait.max.ms`: how long a leader keeps a fetch without news. Only a
-    /// heartbeat of the stream: news answer at once. 500 ms as in Kafka.
+    /// `replica.fetch.wait.max.ms`: how long a leader holds a fetch when it has nothing new. This
+    /// is only the stream's heartbeat, since any change is sent at once. 500 ms as in Kafka.
     pub fetch_wait_max: Duration,
-    /// `replica.fetch.response.max.bytes`: about how many bytes one answer holds. Kafka: 10 MiB.
+    /// `replica.fetch.response.max.bytes`: about how many bytes one response holds. Kafka: 10 MiB.
     pub fetch_bytes_max: usize,
     /// `replica.fetch.max.bytes`: about how many bytes of one partition. Kafka: 1 MiB.
     pub partition_bytes_max: usize,
-    /// Fetches of one stream that may be on their way, at least 2. One waits at the leader, one
-    /// carries a promise, one follows an answer; with a fourth none of them has to wait for an
-    /// answer to one before.
+    /// Most fetches in flight per stream, at least 2. One waits at the leader, one carries a
+    /// promise, and one follows a response. With a fourth, none has to wait for an earlier
+    /// response.
     pub in_flight_max: usize,
     /// Pause after the first failed fetch or proposal, doubled with each further one …
     pub back_off_min: Duration,
     /// … up to this.
     pub back_off_max: Duration,
-    /// A bug, for the test of the simulation; `None` everywhere else.
+    /// A mutant, for testing the simulation; `None` everywhere else.
     pub mutant: Option<Mutant>,
 }
 

@@ -1,10 +1,10 @@
-//! Where two logs part, by their leader epochs (KIP-101, KIP-279, KIP-595). Pure arithmetic.
+//! Finds where two logs diverge, by leader epoch (KIP-101, KIP-279, KIP-595). Pure arithmetic.
 //!
-//! Records of one epoch are written by one leader, in order, so that two logs which hold a record
-//! of the same epoch at the same offset are equal up to there. The leader compares the last epoch
-//! and the end of a follower with its own history; where they do not fit, it names the largest
-//! epoch that both may share and where that ended. The follower cuts there, and asks again until
-//! they fit. A high watermark is never asked.
+//! One leader writes all records of an epoch, in order. So two logs with a record of the same epoch
+//! at the same offset are equal up to there. The leader compares a follower's last epoch and log
+//! end with its own history. If they do not match, it returns the largest epoch that both may share
+//! and that epoch's end. The follower truncates there and fetches again until they match. The high
+//! watermark plays no part.
 
 use engine::epochs::{EpochEnd, EpochStart, Epochs};
 use engine::ids::{LeaderEpoch, Offset};
@@ -12,7 +12,7 @@ use engine::ids::{LeaderEpoch, Offset};
 use crate::ask::{FetchFault, Position};
 use crate::mutant::Mutant;
 
-/// What the cores must know of a log.
+/// The state of a log that the pure cores need.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     /// First readable offset.
@@ -21,7 +21,7 @@ pub struct View<'a> {
     pub end: Offset,
     /// Everything below is durable in the class that the topic asks for; at most `end`.
     pub durable_end: Offset,
-    /// Which leader wrote what. Only terms that wrote have an entry.
+    /// The leader epoch history. Only epochs with records have an entry.
     pub epochs: &'a Epochs,
 }
 
@@ -33,11 +33,11 @@ impl View<'_> {
     }
 }
 
-/// Where `epoch` ended in the log of a leader whose own term is `term`: the largest epoch not
-/// above the one asked for, and its exclusive end. `None`: it is above the leader's own.
+/// Where `epoch` ended in the log of a leader whose own leader epoch is `term`: the largest epoch
+/// not above the one asked for, and its exclusive end. `None`: it is above the leader's own.
 ///
-/// A term has an entry in the log only once it wrote something. Its start counts before that, too
-/// (KAFKA-7415), or a follower with records of a term in between would seem to fit.
+/// A leader epoch gets an entry in the log only with its first record. Its start counts even before
+/// that (KAFKA-7415). Otherwise a follower with records of an epoch in between would seem to match.
 pub fn end_of(
     view: &View<'_>,
     term: EpochStart,
@@ -55,7 +55,7 @@ pub fn end_of(
     {
         return Some(found);
     }
-    // Nothing above it was written: it ended where this term began.
+    // No later epoch has records, so the epoch ended where the current one began.
     if mutant == Some(Mutant::ForgetEpochStart) {
         return Some(EpochEnd { epoch, end: view.end });
     }
@@ -63,8 +63,8 @@ pub fn end_of(
     Some(EpochEnd { epoch, end: term.start })
 }
 
-/// Leader's side: where a follower at `position` parts from this log; `None` if it does not, and
-/// then everything that it has is here, too.
+/// Leader's side: where a follower at `position` diverges from this log. `None` if it does not, in
+/// which case this log has all of the follower's records.
 pub fn parting(
     view: &View<'_>,
     term: EpochStart,
@@ -77,8 +77,8 @@ pub fn parting(
         if other || found.end < position.offset {
             return Ok(Some(found));
         }
-        // All that it has lies before this log's start, and of another epoch than anything here:
-        // nobody can tell whether it is what was deleted. It is of no use either.
+        // The follower's records all lie before this log's start, in an epoch that this log lacks.
+        // They cannot be compared with the deleted records, and they are of no use either.
         let earliest = view.epochs.earliest().map_or(term.epoch, |first| first.epoch);
         if last < earliest && position.offset <= view.start {
             return Err(FetchFault::OutOfRange { start: view.start, end: view.end });
@@ -90,8 +90,8 @@ pub fn parting(
     Ok(None)
 }
 
-/// Follower's side: where to cut, given what the leader said. Below the log's end whenever the
-/// leader's answer was to this log, so that the two come together after finitely many rounds.
+/// Follower's side: where to truncate, given the leader's response. The result is below the log end
+/// whenever the response refers to this log, so the logs converge in finitely many rounds.
 pub fn truncation(view: &View<'_>, leader: EpochEnd) -> Offset {
     let mine = view.epochs.end_of(leader.epoch, view.end);
     let mine = mine.map_or(view.end, |mine| mine.end);
@@ -157,9 +157,9 @@ mod tests {
         assert_eq!(truncation(&log, ended(0, 0)), Offset::ZERO);
     }
 
-    /// Two logs with a shared beginning: after the rounds of asking and cutting what is left of
-    /// the follower's is the leader's, and nothing that both had was cut but whole common epochs'
-    /// ends that cannot be told apart.
+    /// Takes two logs with a shared prefix. After the rounds of fetching and truncating, the rest
+    /// of the follower's log matches the leader's. No shared record is truncated, except ends of
+    /// whole common epochs that cannot be told apart.
     fn converge(leader: &[i32], follower: &[i32], term: i32) -> usize {
         let of = |log: &[i32]| {
             let mut epochs = Epochs::default();

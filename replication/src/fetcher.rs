@@ -1,11 +1,11 @@
 //! A follower's side of a fetch stream, pure: all partitions of one shard that follow one leader
 //! broker, as one pipelined sequence of requests.
 //!
-//! The leader keeps a cursor for each partition, so that a request only says what is new: a
-//! position (where to put the cursor), a promise (more has become durable), a partition that left.
-//! One request always waits at the leader for news; another one is sent as soon as there is
-//! something to say, and lets the leader answer the one before. Answers come in the order of the
-//! requests. When the connection is lost, everything is said again in a new session.
+//! The leader keeps a cursor for each partition, so a request carries only changes: a position
+//! (where to put the cursor), a promise (more has become durable), or a partition that left. One
+//! request always waits at the leader. The follower sends another as soon as it has a change, which
+//! lets the leader answer the previous one. Responses come in request order. After a lost
+//! connection the follower sends its full state in a new session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,49 +20,49 @@ use crate::config::ReplicationConfig;
 pub struct Fetcher {
     config: ReplicationConfig,
     parts: BTreeMap<TopicPartition, Part>,
-    /// Partitions with something to say. Those that back off are not among them.
+    /// Partitions with a change to send, except those that back off.
     eager: BTreeSet<TopicPartition>,
-    /// Partitions that back off, by the end of that.
+    /// Partitions that back off, ordered by the end of their back-off.
     resting: BTreeSet<(Instant, TopicPartition)>,
-    /// Left since the last request of this session.
+    /// Partitions removed since the last request of this session.
     forgotten: BTreeSet<TopicPartition>,
     session: u64,
     next_seq: u64,
     in_flight: VecDeque<u64>,
-    /// No request before that: the connection was lost.
+    /// After a lost connection, no request is sent before this time.
     pause_until: Option<Instant>,
-    /// Connections lost in a row without an answer.
+    /// Connections lost in a row without a response.
     failures: u32,
 }
 
 #[derive(Debug, Clone)]
 struct Part {
-    /// Where it stands; the position is the one to say if it has to be said.
+    /// The partition's current state. The position is sent only when needed.
     standing: FetchPart,
-    /// The request of this session that said the position; `None`: it has to be said.
+    /// The request of this session that carried the position; `None`: it must still be sent.
     placed: Option<u64>,
-    /// The promise that was said last.
+    /// The last promise sent.
     told: Offset,
-    /// While it backs off.
+    /// The end of the back-off, if any.
     rests_until: Option<Instant>,
 }
 
-/// What an answer says to one partition.
+/// One partition's share of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery<B> {
-    /// The term in which it was asked for; the partition ignores it in another one.
+    /// The leader epoch of the request. A partition in another epoch ignores the delivery.
     pub leader_epoch: LeaderEpoch,
-    /// What was answered.
+    /// The leader's response.
     pub answer: AnswerPart<B>,
 }
 
-/// The answer is not the one that is due: the connection must be given up.
+/// A response arrived out of order: the connection must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the answer to request {got} of the fetch stream came, {due:?} was due")]
+#[error("the fetch stream got the response to request {got}, but expected {due:?}")]
 pub struct OutOfOrder {
-    /// Whose answer came.
+    /// The request that the response belongs to.
     pub got: u64,
-    /// Whose was due.
+    /// The request whose response was expected.
     pub due: Option<u64>,
 }
 
@@ -95,18 +95,18 @@ impl Fetcher {
         self.parts.is_empty()
     }
 
-    /// Which session the next request is of.
+    /// The session of the next request.
     pub fn session(&self) -> u64 {
         self.session
     }
 
-    /// Requests on their way.
+    /// Requests in flight.
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// Adds a partition, or puts its cursor anew: a new term, a cut log, an answer that did not
-    /// fit. Whatever was asked before for it is ignored when it comes.
+    /// Adds a partition, or resets its cursor after a new leader epoch, a truncation or a response
+    /// that did not fit. Responses to earlier requests are ignored for this partition.
     pub fn place(&mut self, standing: FetchPart) {
         assert!(standing.position.is_some(), "a cursor is put somewhere");
         let id = standing.id;
@@ -127,8 +127,8 @@ impl Fetcher {
         self.resting.insert((at, standing.id));
     }
 
-    /// The log has grown, or more of it has become durable: a promise to tell. Ignored for
-    /// partitions that are not of this stream, or in another term there.
+    /// Notes that the log has grown or more of it is durable, so there is a promise to send.
+    /// Ignored if the partition is not in this stream, or has another leader epoch there.
     pub fn on_progress(&mut self, standing: FetchPart) {
         let Some(part) = self.parts.get_mut(&standing.id) else { return };
         if part.standing.leader_epoch != standing.leader_epoch {
@@ -194,7 +194,7 @@ impl Fetcher {
         })
     }
 
-    /// When [`Fetcher::next`] may have something though nothing happens.
+    /// When [`Fetcher::next`] may return a request without any further event.
     pub fn deadline(&self) -> Option<Instant> {
         let rested = self.resting.first().map(|&(at, _)| at);
         match self.pause_until {
@@ -204,7 +204,7 @@ impl Fetcher {
         }
     }
 
-    /// The answer to request `seq` of `session` came. Of a session that is over nothing is left.
+    /// Handles the response to request `seq` of `session`. An ended session yields nothing.
     pub fn on_answer<B>(
         &mut self,
         session: u64,
@@ -229,7 +229,8 @@ impl Fetcher {
         Ok(deliveries.collect())
     }
 
-    /// The connection was lost, timed out, or the leader does not know the session: begins anew.
+    /// Starts a new session: the connection was lost or timed out, or the leader does not know the
+    /// session.
     pub fn on_lost(&mut self, now: Instant) {
         self.failures += 1;
         self.session += 1;

@@ -1,4 +1,4 @@
-//! The follower's side of a partition, pure: what to do with an answer of the leader, and how much
+//! The follower's side of a partition, pure: what to do with a response of the leader, and how much
 //! of its own log is known to be committed.
 //!
 //! ```text
@@ -7,9 +7,9 @@
 //!     │ ▲
 //!     └─┴── failures: backing off, longer each time, position said anew afterwards
 //! ```
-//! Its log is cut where the *epochs* part from the leader's, never at a watermark (KIP-101), and
-//! the watermark of the leader counts only after that (KAFKA-14704). Answers that belong to
-//! another term are ignored (KAFKA-13207).
+//! A follower truncates where its *epochs* diverge from the leader's, never at a watermark
+//! (KIP-101). The leader's watermark counts only after that (KAFKA-14704). Responses from another
+//! leader epoch are ignored (KAFKA-13207).
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::divergence::{View, truncation};
 use crate::mutant::Mutant;
 use crate::role::{Assignment, PartitionEpoch};
 
-/// The state of following one leader in one term.
+/// The state of following one leader in one leader epoch.
 #[derive(Debug, Clone)]
 pub struct Follower {
     leader: BrokerId,
@@ -30,38 +30,38 @@ pub struct Follower {
     /// At most the log's end. Falls only when the log is cut below it, which a clean election
     /// never asks for.
     high_watermark: Offset,
-    /// The log is being cut or begun anew: answers to what was asked before do not count.
+    /// The log is being truncated or restarted, so responses to earlier requests do not count.
     truncating: bool,
     /// Failures in a row.
     failures: u32,
-    /// Mutants only: the position is said without the last epoch, so that nothing is compared.
+    /// Mutants only: the position omits the last epoch, so the leader compares nothing.
     trusts_log: bool,
     config: ReplicationConfig,
 }
 
-/// What is to be done with an answer.
+/// The action that a response calls for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum Step {
-    /// Nothing: it is of another term, or older than a truncation.
+    /// None: the response is from another leader epoch, or older than a truncation.
     Ignore,
     /// Append its batches, then [`Follower::on_appended`].
     Append,
     /// Nothing to append; the watermark has been taken over.
     Idle,
-    /// Cut the log to this end, then [`Follower::on_truncated`] and say the position.
+    /// Truncate the log to this end, then call [`Follower::on_truncated`] and send the position.
     Truncate(Offset),
-    /// Throw the whole log away and begin it at this offset, then the same: the leader has
-    /// deleted what comes after this log's end.
+    /// Discard the log and restart it at this offset, then continue as after a truncation. The
+    /// leader has deleted the records that follow this log's end.
     Restart(Offset),
-    /// Say the position at once.
+    /// Send the position at once.
     Reposition,
-    /// Say the position after this pause.
+    /// Send the position after this pause.
     BackOff(Duration, FetchFault),
 }
 
 impl Follower {
-    /// Begins to follow `leader` in the term of `assignment`.
+    /// Begins to follow `leader` in the leader epoch of `assignment`.
     pub fn new(
         leader: BrokerId,
         assignment: &Assignment,
@@ -85,17 +85,17 @@ impl Follower {
         self.leader
     }
 
-    /// The term.
+    /// The leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// Exclusive end of what is known here to be committed.
+    /// Exclusive end of the records that this replica knows to be committed.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Whether the log is being cut.
+    /// Whether the log is being truncated.
     pub fn is_truncating(&self) -> bool {
         self.truncating
     }
@@ -104,12 +104,12 @@ impl Follower {
         self.trusts_log = trusts;
     }
 
-    /// The partition has a new version in the same term.
+    /// The partition has a new version in the same leader epoch.
     pub fn on_version(&mut self, partition_epoch: PartitionEpoch) {
         self.partition_epoch = partition_epoch;
     }
 
-    /// What a stream is to say of this partition, position included.
+    /// This partition's entry for a fetch request, position included.
     pub fn standing(&self, id: TopicPartition, view: &View<'_>) -> FetchPart {
         let position = view.position();
         let last_epoch = position.last_epoch.filter(|_| !self.trusts_log);
@@ -122,7 +122,7 @@ impl Follower {
         }
     }
 
-    /// What may be promised: what is durable.
+    /// The offset that the follower may promise: its durable end.
     pub fn promise(&self, view: &View<'_>) -> Offset {
         match self.config.has(Mutant::PromiseEarly) {
             true => view.end,
@@ -130,7 +130,7 @@ impl Follower {
         }
     }
 
-    /// Looks at an answer to a request of the term `epoch`.
+    /// Handles a response to a request sent in leader epoch `epoch`.
     pub fn on_answer<B>(
         &mut self,
         epoch: LeaderEpoch,
@@ -176,13 +176,13 @@ impl Follower {
         let to = match fault {
             FetchFault::Unpositioned => return Step::Reposition,
             FetchFault::OutOfRange { start, .. } if view.end < start => Some(start),
-            // The leader cannot compare what was before its start.
+            // The leader cannot compare records before its log start.
             FetchFault::OutOfRange { start, .. }
                 if view.end == start && view.epochs.latest().is_some() =>
             {
                 Some(start)
             }
-            // Only of a log without records: any other is cut by its epochs.
+            // Only happens to an empty log: any other is truncated by epoch.
             FetchFault::OutOfRange { end, .. } if view.end > end => Some(end),
             _ => None,
         };
@@ -206,14 +206,14 @@ impl Follower {
         self.high_watermark = self.high_watermark.max(leader_high_watermark.min(end));
     }
 
-    /// What the answer held could not be appended (another offset, a bad batch, no space).
+    /// The response's batches could not be appended (wrong offset, a bad batch, no space).
     pub fn on_not_appended(&mut self) -> Duration {
         self.failures += 1;
         self.config.back_off(self.failures)
     }
 
-    /// The log was cut, or begun anew, and is now `start..end`. What lies before its start was
-    /// committed, or the leader would not have deleted it.
+    /// The log was truncated or restarted and is now `start..end`. Records before its start were
+    /// committed, or the leader would not have deleted them.
     pub fn on_truncated(&mut self, start: Offset, end: Offset) {
         self.truncating = false;
         self.high_watermark = self.high_watermark.clamp(start, end);

@@ -1,23 +1,23 @@
-//! The leader's side of a partition, pure: who is in sync, how far each of them has come, and the
-//! high watermark that follows.
+//! The leader's side of a partition, pure: the in-sync replicas, their progress, and the resulting
+//! high watermark.
 //!
 //! Positions are *promises*: everything below them is durable, in the class that the topic asks
 //! for, on that replica. A leader counts itself like any other member, by its own durable end.
 //!
-//! # Whom the high watermark waits for
-//! The least promise of the *maximal* ISR: the committed ISR and whoever is proposed for it. The
-//! controller may have committed a proposal long before the leader hears of it, and from then on
-//! may elect the new member; so it counts from the moment of the proposal until the controller's
-//! answer, or a newer version of the partition, tells that it was not taken. That nobody answered
-//! tells nothing. In the other direction a member that is proposed to leave counts until it is
-//! known to have left. While fewer than `min.insync.replicas` are in sync nothing is committed at
-//! all (KAFKA-15583): who has just left may still be elected then (KIP-966), and has only what was
-//! committed before.
+//! # The replicas that the high watermark waits for
+//! The high watermark is the lowest promise in the *maximal* ISR: the committed ISR plus the
+//! replicas proposed for it. The controller may commit a proposal long before the leader hears of
+//! it, and may then elect the new member. So the member counts from the moment of the proposal
+//! until the controller's response, or a newer version of the partition, shows that it was not
+//! added. A missing response shows nothing. Likewise, a member proposed for removal counts until it
+//! is known to have left. While fewer than `min.insync.replicas` are in sync, nothing is committed
+//! (KAFKA-15583): a replica that has just left may still be elected (KIP-966), and it has only the
+//! records committed before.
 //!
-//! # What a promise is worth
-//! It counts when the replica's log was compared with this one in this term and fits. A new
-//! registration of the replica, a new position that does not fit, or batches that this leader had
-//! to give up make it worthless until the next comparison.
+//! # When a promise counts
+//! A promise counts once the replica's log has been found to match this one in this leader epoch.
+//! It is void until the next comparison if the replica registers again, a new position does not
+//! match, or this leader has to give up batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,10 +37,10 @@ mod tests;
 
 use isr::Proposal;
 
-/// What a producer asks for before it is answered (`acks`).
+/// The durability that a producer requires before the response (`acks`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Acks {
-    /// 0: no answer at all; the batch is in the leader's memory.
+    /// 0: no response at all; the batch is in the leader's memory.
     None,
     /// 1: the leader's device has taken the write.
     Leader,
@@ -59,35 +59,35 @@ pub struct Leader {
     peers: BTreeMap<BrokerId, Peer>,
     /// Committed by the controller; this broker is among them.
     isr: BTreeSet<BrokerId>,
-    /// On its way to the controller, at most one.
+    /// The one proposal in flight to the controller, if any.
     proposal: Option<Proposal>,
-    /// Proposals made in this term.
+    /// Proposals made in this leader epoch.
     attempts: u64,
-    /// Refusals in a row, and until when nothing is proposed because of them.
+    /// Refusals in a row, and the end of the resulting back-off.
     refusals: u32,
     quiet_until: Option<Instant>,
     end: Offset,
     durable_end: Offset,
-    /// Never falls within the term.
+    /// Never falls within the leader epoch.
     high_watermark: Offset,
     /// `min.insync.replicas`, as configured.
     min_in_sync: usize,
     config: ReplicationConfig,
 }
 
-/// What the leader knows of another replica.
+/// The leader's view of another replica.
 #[derive(Debug, Clone)]
 struct Peer {
     broker_epoch: Option<BrokerEpoch>,
-    /// Its log was compared with this one in this term, and fits up to where it fetches.
+    /// The replica's log was compared in this leader epoch, and matches up to its fetch offset.
     fits: bool,
     promise: Offset,
-    /// When it last had everything that there was, or that there was at the fetch before.
+    /// When the replica last reached the log end, or the log end as of its previous fetch.
     caught_up_at: Instant,
     /// When it last fetched, and this log's end then.
     fetched: Option<(Instant, Offset)>,
-    /// A position that was said without knowing this version of the partition is from before it
-    /// was (re-)added and does not count.
+    /// A position sent with an older partition epoch predates the (re-)adding of the replica and
+    /// does not count.
     since: PartitionEpoch,
 }
 
@@ -119,7 +119,7 @@ pub struct NotEnoughReplicas {
     pub needed: usize,
 }
 
-/// The client believes in another leadership than the one that is in force.
+/// The client's leader epoch is not the current one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EpochMismatch {
     /// The client's is older: it must refresh its metadata.
@@ -140,7 +140,7 @@ pub enum EpochMismatch {
     },
 }
 
-/// Compares the epoch that somebody named, if he did (KIP-320).
+/// Checks the leader epoch of a request, if it has one (KIP-320).
 pub fn check_epoch(current: LeaderEpoch, asked: Option<LeaderEpoch>) -> Result<(), EpochMismatch> {
     match asked {
         Some(asked) if asked < current => Err(EpochMismatch::Fenced { asked, current }),
@@ -149,19 +149,19 @@ pub fn check_epoch(current: LeaderEpoch, asked: Option<LeaderEpoch>) -> Result<(
     }
 }
 
-/// What a leader says to a fetch of a replica, before anything is read for it.
+/// The leader's decision on a replica's fetch, before it reads anything.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum Verdict {
-    /// It fits. The high watermark may have risen.
+    /// The logs match. The high watermark may have risen.
     Fits,
-    /// The logs part: the largest epoch not above the replica's last one, and its end here.
+    /// The logs diverge: the largest epoch not above the replica's last one, and its end here.
     Diverging(EpochEnd),
 }
 
 impl Leader {
-    /// Begins a leadership. `view` is of the log as it stands, `high_watermark` what is known to
-    /// be committed of it; `min_in_sync` is `min.insync.replicas` as configured.
+    /// Begins a leadership. `view` is the log's current state, `high_watermark` its known committed
+    /// end, and `min_in_sync` is `min.insync.replicas` as configured.
     pub fn new(
         me: BrokerId,
         assignment: &Assignment,
@@ -188,8 +188,8 @@ impl Leader {
             quiet_until: None,
             end: view.end,
             durable_end: view.durable_end,
-            // What is committed is durable here, if this broker was in sync. If it was not (an
-            // unclean election), what is not durable must not be called committed.
+            // If this broker was in sync, committed records are durable here. If it was not (an
+            // unclean election), records that are not durable must not count as committed.
             high_watermark: high_watermark.min(view.durable_end),
             min_in_sync,
             config,
@@ -198,12 +198,12 @@ impl Leader {
         leader
     }
 
-    /// The term.
+    /// The leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.term.epoch
     }
 
-    /// The term and the log end with which it began.
+    /// The leader epoch and the log end with which it began.
     pub fn term(&self) -> EpochStart {
         self.term
     }
@@ -218,8 +218,8 @@ impl Leader {
         self.high_watermark
     }
 
-    /// Whether the high watermark is known as far as it was when the term began: before that,
-    /// "the latest offset" would run backwards for a client (KIP-207).
+    /// Whether the high watermark has caught up with the start of the leader epoch. Before that, a
+    /// client could see "the latest offset" run backwards (KIP-207).
     pub fn is_settled(&self) -> bool {
         self.high_watermark >= self.term.start
     }
@@ -229,7 +229,7 @@ impl Leader {
         &self.isr
     }
 
-    /// How far a replica has promised; `None` where that is not known in this term.
+    /// How far a replica has promised; `None` where that is not known in this leader epoch.
     pub fn promise(&self, replica: BrokerId) -> Option<Offset> {
         match replica == self.me {
             true => Some(self.durable_end),
@@ -237,9 +237,9 @@ impl Leader {
         }
     }
 
-    /// Batches were appended; the log ends at `end`. A replica that had everything is caught up as of
-    /// now: a replica of a partition at rest has nothing to say, and would else be late the moment
-    /// that something is written.
+    /// Batches were appended, and the log ends at `end`. A replica that had everything counts as
+    /// caught up now. Replicas of an idle partition send nothing, and would otherwise lag as soon
+    /// as a batch is written.
     pub fn on_append(&mut self, end: Offset, now: Instant) {
         assert!(end >= self.end, "a leader's log only grows");
         for peer in self.peers.values_mut().filter(|peer| peer.fits && peer.promise >= self.end) {
@@ -248,13 +248,13 @@ impl Leader {
         self.end = end;
     }
 
-    /// This broker's own log is durable up to `end`. Answers whether the high watermark rose.
+    /// This broker's own log is durable up to `end`. Returns whether the high watermark rose.
     pub fn on_durable(&mut self, end: Offset) -> bool {
         self.durable_end = end.max(self.durable_end);
         self.advance()
     }
 
-    /// Where the log ends, as it was told.
+    /// The log end, as last reported to the leader.
     pub fn end(&self) -> Offset {
         self.end
     }
@@ -273,7 +273,7 @@ impl Leader {
         self.min_in_sync.min(self.peers.len() + 1)
     }
 
-    /// `min.insync.replicas` was configured anew. Answers whether the high watermark rose.
+    /// `min.insync.replicas` was configured anew. Returns whether the high watermark rose.
     pub fn set_min_in_sync(&mut self, min_in_sync: usize) -> bool {
         self.min_in_sync = min_in_sync;
         self.advance()
@@ -344,15 +344,16 @@ impl Leader {
         }
     }
 
-    /// A newer version of the partition in the same term. Answers whether the high watermark rose.
+    /// A newer version of the partition in the same leader epoch. Returns whether the high
+    /// watermark rose.
     pub fn on_assignment(&mut self, new: &Assignment, now: Instant) -> bool {
         assert_eq!(new.leader_epoch, self.term.epoch, "another term is another leader");
-        // The version known already, from the controller's answer, may bring other replicas.
+        // A version already known from the controller's response may still change the replicas.
         if new.partition_epoch < self.partition_epoch {
             return false;
         }
-        // In a version that this leader has not seen the replica may have been removed, and its
-        // log deleted. Members of the ISR were not: they come in through this leader only.
+        // A version that this leader missed may have removed the replica and deleted its log. That
+        // cannot apply to ISR members, since only this leader adds them.
         let missed = new.partition_epoch.0 > self.partition_epoch.0 + 1;
         let since = new.partition_epoch;
         let keeps = self.config.has(Mutant::KeepOldPromise);
@@ -367,18 +368,17 @@ impl Leader {
         self.on_isr(new.partition_epoch, &new.isr)
     }
 
-    /// The earliest moment at which [`Leader::ask`] may have something to say though nothing
-    /// happens.
+    /// The earliest time at which [`Leader::ask`] may return a proposal without any further event.
     pub fn deadline(&self) -> Option<Instant> {
         self.isr_deadline()
     }
 
-    /// What the controller should be asked now, if anything. Not again before it answers.
+    /// The proposal to send to the controller now, if any. There is no other until it responds.
     pub fn ask(&mut self, now: Instant) -> Option<AlterIsr> {
         self.propose(now)
     }
 
-    /// The controller's answer to an attempt. Answers whether the high watermark rose.
+    /// The controller's response to an attempt. Returns whether the high watermark rose.
     pub fn on_isr_answer(&mut self, attempt: u64, answer: &IsrAnswer, now: Instant) -> bool {
         self.on_answer(attempt, answer, now)
     }
@@ -405,7 +405,7 @@ impl Leader {
     }
 }
 
-/// Compares a replica's log with this one. What it does not share is not promised.
+/// Compares a replica's log with this one. Only the shared part counts as promised.
 fn compare(
     peer: &mut Peer,
     view: &View<'_>,

@@ -1,29 +1,30 @@
 //! # replication: one log on several brokers
 //!
-//! What this crate promises, by name; `tests/simulation.rs` tries each on thousands of seeds, and
-//! `tests/mutants.rs` proves that it can see ([`mutant`]):
-//! * **AckedIsNeverLost**: a batch whose producer asked for all and was answered stays, at its
+//! This crate's invariants. `tests/simulation.rs` checks each on thousands of seeds, and
+//! `tests/mutants.rs` proves that it detects violations ([`mutant`]):
+//! * **AckedIsNeverLost**: a batch that was acknowledged with acks=all stays, at its
 //!   offset, as long as the controller elects from the ISR or the ELR.
 //! * **LogMatching**: two replicas with a record of the same epoch at the same offset are equal up
 //!   to there.
-//! * **LeaderCompleteness**: whoever leads has everything that was committed before.
+//! * **LeaderCompleteness**: a leader has everything that was committed before.
 //! * **OneLeaderPerEpoch**: no two brokers ever lead in the same leader epoch.
 //! * **MonotonicWatermark**: within a leader epoch the high watermark never falls.
 //! * **NoReadAboveWatermark**: consumers see nothing that is not committed, on leaders and
 //!   followers.
-//! * **ReadCommittedIsDecided**: those that ask for it see nothing of a transaction whose end is
-//!   not committed, and are told of each that was aborted.
+//! * **ReadCommittedIsDecided**: read-committed consumers see nothing of a transaction whose end is
+//!   not committed, and receive the list of aborted transactions.
 //! * **NoHangingTransaction**: no batch begins a transaction that its coordinator has ended.
 //!
-//! It knows neither Kafka's wire nor who serves whom: there is no network here and no controller.
+//! The crate knows neither Kafka's wire format nor the cluster's layout: it has no network and no
+//! controller.
 //!
 //! ## Map
 //!
-//! * [`role`]: what this broker is to a partition. Start here.
-//! * [`leader`]: the in-sync set and the high watermark. [`follower`]: answers, and how much is
-//!   committed. [`divergence`]: where two logs part.
+//! * [`role`]: this broker's role in a partition. Start here.
+//! * [`leader`]: the in-sync set and the high watermark. [`follower`]: responses, and how much is
+//!   committed. [`divergence`]: where two logs diverge.
 //! * [`fetcher`] and [`stream`]: the two ends of a fetch stream.
-//! * [`ask`]: what is said between brokers and to the controller, as data.
+//! * [`ask`]: the messages between brokers and to the controller, as data.
 //! * [`partition`]: the driver that joins a role with a log. The one async file.
 //! * [`config`], [`mutant`].
 

@@ -1,8 +1,8 @@
-//! Bugs on purpose: each has really been in Kafka or is the obvious way to get this wrong. The
-//! simulation proves that it can see: every one of them, switched on in
+//! Mutants: each is a bug that Kafka really had, or the obvious way to get this wrong. They prove
+//! that the simulation detects bugs: each one, switched on in
 //! [`crate::config::ReplicationConfig::mutant`], must break a named invariant within a thousand
-//! seeds (`tests/mutants.rs`). They live here and not in a patch so that the proof runs with every
-//! test run, on the code as it is. A broker has no way to set one.
+//! seeds (`tests/mutants.rs`). They live here and not in a patch, so every test run checks the
+//! current code. A broker has no way to set one.
 
 /// One bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -14,41 +14,42 @@ pub enum Mutant {
     /// A follower whose leader stayed the same while the epoch rose goes on as it was
     /// (KAFKA-7164).
     SkipMissedEpoch,
-    /// A follower takes over the high watermark of an answer that tells it to truncate, before it
+    /// A follower takes over the high watermark of a response that tells it to truncate, before it
     /// has (KAFKA-14704).
     WatermarkBeforeTruncation,
-    /// A replica joins the ISR at the high watermark, though the leader's term began later
+    /// A replica joins the ISR at the high watermark, though the leader's leader epoch began later
     /// (KAFKA-7128).
     JoinBeforeEpochStart,
-    /// Replicas that were proposed for the ISR do not count until the leader hears of it.
+    /// Replicas proposed for the ISR do not count until the leader learns that they were added.
     IgnoreMaximalIsr,
     /// The high watermark rises though fewer than `min.insync.replicas` are in sync (KAFKA-15583).
     AdvanceUnderMinIsr,
-    /// A new leader does not know where its own term began until it has written (KAFKA-7415).
+    /// A new leader does not know where its own leader epoch began until it has written
+    /// (KAFKA-7415).
     ForgetEpochStart,
-    /// An answer that was asked for in another role is carried out (KAFKA-13207).
+    /// A replica applies the response to a request that it sent in another role (KAFKA-13207).
     ObeyZombies,
     /// A follower promises what is only in its memory.
     PromiseEarly,
     /// Consumers read up to the log end.
     ReadToEnd,
-    /// What a replica promised before it was taken away and given back still counts (the
-    /// "removed and added in one batch" trap of the TLA+ model).
+    /// A replica's promise still counts after the replica was removed and added again (the "removed
+    /// and added in one batch" trap of the TLA+ model).
     KeepOldPromise,
-    /// The high watermark that bounds a read is a later one than that to which transactions were
-    /// looked at (KAFKA-9807).
+    /// A read is bounded by a later high watermark than the one used to check transactions
+    /// (KAFKA-9807).
     WatermarkTwice,
     /// A transaction that was confirmed before it ended may begin again (KAFKA-14402, KAFKA-14884).
     KeepGuards,
     /// A coordinator that another one has replaced still ends transactions.
     AnyCoordinator,
-    /// A batch that was sent behind a refused one is called out of order when the reason has passed:
+    /// A batch sent after a refused one is rejected as out of order once the cause has passed.
     /// librdkafka then writes other batches twice.
     RefusalsForgotten,
 }
 
 impl Mutant {
-    /// Those that the pure simulation finds.
+    /// The mutants that the pure simulation finds.
     pub const ALL: [Mutant; 12] = [
         Mutant::TruncateByWatermark,
         Mutant::CompareOffsetsOnly,
@@ -64,7 +65,7 @@ impl Mutant {
         Mutant::KeepOldPromise,
     ];
 
-    /// Those that are about transactions: seen on real logs (`tests/cluster/transactions.rs`).
+    /// The transaction mutants, which are found on real logs (`tests/cluster/transactions.rs`).
     pub const OF_TRANSACTIONS: [Mutant; 3] =
         [Mutant::WatermarkTwice, Mutant::KeepGuards, Mutant::AnyCoordinator];
 }

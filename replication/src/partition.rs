@@ -1,10 +1,10 @@
-//! The driver that joins a log with this broker's role in its replication: appends, tickets, the
-//! high watermark, reads below it, and the two ends of replication. With its rooms the one async
-//! part of this crate: [`ticket`] (what producers wait for), [`replicate`] (what goes from leader
-//! to follower), [`notices`] (who has something for somebody else).
+//! The driver that joins a log with this broker's replication role: appends, tickets, the high
+//! watermark, reads below it, and both ends of replication. It and its submodules are the only
+//! async part of this crate: [`ticket`] (producers wait on these), [`replicate`] (from leader to
+//! follower), [`notices`] (partitions with something to send).
 //!
-//! What changes the role and what changes the log's end by hand (truncation) take turns; everything
-//! else is synchronous between two looks at the role.
+//! Role changes and truncations take turns. Everything else is synchronous between two checks of
+//! the role.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -60,14 +60,15 @@ struct Inner<E: Env> {
     env: E,
     log: Log<E>,
     replica: RefCell<Replica>,
-    /// Follows the role's high watermark; closed, and replaced by a new one, when a term ends or
-    /// it has to fall. So whoever waits for an offset is never woken by another batch that got it.
+    /// Follows the role's high watermark. It is closed and replaced when a leader epoch ends or the
+    /// watermark has to fall. So a waiting task is never woken by another batch that reused its
+    /// offset.
     high_watermark: RefCell<Watch>,
     /// Follows the last stable offset likewise.
     stable: RefCell<Watch>,
-    /// Set when the present term has ended; another one for each term.
+    /// Set when the present leader epoch has ended; another one for each leader epoch.
     ended: RefCell<Rc<End>>,
-    /// A follower's log is not where its stream believes: the position must be said anew.
+    /// A follower's log end differs from its stream's cursor: the position must be sent again.
     misplaced: Cell<bool>,
     /// Damage was found in the log when it was read for a replica.
     is_damaged: Cell<bool>,
@@ -94,15 +95,15 @@ pub enum Refused {
     /// since. Kafka: INVALID_TXN_STATE.
     #[error("the batch is not part of an ongoing transaction")]
     Unverified,
-    /// The log does not take it.
+    /// The log refuses the batch.
     #[error(transparent)]
     Log(#[from] AppendError),
 }
 
 impl<E: Env> Partition<E> {
-    /// Over an opened log, without a role until the first [`Partition::assign`]. Assignments from
-    /// before this broker's present registration must never be given to it: it may have led in
-    /// those terms and lost their ends.
+    /// Wraps an opened log. The partition has no role until the first [`Partition::assign`]. Never
+    /// pass it assignments from before this broker's current registration: the broker may have led
+    /// in those leader epochs and lost their last records.
     pub fn open(
         env: &E,
         log: Log<E>,
@@ -131,9 +132,9 @@ impl<E: Env> Partition<E> {
         }))
     }
 
-    /// Takes the lead in `epoch` over an opened log, with `isr` (this broker included) for all the
-    /// replicas: where nobody else decides. Opening has synced what it found, so that alone all of
-    /// it is committed.
+    /// Leads an opened log in `epoch`, with `isr` (this broker included) as the full replica set.
+    /// For use where no controller decides. Opening has synced the log, so with a single replica
+    /// all of it is committed.
     pub fn lead(
         env: &E,
         log: Log<E>,
@@ -154,9 +155,9 @@ impl<E: Env> Partition<E> {
         partition
     }
 
-    /// Takes an assignment of the controller in; older ones than the newest seen change nothing.
-    /// Waits while the log is being cut. Afterwards [`Partition::follow_news`] says whom to fetch
-    /// from.
+    /// Applies an assignment from the controller, unless a newer one was already seen. Waits while
+    /// the log is being truncated. Afterwards [`Partition::follow_news`] returns the leader to
+    /// fetch from.
     pub async fn assign(&self, assignment: Assignment) -> Change {
         let _turn = self.0.turn.take().await;
         self.0.assign(assignment)
@@ -168,19 +169,19 @@ impl<E: Env> Partition<E> {
         self.append_guarded(batch, acks, None)
     }
 
-    /// Whether an append would be refused for the role's sake, before the batch is checked: the log
-    /// may refuse it yet. A `producer` that is refused is remembered as one that has come.
+    /// Whether the role allows an append, before the batch is checked. The log may still refuse it.
+    /// The partition remembers a `producer` even if it is refused.
     pub fn admits_from(&self, producer: Option<Producer>, acks: Acks) -> Result<(), Refused> {
         let admitted = self.admits(acks);
         if admitted.is_ok() {
             return Ok(());
         }
-        // A replica that takes no batch does not judge its sequence either.
+        // A replica that accepts no batches does not validate sequences either.
         let greeted = self.greet(producer);
         if self.0.has(Mutant::RefusalsForgotten) { greeted.and(admitted) } else { admitted }
     }
 
-    /// Remembers where a producer begins that the log does not know.
+    /// Remembers the first sequence of a producer that the log does not know.
     fn greet(&self, producer: Option<Producer>) -> Result<(), Refused> {
         if let Some(producer) = producer
             && self.0.log.with_producers(|producers| producers.takes_any_sequence(producer.id))
@@ -219,12 +220,12 @@ impl<E: Env> Partition<E> {
         };
         let appended = append(&partition.log, epoch)?;
         let end = partition.log.end();
-        // The high watermark does not move with it, so that nobody is to be told.
+        // An append does not move the high watermark, so there is no task to wake.
         if let Some(leader) = partition.replica.borrow_mut().leader_mut() {
             leader.on_append(end, partition.env.now());
         }
         let all = acks == Acks::All;
-        // Consumers wait for the high watermark, and that for the device.
+        // Consumers wait for the high watermark, which waits for the device.
         if all || partition.high_watermark.borrow().is_awaited() {
             partition.log.hurry();
         }
@@ -233,19 +234,19 @@ impl<E: Env> Partition<E> {
         Ok(Ticket { appended, log_start: partition.log.start(), reach })
     }
 
-    /// Whether an append would be refused for the role's sake; the log may refuse it yet.
+    /// Whether the role allows an append. The log may still refuse it.
     pub fn admits(&self, acks: Acks) -> Result<(), Refused> {
         let replica = self.0.replica.borrow();
         let leader = replica.leader().ok_or(Refused::NotLeader)?;
         Ok(leader.admit(acks)?)
     }
 
-    /// The log below.
+    /// The underlying log.
     pub fn log(&self) -> &Log<E> {
         &self.0.log
     }
 
-    /// The newest term that this broker has heard of.
+    /// The newest leader epoch that this broker has heard of.
     pub fn epoch(&self) -> LeaderEpoch {
         self.0.replica.borrow().epoch()
     }
@@ -255,7 +256,7 @@ impl<E: Env> Partition<E> {
         self.0.replica.borrow().partition_epoch()
     }
 
-    /// Whether the other one is this one, and not only of the same log.
+    /// Whether both handles share one partition instance, and not just the same log.
     pub fn is_same(&self, other: &Partition<E>) -> bool {
         Rc::ptr_eq(&self.0, &other.0)
     }
@@ -265,7 +266,7 @@ impl<E: Env> Partition<E> {
         self.0.replica.borrow().leader().is_some()
     }
 
-    /// Whom it follows, if it does.
+    /// The leader that this broker follows, if any.
     pub fn followed(&self) -> Option<BrokerId> {
         self.0.replica.borrow().follower().map(|follower| follower.leader())
     }
@@ -276,8 +277,8 @@ impl<E: Env> Partition<E> {
         Some(replica.leader()?.isr().iter().copied().collect())
     }
 
-    /// Whether the high watermark is known as far as the log reached when the term began. Before
-    /// that "the latest offset" would run backwards for a client (KIP-207: OFFSET_NOT_AVAILABLE).
+    /// Whether the high watermark has reached the start of the leader epoch. Before that, a client
+    /// could see "the latest offset" run backwards (KIP-207: OFFSET_NOT_AVAILABLE).
     pub fn is_settled(&self) -> bool {
         self.0.replica.borrow().leader().is_none_or(Leader::is_settled)
     }
@@ -287,24 +288,24 @@ impl<E: Env> Partition<E> {
         check_epoch(self.epoch(), asked)
     }
 
-    /// Exclusive end of what is known here to be committed.
+    /// Exclusive end of the records that this replica knows to be committed.
     pub fn high_watermark(&self) -> Offset {
         self.0.replica.borrow().high_watermark()
     }
 
-    /// The high watermark, to wait for. Closed when the term ends, when it has to fall, and when
-    /// the log takes no batches any more: then look again, at another one.
+    /// A watch on the high watermark. It closes when the leader epoch ends, the watermark has to
+    /// fall, or the log stops accepting batches. The caller then takes a new watch.
     pub fn watch(&self) -> Watch {
         self.0.high_watermark.borrow().clone()
     }
 
-    /// The end of what replicas can read, to wait for; closed like [`Partition::watch`], except
-    /// with the term.
+    /// A watch on the end that replicas can read up to. It closes like [`Partition::watch`], but
+    /// outlives the leader epoch.
     pub fn growth(&self) -> Watch {
         self.0.log.written()
     }
 
-    /// Whether what is in the log now becomes committed.
+    /// Tracks whether the records now in the log become committed.
     pub fn commit(&self) -> Commit {
         let ended = self.0.ended.borrow().clone();
         Commit { written: self.0.log.written(), high_watermark: self.watch(), ended }
@@ -338,8 +339,8 @@ impl<E: Env> Partition<E> {
         self.0.log.span(from, limit).await
     }
 
-    /// The high watermark is looked at once: a transaction that began behind it is undecided
-    /// behind it.
+    /// Reads the high watermark only once: a transaction that began after it is undecided only
+    /// after it.
     fn limit(&self, bytes_max: usize, at_least_one: bool, isolation: Isolation) -> Limit {
         let bound = self.0.view(|replica, view| replica.read_bound(view));
         let bound = match isolation {
@@ -372,7 +373,7 @@ impl<E: Env> Partition<E> {
         })
     }
 
-    /// Deletes records below `to`, or below the high watermark if `None`; answers the new start.
+    /// Deletes records below `to`, or below the high watermark if `None`; returns the new start.
     pub async fn delete_before(&self, to: Option<Offset>) -> Result<Offset, DeleteError> {
         let bound = self.high_watermark();
         self.0.log.delete_before(to.unwrap_or(bound), bound).await
@@ -387,14 +388,14 @@ impl<E: Env> Partition<E> {
         self.0.start_following();
     }
 
-    /// What the controller should be asked, if anything: look here when [`Notices`] name this
-    /// partition, and once per tick (some 100 ms) for replicas that fall behind. Whatever becomes
-    /// of a proposal goes to [`Partition::on_isr_answer`].
+    /// The proposal to send to the controller, if any. Call this when [`Notices`] name this
+    /// partition, and once per tick (about 100 ms) to catch lagging replicas. Pass every proposal's
+    /// result to [`Partition::on_isr_answer`].
     pub fn ask(&self, now: Instant) -> Option<AlterIsr> {
         self.0.replica.borrow_mut().leader_mut()?.ask(now)
     }
 
-    /// The controller's answer to attempt `attempt` of the term `epoch`.
+    /// The controller's response to attempt `attempt` of the leader epoch `epoch`.
     pub fn on_isr_answer(&self, epoch: LeaderEpoch, attempt: u64, answer: &IsrAnswer) {
         let now = self.0.env.now();
         self.0.lead_with(|leader| {
@@ -404,18 +405,18 @@ impl<E: Env> Partition<E> {
         });
     }
 
-    /// The chores of the log.
+    /// Runs the log's maintenance.
     pub async fn tend(&self) -> Result<(), ReadError> {
         self.0.log.tend().await
     }
 
-    /// Removes what the log's settings say is too old or too much, below the high watermark.
+    /// Applies the log's retention by age and size, below the high watermark.
     pub async fn retain(&self) -> Result<(), ReadError> {
         self.0.log.retain(self.high_watermark()).await
     }
 
-    /// Compacts the log, if its settings say so and it is worth it: below the last stable offset,
-    /// whoever leads.
+    /// Compacts the log below the last stable offset, if its settings ask for that and it is
+    /// worthwhile. Runs on leaders and followers.
     pub async fn compact(&self, cleaner: &mut Cleaner) -> Result<Option<Compacted>, CompactError> {
         self.0.log.compact(cleaner, self.last_stable_offset()).await
     }
@@ -425,7 +426,7 @@ impl<E: Env> Partition<E> {
         self.0.is_damaged.get()
     }
 
-    /// Ends it at once, without waiting for anything: the topic was deleted. Waiting tasks are told.
+    /// Ends the partition at once because its topic was deleted. Wakes waiting tasks.
     pub fn retire(&self) {
         self.0.log.retire();
         self.0.close_watches();
@@ -450,7 +451,7 @@ impl<E: Env> Inner<E> {
         })
     }
 
-    /// Lets the leadership do something, if there is one, and tells whoever waits.
+    /// Runs `act` on the leader state, if this broker leads, and wakes waiting tasks.
     fn lead_with<T>(&self, act: impl FnOnce(&mut Leader) -> T) -> Option<T> {
         let done = {
             let mut replica = self.replica.borrow_mut();
@@ -496,7 +497,7 @@ impl<E: Env> Inner<E> {
         change
     }
 
-    /// The watch follows the role; a leader with something to ask is noted.
+    /// Updates the watch from the role, and posts a notice if the leader has a proposal.
     fn tell(&self) {
         let (high_watermark, asks) = {
             let replica = self.replica.borrow();
@@ -551,9 +552,10 @@ async fn follow<E: Env>(partition: Rc<Inner<E>>) {
             Ok(())
         };
         let reached = future::or(durable.reach(before + 1), reconfigured).await;
-        // Asked anew: the class that counts may have changed with the configuration.
+        // Check again: a new configuration may have changed the durability class.
         partition.on_durable();
-        // Closed: the end was taken back, and the log goes on with a new watch; or it is at its end.
+        // The watch closed: either the end was rolled back and the log has a new watch, or the log
+        // is closed.
         if reached.is_err() && !partition.log.is_open() {
             partition.close_watches();
             partition.following.set(false);
@@ -562,7 +564,7 @@ async fn follow<E: Env>(partition: Rc<Inner<E>>) {
     }
 }
 
-/// Raises a watch to `to`; where that is less, a new one takes its place.
+/// Raises a watch to `to`, or replaces the watch if `to` is lower.
 fn follow_value(watch: &RefCell<Watch>, to: Offset) {
     let now = watch.borrow().clone();
     if to.value() < now.value() {
@@ -572,7 +574,7 @@ fn follow_value(watch: &RefCell<Watch>, to: Offset) {
     }
 }
 
-/// The right to change the role, or the log by hand: one task has it at a time.
+/// The right to change the role or truncate the log. One task holds it at a time.
 #[derive(Default)]
 struct Turn {
     taken: Cell<bool>,

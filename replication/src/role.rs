@@ -1,9 +1,9 @@
-//! What this broker is to a partition, and how that changes: leader, follower, or neither. Pure;
-//! [`crate::partition`] carries it out on a log.
+//! This broker's role in a partition (leader, follower, or neither) and its changes. Pure;
+//! [`crate::partition`] applies it to a log.
 //!
-//! Assignments come from the committed metadata. Newer terms replace the role, newer versions of
-//! the same term change its in-sync set, older ones are ignored: whatever order they come in, the
-//! role is that of the newest one seen.
+//! Assignments come from the committed metadata. Newer leader epochs replace the role, newer
+//! versions of the same leader epoch change its in-sync set, older ones are ignored: whatever order
+//! they come in, the role is that of the newest one seen.
 
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::time::Instant;
@@ -19,71 +19,72 @@ use crate::mutant::Mutant;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct PartitionEpoch(pub i32);
 
-/// The parts that brokers have in a partition, as the controller decided.
+/// The brokers' roles in a partition, as the controller decided.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
-    /// The leader; `None`: nobody can lead.
+    /// The leader; `None` if no broker can lead.
     pub leader: Option<BrokerId>,
-    /// The term.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The version.
     pub partition_epoch: PartitionEpoch,
-    /// Everybody who has, or should have, a copy.
+    /// The brokers that have, or should have, a copy.
     pub replicas: Vec<BrokerId>,
-    /// Those who are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
 }
 
-/// The part that this broker has.
+/// This broker's role.
 #[derive(Debug, Clone)]
 pub enum Role {
     /// It leads.
     Leader(Leader),
     /// It follows.
     Follower(Follower),
-    /// Neither: nobody leads, or this broker is no replica (any more).
+    /// Neither: there is no leader, or this broker is not a replica (any more).
     Standby,
 }
 
-/// What an assignment changed.
+/// The effect of an assignment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum Change {
-    /// Nothing: it is older than what is known, or the same.
+    /// None: the assignment is not newer than the known one.
     Ignored,
-    /// A new version within the term. A follower has to say its position again, with the new
-    /// version; a leader's high watermark may have risen.
+    /// A new version within the leader epoch. A follower must send its position again, with the new
+    /// version. A leader's high watermark may have risen.
     Version,
-    /// This broker leads from now on, in a new term.
+    /// This broker leads from now on, in a new leader epoch.
     Leads,
-    /// It follows from now on, in a new term. `cut`: the log must be cut here first (a mutant).
+    /// It follows from now on, in a new leader epoch. `cut`: the log must be cut here first (a
+    /// mutant).
     Follows {
         /// Only [`Mutant::TruncateByWatermark`] says where.
         cut: Option<Offset>,
     },
-    /// It has no part from now on.
+    /// This broker has no role from now on.
     Stands,
 }
 
-/// This broker's part in one partition.
+/// This broker's replica of one partition.
 #[derive(Debug, Clone)]
 pub struct Replica {
     me: BrokerId,
     config: ReplicationConfig,
     assignment: Option<Assignment>,
     role: Role,
-    /// Of the time without a role, and until a role has its own.
+    /// The high watermark while there is no role, and until a role has its own.
     ///
-    /// Not stored on the device, because nothing is decided by it: logs are cut by epoch only, and
-    /// what is committed follows from the durable ends of the in-sync replicas. After a restart it
-    /// begins at the log start and is right again with the first promises of the others (at once
-    /// where this broker is alone). The price: a broker that comes back alone into a partition
-    /// whose `min.insync.replicas` is 2 shows consumers nothing until a second one is there.
+    /// It is not stored on the device, because no decision depends on it. Logs are truncated by
+    /// epoch only, and the committed end follows from the durable ends of the in-sync replicas.
+    /// After a restart it begins at the log start and recovers with the other replicas' first
+    /// promises (at once if there are none). The price: if a broker returns alone to a partition
+    /// whose `min.insync.replicas` is 2, consumers see nothing until a second broker returns.
     high_watermark: Offset,
 }
 
 impl Replica {
-    /// Of a broker that has just opened its log, which starts at `log_start`.
+    /// The replica of a broker that has just opened its log, which starts at `log_start`.
     pub fn new(me: BrokerId, config: ReplicationConfig, log_start: Offset) -> Replica {
         Replica { me, config, assignment: None, role: Role::Standby, high_watermark: log_start }
     }
@@ -93,12 +94,12 @@ impl Replica {
         &self.config
     }
 
-    /// What was assigned last.
+    /// The latest assignment.
     pub fn assignment(&self) -> Option<&Assignment> {
         self.assignment.as_ref()
     }
 
-    /// The term, -1 before the first assignment.
+    /// The leader epoch, -1 before the first assignment.
     pub fn epoch(&self) -> LeaderEpoch {
         self.assignment.as_ref().map_or(LeaderEpoch(-1), |known| known.leader_epoch)
     }
@@ -108,7 +109,7 @@ impl Replica {
         self.assignment.as_ref().map_or(PartitionEpoch(-1), |known| known.partition_epoch)
     }
 
-    /// The part.
+    /// The role.
     pub fn role(&self) -> &Role {
         &self.role
     }
@@ -121,7 +122,7 @@ impl Replica {
         }
     }
 
-    /// The same, to change.
+    /// The mutable leader state, if this broker leads.
     pub fn leader_mut(&mut self) -> Option<&mut Leader> {
         match &mut self.role {
             Role::Leader(leader) => Some(leader),
@@ -129,7 +130,7 @@ impl Replica {
         }
     }
 
-    /// The followership, if this broker follows.
+    /// The follower state, if this broker follows.
     pub fn follower(&self) -> Option<&Follower> {
         match &self.role {
             Role::Follower(follower) => Some(follower),
@@ -137,7 +138,7 @@ impl Replica {
         }
     }
 
-    /// The same, to change.
+    /// The mutable follower state, if this broker follows.
     pub fn follower_mut(&mut self) -> Option<&mut Follower> {
         match &mut self.role {
             Role::Follower(follower) => Some(follower),
@@ -145,7 +146,7 @@ impl Replica {
         }
     }
 
-    /// Exclusive end of what is known here to be committed.
+    /// Exclusive end of the records that this replica knows to be committed.
     pub fn high_watermark(&self) -> Offset {
         match &self.role {
             Role::Leader(leader) => leader.high_watermark(),
@@ -162,8 +163,8 @@ impl Replica {
         }
     }
 
-    /// Looks at an answer to a fetch that was sent in the term `epoch`: only a follower in that
-    /// term does anything about it (KAFKA-13207).
+    /// Handles the response to a fetch sent in leader epoch `epoch`. Only a follower in that epoch
+    /// acts on it (KAFKA-13207).
     pub fn on_answer<B>(
         &mut self,
         epoch: LeaderEpoch,
@@ -179,7 +180,7 @@ impl Replica {
         }
     }
 
-    /// Takes an assignment in. `view` is of the log as it stands; no truncation may be on its way.
+    /// Applies an assignment. `view` is the log's current state; no truncation may be in progress.
     pub fn on_assignment(
         &mut self,
         new: Assignment,

@@ -1,18 +1,18 @@
 //! The leader's side of a fetch stream, pure: one follower's session on one connection.
 //!
-//! It keeps a cursor per partition (the next offset to send) and what the follower was last told.
-//! A request goes through three steps: [`Stream::on_request`] takes it in, and its promises are
-//! given to the partitions at once, whose verdicts come back with [`Stream::on_verdict`]; then it
-//! waits until [`Stream::reads`] find something or [`Stream::is_superseded`]; then what was read is
-//! entered with [`Stream::on_read`] and sent. The cursor advances when the answer is read, not when
-//! it has arrived: if it does not arrive, the connection is lost and the session with it.
+//! For each partition the stream keeps a cursor (the next offset to send) and the head last sent. A
+//! request takes three steps. First [`Stream::on_request`] accepts it, its promises go to the
+//! partitions at once, and their verdicts return through [`Stream::on_verdict`]. Then it waits
+//! until [`Stream::reads`] find something or [`Stream::is_superseded`]. Last, [`Stream::on_read`]
+//! records each read and the response is sent. The cursor advances on the read, not on delivery: a
+//! lost response means a lost connection, which ends the session.
 //!
-//! When a limit cuts an answer, those that got nothing come first in the next one.
+//! When a limit cuts a response short, the partitions that got nothing come first in the next one.
 //!
-//! Only cursors that may have something to say are read: a new one, and one that had batches. Where
-//! nothing was found a cursor is calm, and whoever drives the stream watches its partition and says
-//! when there is news ([`Stream::stir`]). So an answer costs what is in it, and not what the stream
-//! has.
+//! Only cursors that may have data are read: new ones, and those that had batches. A cursor that
+//! found nothing is *calm*. The stream's driver watches its partition and reports changes
+//! ([`Stream::stir`]). So the cost of a response depends on its content, not on the number of
+//! partitions in the stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,20 +31,19 @@ pub struct Stream {
     /// Number that the next request must have.
     next_seq: u64,
     cursors: BTreeMap<TopicPartition, Cursor>,
-    /// Those that are not calm, in the order in which they are served: who was given something goes
-    /// to the end.
+    /// The cursors that are not calm, in serving order. One that returned data moves to the end.
     turns: BTreeMap<u64, TopicPartition>,
     next_turn: u64,
-    /// Those that were stopped, and perhaps put anew since.
+    /// The cursors that were stopped, and perhaps repositioned since.
     troubled: BTreeSet<TopicPartition>,
 }
 
 #[derive(Debug, Clone)]
 struct Cursor {
     leader_epoch: LeaderEpoch,
-    /// Next offset to send; `None`: stopped until the follower says its position.
+    /// Next offset to send; `None`: stopped until the follower sends its position.
     next: Option<Offset>,
-    /// The request that said the position last.
+    /// The last request that carried the position.
     placed: u64,
     told: Option<Head>,
     trouble: Option<Trouble>,
@@ -52,7 +51,7 @@ struct Cursor {
     turn: Option<u64>,
 }
 
-/// What a follower is told of a partition beside its batches.
+/// The offsets that a follower receives along with a partition's batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
     /// The leader's high watermark.
@@ -64,7 +63,7 @@ pub struct Head {
 /// Why a cursor was stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trouble {
-    /// The logs part.
+    /// The logs diverge.
     Diverging(EpochEnd),
     /// The leader does not serve it.
     Failed(FetchFault),
@@ -79,19 +78,19 @@ impl<B> From<Trouble> for Outcome<B> {
     }
 }
 
-/// A partition to read for the answer, in the order in which the byte limit is spent.
+/// A partition to read for the response, in the order in which the byte limit is spent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Read {
     /// The partition.
     pub id: TopicPartition,
-    /// The term that the follower believes in.
+    /// The follower's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// From where on.
+    /// The first offset to read.
     pub from: Offset,
-    /// What the follower was told last: anything else is news.
+    /// The head last sent to the follower. A different one must be sent.
     pub told: Option<Head>,
-    /// The request that put the cursor there. Another one may come while this is read, and put it
-    /// to the same offset: then the follower does not look at the answer that this is read for.
+    /// The request that positioned the cursor. During the read, a newer request may position it at
+    /// the same offset. The follower then ignores the response that this read is for.
     pub placed: u64,
 }
 
@@ -106,7 +105,7 @@ pub struct NotNext {
 }
 
 impl Stream {
-    /// Of a follower in one registration.
+    /// A stream for one follower in one broker epoch.
     pub fn new(follower: BrokerId, broker_epoch: BrokerEpoch) -> Stream {
         Stream {
             follower,
@@ -120,8 +119,8 @@ impl Stream {
         }
     }
 
-    /// Takes a request in. What it answers goes to the partitions, in order, before anything else
-    /// of this stream does.
+    /// Accepts a request. Pass the returned fetches to the partitions in order, before anything
+    /// else from this stream.
     pub fn on_request(&mut self, ask: &FetchAsk) -> Result<Vec<ReplicaFetch>, NotNext> {
         if ask.seq == 0 && self.session.is_none_or(|known| known != ask.session) {
             self.session = Some(ask.session);
@@ -189,7 +188,7 @@ impl Stream {
         self.next_seq > seq + 1
     }
 
-    /// What the partition said to its part of request `seq`.
+    /// Records the partition's verdict on its part of request `seq`.
     pub fn on_verdict(&mut self, seq: u64, part: &FetchPart, verdict: Result<Verdict, FetchFault>) {
         let Some(cursor) = self.cursors.get_mut(&part.id) else { return };
         if seq < cursor.placed {
@@ -208,7 +207,7 @@ impl Stream {
         self.cursors.values().any(|cursor| cursor.placed <= seq && cursor.trouble.is_some())
     }
 
-    /// What is to be told of stopped cursors in the answer to `seq`, once.
+    /// The faults of stopped cursors for the response to `seq`. Each is returned once.
     pub fn take_troubles(&mut self, seq: u64) -> Vec<(TopicPartition, Trouble)> {
         let (mut told, cursors) = (Vec::new(), &mut self.cursors);
         self.troubled.retain(|id| {
@@ -221,8 +220,8 @@ impl Stream {
         told
     }
 
-    /// What to read for the answer to `seq`: every cursor that is not calm. One that a newer request
-    /// has put is not read for an older one: its follower waits for the newer answer.
+    /// The reads for the response to `seq`: every cursor that is not calm. Skips cursors that a
+    /// newer request positioned, since the follower waits for the newer response.
     pub fn reads(&self, seq: u64) -> Vec<Read> {
         let reads = self.turns.values().filter_map(|id| {
             let cursor = &self.cursors[id];
@@ -235,9 +234,9 @@ impl Stream {
         reads.collect()
     }
 
-    /// A partition was read from `from` up to `next`. Says whether it belongs into the answer:
-    /// there are batches, or the head is news. Not if the cursor was put elsewhere meanwhile. Where
-    /// there are no batches it is calm from now on, and to be watched.
+    /// Records that a partition was read from `from` up to `next`. Returns whether it belongs in
+    /// the response: it has batches or a new head, and its cursor has not moved meanwhile. Without
+    /// batches the cursor becomes calm, and the caller must watch the partition.
     pub fn on_read(&mut self, read: &Read, next: Offset, head: Head) -> bool {
         let Some(cursor) = self.cursors.get_mut(&read.id) else { return false };
         if !cursor.is_of(read) {
@@ -263,7 +262,7 @@ impl Stream {
         }
     }
 
-    /// Nothing is read until the follower says where it is.
+    /// Stops reading a partition until the follower sends its position.
     fn stop(&mut self, id: TopicPartition, trouble: Trouble) {
         let Some(cursor) = self.cursors.get_mut(&id) else { return };
         (cursor.next, cursor.told, cursor.trouble) = (None, None, Some(trouble));
@@ -275,7 +274,7 @@ impl Stream {
 }
 
 impl Cursor {
-    /// Whether it still stands where a read began.
+    /// Whether the cursor is still where a read began.
     fn is_of(&self, read: &Read) -> bool {
         self.next == Some(read.from) && self.placed == read.placed
     }

@@ -1,8 +1,8 @@
-//! Three brokers with real logs on simulated disks, joined by the cores as net joins them: streams
-//! over connections that break, a controller, producers, processes that are killed and machines
-//! that lose power. What was acknowledged stays, and all logs come together.
+//! Three brokers with real logs on simulated disks, wired up as net does it. A run has streams over
+//! connections that break, a controller, producers, killed processes and power cuts. Acknowledged
+//! records stay, and all logs converge.
 //!
-//! `CLUSTER_SEEDS` says how many seeds are tried, `CLUSTER_FIRST_SEED` with which they begin.
+//! `CLUSTER_SEEDS` sets the number of seeds, `CLUSTER_FIRST_SEED` the first one.
 
 #![allow(missing_docs, dead_code)]
 
@@ -41,20 +41,20 @@ fn each_seed(run: impl Fn(u64)) {
     (first..first + number("CLUSTER_SEEDS", 40)).for_each(run);
 }
 
-/// What all tasks of a run share.
+/// The state that all tasks of a run share.
 pub struct Shared {
     pub sim: Sim,
     pub random: Random,
     pub controller: RefCell<Controller>,
     pub lives: RefCell<BTreeMap<BrokerId, Rc<Life>>>,
-    /// Offset to number, of what was acknowledged.
+    /// The numbers of acknowledged batches, by offset.
     acked: RefCell<BTreeMap<u64, u64>>,
     refused: RefCell<u64>,
     /// Distinct keys, of which only the newest records stay; 0: nothing is compacted.
     pub keys: u64,
     /// Bytes that compaction removed.
     pub shrunk: Cell<u64>,
-    /// A bug of all brokers.
+    /// The mutant that all brokers run.
     pub mutant: Option<Mutant>,
 }
 
@@ -70,7 +70,7 @@ impl Shared {
     }
 }
 
-/// Appends numbered batches to whoever leads, and notes what is acknowledged.
+/// Appends numbered batches to the current leader, and records the acknowledgements.
 async fn produce(shared: Rc<Shared>, batches: u64) {
     for number in 0..batches {
         shared.pause(shared.random.between(100, 3_000)).await;
@@ -298,7 +298,7 @@ fn transact(seed: u64, mutant: Option<Mutant>) -> usize {
         while !produced.get() {
             shared.pause(10_000).await;
         }
-        // What is late comes, too.
+        // Let late requests arrive, too.
         shared.pause(100_000).await;
         until_well(&shared, seed).await;
         seen.set(transactions::check(&shared, &truth).await);
@@ -380,7 +380,7 @@ fn what_was_acknowledged_stays_whatever_ends_and_breaks() {
                         }
                     }
                     5 => {
-                        // B4: the power of all of them at once.
+                        // B4: all brokers lose power at once.
                         brokers.iter_mut().for_each(|broker| broker.end(End::PowerCut));
                         shared.pause(shared.random.between(1, 50_000)).await;
                         shared.random.shuffle(&mut brokers);

@@ -1,5 +1,5 @@
-//! Proof that the simulation can see: each bug of [`replication::mutant`] breaks a named invariant
-//! within a thousand seeds.
+//! Proof that the simulation detects bugs: each mutant of [`replication::mutant`] breaks a named
+//! invariant within a thousand seeds.
 //!
 //! `MUTANT_SEEDS` says how many seeds each may take, `MUTANT` names one of them.
 
@@ -16,8 +16,8 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// The first seed that shows the bug, and as what. Liveness is no proof: a bug of safety must be
-/// seen as one.
+/// The first seed that catches the mutant, and the violation. Liveness failures do not count: a
+/// safety bug must break a safety invariant.
 fn caught(mutant: Mutant) -> Option<(u64, String)> {
     (0..number("MUTANT_SEEDS", 1_000)).find_map(|seed| {
         let mut world = World::new(seed, Some(mutant));

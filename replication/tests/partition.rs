@@ -1,7 +1,7 @@
-//! A partition with one replica on the simulated machine: what its tickets, its high watermark and
-//! its readers are told, while the disk fills up, fails, or the configuration changes.
+//! A partition with one replica on the simulated machine. Checks its tickets, high watermark and
+//! reads while the disk fills up or fails, or the configuration changes.
 //!
-//! `PARTITION_SEEDS` says how many seeds are tried, `PARTITION_FIRST_SEED` with which they begin.
+//! `PARTITION_SEEDS` sets the number of seeds, `PARTITION_FIRST_SEED` the first one.
 
 #![allow(clippy::type_complexity)] // a tuple that one test keeps for itself
 
@@ -38,7 +38,7 @@ fn each_seed(run: impl Fn(u64)) {
     (first..first + number("PARTITION_SEEDS", 300)).for_each(run);
 }
 
-/// What became of the batches, by the number that each has inside.
+/// The outcome of each batch, by the number that it contains.
 #[derive(Default)]
 struct Fates {
     /// Where it was put, and how its ticket ended.
@@ -151,7 +151,7 @@ impl World {
         found
     }
 
-    /// A batch whose ticket was good is where it said, one whose ticket was not is nowhere.
+    /// A batch whose ticket succeeded is at the ticket's offset. One whose ticket failed is absent.
     async fn compare(&self, partition: &Partition<SimEnv>) {
         let found = self.read_committed(partition).await;
         let numbers: Vec<u64> = found.values().copied().collect();
@@ -269,7 +269,7 @@ fn after_a_device_error_nobody_is_told_that_all_is_well() {
             world.pause(1_000_000).await;
             if world.shared.disk.failed().is_some() {
                 let pending = world.partition.high_watermark() < world.partition.log().end();
-                assert!(watch.is_closed() || !pending, "whoever waits for a batch is told");
+                assert!(watch.is_closed() || !pending, "a task waiting for a batch wakes");
                 assert_eq!(world.unanswered(), 0);
             }
             world
@@ -283,7 +283,7 @@ fn after_a_device_error_nobody_is_told_that_all_is_well() {
             let partition = open(&env, world.config, &shared).await;
             let found = world.read_committed(&partition).await;
             if world.config.flush_messages > 1 {
-                // Committed is what was written, which does not survive the power.
+                // Here written records count as committed, and they do not survive a power cut.
                 return;
             }
             for (number, (acks, base, fate)) in &world.fates.borrow().by_number {
@@ -404,8 +404,8 @@ fn the_end_of_a_leadership_is_told_to_whoever_waits_for_it() {
 const OLD_CLIENT: Producer =
     Producer { id: ProducerId(7), epoch: ProducerEpoch(0), base_sequence: None };
 
-/// A producer has several batches on their way when the partition refuses the first one for a moment.
-/// None behind it gets in before it, and a follower calls none out of order.
+/// A producer has several batches in flight when the partition briefly refuses the first. No later
+/// batch overtakes it, and a follower rejects none as out of order.
 #[test]
 fn no_batch_passes_a_refused_one() {
     in_world(1, async |world, node| {

@@ -1,5 +1,5 @@
-//! The scenarios of replication by number (reliability.md, B33–B45), each as a short story of a
-//! few cores and logs without bytes. What happens by chance is in `simulation.rs`.
+//! The numbered replication scenarios (reliability.md, B33–B45), each with a few cores and logs
+//! without bytes. Randomised tests are in `simulation.rs`.
 
 #![allow(missing_docs)]
 
@@ -107,7 +107,7 @@ fn fetch_of(follower: &Side, part: FetchPart) -> ReplicaFetch {
     }
 }
 
-/// One fetch and its answer, carried out; what happened.
+/// Runs one fetch, applies its response and describes the result.
 fn round(leader: &mut Side, follower: &mut Side, now: Instant) -> String {
     let fetch = fetch_of(follower, follower.standing());
     let head = (leader.replica.high_watermark(), Offset::new(leader.log.start));
@@ -172,8 +172,8 @@ fn follow(leader: &mut Side, follower: &mut Side) -> Vec<String> {
     panic!("it does not end: {happened:?}");
 }
 
-/// B33, KIP-101: the watermark of a follower is late, so that cutting there would lose what was
-/// committed; only what parts by epoch is cut.
+/// B33, KIP-101: a follower's watermark lags, so truncating there would lose committed records.
+/// Only records that diverge by epoch are truncated.
 #[test]
 fn b33_a_log_is_cut_where_the_epochs_part_and_not_at_the_watermark() {
     let (mut a, mut b) = (Side::new(A, &[(0, 6)]), Side::new(B, &[(0, 5)]));
@@ -218,7 +218,7 @@ fn b36_elections_without_data_end_and_know_where_their_terms_began() {
         let _ = a.assign(assignment(A, epoch, version, &[A]));
         let _ = b.assign(assignment(A, epoch, version, &[A]));
     }
-    // A wrote nothing in 5, 6 or 7: that epoch 4 is none of its own follows from where 7 began.
+    // A wrote nothing in 5, 6 or 7. The start of 7 shows that epoch 4 is not in its log.
     assert_eq!(follow(&mut a, &mut b), ["cut to 3"]);
     assert_eq!(b.log.end(), 3);
 }
@@ -253,7 +253,7 @@ fn b38_whoever_may_be_in_sync_counts_for_the_watermark() {
     let _ = (round(&mut a, &mut b, at(1)), round(&mut a, &mut b, at(1)));
     assert_eq!(a.watermark(), 5, "the controller may have taken C in already");
     let leader = a.replica.leader_mut().unwrap();
-    // Nobody knows: C still counts, and the same is asked again.
+    // The result is unknown: C still counts, and the leader repeats the proposal.
     leader.on_isr_answer(asked.attempt, &IsrAnswer::Unknown, at(2));
     assert_eq!(a.watermark(), 5);
     assert_eq!(a.ask(at(2)), None, "not at once");
@@ -294,7 +294,7 @@ fn b39_below_min_insync_replicas_nothing_is_committed() {
     assert!(leader.set_min_in_sync(1), "and it rises when fewer are demanded");
 }
 
-/// B40: what the controller refuses is not asked again at once, and no longer counted.
+/// B40: a replica that the controller refuses no longer counts, and is not proposed again at once.
 #[test]
 fn b40_a_refused_replica_does_not_hold_the_watermark_back() {
     let (mut a, mut c) = (Side::new(A, &[(0, 5)]), Side::new(C, &[(0, 5)]));
@@ -309,7 +309,7 @@ fn b40_a_refused_replica_does_not_hold_the_watermark_back() {
     let _ = (round(&mut a, &mut c, at(2)), round(&mut a, &mut c, at(2)));
     assert_eq!(a.ask(at(2)), None, "not at once");
     assert!(a.ask(at(500)).is_some());
-    // An older registration of the same broker is nobody.
+    // An older registration of the same broker is not a replica.
     let mut stale = fetch_of(&c, c.standing());
     stale.broker_epoch = BrokerEpoch(2);
     let view = a.log.view();

@@ -1,7 +1,7 @@
 //! Replication without disks, sockets or an executor: thousands of small clusters a second.
 //!
-//! `REPLICATION_SEEDS` says how many seeds are tried, `REPLICATION_FIRST_SEED` with which they
-//! begin; a failure names the seed that shows it again.
+//! `REPLICATION_SEEDS` sets the number of seeds, `REPLICATION_FIRST_SEED` the first one. A failure
+//! names the seed that reproduces it.
 
 mod world;
 
@@ -34,8 +34,8 @@ fn whatever_happens_the_promises_hold_and_it_goes_on() {
     assert!(acks.get() > 0, "nothing was acknowledged at all");
 }
 
-/// Any replica that is there may lead: then what was acknowledged may go, but logs come together, terms
-/// have one leader each, and it goes on.
+/// Any live replica may lead. Acknowledged records may then be lost, but logs converge, each leader
+/// epoch has one leader, and the cluster makes progress.
 #[test]
 fn after_unclean_elections_logs_still_come_together() {
     each_seed(500, |seed| {

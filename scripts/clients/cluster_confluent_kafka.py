@@ -1,4 +1,4 @@
-"""librdkafka (confluent-kafka) on a cluster that is mistreated; see scripts/clients/cluster."""
+"""librdkafka (confluent-kafka) on a cluster with faults; see scripts/clients/cluster."""
 
 import time
 
@@ -49,7 +49,7 @@ class Confluent(Workload):
 
     def produce(self, partition, value):
         if self.fatal:
-            # What the old one still has is thrown away, and so stays unknown.
+            # The old producer's queued records are dropped, so their outcome stays unknown.
             self.complain("a new producer", "the old one gave up")
             self.producer.purge(in_queue=False, in_flight=True)
             self.producer.flush(10)
@@ -99,7 +99,7 @@ class Confluent(Workload):
                     _, end = consumer.get_watermark_offsets(ck.TopicPartition(self.topic, turn), timeout=1)
                     self.told("watermark", reader, turn, end)
                 except ck.KafkaException:
-                    pass  # it is only a question
+                    pass  # a failed query does no harm
         consumer.close()
 
     def final(self):

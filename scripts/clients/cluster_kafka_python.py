@@ -1,4 +1,4 @@
-"""kafka-python on a cluster that is mistreated; see scripts/clients/cluster."""
+"""kafka-python on a cluster with faults; see scripts/clients/cluster."""
 
 import logging
 import time

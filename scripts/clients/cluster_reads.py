@@ -1,9 +1,10 @@
-"""Reads a topic from its beginning until all that was acknowledged before an instant has come.
+"""Reads a topic from its beginning until every record acknowledged before a given time has arrived.
 
     cluster_reads.py BOOTSTRAP TOPIC HISTORY NANOSECONDS SECONDS
 
-HISTORY is being written by the topic's producer. Only Fetch is needed: where the last one in sync waits for others it does not
-say where its log ends (KIP-966, KIP-207), and it still serves what is committed. Exits with 1 when not all came in SECONDS.
+The topic's producer is still writing HISTORY. Only Fetch is needed: while the last in-sync replica waits for others, it
+does not report its log end (KIP-966, KIP-207), but it still serves committed records. Exits with 1 if records are still
+missing after SECONDS.
 """
 
 import json

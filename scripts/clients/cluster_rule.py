@@ -1,4 +1,4 @@
-"""What the two Python workloads of scripts/clients/cluster have in common: arguments, and the order of things.
+"""Shared code of the two Python workloads of scripts/clients/cluster: arguments, and the order of steps.
 
     cluster_….py BOOTSTRAP TOPIC SECONDS RATE HISTORY REPLICAS PARTITIONS IN_SYNC BYTES
 """
@@ -10,7 +10,7 @@ import time
 
 from history import History
 
-PATIENCE = 180  # seconds for what is on the way, and for the last reading: a hang, not a measurement
+PATIENCE = 180  # seconds for records in flight and for the last read; only detects a hang
 
 
 class Workload:
@@ -51,12 +51,12 @@ class Workload:
         print(f"     {self.name}: {what}: {error}", flush=True)
 
     def insist(self, what, action):
-        """Repeats what the cluster refuses for the moment."""
+        """Retries an action while the cluster refuses it."""
         deadline = time.monotonic() + PATIENCE
         while True:
             try:
                 return action()
-            except Exception as error:  # whatever a mistreated cluster makes of it
+            except Exception as error:  # a cluster with faults may cause any error
                 self.complain(what, error)
                 if time.monotonic() > deadline:
                     raise

@@ -1,10 +1,10 @@
-"""Waits until a cluster is whole (every partition is led by the first of its replicas, and all are in sync), and tells who leads
-what.
+"""Waits until a cluster is healthy (each partition is led by its first replica, and all replicas are in sync), and
+prints the leaders.
 
     cluster_state.py BOOTSTRAP SECONDS
 
-Prints a line "LEADER TOPIC/PARTITION" for each partition. Exits with 1 when the cluster is not whole after SECONDS; then the
-partitions that are not are told on stderr.
+Prints a line "LEADER TOPIC/PARTITION" for each partition. If the cluster is not healthy after SECONDS, lists the
+unhealthy partitions on stderr and exits with 1.
 """
 
 import sys

@@ -78,7 +78,7 @@ def consume(consumer, name, offsets, count, ends=None):
                 out.write(rule.dump(m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), m.headers()))
                 found[m.partition()] = m.offset() + 1
                 seen += 1
-        # Whatever follows the last expected record is one too many: give it a moment to show.
+        # Wait a moment after the last expected record, to catch any extra record.
         for m in consumer.consume(1000, timeout=0.5):
             out.write(rule.dump(m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), m.headers()))
     print(f"ok   {CLIENT}: read {seen} records from {name}" if seen == count else f"FAIL {CLIENT}: read {seen} of {count} from {name}")

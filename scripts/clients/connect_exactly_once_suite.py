@@ -38,7 +38,8 @@ class ExactlyOnce(Suite):
         admin.create_topics([NewTopic(topic, 1, self.replicas)])[topic].result(30)
         committed, everything = (View(self.bootstrap, topic, 1, isolation) for isolation in EACH)
         source = {"connector.class": "FileStreamSource", "tasks.max": 1, "file": self.source, "topic": topic}
-        # Without "required" a source that cannot do it would pass for one that does. A transaction lasts long enough to be hit.
+        # Without "required", a source that lacks exactly-once would pass. Transactions last long enough for a kill to
+        # hit one.
         source |= {"exactly.once.support": "required", "transaction.boundary": "interval", "transaction.boundary.interval.ms": 3000}
 
         worker = self.start()
@@ -47,7 +48,8 @@ class ExactlyOnce(Suite):
         writer.start()
         before = 0
         for _ in range(self.options.kills):
-            # Behind what the last kill left, and its marker, there is committed data again, and then a transaction that is open.
+            # After the last kill's records and their marker, there is committed data again, and then an open
+            # transaction.
             wait_for(
                 "lines are committed, and others are not yet",
                 lambda: committed.end() > before + 1 and unfinished(committed, everything) > 100,

@@ -2,7 +2,7 @@
 
 connect_suite.py LIB BOOTSTRAP [--lines N] [--replicas N] [--keep]
 
-What starts, waits and cleans up is used by connect_exactly_once_suite.py and mirror_suite.py as well.
+connect_exactly_once_suite.py and mirror_suite.py also use its code to start, wait and clean up.
 """
 
 import argparse
@@ -172,7 +172,7 @@ class Suite:
         say(f"the worker that is left ended with {status}")
         got = self.read()
         strange = [line for line in got if line not in wanted]
-        # Ahead of what comes again lines come in order: the topic has one partition.
+        # Apart from duplicates, lines come in order: the topic has one partition.
         firsts = list(dict.fromkeys(got))
         if strange or firsts != sorted(wanted, key=lambda line: int(line.split()[1])):
             fail(f"{len(strange)} strange lines {strange[:3]}; or not in order")

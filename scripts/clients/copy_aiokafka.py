@@ -1,5 +1,5 @@
-"""A copier: aiokafka; see copy_rule.py. It tells the coordinator no generation, so that nothing fences a copier which lost its
-partitions: there is one at a time."""
+"""A copier: aiokafka; see copy_rule.py. It sends the coordinator no generation, so nothing fences a copier that lost
+its partitions. Only one runs at a time."""
 
 import asyncio
 import logging
@@ -23,7 +23,7 @@ async def copy(consumer, producer, batch):
     sent = [await producer.send(rule.target, r.value, r.key) for records in batch.values() for r in records]
     if rule.aborts():
         await producer.abort_transaction()
-        # What was aborted before it was sent is told so.
+        # A record that was aborted before it was sent fails with an error.
         await asyncio.gather(*sent, return_exceptions=True)
         return await rewind(consumer)
     await asyncio.gather(*sent)

@@ -32,7 +32,7 @@ producer = ck.Producer(
 
 
 def insist(action, *arguments):
-    """Does what the client says may be tried again."""
+    """Retries an action while the client reports a retriable error."""
     while True:
         try:
             return action(*arguments)
@@ -52,7 +52,7 @@ def copy(messages):
     for message in messages:
         producer.produce(rule.target, message.value(), message.key())
     if rule.aborts():
-        producer.flush(30)  # else little would be written that is to be aborted
+        producer.flush(30)  # otherwise few records would be written before the abort
         insist(producer.abort_transaction, 30)
         return rewind()
     try:

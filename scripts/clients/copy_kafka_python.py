@@ -36,7 +36,7 @@ def copy(batch):
         for record in records:
             producer.send(rule.target, record.value, record.key)
     if rule.aborts():
-        producer.flush()  # else nothing would be written that is to be aborted
+        producer.flush()  # otherwise no record would be written before the abort
         producer.abort_transaction()
         return rewind()
     offsets = {partition: OffsetAndMetadata(records[-1].offset + 1, "", -1) for partition, records in batch.items()}
@@ -44,7 +44,8 @@ def copy(batch):
     producer.commit_transaction()
 
 
-# It forgets a rebalance when a poll ends before its sync is answered: polls are long, and the topic is known before.
+# The client forgets a rebalance if a poll ends before the sync response. So polls are long, and the client learns of
+# the topic first.
 consumer.partitions_for_topic(rule.source)
 consumer.subscribe([rule.source])
 try:

@@ -1,4 +1,4 @@
-"""What the Python copiers of scripts/clients/copy have in common.
+"""Shared code of the Python copiers of scripts/clients/copy.
 
     copy_….py BOOTSTRAP INPUT OUTPUT GROUP TRANSACTIONAL_ID
 
@@ -16,7 +16,7 @@ BATCH = 50
 ABORT_ONE_IN = 6
 SESSION_MS = 6000
 HEARTBEAT_MS = 500
-TIMEOUT_MS = 10_000  # of a transaction: what a killed copier leaves open is aborted then, if nobody goes on with its id
+TIMEOUT_MS = 10_000  # the coordinator then aborts a killed copier's transaction, unless another copier took over its id
 
 bootstrap, source, target, group, transactional_id = sys.argv[1:6]
 stopping = threading.Event()

@@ -1,10 +1,9 @@
-"""Lets copiers of one client copy a topic exactly once while they are killed, and judges what a reader of committed data sees.
+"""Has one client's copiers copy a topic exactly once while they are killed, and checks the committed output.
 
     copy_suite.py --bootstrap HOST:PORT --launcher PROGRAM --records N [--copiers N] [--hold FILE]   (see scripts/clients/copy)
 
-PROGRAM takes the arguments of copy_rule.py and stays the same process. Each record of the input must be in the output once, and
-those of a key in their order; and some that were aborted must be there for a reader that does not ask for committed data, or
-nothing was tried.
+PROGRAM takes the arguments of copy_rule.py and stays the same process. Each input record must be in the output once, in
+order per key. A reader of uncommitted data must also see some aborted records, or the run tested nothing.
 """
 
 import argparse
@@ -20,7 +19,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 PARTITIONS = 4
 KEYS = 97
-PATIENCE = 120  # seconds without progress: a hang, not a measurement
+PATIENCE = 120  # seconds without progress; only detects a hang
 # Seconds without progress after which copiers are killed and started again, while brokers die (--hold). Two libraries hang then
 # without asking a broker: kafka-python 3.0.12 drops a transactional request whose coordinator it cannot reach, and librdkafka
 # 2.12 waits for a group coordinator whose handle it has given up. A broker that hangs still runs into PATIENCE.
@@ -146,7 +145,7 @@ class Suite:
         if rest.is_alive():
             rest.join(60)
         faults = [fault for fault in (copier.stop() for copier in copiers) if fault]
-        # What would come twice has had its time: the last transactions have ended.
+        # Any duplicate would have arrived by now: the last transactions have ended.
         time.sleep(1)
         for reader in readers.values():
             reader.done.set()
@@ -165,7 +164,7 @@ class Suite:
 
 
 def judge(records, expected):
-    """What is wrong with the committed output, in words."""
+    """Describes the errors in the committed output."""
     faults, seen, last = [], {}, {}
     for partition, offset, key, value in sorted(records):
         n = int(value)

@@ -9,8 +9,8 @@ takes the same flags). Two producers (confluent-kafka) and a reader run through 
     leader   acks=1, no retries: an acked record is there exactly once, a failed one at most once
     reader   tails both topics: what it was once shown is still at that offset at the end
 
-For both producers order holds per partition, hence per key. One line a check; exits with 1 when one failed. All that
-the clients do and see is written down as well, and with --judge it is "PERF history" that looks at it a second time.
+For both producers order holds per partition, hence per key. Prints one line per check; exits with 1 if one failed. The
+clients also record their history, and with --judge "PERF history" checks it a second time.
 """
 
 import argparse
@@ -32,7 +32,7 @@ from history import History
 
 PARTITIONS = 6
 QUIET = {"log_level": 0, "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200}
-PATIENCE = 60  # seconds from a start to the first ack; a hang, not a measurement
+PATIENCE = 60  # seconds from a start to the first ack; only detects a hang
 
 parser = argparse.ArgumentParser()
 parser.add_argument("--kills", type=int, default=20)
@@ -111,7 +111,7 @@ class Writer(threading.Thread):
         self.producer = ck.Producer({"bootstrap.servers": options.listen, "linger.ms": 2, **QUIET, **settings})
         self.count, self.acked, self.failed, self.fatal = 0, {}, {}, None
         self.newest = -1  # the highest n that was acked
-        self.begun = -1  # the highest n of which the history says that it is sent
+        self.begun = -1  # the highest n that the history records as sent
 
     def wrote(self, op, n, **fields):
         history.write(op, f"{self.topic}/producer", self.topic, value=str(n), **fields)
@@ -139,7 +139,7 @@ class Writer(threading.Thread):
     def produce(self):
         if self.begun < self.count:
             self.begun = self.count
-            self.wrote("send", self.count)  # before it is tried; where to, its key decides
+            self.wrote("send", self.count)  # before the attempt; the key decides the partition
         try:
             self.producer.produce(self.topic, b"%d" % self.count, b"key-%d" % (self.count % 50), on_delivery=self.delivered)
             self.count += 1
@@ -168,7 +168,7 @@ class Tail(threading.Thread):
         self.calls += 1
         for m in batch:
             if m.error():
-                # Reconnecting is its business; an offset out of range is ours.
+                # The client reconnects by itself; only an offset out of range concerns the test.
                 if m.error().code() in (ck.KafkaError.OFFSET_OUT_OF_RANGE, ck.KafkaError._AUTO_OFFSET_RESET):
                     self.changed.append(str(m.error()))
                 continue

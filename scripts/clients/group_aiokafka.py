@@ -38,7 +38,7 @@ class Listener(ConsumerRebalanceListener):
         self.consumer, self.working = consumer, working
 
     async def on_partitions_assigned(self, assigned):
-        generation = self.consumer._coordinator.generation  # the client tells it to nobody
+        generation = self.consumer._coordinator.generation  # the client has no public API for it
         mine.update(t.partition for t in assigned)
         notes.moved("assigned", [t.partition for t in assigned], generation)
 

@@ -11,7 +11,7 @@ pending = {}  # partition → what to commit: processed, and not committed yet
 
 
 def commit(partitions=None):
-    """Commits what is pending of these partitions, or all; what is refused stays pending."""
+    """Commits the pending offsets of these partitions, or of all. Refused offsets stay pending."""
     offsets = {p: o for p, o in pending.items() if partitions is None or p in partitions}
     if not offsets:
         return

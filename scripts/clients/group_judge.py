@@ -1,4 +1,4 @@
-"""Judges what the members of one group wrote down (see group_member.py for the form).
+"""Checks the histories of one group's members (see group_member.py for the format).
 
 A Judge takes the members' histories, what was written to the topic and what the broker answered when it was asked for
 committed offsets; check() prints one line a promise, and `failures` counts those that were broken.
@@ -27,7 +27,7 @@ class Holding(NamedTuple):
     end: int
     member: str
     generation: int | None
-    lost: bool  # it was told by the end of its session, which is too late for others to wait for
+    lost: bool  # the member learned of the loss when its session ended, which the others do not wait for
 
 
 class Member:
@@ -43,7 +43,7 @@ class Member:
 
     def refresh(self):
         text = self.rest + self.file.read()
-        *lines, self.rest = text.split("\n")  # what was torn off by a kill stays behind
+        *lines, self.rest = text.split("\n")  # a line torn by a kill stays behind
         for event in map(json.loads, lines):
             self.events.append(event)
             self.follow(event)
@@ -84,7 +84,7 @@ class Judge:
         """written: (partition, offset) → (key, value); ends: partition → end."""
         self.title, self.members, self.written, self.ends = title, members, written, ends
         self.failures = 0
-        self.slack_ns = 0  # how much later than it was true a line may be written
+        self.slack_ns = 0  # how long after its event a line may be written
         self.dropped = {}  # (partition, offset) → member: what a client may throw away at its end, one each
         self.answers = []  # of the broker: (asked, answered, partition → offset)
         self.polls = defaultdict(list)  # partition → polls
@@ -110,7 +110,7 @@ class Judge:
             print(f"ok   {self.title}: {name}{': ' + detail if detail else ''}", flush=True)
 
     def all(self, generations_of):
-        """generations_of: the members among whom a generation is one and the same; none, if clients do not tell."""
+        """generations_of: the members that share generation numbers; none if the clients do not report them."""
         total = sum(map(len, self.polls.values()))
         again = total - len({(p.partition, p.offset) for polls in self.polls.values() for p in polls})
         self.check("nothing skipped, and all as it was written", self.skipped(), f"{len(self.written)} records, {again} of them polled again")

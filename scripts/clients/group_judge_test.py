@@ -1,4 +1,4 @@
-"""The judge of groups judged: a history without fault is clean, and each fault, put in by hand, is seen by its own check.
+"""Tests the group checker: a correct history passes, and each injected fault fails its own check.
 
 group_judge_test.py
 """

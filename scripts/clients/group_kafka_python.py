@@ -37,7 +37,7 @@ def commit(partitions=None):
 
 class Listener(ConsumerRebalanceListener):
     def generation(self):
-        return consumer._coordinator._generation.generation_id  # the client tells it to nobody
+        return consumer._coordinator._generation.generation_id  # the client has no public API for it
 
     def on_partitions_assigned(self, assigned):
         notes.moved("assigned", [t.partition for t in assigned], self.generation())

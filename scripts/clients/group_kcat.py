@@ -1,7 +1,7 @@
 """A member of a group: kcat -G (librdkafka 2.0.2), whose output is put into the form of group_member.py.
 
-kcat commits by itself, what it has handed out, and does not tell: there are no "commit" lines. A line "kill" on standard
-input ends kcat with SIGKILL; everything it printed until then is still written down.
+kcat commits delivered records by itself and does not report that, so there are no "commit" lines. A line "kill" on
+standard input ends kcat with SIGKILL; everything it printed until then is still recorded.
 """
 
 import json

@@ -1,12 +1,12 @@
-"""What the Python members of scripts/clients/group have in common: arguments, the history, and when to stop.
+"""Shared code of the Python members of scripts/clients/group: arguments, the history, and when to stop.
 
     group_….py BOOTSTRAP TOPIC GROUP NAME HISTORY PROTOCOL ASSIGNOR INSTANCE      ("-" for what is not given)
 
-A member of any language joins the group, polls, writes down what it got, works for a moment (WORK_SECONDS a batch, so
-that a kill finds something polled and not committed), commits, and writes down what was committed. When its standard
-input ends it commits, closes and leaves. What it writes is for group_judge.py and, being in its form, for `perf
-history`: "poll" before any commit that covers it, "commit" after its answer, and "assign" with a kind: assigned, revoked
-or lost (one line a partition), or closing (no partition: the member reads no more).
+A member in any language joins the group, polls, records the result, works for a moment, commits, and records the
+commit. The work takes WORK_SECONDS per batch, so that a kill finds records polled but not committed. When its standard
+input ends, the member commits, closes and leaves. Both group_judge.py and `perf history` read its history: "poll"
+before any commit that covers it, "commit" after the response, and "assign" with a kind: assigned, revoked or lost (one
+line per partition), or closing (no partition: the member reads no more).
 """
 
 import json

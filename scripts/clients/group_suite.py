@@ -1,4 +1,4 @@
-"""Takes a group of consumers through joins, leaves and a kill while a producer writes, and judges what they saw.
+"""Takes a group of consumers through joins, leaves and a kill while a producer writes, and checks their histories.
 
     group_suite.py --bootstrap HOST:PORT --out DIR --plan PLAN --member CLIENT=LAUNCHER … (see scripts/clients/group)
 
@@ -20,8 +20,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from group_judge import Judge, Member
 
 PARTITIONS = 6
-PACE_SECONDS = 20  # what a plan takes, about: the producer spreads its records over it
-PATIENCE = 60  # seconds for one step: a hang, not a measurement
+PACE_SECONDS = 20  # approximate duration of a plan: the producer spreads its records over it
+PATIENCE = 60  # seconds for one step; only detects a hang
 # Clients that let the program know the generation.
 TELL_GENERATIONS = {"java", "kafka-python", "aiokafka", "franz-go", "sarama", "platformatic"}
 QUIET = {"log_level": 2, "reconnect.backoff.max.ms": 500}
@@ -84,7 +84,7 @@ class Producer(threading.Thread):
 
 
 class Watcher(threading.Thread):
-    """Asks the broker all the time what is committed: that must never fall, nor be less than what a member was told."""
+    """Polls the committed offsets. They must never fall, nor be below a commit that was acknowledged."""
 
     def __init__(self, suite):
         super().__init__(daemon=True)
@@ -106,7 +106,7 @@ class Watcher(threading.Thread):
             try:
                 self.ask()
             except ck.KafkaException:
-                pass  # not now; it is only a question
+                pass  # a failed query does no harm
         self.history.close()
 
 
@@ -125,7 +125,7 @@ class Suite:
         self.killed_kcats = set()
         self.members, self.processes, self.resting, self.began = [], {}, {}, time.monotonic()
 
-    # --- What happens to members ---------------------------------------------------------------------------------------
+    # --- Actions on members --------------------------------------------------------------------------------------------
 
     def start(self, name, protocol=None, instance="-"):
         protocol = protocol or self.options.protocol
@@ -194,7 +194,7 @@ class Suite:
         before = {m.name: m.polls for m in members}
         self.wait_for("they read", lambda: all(m.polls > before[m.name] or not m.owned for m in members))
 
-    # --- What the broker says ------------------------------------------------------------------------------------------
+    # --- Queries to the broker -----------------------------------------------------------------------------------------
 
     def create(self):
         replicas = self.options.replicas
@@ -209,7 +209,7 @@ class Suite:
         return {t.partition: t.offset for t in told if t.offset >= 0 and t.error is None}
 
     def describe(self):
-        """Asks again while there is nobody to answer."""
+        """Retries while no coordinator is available."""
         deadline = time.monotonic() + PATIENCE
         while True:
             try:
@@ -228,7 +228,7 @@ class Suite:
     # --- The plans -----------------------------------------------------------------------------------------------------
 
     def rest(self, *members):
-        """All stop, and the rest is written while nobody is there."""
+        """All members stop, and the rest is written while the group is empty."""
         self.close(*members)
         time.sleep(0.5)
         self.ends = self.producer.finish()
@@ -396,7 +396,7 @@ class Suite:
                 yield f"partition {p}: {resting} was committed, {first.get(p)} read first"
 
     def read_all(self):
-        """Everything once more, without a group, for `perf history`: what was lost, was not there for anybody."""
+        """Reads everything again without a group, for `perf history`: a lost record is missing for every reader."""
         consumer = ck.Consumer({"bootstrap.servers": self.bootstrap, "group.id": "unused-by-assignment", "enable.auto.commit": False, "auto.offset.reset": "error", **QUIET})
         consumer.assign([ck.TopicPartition(self.topic, p, ck.OFFSET_BEGINNING) for p in self.ends])
         behind, deadline = {p: e for p, e in self.ends.items() if e}, time.monotonic() + PATIENCE

@@ -180,7 +180,7 @@ def formatted_offsets():
 
 def modern_group():
     consumer = member(MODERN, "consumer", "tools-modern")
-    # What is read is committed, so that there is a lag to tell.
+    # The consumer commits its position, so that there is a lag to report.
     consumer.commit(offsets=[ck.TopicPartition(TOPIC, 0, 40)], asynchronous=False)
     output = groups("--list", "--type", group=None)
     check("--list --type: the consumer protocol", listed(output).get(MODERN) == ["Consumer"], output)

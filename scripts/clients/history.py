@@ -1,4 +1,4 @@
-"""Writes what a client does and sees, for `perf history` to judge. The form is described in net/src/history.rs."""
+"""Records a client's operations, for `perf history` to check. net/src/history.rs describes the format."""
 
 import json
 import threading

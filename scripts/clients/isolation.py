@@ -8,7 +8,7 @@ EACH = ("read_committed", "read_uncommitted")
 
 
 class View:
-    """What one kind of reader has got of a topic, from its beginning."""
+    """The records that one kind of reader has received from a topic, from its beginning."""
 
     def __init__(self, bootstrap, topic, partitions, isolation):
         self.consumer = ck.Consumer(
@@ -17,7 +17,7 @@ class View:
                 "group.id": "nobody",
                 "enable.auto.commit": False,
                 "isolation.level": isolation,
-                # A question for the end waits behind it.
+                # A request for the end offset waits behind the fetch.
                 "fetch.wait.max.ms": 50,
                 "log_level": 2,
             }
@@ -27,7 +27,7 @@ class View:
         self.partitions = [[] for _ in self.places]
 
     def read(self):
-        """What has come until now, all partitions behind one another."""
+        """The records received so far, partition after partition."""
         while batch := self.consumer.consume(5000, 0.2):
             for message in batch:
                 if message.error() is None:
@@ -47,6 +47,6 @@ class View:
 
 
 def unfinished(committed, everything):
-    """How many records transactions have that have not ended. Asked for in this order, what ends meanwhile does not count."""
+    """The number of records in open transactions. In this query order, one that ends meanwhile does not count."""
     end = everything.end()
     return end - committed.end()

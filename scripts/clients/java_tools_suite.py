@@ -121,7 +121,7 @@ consume_all("earliest", {p: "earliest" for p in ends})
 consume_all("offset", middle)
 consume_all("timestamp", later)
 
-# The perf test writes to a topic of its own: what it writes is nobody's record.
+# The perf test writes to its own topic, because its records are not part of the plan.
 perf = f"{TOPIC}-perf"
 tool("TopicCommand", "--bootstrap-server", BOOTSTRAP, "--create", "--topic", perf, "--partitions", 1)
 output = tool(

@@ -45,7 +45,7 @@ def consume(consumer, name, count):
     ends = {}
     with open(f"{OUT}/{name}.tsv", "w") as out:
         while time.monotonic() < deadline:
-            # One more poll after the last: whatever comes then is one too many, and shows.
+            # Poll once more after the last record, to catch any extra record.
             batch = consumer.poll(timeout_ms=500)
             if seen >= count and not batch:
                 break

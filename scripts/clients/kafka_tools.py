@@ -18,7 +18,7 @@ atexit.register(shutil.rmtree, os.path.dirname(ARCHIVE), ignore_errors=True)
 
 
 def tool(lib, bootstrap, name, *arguments):
-    """What it prints, on both streams: Kafka's tools put errors on either."""
+    """The tool's output on both streams: Kafka's tools put errors on either."""
     java = ["java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-Xlog:cds=off", "-Xlog:cds+dynamic=off"]
     # Most of the time of forty JVMs is loading the same classes: the first leaves them for the others.
     java.append(f"-XX:{'SharedArchiveFile' if os.path.exists(ARCHIVE) else 'ArchiveClassesAtExit'}={ARCHIVE}")

@@ -15,7 +15,7 @@ from connect_suite import JAVA, arguments, carry_out, fail, free_port, say, wait
 from isolation import EACH, View, unfinished
 
 PACE = 500  # records a second
-LAG = 100  # offset.lag.max: so many records may come again to a group that goes on at the other side
+LAG = 100  # offset.lag.max: a group that moves to the target may get this many records again
 
 
 class MirrorMaker:
@@ -37,7 +37,7 @@ class MirrorMaker:
             # A transaction lasts long enough to be hit.
             f"{suite.here}->{suite.there}.transaction.boundary": "interval",
             f"{suite.here}->{suite.there}.transaction.boundary.interval.ms": 3000,
-            # What takes a minute or ten otherwise.
+            # By default these take between one and ten minutes.
             "sync.group.offsets.enabled": "true",
             "sync.group.offsets.interval.seconds": 1,
             "emit.checkpoints.interval.seconds": 1,
@@ -141,7 +141,7 @@ class Suite:
         self.enough.set()
         writer.join()
 
-        # The group reads all that there is; then the other side knows where it is, but for the records of offset.lag.max.
+        # The group reads everything. The target then knows its position to within offset.lag.max records.
         self.consume(self.options.source, self.orders, self.values(1500))
         wait_for("every record is on the other side", complete)
         wait_for("the group's offsets are there, too", lambda: max(self.again(committed)) <= LAG)
@@ -150,7 +150,7 @@ class Suite:
         self.source.incremental_alter_configs([resource])[resource].result(10)
         wait_for("a changed setting is there", lambda: self.config(copies[self.orders])["retention.ms"] == "10800000")
 
-        # This side is given up, and the group moves to the other, where it gets what it has not had.
+        # The group moves from the source to the target, where it gets the records that it has not read.
         first_new = self.count
         self.write(900)
         wait_for("what is new is there", complete)

@@ -20,9 +20,9 @@ PARTITIONS = 6
 LETTERS = "abcdefghijklmnopqrstuvwxyz"
 LARGE = LETTERS * 1154
 
-# What a client can say. headers: full, simple (each name once, no nulls) or fixed (two, the same on every record).
-# nothing: it lets key and value both be null. stamps: it sets timestamps. reports: it tells the offset of each
-# record, of the first in each partition of a send, or none. tails: of how many partitions it reads a tail.
+# A client's capabilities. headers: full, simple (each name once, no nulls) or fixed (two, the same on every record).
+# nothing: key and value may both be null. stamps: it sets timestamps. reports: it reports the offset of each record, of
+# the first in each partition of a send, or none. tails: the number of partitions whose tail it reads.
 TRAITS = {
     "kcat": dict(headers="fixed", nothing=False, stamps=False, reports="none", tails=6),
     "confluent-kafka": dict(headers="full", nothing=True, stamps=True, reports="each", tails=6),
@@ -96,7 +96,7 @@ def record(client, run, i):
     return key, f"{client}/{run}/{i}/{LARGE[:length]}".encode(), headers
 
 
-# What a suite read is a text: one line a record, fields between tabs, bytes in hex, "~" for null.
+# A suite dumps its reads as text: one line per record, tab-separated fields, bytes in hex, "~" for null.
 
 
 def dump_bytes(data):

@@ -16,7 +16,7 @@ from kafka_tools import check
 
 LIB, BOOTSTRAP = sys.argv[1:3]
 TOPIC, PARTITIONS = f"moved-{int(time.time())}", 2
-# What is to be copied, and how fast: it takes far longer than a JVM needs to start.
+# The amount to copy and the rate. The copy takes far longer than a JVM needs to start.
 BYTES, SLOW, FAST = 12_000_000, 300_000, 100_000_000
 BEGUN = time.monotonic()
 
@@ -30,7 +30,7 @@ def reassign(plan, *arguments):
 
 
 def produce(count, size):
-    """How many were refused, and as what."""
+    """How many records were refused, and with which errors."""
     refused = []
     producer = ck.Producer({"bootstrap.servers": BOOTSTRAP, "acks": "all", "message.max.bytes": 2_000_000, "linger.ms": 5})
     for n in range(count):

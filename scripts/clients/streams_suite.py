@@ -1,4 +1,4 @@
-"""Runs a Kafka Streams application with exactly_once_v2 while its instances are killed, and judges every result.
+"""Runs a Kafka Streams application with exactly_once_v2 while its instances are killed, and checks every result.
 
     streams_suite.py --bootstrap HOST:PORT --launcher PROGRAM --out DIR [--lines N] [--disturb CMD …]   (see scripts/clients/streams)
 
@@ -22,7 +22,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 PARTITIONS = 3
 WORDS = 23
-PATIENCE = 150  # seconds without progress: a hang, not a measurement
+PATIENCE = 150  # seconds without progress; only detects a hang
 PER_SECOND = 40  # lines, with --minutes
 QUIET = {"log_level": 2, "reconnect.backoff.max.ms": 500}
 
@@ -136,7 +136,7 @@ class Suite:
         self.complete.set()
         if self.options.kill_every:
             killer.join()
-        time.sleep(2)  # What would come twice has had its time.
+        time.sleep(2)  # Time for any duplicate to arrive.
         for instance in self.instances.values():
             instance.stdin.close()
         for instance in self.instances.values():

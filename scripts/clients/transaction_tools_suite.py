@@ -17,7 +17,7 @@ ID = f"{TOPIC}-id"
 
 
 def tool(*arguments):
-    """What it prints, on both streams."""
+    """The tool's output on both streams."""
     java = ["java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
     java += ["-cp", f"{LIB}/*", "org.apache.kafka.tools.TransactionsCommand", "--bootstrap-server", BOOTSTRAP]
     done = subprocess.run([*java, *map(str, arguments)], capture_output=True, text=True, timeout=120)
@@ -57,7 +57,7 @@ producer.init_transactions(30)
 producer.begin_transaction()
 producer.produce(TOPIC, "never to be seen")
 producer.flush(30)
-# Somebody who asks for committed data waits behind it.
+# A reader of committed data waits behind the open transaction.
 plain = ck.Producer({"bootstrap.servers": BOOTSTRAP})
 plain.produce(TOPIC, "to be seen")
 plain.flush(30)

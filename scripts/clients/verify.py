@@ -1,4 +1,4 @@
-"""Judges what a suite wrote down: the records it read, the offsets it was told, and the batches as they are stored.
+"""Checks a suite's output: the records it read, the offsets it received, and the batches as they are stored.
 
     verify.py CLIENT BOOTSTRAP TOPIC BASE OUT
 
@@ -63,7 +63,7 @@ read = load("earliest")
 count = sum(map(len, read.values()))
 ends = {p: records[-1][0] + 1 for p, records in read.items()}
 
-# Content, and from it who is who: place[n] = (partition, offset).
+# Check the content and identify each record by it: place[n] = (partition, offset).
 wrong, order, place, home = [], [], {}, {}
 split_keys = set()
 for partition, records in read.items():

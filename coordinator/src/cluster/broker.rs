@@ -14,7 +14,7 @@ macro_rules! random_id {
         pub struct $name(pub u128);
 
         impl $name {
-            /// Not known: what a release that did not keep it left behind.
+            /// Unknown: written by a release that did not store this id.
             pub const UNKNOWN: $name = $name(0);
 
             /// A new one from two random words; never [`Self::UNKNOWN`].
@@ -75,9 +75,9 @@ pub struct Broker {
     pub directory: DirectoryId,
     /// How it is reached, in the order it listed them; never empty.
     pub endpoints: Vec<Endpoint>,
-    /// Where it stands (`broker.rack`).
+    /// Its rack (`broker.rack`).
     pub rack: Option<String>,
-    /// Which levels of which features it can do.
+    /// The feature levels that it supports.
     pub features: BTreeMap<String, FeatureRange>,
     /// Whether it is kept from leading and from every ISR with others in it: it has just
     /// registered, or was silent for too long.

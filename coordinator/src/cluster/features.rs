@@ -1,6 +1,6 @@
 //! Features: behaviour that all nodes of a cluster switch on together (KIP-584, KIP-1022).
 //!
-//! A feature has a level; the cluster's *finalized* level is what nodes go by. Level 0 is off.
+//! A feature has a level. Nodes follow the cluster's *finalized* level. Level 0 is off.
 
 /// Levels of a feature, from the lowest to the highest, both included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,7 +12,7 @@ pub struct FeatureRange {
 }
 
 impl FeatureRange {
-    /// What a node that does not know a feature can do: leave it off.
+    /// The range of a node that does not know the feature: only off.
     pub const OFF: FeatureRange = FeatureRange { min: 0, max: 0 };
 
     /// Whether `level` is one of them.
@@ -36,9 +36,9 @@ impl std::fmt::Display for FeatureRange {
 pub struct Feature {
     /// Kafka's name of it.
     pub name: &'static str,
-    /// What this release can do.
+    /// The levels that this release supports.
     pub range: FeatureRange,
-    /// What a new cluster begins with.
+    /// The level of a new cluster.
     pub initial: i16,
 }
 
@@ -48,17 +48,18 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// The feature that says whether groups may speak the consumer protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
 
-/// The feature that says how clients speak of transactions: from 2 on, each has an epoch of its own,
-/// and leaders add their partitions to it (KIP-890). Brokers understand older clients at each level.
+/// The feature that selects the transaction protocol. From level 2, each transaction has its own
+/// epoch, and leaders add their partitions to it (KIP-890). Brokers support older clients at every
+/// level.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
 const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Feature {
     Feature { name, range: FeatureRange { min, max }, initial }
 }
 
-/// What this release knows, by name. Levels are Kafka 4.x's: `metadata.version` 7 is 3.3-IV3, the
-/// oldest that has features at all, 25 is 4.0-IV3 and 26 is 4.1-IV0. Eligible leader replicas are
-/// kept at every level; theirs only tells clients so.
+/// The features of this release, by name. Levels are Kafka 4.x's: `metadata.version` 7 is 3.3-IV3,
+/// the oldest that has features at all, 25 is 4.0-IV3 and 26 is 4.1-IV0. Eligible leader replicas
+/// are tracked at every level; their feature only reports that to clients.
 pub const FEATURES: &[Feature] = &[
     feature("eligible.leader.replicas.version", 0, 1, 1),
     feature(GROUP_VERSION, 0, 1, 1),
@@ -66,15 +67,15 @@ pub const FEATURES: &[Feature] = &[
     feature(TRANSACTION_VERSION, 0, 2, 2),
 ];
 
-/// What brokers can do that do not say it: the releases up to `metadata.version` 25.
+/// The levels supported by brokers that report none: the releases up to `metadata.version` 25.
 pub const SILENT: &[(&str, FeatureRange)] = &[
     ("eligible.leader.replicas.version", FeatureRange { min: 0, max: 1 }),
     (GROUP_VERSION, FeatureRange { min: 0, max: 1 }),
     (METADATA_VERSION, FeatureRange { min: 7, max: 25 }),
 ];
 
-/// Levels of `metadata.version` with records that the one before cannot read: there is no way back
-/// below them.
+/// Levels of `metadata.version` with records that the previous level cannot read. A cluster cannot
+/// be downgraded below them.
 pub const NO_WAY_BACK: &[i16] = &[GROUP_SETTINGS];
 
 /// The `metadata.version` from which on groups may have settings of their own.

@@ -20,25 +20,24 @@ pub fn nobody() -> Replicas {
 /// One partition of a topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Partition {
-    /// The brokers that keep it, the preferred leader first; never empty, no duplicates. While it is being
-    /// reassigned, those who come and those who go are both among them.
+    /// The brokers that host it, the preferred leader first; never empty, no duplicates. During a
+    /// reassignment this includes both the adding and the removing replicas.
     pub replicas: Replicas,
-    /// The replicas in sync; a subset of `replicas`. Empty only when everybody who was in sync has lost
-    /// what was committed. With two or more members, none of them is fenced.
+    /// The in-sync replicas; a subset of `replicas`. Empty only when every in-sync replica has lost
+    /// committed records. With two or more members, none of them is fenced.
     pub isr: Replicas,
-    /// Replicas out of sync that nevertheless have all that is committed, because the ISR is smaller
-    /// than its minimum, below which nothing is committed (KIP-966); disjoint from `isr`.
+    /// Replicas outside the ISR that still have all committed records, because nothing is committed
+    /// while the ISR is below its minimum (KIP-966). Disjoint from `isr`.
     pub elr: Replicas,
     /// Replicas that a reassignment adds (KIP-455); a subset of `replicas`.
     pub adding: Replicas,
     /// Replicas that go when the reassignment is done; a subset of `replicas`.
     pub removing: Replicas,
-    /// The leader: one of `isr`, not fenced; or nobody.
+    /// The leader, if any: a member of `isr` that is not fenced.
     pub leader: Option<BrokerId>,
     /// The last leader, while there is none, unless that broker came back with an empty directory.
     pub last_leader: Option<BrokerId>,
-    /// Term of the leader; grows with each leader, each restart of one, and each removal of a
-    /// replica.
+    /// The leader epoch. Grows with each new leader, leader restart and removal of a replica.
     pub leader_epoch: LeaderEpoch,
     /// Version of all of the above.
     pub epoch: PartitionEpoch,
@@ -91,8 +90,8 @@ impl Partition {
         self.leader.is_some() && self.leader == self.replicas.first().copied()
     }
 
-    /// Its minimal ISR where the topic asks for `min_insync_replicas`: no more than it has
-    /// replicas (Kafka's `effectiveMinIsr`). Below it nothing is committed, whoever asks.
+    /// The minimum ISR size for a topic with `min_insync_replicas`, capped at the number of
+    /// replicas (Kafka's `effectiveMinIsr`). Below it nothing is committed, for any producer.
     pub fn min_isr(&self, min_insync_replicas: u32) -> usize {
         min_isr(min_insync_replicas, self.replicas.len())
     }

@@ -49,7 +49,7 @@ pub(super) fn register(
         stopping: None,
     };
     if let Some(again) = again {
-        // The same run asks again: perhaps it has not heard the answer.
+        // The same run registers again: it may have missed the response.
         let Broker { epoch, fenced, registered, stopping, .. } = **again;
         broker = Broker { epoch, fenced, registered, stopping, ..broker };
         if broker == **again {
@@ -73,7 +73,7 @@ pub(super) fn register(
     Ok(Registered { cluster: cluster_id, epoch, clock: soft.clock(seen) })
 }
 
-/// What a broker that returns has lost, as far as anybody can tell.
+/// The data that a returning broker has lost, as far as that can be known.
 fn loss(seen: Seen<'_, Controller>, known: &Broker, registration: &Registration) -> Loss {
     let Registration { directory, lost, .. } = registration;
     let same = known.directory == *directory && *directory != DirectoryId::UNKNOWN;
@@ -86,13 +86,13 @@ fn loss(seen: Seen<'_, Controller>, known: &Broker, registration: &Registration)
     }
 }
 
-/// Whether the directory was used by the run that registered last. Releases that do not note that
-/// in it are believed until every broker is of one that does.
+/// Whether the run that registered last used this directory. Releases that do not record their runs
+/// there are trusted until every broker runs a release that does.
 fn follows(cluster: &Cluster, known: &Broker, registration: &Registration) -> bool {
     let last = known.incarnation;
     match &registration.previous {
         _ if last == Incarnation::UNKNOWN || last == registration.incarnation => true,
-        // It was alone then, and its directory had nobody to be compared with.
+        // The broker ran alone then, so there was no other directory to compare with.
         _ if known.directory == DirectoryId::UNKNOWN => true,
         Some(previous) => previous.contains(&last),
         None => cluster.feature(METADATA_VERSION) < levels::RUNS_NOTED,
@@ -104,7 +104,7 @@ fn is_other(one: DirectoryId, other: DirectoryId) -> bool {
     one != other && one != DirectoryId::UNKNOWN && other != DirectoryId::UNKNOWN
 }
 
-/// Refuses a registration that cannot be.
+/// Refuses an invalid registration.
 fn check(
     seen: Seen<'_, Controller>,
     soft: &mut Soft,
@@ -125,7 +125,7 @@ fn check(
     }
     let known = cluster.broker(*id);
     if known.is_none() && cluster.broker_count() >= seen.config.brokers_max {
-        let message = format!("The cluster has its most brokers, {}.", seen.config.brokers_max);
+        let message = format!("The limit of {} brokers is reached.", seen.config.brokers_max);
         return Err(Refusal::new(Why::LimitReached, message));
     }
     if let Some(known) = known
@@ -149,8 +149,8 @@ fn check(
     Ok(())
 }
 
-/// Whether the last run of the broker is surely over: this one is the same, or has the lock of its
-/// directory. The lock of a copy says nothing.
+/// Whether the broker's last run is surely over: this run is the same one, or holds the lock of its
+/// directory. The lock of a copy proves nothing.
 fn succeeds(cluster: &Cluster, known: &Broker, registration: &Registration) -> bool {
     known.incarnation == registration.incarnation
         || !is_other(known.directory, registration.directory)
@@ -158,7 +158,7 @@ fn succeeds(cluster: &Cluster, known: &Broker, registration: &Registration) -> b
             && follows(cluster, known, registration)
 }
 
-/// What a broker is told whose id another one uses and goes on using.
+/// The error message for a broker whose id another running broker uses.
 fn rivalry(known: &Broker, directory: DirectoryId) -> String {
     let at =
         known.endpoints.first().map_or(String::new(), |at| format!(" at {}:{}", at.host, at.port));
@@ -174,7 +174,7 @@ fn rivalry(known: &Broker, directory: DirectoryId) -> String {
     }
 }
 
-/// A broker is no member any more.
+/// Removes a broker from the cluster.
 pub(super) fn unregister(
     seen: Seen<'_, Controller>,
     soft: &mut Soft,

@@ -1,8 +1,8 @@
-//! How one partition changes: the only place where leaders are elected, eligible replicas are
-//! kept, reassignments end, and epochs rise. Kafka's `PartitionChangeBuilder`, with two
-//! differences: the last one in sync stays in the ISR when it is fenced (there is somebody to wait
-//! for), and a replica counts as having lost its promises only if its last end was of a kind that
-//! can cost them ([`Loss`]).
+//! How one partition changes: the only place that elects leaders, tracks eligible replicas, ends
+//! reassignments and raises epochs. Kafka's `PartitionChangeBuilder`, with two differences. The
+//! last in-sync replica stays in the ISR when it is fenced, so there is a replica to wait for. And
+//! a replica counts as having lost acknowledged records only if its last shutdown was of a kind
+//! that can lose them ([`Loss`]).
 
 use engine::ids::BrokerId;
 
@@ -13,16 +13,16 @@ use crate::cluster::{Cluster, Partition, Replicas, min_isr, nobody};
 #[derive(Clone, Copy)]
 pub(super) struct Candidates<'a> {
     pub cluster: &'a Cluster,
-    /// This one may not, though the cluster says so: it is about to be fenced, or to stop.
+    /// An active broker that may not lead, because it is about to be fenced or to stop.
     pub except: Option<BrokerId>,
-    /// It goes on leading what nobody else can lead: it is about to stop.
+    /// That broker is about to stop, and keeps the partitions that no other broker can lead.
     pub except_keeps: bool,
-    /// This one may, though the cluster does not say so: it is about to be unfenced.
+    /// A fenced broker that may lead, because it is about to be unfenced.
     pub also: Option<BrokerId>,
 }
 
 impl<'a> Candidates<'a> {
-    /// Those that the cluster says are active.
+    /// The cluster's active brokers.
     pub fn of(cluster: &'a Cluster) -> Candidates<'a> {
         Candidates { cluster, except: None, except_keeps: false, also: None }
     }
@@ -32,7 +32,7 @@ impl<'a> Candidates<'a> {
         Some(broker) != self.except && (Some(broker) == self.also || known())
     }
 
-    /// Whether it may go on leading what nobody else can lead.
+    /// Whether the broker may keep leading partitions that no other broker can lead.
     fn can_stay(&self, broker: BrokerId) -> bool {
         let unfenced = self.cluster.broker(broker).is_some_and(|known| !known.fenced);
         unfenced && (Some(broker) != self.except || self.except_keeps)
@@ -46,18 +46,18 @@ pub(super) enum Election {
     Usual,
     /// The first replica if it is in sync, else as usual.
     Preferred,
-    /// As usual, else anybody alive.
+    /// As usual, else any live replica.
     Unclean,
 }
 
 impl Election {
-    /// How the controller elects unasked.
+    /// The kind of election that the controller runs automatically.
     pub fn by(rules: &Rules) -> Election {
         if rules.unclean_election { Election::Unclean } else { Election::Usual }
     }
 }
 
-/// What shall become of a partition.
+/// The desired state of a partition.
 pub(super) struct Target {
     pub replicas: Vec<BrokerId>,
     pub isr: Vec<BrokerId>,
@@ -65,9 +65,9 @@ pub(super) struct Target {
     pub removing: Vec<BrokerId>,
     /// Leaves the ISR, unless it is the last there.
     pub leaves: Option<BrokerId>,
-    /// What whoever leaves has lost of this partition.
+    /// How much of this partition the leaving broker has lost.
     pub lost: Loss,
-    /// The term is spent: a new one begins, whoever leads in it.
+    /// The leader epoch is spent: a new one begins, even if the leader stays.
     pub spent: bool,
     /// A broker that leaves is no longer eligible either, unless it is the last of all.
     pub forgotten: bool,
@@ -83,7 +83,7 @@ struct Elected {
 }
 
 impl Target {
-    /// As it is.
+    /// A target that changes nothing.
     pub fn of(partition: &Partition, election: Election, mutant: Option<Mutant>) -> Target {
         Target {
             replicas: partition.replicas.to_vec(),
@@ -144,14 +144,14 @@ impl Target {
         Some(after)
     }
 
-    /// Whether `one` has lost what it had promised to keep of this partition.
+    /// Whether `one` has lost records of this partition that it had acknowledged.
     fn has_lost(&self, one: BrokerId) -> bool {
         self.lost != Loss::Nothing && self.leaves == Some(one)
     }
 
-    /// Replicas that go are gone when all that stay are in sync (Kafka's
-    /// `maybeCompleteReassignment`). The new ones alone would not do: if those that stay are
-    /// down, removing the others could leave fewer copies than the topic's minimum.
+    /// Drops the removing replicas once all that stay are in sync (Kafka's
+    /// `maybeCompleteReassignment`). The new replicas alone are not enough: if the others that stay
+    /// are down, the removal could leave fewer copies than the topic's minimum.
     fn end_reassignment(&mut self) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
@@ -171,8 +171,8 @@ impl Target {
         }
     }
 
-    /// Replicas that have all that was committed: who was in sync or eligible before, and has not
-    /// lost it since. In order of the replicas.
+    /// Replicas that have all committed records: they were in sync or eligible before and have lost
+    /// nothing since. In replica order.
     fn holders(&self, before: &Partition) -> Vec<BrokerId> {
         let held = |one: &BrokerId| {
             (before.isr.contains(one) || before.elr.contains(one)) && !self.has_lost(*one)
@@ -187,8 +187,8 @@ impl Target {
         held
     }
 
-    /// The ISR, in order of the replicas. If nobody is left in it, one of those that have all
-    /// that was committed stands in it alone, alive or not: first of all whoever was in it.
+    /// The ISR, in replica order. If it would be empty, it holds one replica that has all committed
+    /// records, alive or not, preferably a former member.
     fn standing(&self, holders: &[BrokerId]) -> Vec<BrokerId> {
         let isr: Vec<BrokerId> =
             self.replicas.iter().copied().filter(|one| self.isr.contains(one)).collect();
@@ -236,8 +236,9 @@ impl Target {
         }
     }
 
-    /// The last leader, if there is none now. An empty directory is worth nothing to go on with; nor is an
-    /// old copy, as long as others may have more: that is for an operator to decide.
+    /// The last leader, if there is no leader now. A broker with an empty directory does not count.
+    /// Nor does one with an old copy while other replicas may have more: an operator must decide
+    /// that.
     fn last_leader(&self, before: &Partition, leader: Option<BrokerId>) -> Option<BrokerId> {
         let last = before.leader.or(before.last_leader);
         let worthless = match self.lost {
@@ -249,10 +250,10 @@ impl Target {
         last.filter(|one| leader.is_none() && !emptied(one) && self.replicas.contains(one))
     }
 
-    /// Whether a new term begins. With another leader, always. When a replica is removed, so that
-    /// the leader forgets what that replica had, even if it is added again before the leader has
-    /// seen it go. When one in sync comes back with a loss, so that nothing is committed with it by
-    /// a leader that still counts it as in sync.
+    /// Whether a new leader epoch begins. It always does when the leader changes. It does when a
+    /// replica is removed, so that the leader forgets that replica's progress, even if the replica
+    /// is added again before the leader sees the removal. It does when an in-sync replica returns
+    /// with a loss, so that a leader that still counts it as in sync commits nothing with it.
     fn begins_term(&self, before: &Partition, after: &Partition) -> bool {
         let removed = before.replicas.iter().any(|one| !after.replicas.contains(one));
         let lossy = before.isr.iter().any(|one| self.has_lost(*one));

@@ -1,5 +1,5 @@
-//! What one decision does to partitions: gathered, so that a later step of the same decision sees
-//! an earlier one, and remembered as one record per topic.
+//! The partition changes of one decision. They are collected, so that a later step sees an earlier
+//! one, and written as one record per topic.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ impl<'a> Changes<'a> {
         changed.or_else(|| self.seen.hard.topic_by_id(id.topic)?.partition(id.partition))
     }
 
-    /// A partition becomes this.
+    /// Sets the new state of a partition.
     pub fn put(&mut self, id: TopicPartition, after: Partition) {
         let topic = self.changed.entry(id.topic).or_default();
         self.count += usize::from(topic.insert(id.partition, after).is_none());
@@ -48,7 +48,7 @@ impl<'a> Changes<'a> {
         })
     }
 
-    /// Remembers them.
+    /// Turns the changes into records.
     pub fn record(self, records: &mut Vec<Record>) {
         for (topic, partitions) in self.changed {
             let partitions = partitions.into_iter().collect();
@@ -80,8 +80,8 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// A broker leaves every ISR that has others in it, and leads nothing any more; or, if it
-    /// only wants to stop, nothing that another could lead.
+    /// Removes a broker from every ISR that has other members, and from all leaderships. A broker
+    /// that is only stopping keeps the partitions that no other broker can lead.
     pub fn leave(&mut self, broker: BrokerId, stops: bool) {
         let mutant = self.seen.config.mutant;
         let except = Some(broker);
@@ -113,7 +113,7 @@ impl<'a> Changes<'a> {
         });
     }
 
-    /// A broker is about to be unfenced: what waits for a leader may have one now.
+    /// A broker is about to be unfenced, so leaderless partitions may get a leader.
     pub fn welcome(&mut self, broker: BrokerId) {
         let mutant = self.seen.config.mutant;
         let hard = self.seen.hard;
@@ -125,7 +125,8 @@ impl<'a> Changes<'a> {
         });
     }
 
-    /// A broker is no member any more. It stays where nobody else has what was committed.
+    /// A broker is unregistered. It stays in partitions whose committed records no other replica
+    /// has.
     pub fn forget(&mut self, broker: BrokerId) {
         let mutant = self.seen.config.mutant;
         let leaves = Some(broker);

@@ -1,9 +1,9 @@
-//! What time it is in a cluster whose clocks may disagree.
+//! The time in a cluster whose clocks may disagree.
 
 use engine::time::{Agreed, Instant, Timestamp};
 
-/// A node's wall clock, as it was seen at some moment. Later readings follow from the monotonic
-/// clock, so that a clock that jumps misleads nobody until it is seen again.
+/// A node's wall clock as observed at one moment. Later readings follow from the monotonic clock,
+/// so a clock jump has no effect until the next observation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub at: Instant,
@@ -17,8 +17,8 @@ impl Reading {
     }
 }
 
-/// The time on which most clocks agree: that of the one in the middle, if more than half are near it.
-/// `voices` is how many there should be: those that are missing agree with nobody.
+/// The time on which most clocks agree: the median, if more than half are near it. `voices` is the
+/// expected number of clocks. Missing clocks count as disagreeing.
 pub(super) fn agreed(mut clocks: Vec<Timestamp>, voices: usize) -> Option<Timestamp> {
     clocks.sort_unstable();
     let middle = *clocks.get(clocks.len().saturating_sub(1) / 2)?;

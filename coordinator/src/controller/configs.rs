@@ -1,7 +1,7 @@
-//! Overrides of topics and groups change: replaced as a whole, or edited one by one. Kafka's
-//! `ConfigurationControlManager` and the checks of `ConfigAdminManager`. What a topic can override,
-//! and with which values, is `engine::config`'s table, and for a group
-//! [`crate::group::consumer::times`]; here values stay text, as they were given.
+//! Changes the overrides of topics and groups, as a whole or one by one. Kafka's
+//! `ConfigurationControlManager` and the checks of `ConfigAdminManager`. The table in
+//! `engine::config` defines the settings and values that a topic may have;
+//! [`crate::group::consumer::times`] does so for groups. Here values stay text, as they were given.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::group::NAME_BYTES_MAX;
 use crate::machine::Seen;
 use crate::records::Record;
 
-/// The overrides of a topic to make; refused if one has no value or cannot be.
+/// The overrides of a new topic. Refused if one has no value or is invalid.
 pub(super) fn of_new_topic(
     seen: Seen<'_, Controller>,
     wanted: &[(String, Option<String>)],
@@ -87,9 +87,9 @@ fn each(
         .collect()
 }
 
-/// Remembers changed overrides, and what they mean for the topic's partitions: with a lower
-/// minimum, eligible replicas may fall behind what is committed from now on; with unclean
-/// elections allowed, whoever is alive may lead.
+/// Records changed overrides and their effect on the topic's partitions. With a lower minimum,
+/// eligible replicas may miss records committed from now on. With unclean elections allowed, any
+/// live replica may lead.
 fn follow(seen: Seen<'_, Controller>, change: &Record, records: &mut Vec<Record>) {
     records.push(change.clone());
     let Record::TopicOverridesChanged { topic, changes } = change else { return };
@@ -104,8 +104,8 @@ fn follow(seen: Seen<'_, Controller>, change: &Record, records: &mut Vec<Record>
     }
 }
 
-/// What changed settings of all brokers mean for the partitions of topics that say nothing
-/// themselves, as in [`follow`].
+/// Applies changed cluster-wide settings to the partitions of topics that do not override them, as
+/// in [`follow`].
 fn follow_brokers(seen: Seen<'_, Controller>, change: &Record, records: &mut Vec<Record>) {
     let Record::GroupOverridesChanged { group, changes } = change else { return };
     if *group != broker_settings(None) {
@@ -124,7 +124,7 @@ fn follow_brokers(seen: Seen<'_, Controller>, change: &Record, records: &mut Vec
     partitions.record(records);
 }
 
-/// The record that makes the change true; none if it is true already.
+/// The record for the change; none if nothing changes.
 fn alter_topic(
     seen: Seen<'_, Controller>,
     change: ConfigChange,
@@ -143,11 +143,11 @@ fn alter_topic(
     Ok(changes.map(|changes| Record::TopicOverridesChanged { topic, changes }))
 }
 
-/// The record that makes the change true; none if it is true already. The group need not be
-/// there: whoever makes it finds its settings. `room`: how many more groups may have some.
+/// The record for the change; none if nothing changes. The group need not exist: its settings apply
+/// once it is created. `room`: how many more groups may have settings.
 ///
-/// A name that no group may have is that of a broker's settings, which the broker has checked that
-/// was asked.
+/// A name that no group may have stands for a broker's settings. The broker that received the
+/// request has validated those.
 fn alter_group(
     seen: Seen<'_, Controller>,
     change: ConfigChange,
@@ -195,7 +195,7 @@ fn changed(
         }
         Change::Edit(edits) => {
             check_mentions(edits.iter().map(|(name, edit)| (name, edit.has_value())))?;
-            // Before each item of a long list is looked for in it.
+            // Check this first, before searching a long list for each of its items.
             let given = edits.iter().filter_map(|(name, edit)| Some((name, edit.value()?)));
             check_length(seen, given)?;
             edited(before, edits)
@@ -304,7 +304,7 @@ fn check_length<'a>(
     }
 }
 
-/// What `after` changes, if anything.
+/// The changes from `before` to `after`, if any.
 fn difference(before: &Overrides, after: &Overrides) -> Option<Vec<(String, Option<String>)>> {
     let gone = before.keys().filter(|name| !after.contains_key(*name)).map(|n| (n.clone(), None));
     let set = after

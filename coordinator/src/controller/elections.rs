@@ -9,7 +9,7 @@ use crate::cluster::Partition;
 use crate::machine::Seen;
 use crate::records::Record;
 
-/// What became of each partition.
+/// The result for each partition.
 type Elected = Vec<(String, PartitionIndex, Result<(), Refusal>)>;
 
 pub(super) fn elect(

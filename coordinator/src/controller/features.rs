@@ -25,13 +25,13 @@ pub(super) fn begin(
     }
 }
 
-/// What a cluster begins with whose first broker can do `ranges`.
+/// The initial levels of a cluster whose first broker supports `ranges`.
 fn initial(ranges: &BTreeMap<String, FeatureRange>) -> impl Iterator<Item = (&'static str, i16)> {
     let most = |name| ranges.get(name).map_or(0, |range| range.max);
     FEATURES.iter().map(move |one| (one.name, one.initial.min(most(one.name))))
 }
 
-/// Refuses what needs records that the cluster has not switched on: older nodes cannot read them.
+/// Refuses an operation whose records the cluster has not enabled: older nodes cannot read them.
 pub(super) fn require(seen: Seen<'_, Controller>, what: &str, level: i16) -> Result<(), Refusal> {
     let present = seen.hard.feature(METADATA_VERSION);
     if present >= level || seen.config.mutant == Some(Mutant::FormatsUngated) {
@@ -44,7 +44,7 @@ pub(super) fn require(seen: Seen<'_, Controller>, what: &str, level: i16) -> Res
     Err(Refusal::new(Why::FeatureUnsupported, message))
 }
 
-/// What the broker can do, if it can do what the cluster has switched on.
+/// The ranges that the broker supports, provided that they cover the finalized levels.
 pub(super) fn check_ranges(
     cluster: &Cluster,
     registration: &Registration,
@@ -111,7 +111,7 @@ fn check(cluster: &Cluster, update: &FeatureUpdate) -> Result<(), Refusal> {
     }
     for broker in cluster.brokers() {
         let range = broker.features.get(name).copied();
-        // What an older release left behind says nothing of what its broker can do.
+        // A registration written by an older release does not list the broker's features.
         let known = !broker.features.is_empty();
         let range = range.unwrap_or(if known { FeatureRange::OFF } else { local });
         if let Some(reason) = unsupported(&format!("Broker {}", broker.id), range, *level) {
@@ -149,7 +149,7 @@ fn check(cluster: &Cluster, update: &FeatureUpdate) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Why `what`, which can do `range`, cannot do `level`.
+/// Why `what`, which supports `range`, does not support `level`.
 fn unsupported(what: &str, range: FeatureRange, level: i16) -> Option<String> {
     if range.contains(level) {
         None

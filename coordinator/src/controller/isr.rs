@@ -1,5 +1,5 @@
-//! Leaders say who is in sync. Kafka's `ReplicationControlManager.alterPartition`, with its checks
-//! in its order.
+//! Leaders propose ISR changes. Kafka's `ReplicationControlManager.alterPartition`, with the same
+//! checks in the same order.
 
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 
@@ -47,8 +47,8 @@ fn alter_one(
         ..Target::of(before, Election::by(&rules), seen.config.mutant)
     };
     let settled = target.settle(before, &rules, &Candidates::of(seen.hard));
-    // The ISR as it is gets a new version, too: so a leader makes sure that an older proposal of
-    // its own, whose answer was lost, will not be carried out any more.
+    // An unchanged ISR gets a new version too. A leader uses this to make sure that an older
+    // proposal, whose response was lost, can no longer take effect.
     let renewed = || Partition { epoch: PartitionEpoch(before.epoch.0 + 1), ..before.clone() };
     let after = settled.unwrap_or_else(renewed);
     changes.put(id, after.clone());
@@ -59,8 +59,8 @@ fn alter_one(
     Err(Refusal::new(Why::NewLeaderElected, message))
 }
 
-/// Begins new terms of partitions whose leader can lead no further in its own. Another in sync
-/// leads then, if there is one that is alive: the device of this one was full.
+/// Begins new leader epochs for partitions whose leader cannot continue in its epoch. Another live
+/// in-sync replica takes over if there is one, because this leader's device was full.
 pub(super) fn renew_terms(
     seen: Seen<'_, Controller>,
     broker: BrokerId,
@@ -89,8 +89,8 @@ pub(super) fn renew_terms(
     Ok(())
 }
 
-/// A broker has lost its copies of partitions. Where others have everything and one of them leads,
-/// it is in sync no more, and a new term makes the leader forget what it had.
+/// A broker has lost its copies of partitions. It leaves the ISR where other replicas have
+/// everything and one of them leads. A new leader epoch makes the leader forget its progress.
 pub(super) fn lose(
     seen: Seen<'_, Controller>,
     broker: BrokerId,
@@ -127,7 +127,7 @@ pub(super) fn lose(
     Ok(replaced)
 }
 
-/// Refuses what this leader may not say of this partition.
+/// Refuses an ISR change that this leader may not make.
 fn check(
     seen: Seen<'_, Controller>,
     broker: BrokerId,
@@ -161,7 +161,7 @@ fn check(
     members.sort_unstable();
     let distinct = members.windows(2).all(|pair| pair[0] != pair[1]);
     if !distinct || !members.iter().all(|member| before.replicas.contains(member)) {
-        return refuse(Why::RequestInvalid, format!("An ISR of {members:?} cannot be."));
+        return refuse(Why::RequestInvalid, format!("The ISR {members:?} is invalid."));
     }
     if !members.contains(&broker) {
         let message = format!("The ISR {members:?} does not include the leader.");

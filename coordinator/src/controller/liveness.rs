@@ -1,5 +1,5 @@
-//! Which brokers are alive: sessions, fencing, controlled shutdown, and what time alone brings
-//! about. Kafka's `BrokerHeartbeatManager` and the timers of its `QuorumController`.
+//! Broker liveness: sessions, fencing, controlled shutdown and timed events. Kafka's
+//! `BrokerHeartbeatManager` and the timers of its `QuorumController`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use crate::config::Config;
 use crate::machine::Seen;
 use crate::records::Record;
 
-/// How long a broker that has left still has a say about the time. The brokers that are there meanwhile may be
+/// How long a broker that has left still counts in the vote on the time. A remaining broker may be
 /// the one whose clock is wrong.
 const AWAY_MAX: Duration = Duration::from_secs(60);
 
-/// When each broker was heard of last; begins empty with every controller that becomes active,
-/// which then waits a whole session before it fences anybody.
+/// The time of the last contact with each broker. A newly active controller starts with none, and
+/// waits a whole session before it fences a broker.
 #[derive(Debug, Default)]
 pub struct Soft {
     /// Whether this controller has looked at its brokers yet.
@@ -48,7 +48,7 @@ struct Session {
 }
 
 impl Soft {
-    /// The controller's first look: all that seem alive get a fresh session.
+    /// On the controller's first turn, gives a fresh session to every broker that seems alive.
     pub(super) fn begin(&mut self, seen: Seen<'_, Controller>) {
         if std::mem::replace(&mut self.begun, true) {
             return;
@@ -62,8 +62,8 @@ impl Soft {
         self.plan_rebalance(seen);
     }
 
-    /// Something has changed, so that some partition may be led by another than its preferred
-    /// leader. A cluster at rest sets no timer.
+    /// Schedules a leader rebalance: after a change, some partition may not have its preferred
+    /// leader. An idle cluster sets no timer.
     pub(super) fn plan_rebalance(&mut self, seen: Seen<'_, Controller>) {
         if self.next_rebalance.is_none() {
             self.next_rebalance =
@@ -71,13 +71,13 @@ impl Soft {
         }
     }
 
-    /// When the next thing is due. Nothing is before the first request: as long as no broker
-    /// speaks there is nobody who could take over from another.
+    /// The next deadline. There is none before the first request: until a broker makes contact, no
+    /// broker could take over from another.
     pub(super) fn deadline(&self) -> Option<Instant> {
         [self.next_end, self.next_rebalance].into_iter().flatten().min()
     }
 
-    /// A broker was heard of in this session, and perhaps how far it is and what its clock says.
+    /// Notes contact with a broker in this session, with its metadata offset and clock if known.
     pub(super) fn heard(
         &mut self,
         seen: Seen<'_, Controller>,
@@ -96,7 +96,7 @@ impl Soft {
         self.plan(seen.config);
     }
 
-    /// Another session of a broker begins: whoever wants its id asks anew.
+    /// A broker begins a new session, so a rival for its id starts over.
     pub(super) fn begun(&mut self, broker: BrokerId) {
         self.rivals.remove(&broker);
     }
@@ -119,8 +119,9 @@ impl Soft {
         })
     }
 
-    /// Another run of a broker finds its id taken. Whether the one that has it lives on beside it: it
-    /// has sent heartbeats for a whole session since. Before that it may have ended just now.
+    /// Another run of a broker finds its id taken. Returns whether the id's owner is still alive:
+    /// it has sent heartbeats for a whole session since. Until then the owner may have just
+    /// stopped.
     pub(super) fn rivals(
         &mut self,
         seen: Seen<'_, Controller>,
@@ -161,7 +162,7 @@ impl Soft {
         self.next_end = first.zip(config.session_timeout).map(|(heard, after)| heard.after(after));
     }
 
-    /// How far the active broker that is least far is.
+    /// The lowest metadata offset among the active brokers.
     fn lowest_reached(&self, cluster: &Cluster) -> Option<Offset> {
         let reached = |broker: &BrokerId| self.sessions.get(broker).map(|session| session.reached);
         let active = cluster.brokers().filter(|broker| broker.is_active());
@@ -196,7 +197,7 @@ pub(super) fn heartbeat(
     }
     let ready = match broker.stopping {
         None => !begin_stop(seen, broker, records),
-        // Everybody else knows the new leaders.
+        // All other brokers know the new leaders.
         Some(since) => soft.lowest_reached(seen.hard).is_none_or(|lowest| lowest > since),
     };
     if ready {
@@ -206,8 +207,8 @@ pub(super) fn heartbeat(
     Ok(Pulse { fenced: false, stopping: true, should_shut_down: false, clock })
 }
 
-/// A broker is to stop: moves leaders away. Whether there were any to move; if not, nothing is
-/// remembered.
+/// Moves leaderships away from a stopping broker. Returns whether there were any; if not, no record
+/// is written.
 fn begin_stop(seen: Seen<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) -> bool {
     let mut changes = Changes::new(seen);
     changes.leave(broker.id, true);
@@ -242,8 +243,8 @@ fn changed(broker: &Broker, change: BrokerChange) -> Record {
     Record::BrokerChanged { broker: broker.id, epoch: broker.epoch, change }
 }
 
-/// What time brings about: sessions end, one at a time so that each fencing sees the one before;
-/// preferred leaders are elected.
+/// Handles timed events. Ends sessions, one at a time so that each fencing sees the previous one,
+/// and elects preferred leaders.
 pub(super) fn expire(seen: Seen<'_, Controller>, soft: &mut Soft, records: &mut Vec<Record>) {
     soft.begin(seen);
     let now = seen.at.now;
@@ -259,7 +260,7 @@ pub(super) fn expire(seen: Seen<'_, Controller>, soft: &mut Soft, records: &mut 
     }
 }
 
-/// Ends the session that is over longest. `late`: how long ago that was to be looked at.
+/// Ends the session that expired first. `late`: how overdue this check is.
 fn end_session(
     seen: Seen<'_, Controller>,
     soft: &mut Soft,
@@ -268,7 +269,7 @@ fn end_session(
     records: &mut Vec<Record>,
 ) {
     if late > timeout / 2 {
-        // It was this controller that slept; what brokers have sent meanwhile may still wait.
+        // This controller itself was paused. The brokers' heartbeats may still be queued.
         soft.sessions.values_mut().for_each(|session| session.heard = seen.at.now);
         soft.plan(seen.config);
         return;
@@ -283,7 +284,7 @@ fn end_session(
     }
 }
 
-/// Elects preferred leaders where others lead. Whether that was all.
+/// Elects preferred leaders where other replicas lead. Returns whether it finished.
 fn rebalance(seen: Seen<'_, Controller>, records: &mut Vec<Record>) -> bool {
     let (most, mutant) = (seen.config.elections_max.max(1), seen.config.mutant);
     let mut changes = Changes::new(seen);

@@ -1,7 +1,7 @@
-//! Bugs on purpose. The simulation of the controller proves that it can see: each of these,
-//! switched on in [`crate::config::Config::mutant`], must make it fail within a thousand seeds.
-//! They live here and not in a patch so that the proof runs with every test run, on the code as
-//! it is. None is looked at per record of data; a broker has no way to set one.
+//! Mutants, which prove that the controller simulation detects bugs. Each one, switched on in
+//! [`crate::config::Config::mutant`], must make it fail within a thousand seeds. They live here and
+//! not in a patch, so that every test run repeats the proof on the current code. None is checked
+//! per data record, and a broker has no way to set one.
 
 /// One bug that controllers have really had, or nearly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -10,7 +10,7 @@ pub enum Mutant {
     FencedJoins,
     /// The last known leader is elected though it is fenced (KAFKA-19522).
     FencedLastLeader,
-    /// What a broker lost when it went down is not asked (KAFKA-18106, KAFKA-18635).
+    /// The controller ignores a broker's data loss in a crash (KAFKA-18106, KAFKA-18635).
     LossForgotten,
     /// A replica that leaves an ISR smaller than its minimum is forgotten (KIP-966).
     EligibleDropped,
@@ -18,10 +18,10 @@ pub enum Mutant {
     StaleBrokerEpoch,
     /// A leader may change a version of the partition that is not the newest (KAFKA-12686).
     StalePartitionEpoch,
-    /// A leader that returns goes on in the term it had.
+    /// A returning leader keeps its leader epoch.
     EpochKept,
-    /// Removing a replica begins no new term, so that a leader that sees it removed and added
-    /// again at once believes that it has what it had.
+    /// Removing a replica begins no new leader epoch. A leader that sees the replica removed and
+    /// added again at once believes that the replica still has its data.
     RemovalUnseen,
     /// A broker is unfenced before it has applied its own registration.
     UnfencedEarly,
@@ -29,18 +29,18 @@ pub enum Mutant {
     LastOneLeaves,
     /// A reassignment ends when the new replicas are in sync, whether or not the others are.
     ReassignmentEndsEarly,
-    /// Eligible replicas stay eligible when a topic's minimum is lowered, below which they are
+    /// Eligible replicas stay eligible when a topic's minimum is lowered, although they then fall
     /// behind.
     EligibleOutlivesMinimum,
-    /// A new controller takes up the sessions of brokers that it has never heard of as ended.
+    /// A new controller treats the sessions of brokers that it has not heard from as expired.
     SessionsNotRenewed,
     /// An older copy of a broker's directory is taken for the one that it had.
     OldCopyBelieved,
-    /// A broker whose copy is damaged may remove it though nobody else has everything.
+    /// A broker may remove its damaged copy although no other replica has everything.
     LastCopyGivenUp,
     /// Records are written that the finalized `metadata.version` does not allow.
     FormatsUngated,
-    /// The clock that is furthest ahead says what time it is.
+    /// The clock that is furthest ahead determines the time.
     FurthestClockCounts,
 }
 

@@ -6,8 +6,8 @@ use super::{Refusal, Why};
 /// there is no such topic, and never will be.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
-/// Refuses a name that no topic can have, in Kafka's words. Of a name that is too long, these quote
-/// only the beginning: a request may have them told for each of its partitions.
+/// Refuses an invalid topic name, in Kafka's words. The message quotes only the start of an
+/// overlong name, because a response may repeat it for each partition.
 pub fn check_topic_name(name: &str) -> Result<(), Refusal> {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let reason = if name.is_empty() {
@@ -31,7 +31,7 @@ pub fn check_topic_name(name: &str) -> Result<(), Refusal> {
     Err(Refusal::new(Why::TopicNameInvalid, format!("Topic name is invalid: {reason}")))
 }
 
-/// Whether brokers keep in this topic what they remember for clients (Kafka's `Topic.isInternal`).
+/// Whether brokers store client state in this topic (Kafka's `Topic.isInternal`).
 pub fn is_internal(topic: &str) -> bool {
     matches!(topic, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
 }

@@ -1,7 +1,7 @@
-//! What a broker's directory remembers of the runs of its process. The controller compares it with
-//! the run that it registered last, and so tells a directory that comes back from an older copy of
-//! it, which lacks what was written since. (KIP-966 compares broker epochs. A broker knows its epoch
-//! only after the controller has decided, and may be killed in between; it knows its run before.)
+//! The runs of a broker's process, as recorded in its directory. The controller compares them with
+//! the run that it registered last. That distinguishes the real directory from an older copy, which
+//! lacks later writes. (KIP-966 compares broker epochs. A broker learns its epoch only after the
+//! controller has decided, and may be killed in between. It knows its run beforehand.)
 
 use super::Loss;
 use crate::cluster::Incarnation;
@@ -15,12 +15,12 @@ pub struct Past {
     /// Oldest first. The newest is the present one, or the last; the oldest has heard that it is
     /// registered.
     pub runs: Vec<Incarnation>,
-    /// What their ends may have cost since the controller was last told.
+    /// The data that their shutdowns may have lost since the last report to the controller.
     pub lost: Loss,
 }
 
 impl Past {
-    /// That of a new directory.
+    /// The history of a new directory.
     pub fn new() -> Past {
         Past { runs: Vec::new(), lost: Loss::Everything }
     }
@@ -30,7 +30,7 @@ impl Past {
         self.lost = self.lost.max(lost);
         self.runs.push(run);
         if self.runs.len() > RUNS_MAX {
-            // None since has reached a controller, most likely: the oldest is the one to keep.
+            // Most likely no later run has reached a controller, so keep the oldest.
             self.runs.remove(1);
         }
     }
@@ -64,7 +64,7 @@ mod tests {
         assert_eq!(past.lost, Loss::Everything);
         past.registered();
         assert_eq!(past.lost, Loss::Nothing);
-        // The power went; and the next run was killed before it could tell.
+        // The power failed, and the next run was killed before it could report that.
         past.begin(Loss::Unsynced, Incarnation(2));
         past.begin(Loss::Nothing, Incarnation(3));
         assert_eq!(past.lost, Loss::Unsynced);

@@ -12,7 +12,7 @@ use super::random::Random;
 use super::{Refusal, Why};
 use crate::cluster::{Cluster, Partition, Replicas};
 
-/// Makes `partitions` partitions, each on `replication_factor` distinct brokers.
+/// Creates `partitions` partitions, each on `replication_factor` distinct brokers.
 pub(super) fn place(
     cluster: &Cluster,
     partitions: usize,

@@ -1,7 +1,7 @@
 //! Replicas move (KIP-455). Kafka's `ReplicationControlManager.alterPartitionReassignments`.
 //!
-//! A reassignment first makes the new replicas replicas beside the old ones; when all that shall
-//! stay are in sync, [`Target::settle`] takes the others away.
+//! A reassignment first adds the new replicas beside the old ones. When all target replicas are in
+//! sync, [`Target::settle`] removes the others.
 
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 
@@ -70,8 +70,8 @@ fn alter_one(
     Ok(())
 }
 
-/// Refuses another number of replicas than the partition has, or will have when its reassignment
-/// is done.
+/// Refuses a replication factor that differs from the one that the partition has, or will have
+/// after its reassignment.
 fn check_factor(before: &Partition, replicas: &[BrokerId]) -> Result<(), Refusal> {
     let stay = before.replicas.iter().filter(|one| !before.removing.contains(one)).count();
     if stay == replicas.len() {
@@ -81,7 +81,7 @@ fn check_factor(before: &Partition, replicas: &[BrokerId]) -> Result<(), Refusal
     Err(Refusal::new(Why::ReplicationFactorInvalid, message))
 }
 
-/// To `replicas`, from what the partition had before any reassignment.
+/// Reassigns to `replicas`, starting from the partition's replicas before any reassignment.
 fn towards(target: Target, before: &Partition, replicas: &[BrokerId]) -> Target {
     let original = |one: &BrokerId| before.replicas.contains(one) && !before.adding.contains(one);
     let removing: Vec<BrokerId> =
@@ -94,7 +94,7 @@ fn towards(target: Target, before: &Partition, replicas: &[BrokerId]) -> Target 
     }
 }
 
-/// To what the partition had before its reassignment began.
+/// Reverts to the replicas that the partition had before its reassignment.
 fn back(
     target: Target,
     before: &Partition,

@@ -1,4 +1,4 @@
-//! Why the controller does not do what it is asked.
+//! Why the controller refuses a request.
 
 /// Why something was not done.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,13 +21,13 @@ pub enum Why {
     UnknownTopicId,
     /// No topic can have this name, or it collides with another.
     TopicNameInvalid,
-    /// A number of partitions that cannot be.
+    /// An invalid number of partitions.
     PartitionsInvalid,
     /// More replicas than brokers, or none.
     ReplicationFactorInvalid,
-    /// An assignment of replicas that cannot be.
+    /// An invalid replica assignment.
     AssignmentInvalid,
-    /// A setting that nobody knows, or a value that it cannot have.
+    /// An unknown setting or an invalid value.
     ConfigInvalid,
     /// The request contradicts itself.
     RequestInvalid,
@@ -43,27 +43,27 @@ pub enum Why {
     ForeignCluster,
     /// Another broker with this id is alive.
     DuplicateBroker,
-    /// The broker says something of itself that cannot be.
+    /// The broker's registration is invalid.
     RegistrationInvalid,
-    /// The broker cannot do what the cluster has switched on.
+    /// The broker does not support a finalized feature level.
     FeatureUnsupported,
     /// A feature cannot have this level now.
     FeatureUpdateInvalid,
-    /// The asker knows more than this controller, which therefore is not the newest one.
+    /// The sender knows a newer state, so this controller is not the newest one.
     NotController,
-    /// The asker leads in a term that is over.
+    /// The sender's leader epoch is over.
     FencedLeaderEpoch,
-    /// The asker knows an old version of the partition.
+    /// The sender knows an old version of the partition.
     InvalidUpdateVersion,
     /// A replica that cannot be in sync: not registered, fenced, stopping, or in another session.
     IneligibleReplica,
-    /// It was done, and another leads now.
+    /// The change was applied, and another replica leads now.
     NewLeaderElected,
     /// There is a leader already, or the preferred one.
     ElectionNotNeeded,
     /// The preferred leader is not in sync or not alive.
     PreferredLeaderNotAvailable,
-    /// Nobody who could lead is alive.
+    /// No replica that could lead is alive.
     EligibleLeadersNotAvailable,
     /// The partition is not being reassigned.
     NoReassignmentInProgress,

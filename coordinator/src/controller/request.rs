@@ -1,4 +1,4 @@
-//! What the controller is asked, and what it answers.
+//! The controller's requests and responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,40 +15,40 @@ use crate::cluster::{
     ClusterId, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Topic,
 };
 
-/// What can be asked of the controller.
+/// A request to the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// A broker begins an uptime session.
     RegisterBroker(Registration),
-    /// Make topics.
+    /// Create topics.
     CreateTopics {
-        /// Which.
+        /// The topics.
         topics: Vec<NewTopic>,
         /// Only say what would happen.
         validate_only: bool,
     },
     /// Delete topics.
     DeleteTopics {
-        /// Which.
+        /// The topics.
         topics: Vec<TopicRef>,
     },
     /// Give topics more partitions.
     CreatePartitions {
-        /// Which and how many.
+        /// The topics and their partition counts.
         topics: Vec<MorePartitions>,
         /// Only say what would happen.
         validate_only: bool,
     },
     /// Change overrides of topics.
     AlterConfigs {
-        /// Which and how.
+        /// The change for each topic.
         topics: Vec<ConfigChange>,
         /// Only say what would happen.
         validate_only: bool,
     },
     /// Change the settings that groups have of their own.
     AlterGroupConfigs {
-        /// Of which, and how.
+        /// The change for each group.
         groups: Vec<ConfigChange>,
         /// Only say what would happen.
         validate_only: bool,
@@ -60,9 +60,10 @@ pub enum Request {
         /// Its uptime session.
         epoch: BrokerEpoch,
     },
-    /// A broker is alive, and how far it is. To be sent every fifth of the session timeout.
+    /// A broker reports that it is alive, and its metadata offset. Sent every fifth of the session
+    /// timeout.
     Heartbeat(Heartbeat),
-    /// A leader says who is in sync (Kafka's `AlterPartition`).
+    /// A leader proposes ISRs (Kafka's `AlterPartition`).
     AlterPartitions {
         /// The leader.
         broker: BrokerId,
@@ -71,14 +72,15 @@ pub enum Request {
         /// Which partitions, and how.
         partitions: Vec<IsrChange>,
     },
-    /// A leader can lead no further in its term: others shall lead, or it in a new term. Brokers of the
-    /// first release ask for it after they gave up batches on a full device.
+    /// A leader cannot continue in its leader epoch: another replica must lead, or the same one in
+    /// a new epoch. Brokers of the first release send this after they drop batches on a full
+    /// device.
     NewTerms {
         /// The leader.
         broker: BrokerId,
         /// Its uptime session.
         epoch: BrokerEpoch,
-        /// Which partitions, with the term that is spent. Of an older term nothing happens.
+        /// The partitions, each with its spent leader epoch. An older epoch has no effect.
         partitions: Vec<(TopicPartition, LeaderEpoch)>,
     },
     /// A broker cannot read its copy of partitions any more and wants to copy them anew.
@@ -94,24 +96,24 @@ pub enum Request {
     ElectLeaders {
         /// Which kind of election.
         kind: ElectionKind,
-        /// Of which partitions, by name of the topic; `None`: of all.
+        /// The partitions, by topic name; `None`: all.
         partitions: Option<Vec<(String, PartitionIndex)>>,
     },
     /// Begin, change or cancel reassignments (KIP-455).
     AlterReassignments {
-        /// Which, and how.
+        /// The reassignments.
         partitions: Vec<Reassignment>,
-        /// Whether those that would get more or fewer replicas are refused (KIP-860).
+        /// Whether to refuse reassignments that change the replication factor (KIP-860).
         keep_factor: bool,
     },
-    /// A broker is no member any more.
+    /// Remove a broker from the cluster.
     UnregisterBroker {
         /// The broker.
         broker: BrokerId,
     },
     /// Change finalized levels of features: all of them or none.
     UpdateFeatures {
-        /// Which, and how; each once.
+        /// The updates, one per feature.
         updates: Vec<FeatureUpdate>,
         /// Only say what would happen.
         validate_only: bool,
@@ -120,15 +122,15 @@ pub enum Request {
     PurgedTopics {
         /// The broker.
         broker: BrokerId,
-        /// Which.
+        /// The topics.
         topics: Vec<TopicId>,
     },
 }
 
-/// What became of each ISR that a leader asked for: the partition as it is now, or why not.
+/// The result of each proposed ISR: the partition's new state, or the refusal.
 pub type AlteredPartitions = Vec<(TopicPartition, Result<Partition, Refusal>)>;
 
-/// What the controller answers; one variant for each of [`Request`].
+/// The controller's response; one variant for each variant of [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// To `RegisterBroker`.
@@ -146,18 +148,18 @@ pub enum Reply {
     AllocatedProducerIds(Result<ProducerIdBlock, Refusal>),
     /// To `Heartbeat`.
     Heartbeat(Result<Pulse, Refusal>),
-    /// To `AlterPartitions`: one for each that was asked, in that order; or, for a broker that
-    /// may ask nothing, why.
+    /// To `AlterPartitions`: one per partition, in request order, or a refusal of the broker
+    /// itself.
     AlteredPartitions(Result<AlteredPartitions, Refusal>),
     /// To `NewTerms`.
     NewTerms(Result<(), Refusal>),
-    /// To `LostReplicas`: those that others have, and lead. The broker is in sync with none of them
-    /// any more and may remove what it has; of the others its copy may be the best there is.
+    /// To `LostReplicas`: the partitions that other replicas have and lead. The broker has left
+    /// their ISRs and may remove its copies. For the rest, its copy may be the best one left.
     LostReplicas(Result<Vec<TopicPartition>, Refusal>),
-    /// To `ElectLeaders`: one for each that was asked, in that order. Where all were asked, those
-    /// that need no election are left out.
+    /// To `ElectLeaders`: one per partition, in request order. A request for all partitions omits
+    /// those that need no election.
     ElectedLeaders(Vec<(String, PartitionIndex, Result<(), Refusal>)>),
-    /// To `AlterReassignments`: one for each that was asked, in that order.
+    /// To `AlterReassignments`: one per partition, in request order.
     AlteredReassignments(Vec<(String, PartitionIndex, Result<(), Refusal>)>),
     /// To `UnregisterBroker`.
     UnregisteredBroker(Result<(), Refusal>),
@@ -174,7 +176,7 @@ pub struct Registration {
     pub id: BrokerId,
     /// How clients reach it; at least one.
     pub endpoints: Vec<Endpoint>,
-    /// Where it stands.
+    /// Its rack.
     pub rack: Option<String>,
     /// The cluster it believes it belongs to; `None` when it has never belonged to one.
     pub cluster: Option<ClusterId>,
@@ -182,9 +184,9 @@ pub struct Registration {
     pub incarnation: Incarnation,
     /// Its data directory.
     pub directory: DirectoryId,
-    /// Which levels of which features it can do, by name. Empty: those of this release.
+    /// The feature levels that it supports, by name. Empty: those of this release.
     pub features: BTreeMap<String, FeatureRange>,
-    /// What its last end may have cost it.
+    /// The data that its last shutdown may have lost.
     pub lost: Loss,
     /// Runs of its process, one of which is the last that was registered with this directory
     /// ([`super::Past::previous`]). `None`: the directory does not say, an older release used it.
@@ -196,21 +198,21 @@ pub struct Registration {
     pub clock: Option<Timestamp>,
 }
 
-/// What the end of a broker's last run may have cost it of what it had promised to keep.
+/// The acknowledged data that a broker may have lost when its last run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
     /// Nothing: a clean stop, or its process was killed while the machine stayed up.
     Nothing,
-    /// What was written and not synced: the machine went down.
+    /// Unsynced writes: the machine went down.
     Unsynced,
-    /// What was written last, synced or not: an older copy of its directory has taken the place of
-    /// the one that the broker used. Only the controller can tell.
+    /// The latest writes, synced or not: an older copy has replaced the broker's directory. Only
+    /// the controller can detect this.
     Recent,
     /// Everything: its directory is a new one.
     Everything,
 }
 
-/// A sign of life.
+/// A broker's heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The broker.
@@ -225,7 +227,7 @@ pub struct Heartbeat {
     pub clock: Option<Timestamp>,
 }
 
-/// What a broker learns from its heartbeat.
+/// The response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pulse {
     /// Whether it is fenced.
@@ -244,7 +246,7 @@ pub struct Pulse {
 pub struct IsrChange {
     /// The partition.
     pub partition: TopicPartition,
-    /// Term in which the leader asks.
+    /// The leader epoch of the sender.
     pub leader_epoch: LeaderEpoch,
     /// Version of the partition that the leader knows.
     pub partition_epoch: PartitionEpoch,
@@ -257,7 +259,7 @@ pub struct IsrChange {
 pub enum ElectionKind {
     /// The first replica, where it is in sync.
     Preferred,
-    /// Anybody alive, where there is no leader; what others have committed may be lost.
+    /// Any live replica, if there is no leader. Committed records may be lost.
     Unclean,
 }
 
@@ -294,7 +296,7 @@ pub enum UpgradeKind {
     UnsafeDowngrade,
 }
 
-/// What a broker learns when it registers.
+/// The response to a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registered {
     /// The cluster that it belongs to.
@@ -305,7 +307,7 @@ pub struct Registered {
     pub clock: Option<Timestamp>,
 }
 
-/// A topic to make. Field meanings and -1 are Kafka's (`CreateTopicsRequest`).
+/// A topic to create. Field meanings and -1 are Kafka's (`CreateTopicsRequest`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
     /// Its name.
@@ -329,7 +331,7 @@ pub struct Assignment {
     pub replicas: Vec<BrokerId>,
 }
 
-/// What became of a topic to make.
+/// The result of creating a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
     /// The topic as it is (or, with `validate_only`, as it would be).
@@ -345,7 +347,7 @@ pub struct TopicRef {
     pub id: Option<TopicId>,
 }
 
-/// What became of a topic to delete.
+/// The result of deleting a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
     /// Its name, where known.
@@ -356,7 +358,7 @@ pub struct Deletion {
     pub result: Result<(), Refusal>,
 }
 
-/// A topic to widen.
+/// A topic that gets more partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MorePartitions {
     /// Its name.

@@ -1,31 +1,31 @@
-//! The settings of a topic that the controller goes by.
+//! The topic settings that the controller uses.
 
 use crate::cluster::{Cluster, Overrides, Topic};
 use crate::config::Config;
 use engine::config::setting;
 
-/// What a topic asks of its partitions' metadata, with the cluster's defaults filled in.
+/// A topic's rules for its partitions' metadata, with the cluster's defaults filled in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rules {
-    /// In-sync replicas without which nothing is committed; see
-    /// [`crate::cluster::Partition::min_isr`] for what becomes of it.
+    /// In-sync replicas that a commit needs; see [`crate::cluster::Partition::min_isr`] for the
+    /// effective value.
     pub min_insync_replicas: u32,
-    /// Whether replicas that may lack what was committed become leaders when nobody else is left.
+    /// Whether a replica that may lack committed records becomes leader when no other is left.
     pub unclean_election: bool,
-    /// Whether a replica's promise covers only what it has synced, so that a power cut costs none
-    /// of it. It must have been so when the promise was given: a broker that is told to sync from
-    /// now on syncs what it has before it goes on.
+    /// Whether a replica acknowledges only synced records, so that a power cut loses none. This
+    /// must also hold for earlier acknowledgements: when syncing is switched on, a broker syncs its
+    /// existing data before it continues.
     pub synced: bool,
 }
 
 impl Rules {
-    /// Those of a topic: its own, else what all brokers were given while they run, else what this
-    /// one was started with. Overrides were checked when they were set.
+    /// The rules of a topic: its overrides, else the dynamic cluster-wide settings, else this
+    /// node's start-up settings. Overrides were validated when they were set.
     pub fn of(topic: &Topic, cluster: &Cluster, config: &Config) -> Rules {
         Rules::under(topic, cluster.broker_overrides(None), config)
     }
 
-    /// The same where all brokers were given `usual`.
+    /// The same, with `usual` as the cluster-wide settings.
     pub(super) fn under(topic: &Topic, usual: Option<&Overrides>, config: &Config) -> Rules {
         let usual = |name: &str| {
             let name = setting(name)?.synonyms.first()?.name;

@@ -1,5 +1,5 @@
-//! Topics are made, widened, deleted, purged. Kafka's `ReplicationControlManager` for the rules,
-//! `ControllerApis` for duplicates within one request.
+//! Creates, grows, deletes and purges topics. Follows Kafka's `ReplicationControlManager` for the
+//! rules and `ControllerApis` for duplicates within one request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use crate::cluster::{Cluster, Partition, Topic, unify};
 use crate::machine::Seen;
 use crate::records::Record;
 
-/// The name of Kafka's own metadata log, which nobody may create.
+/// The name of Kafka's own metadata log, which no client may create.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// What one request has used up and taken so far, on top of what the cluster has.
+/// The topics and partitions that one request has added to the cluster so far.
 struct Taking<'a> {
     seen: Seen<'a, Controller>,
     topics: usize,
     partitions: usize,
-    /// Unified names (see [`unify`]) of topics that this request makes.
+    /// Unified names (see [`unify`]) of topics that this request creates.
     unified: BTreeMap<String, String>,
 }
 
@@ -215,7 +215,7 @@ fn place_as_asked(taking: &Taking<'_>, new: &NewTopic) -> Result<Vec<Partition>,
     Ok(by_index.into_values().collect())
 }
 
-/// A new partition whose replicas somebody chose: those that are active are in sync.
+/// A new partition with a manual assignment. Its active replicas are in sync.
 fn as_assigned(
     cluster: &Cluster,
     index: PartitionIndex,
@@ -295,7 +295,7 @@ fn widen_one(
     let topic = cluster.topic(&wanted.name).ok_or_else(unknown_topic)?;
     if is_internal(&topic.name) {
         let message = format!(
-            "The number of partitions of {} cannot be changed: it decides which of them keeps what.",
+            "The number of partitions of {} cannot be changed: it decides where each key goes.",
             topic.name
         );
         return Err(Refusal::new(Why::PartitionsInvalid, message));
@@ -378,7 +378,7 @@ pub(super) fn delete(
                 deletions += 1;
                 records.push(Record::TopicDeleted { topic: deleted.id });
             }
-            // A refusal tells no more than the caller did.
+            // A refusal reveals no more than the caller sent.
             Deletion {
                 name: deleted.map(|deleted| deleted.name.to_string()).or(topic.name),
                 id: deleted.map(|deleted| deleted.id).or(topic.id),

@@ -2,17 +2,15 @@
 //! on another node.
 //!
 //! A message is an rkyv archive of a layout struct (plain numbers and strings) behind a magic, the
-//! layout's version, its length and its CRC-32C. It is checked before it is believed, and what is
-//! made of it is in proportion to its own length, whatever it says. Layouts are never changed, only
-//! succeeded; a node that does not know a version says so ([`SealError::Unknown`]) and does
-//! nothing.
+//! layout's version, its length and its CRC-32C. It is validated before use. Its decoded size is
+//! proportional to its length, whatever it contains. Layouts never change; new versions replace
+//! them. A node that does not know a version returns [`SealError::Unknown`] and does nothing.
 //!
-//! What requests and replies were given later stands beside the first layout, behind it ([`Later`]):
-//! older nodes do not look there, so that brokers and controllers of two releases understand each
-//! other in a rolling upgrade.
+//! Fields that were added later follow the first layout ([`Later`]). Older nodes ignore those
+//! bytes, so brokers and controllers of two releases understand each other in a rolling upgrade.
 //!
-//! Only well-formedness is checked here. Whether what is asked makes sense the controller decides,
-//! as for a request of its own node.
+//! This module checks only that a message is well-formed. The controller validates its content, as
+//! for a local request.
 
 use engine::time::Timestamp;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -33,7 +31,7 @@ const LATER_MAGIC: &[u8; 4] = b"RBcl";
 /// The layout that is written, and the only one so far.
 const VERSION: u32 = 1;
 
-/// What came after the first layout. There only if it says something.
+/// Fields added after the first layout. Written only if one is set.
 #[derive(Archive, Serialize, Deserialize, PartialEq, Eq, Default)]
 struct Later {
     clock: Option<i64>,
@@ -56,8 +54,7 @@ impl Later {
         }
     }
 
-    /// What stands behind the sealed `bytes`. A version that this release does not know says
-    /// nothing to it.
+    /// Decodes the fields that follow the sealed `bytes`. An unknown version is ignored.
     fn behind(bytes: &[u8]) -> Result<Later, SealError> {
         match after_seal(bytes) {
             [] => Ok(Later::default()),
@@ -88,8 +85,8 @@ impl Request {
         bytes
     }
 
-    /// What [`Request::encode`] made. Fails for anything else, for a version that this release does
-    /// not know, and for bytes that were damaged.
+    /// Decodes the output of [`Request::encode`]. Fails for anything else, for an unknown version
+    /// and for damaged bytes.
     pub fn decode(bytes: &[u8]) -> Result<Request, SealError> {
         let request = Request::of(unseal(REQUEST_MAGIC, VERSION, bytes)?);
         let mut request = request.map_err(SealError::Corrupt)?;
@@ -122,7 +119,7 @@ impl Reply {
         bytes
     }
 
-    /// What [`Reply::encode`] made; fails as [`Request::decode`] does.
+    /// Decodes the output of [`Reply::encode`]; fails as [`Request::decode`] does.
     pub fn decode(bytes: &[u8]) -> Result<Reply, SealError> {
         let reply = Reply::of(unseal(REPLY_MAGIC, VERSION, bytes)?);
         let mut reply = reply.map_err(SealError::Corrupt)?;

@@ -28,11 +28,11 @@ pub fn count(partitions: &Partitions) -> usize {
 /// A server-side assignor.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Assignor {
-    /// Everybody has as many partitions as everybody else, give or take one, and keeps what it
-    /// has where that is possible.
+    /// All members have the same number of partitions, give or take one. Each keeps its partitions
+    /// where possible.
     Uniform,
-    /// Everybody has a range of each topic, and the same range of topics with as many partitions,
-    /// so that topics can be joined. Keeps nothing.
+    /// Each member gets a range of each topic. Topics with equal partition counts get the same
+    /// ranges, so that they can be joined. Not sticky.
     Range,
 }
 
@@ -53,9 +53,9 @@ impl Assignor {
         Assignor::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// What each of `members` is to have, in their order. Every partition of a topic that anybody
-    /// is subscribed to goes to exactly one of its subscribers. `topics` says how many partitions
-    /// a topic has; topics that are not there are passed over. Member ids must be distinct.
+    /// The target assignment of each of `members`, in their order. Every partition of a subscribed
+    /// topic goes to exactly one subscriber. `topics` gives the partition counts; missing topics
+    /// are skipped. Member ids must be distinct.
     pub fn assign(
         self,
         members: &[Consumer<'_>],
@@ -91,14 +91,14 @@ pub struct Consumer<'a> {
     pub id: &'a str,
     /// Its `group.instance.id`, if it is static.
     pub instance: Option<&'a str>,
-    /// What it is subscribed to.
+    /// Its subscribed topics.
     pub topics: &'a BTreeSet<TopicId>,
-    /// What it was to have so far.
+    /// Its previous target assignment.
     pub before: &'a Partitions,
 }
 
-/// What members may keep: what they were to have, are still subscribed to, and nobody before them
-/// in the order of ids was to have as well.
+/// The partitions that each member may keep: those of its previous target that it still subscribes
+/// to, unless a member with a lower id had them too.
 fn keep(
     members: &[Consumer<'_>],
     subscribed: &[Subscribed],
@@ -126,14 +126,14 @@ fn keep(
     kept
 }
 
-/// Where the members stand, in the order of their ids.
+/// The members' indexes, sorted by member id.
 fn by_id(members: &[Consumer<'_>]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_unstable_by_key(|at| members[*at].id);
     order
 }
 
-/// The partitions of these topics that nobody has, in order.
+/// The unassigned partitions of these topics, in order.
 fn unassigned(
     wanted: impl Iterator<Item = TopicId>,
     topics: &BTreeMap<TopicId, i32>,

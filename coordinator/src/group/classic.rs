@@ -1,6 +1,6 @@
-//! The present life of a classic group: what its members are doing. Soft state, but for what
-//! `Live::to_value` writes down when a generation has its assignments: whoever takes over finds
-//! the members of that generation, stable, with their sessions just begun.
+//! The live state of a classic group. It is soft state, except for the record that `Live::to_value`
+//! writes when a generation has its assignments. The next coordinator loads the members of that
+//! generation as stable, with fresh sessions.
 //!
 //! ```text
 //!            first join                all joined, or time over            leader's sync
@@ -9,8 +9,8 @@
 //!     └──── nobody left ────┘   └── join, leave, silence, no sync ─┴────────────────────────┘
 //! ```
 //!
-//! What this follows, case by case: Kafka 4's `ClassicGroup` and the classic half of
-//! `GroupMetadataManager`. A group without a life here is empty, or not there.
+//! This follows Kafka 4's `ClassicGroup` and the classic half of `GroupMetadataManager`, case by
+//! case. A group without live state is empty or does not exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -36,7 +36,7 @@ pub mod rebalance;
 pub mod subscription;
 pub mod sync;
 
-/// What kind of members consumers are.
+/// The protocol type of consumers.
 pub const CONSUMER: &str = "consumer";
 
 /// Where a group is between two generations.
@@ -64,7 +64,7 @@ impl Phase {
     }
 }
 
-/// A group's life.
+/// A group's live state.
 pub struct Live {
     phase: Phase,
     /// When it entered the phase; `None` if that is not known.
@@ -82,7 +82,7 @@ pub struct Live {
     pending: PendingIds,
     /// Members that have not asked for this generation's assignment yet.
     pending_sync: BTreeSet<Rc<str>>,
-    /// What the members consume, as of the present generation; `None`: not known.
+    /// The topics that the members consume in the current generation; `None`: unknown.
     subscribed: Option<BTreeSet<String>>,
     /// Set while a group that was empty waits for more members.
     first: Option<First>,
@@ -94,12 +94,12 @@ struct First {
     delay_ms: u64,
     /// How much longer it may be drawn out, in milliseconds.
     remaining_ms: u64,
-    /// Somebody joined in this round: there is to be another.
+    /// A member joined in this round, so another round follows.
     joined: bool,
 }
 
 impl Live {
-    /// A group that was not there before.
+    /// A new group.
     pub(super) fn new(since: Timestamp) -> Live {
         Live {
             phase: Phase::Empty,
@@ -117,7 +117,7 @@ impl Live {
         }
     }
 
-    /// A group as it was written down.
+    /// A group loaded from its record.
     pub(super) fn from_value(value: &ClassicValue) -> Live {
         let kind = (!value.protocol_type.is_empty()).then(|| value.protocol_type.clone());
         let mut live = Live {
@@ -137,14 +137,14 @@ impl Live {
             let protocol = value.protocol.clone().unwrap_or_default();
             live.members.insert(id, Member::from_value(member, protocol));
         }
-        // It does not matter which it was; a leader that is no member would assign nothing.
+        // Any member may lead, but a leader that is not a member would assign nothing.
         let named = value.leader.as_deref().and_then(|id| live.members.get_key_value(id));
         live.leader = named.or_else(|| live.members.first_key_value()).map(|(id, _)| id.clone());
         live.subscribed = live.subscriptions();
         live
     }
 
-    /// What is to be remembered of it.
+    /// The group's record.
     pub(super) fn to_value(&self) -> ClassicValue {
         let member = |(id, member): (&Rc<str>, &Member)| MemberValue {
             id: id.to_string(),
@@ -176,7 +176,7 @@ impl Live {
         self.since
     }
 
-    /// What kind of members it has.
+    /// The protocol type of its members.
     pub(super) fn protocol_type(&self) -> Option<&str> {
         self.protocol_type.as_deref()
     }
@@ -191,7 +191,7 @@ impl Live {
         &self.members
     }
 
-    /// Nothing but what is written down: the life can be let go.
+    /// Whether the group has no state beyond its record, so that its live state can be dropped.
     pub(super) fn is_over(&self) -> bool {
         self.phase == Phase::Empty && self.members.is_empty() && self.pending.is_empty()
     }
@@ -213,7 +213,7 @@ impl Live {
         self.pending.is_empty() && self.members.values().all(|member| member.join.is_some())
     }
 
-    /// The longest time that one of its members wants to rejoin, in milliseconds.
+    /// The longest rebalance timeout among its members, in milliseconds.
     fn rebalance_ms(&self) -> u64 {
         let longest = self.members.values().map(|member| member.rebalance_ms).max();
         longest.map_or(0, |ms| ms.max(0).unsigned_abs().into())
@@ -231,7 +231,7 @@ impl Live {
         self.members.contains_key(id).then_some(()).ok_or(GroupFault::UnknownMemberId)
     }
 
-    /// Whether who offers these protocols could be a member.
+    /// Whether a client that offers these protocols could be a member.
     fn supports(&self, kind: &str, protocols: &[Protocol]) -> bool {
         if self.phase == Phase::Empty {
             return !kind.is_empty() && !protocols.is_empty();
@@ -240,8 +240,8 @@ impl Live {
             && protocols.iter().any(|protocol| self.members.all_can(&protocol.name))
     }
 
-    /// The protocol of the next generation: of those that all members can, the one that most like
-    /// best; of several such, the first by name.
+    /// The protocol of the next generation: among those that all members support, the one that most
+    /// prefer. A tie goes to the first by name.
     fn elect_protocol(&self) -> Option<String> {
         let first = self.members.values().next()?;
         let mut common = first.can_do();
@@ -256,7 +256,7 @@ impl Live {
         elected.map(|(name, _)| name.to_string())
     }
 
-    /// Takes a member in.
+    /// Adds a member.
     fn add(&mut self, id: Rc<str>, member: Member, kind: String) {
         if let Some(instance) = &member.instance {
             let before = self.statics.insert(instance.clone(), id.clone());
@@ -273,7 +273,7 @@ impl Live {
         self.members.insert(id, member);
     }
 
-    /// Takes whoever has this id out, member or about to become one.
+    /// Removes the member or pending member with this id.
     fn remove(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id);
         if let Some(instance) = member.as_ref().and_then(|member| member.instance.as_ref()) {
@@ -287,7 +287,7 @@ impl Live {
         member
     }
 
-    /// Whether a commit of offsets may be; it says that the member lives, too. Kafka:
+    /// Validates an offset commit, which also counts as a heartbeat. Kafka:
     /// `ClassicGroup.validateOffsetCommit`.
     pub(super) fn admit_commit(
         &mut self,
@@ -310,7 +310,7 @@ impl Live {
             return Err(GroupFault::IllegalGeneration);
         }
         match self.phase {
-            // It has joined this generation, but has no assignment of it: it cannot speak for it.
+            // The member has joined this generation but has no assignment yet, so it cannot commit.
             Phase::Completing if !request.transactional => Err(GroupFault::RebalanceInProgress),
             _ => {
                 self.renew(desk, &request.member);
@@ -319,7 +319,8 @@ impl Live {
         }
     }
 
-    /// Whether offsets may not be deleted at all: only of consumers it is known what they use.
+    /// Whether offsets may not be deleted at all. The broker knows the topics in use only for
+    /// consumers.
     pub(super) fn refuses_delete(&self) -> bool {
         self.phase != Phase::Empty && self.protocol_type.as_deref() != Some(CONSUMER)
     }
@@ -332,7 +333,7 @@ impl Live {
         }
     }
 
-    /// Whether it is known what its members consume, so that the rest may expire.
+    /// Whether its members' subscriptions are known, so that offsets of other topics may expire.
     pub(super) fn may_expire(&self) -> bool {
         self.phase == Phase::Stable
             && self.protocol_type.as_deref() == Some(CONSUMER)

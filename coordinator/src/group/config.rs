@@ -1,4 +1,4 @@
-//! What groups go by. `net` fills it from the operator's settings.
+//! The settings of groups. `net` fills them from the operator's settings.
 
 use std::time::Duration;
 
@@ -21,18 +21,18 @@ pub struct GroupConfig {
     /// Longest metadata of an offset, in characters as Kafka counts them, UTF-16 units
     /// (`offset.metadata.max.bytes`).
     pub offset_metadata_max: usize,
-    /// How long offsets are kept that nobody uses (`offsets.retention.minutes`).
+    /// How long unused offsets are kept (`offsets.retention.minutes`).
     pub offsets_retention: Duration,
-    /// How often it is looked for such offsets (`offsets.retention.check.interval.ms`).
+    /// How often to check for such offsets (`offsets.retention.check.interval.ms`).
     pub offsets_retention_check: Duration,
-    /// Most bytes of records that one request may bring about; at most the batch that the internal
-    /// topic takes (its `max.message.bytes`).
+    /// Most bytes of records that one request may write; at most the largest batch of the internal
+    /// topic (its `max.message.bytes`).
     pub records_bytes_max: usize,
-    /// What groups of the consumer protocol go by.
+    /// The settings of groups of the consumer protocol.
     pub consumer: ConsumerConfig,
-    /// A bug on purpose, for tests that prove that they would see it. `None` everywhere else.
+    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
     pub mutant: Option<Mutant>,
-    /// The same of what drives the machine.
+    /// The same for the runtime that drives the machine.
     pub runtime_mutant: Option<runtime::Mutant>,
 }
 
@@ -54,8 +54,8 @@ impl Default for GroupConfig {
     }
 }
 
-/// Most bytes of records that one request may bring about: a batch of the internal topic, as in
-/// Kafka (its `max.message.bytes`).
+/// Most bytes of records that one request may write: one batch of the internal topic, as in Kafka
+/// (its `max.message.bytes`).
 pub const RECORDS_BYTES_MAX: usize = 1 << 20;
 
 /// How long a new member's first JoinGroup may be parked: it cannot send heartbeats before, so

@@ -1,26 +1,25 @@
-//! Consumer groups of KIP-848: members say what they want with each heartbeat, the broker decides
-//! who gets what, and members are led from what they have to what they are to have one by one.
+//! Consumer groups of KIP-848. Members report their subscriptions in heartbeats, the broker assigns
+//! the partitions, and each member moves from its current to its target assignment independently.
 //!
 //! ```text
 //! heartbeat ─► member (what it wants) ─► group epoch ─► target assignment ─► member epoch
 //!              record 5                  record 3       records 7, 6         record 8
 //! ```
 //!
-//! Whatever changes what members want, or the topics that they want, begins a new *group epoch*.
-//! Each group epoch gets a *target assignment*. A member arrives at the target's epoch when it has
-//! given up what it is not to have any more, and is told what it is to have as soon as others have
-//! let go of it ([`reconcile`]). A member that comes with an old epoch is fenced.
+//! Any change of the subscriptions or the subscribed topics begins a new *group epoch*. Each group
+//! epoch gets a *target assignment*. A member reaches the target's epoch when it has revoked the
+//! partitions outside its target. It receives its new partitions as soon as other members release
+//! them ([`reconcile`]). A member that sends an old epoch is fenced.
 //!
 //! A [`ConsumerGroup`] is hard state: only [`ConsumerGroup::apply`] changes it. Decisions are
 //! functions of it ([`heartbeat`], [`classic`] for members of the old protocol, [`expiry`]), which
 //! answer and append records; [`soft::Soft`] is what may be forgotten. They look at topics through
 //! [`topics::Topics`], and are called by the machine of groups.
 //!
-//! Invariants, tried by `tests/consumer_groups.rs` on seeds, and by [`mutant`] on the code itself:
-//! * **OneOwnerPerPartition**: no partition is in the hands of two members who do what they are
-//!   told.
-//! * **EpochsNeverRegress**: what a member is told of its epoch only grows while it is a member.
-//! * **EveryoneIsServed**: once faults end, everybody has the target assignment, which is whole.
+//! Invariants, tested by `tests/consumer_groups.rs` on seeds, and by [`mutant`] on the code itself:
+//! * **OneOwnerPerPartition**: two members that follow the protocol never own the same partition.
+//! * **EpochsNeverRegress**: the epoch that a member receives only grows while it is a member.
+//! * **EveryoneIsServed**: once faults end, every member reaches the target, which is complete.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -66,10 +65,10 @@ use records::{Assigned, Change, Current, GroupValue, MemberState, MemberValue, P
 pub const JOIN_EPOCH: i32 = 0;
 /// Epoch with which a member leaves.
 pub const LEAVE_EPOCH: i32 = -1;
-/// Epoch with which a static member leaves to come back; and that it has in the meantime.
+/// Epoch with which a static member leaves temporarily. It keeps this epoch while it is away.
 pub const AWAY_EPOCH: i32 = -2;
 
-/// What the log remembers of one group.
+/// The stored state of one group.
 #[derive(Clone, Default, Debug, PartialEq, Eq)]
 pub struct ConsumerGroup {
     epoch: i32,
@@ -82,22 +81,22 @@ pub struct ConsumerGroup {
     patterns: BTreeMap<Rc<str>, Rc<PatternValue>>,
     /// By `group.instance.id`, which member it is. Follows from `members`.
     instances: BTreeMap<Rc<str>, Rc<str>>,
-    /// How many members have a partition, or are about to give it up. Follows from `currents`. One
-    /// at most but while a compacted log is replayed, from which the record that let go of a
-    /// partition may be gone (KAFKA-19862).
+    /// How many members own or are revoking each partition. Derived from `currents`. At most one,
+    /// except during replay of a compacted log, which may lack the record that released a partition
+    /// (KAFKA-19862).
     owners: BTreeMap<TopicId, Rc<BTreeMap<PartitionIndex, u32>>>,
 }
 
-/// What a group is doing (KIP-848).
+/// The state of a group (KIP-848).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// It has no members.
     Empty,
     /// Its target assignment is not that of its epoch.
     Assigning,
-    /// Some member is not where it is to be.
+    /// Some member has not reached its target.
     Reconciling,
-    /// Everybody has what it is to have.
+    /// Every member has its target assignment.
     Stable,
 }
 
@@ -114,9 +113,9 @@ impl State {
 }
 
 impl ConsumerGroup {
-    /// Makes one record of this group true. A group comes to be with the first record that says
-    /// anything, and is gone with the tombstone of [`Change::Group`]. Whatever the order that
-    /// compaction leaves behind, the last record of each key decides.
+    /// Applies one record of this group. The first record with a value creates the group, and the
+    /// tombstone of [`Change::Group`] deletes it. The last record of each key wins, in any order
+    /// that compaction leaves.
     pub fn apply(slot: &mut Option<ConsumerGroup>, change: &Change) {
         let is_tombstone = match change {
             Change::Group(None) => {
@@ -197,7 +196,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Its epoch: of what its members and topics are.
+    /// The group epoch: the version of its members and topics.
     pub fn epoch(&self) -> i32 {
         self.epoch
     }
@@ -212,7 +211,7 @@ impl ConsumerGroup {
         self.members.iter()
     }
 
-    /// What a member is and wants.
+    /// A member's metadata and subscription.
     pub fn member(&self, id: &str) -> Option<&Rc<MemberValue>> {
         self.members.get(id)
     }
@@ -233,17 +232,17 @@ impl ConsumerGroup {
         self.instances.get(instance)
     }
 
-    /// What a member has; of one that has just come, nothing in epoch 0.
+    /// A member's current assignment. A new member's is empty, in epoch 0.
     pub fn current(&self, id: &str) -> Rc<Current> {
         self.currents.get(id).cloned().unwrap_or_else(|| Rc::new(Current::new(JOIN_EPOCH)))
     }
 
-    /// What a member is to have in the end.
+    /// A member's target assignment.
     pub fn target(&self, id: &str) -> Rc<Partitions> {
         self.targets.get(id).cloned().unwrap_or_default()
     }
 
-    /// What it is doing.
+    /// The group's state.
     pub fn state(&self) -> State {
         let is_there = |id: &Rc<str>| {
             let current = self.current(id);
@@ -268,7 +267,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// All that has to be written so that the group is gone, what hangs on it first.
+    /// The tombstones that delete the group, dependent records first.
     pub fn tombstones(&self) -> Vec<Change> {
         let mut changes = Vec::new();
         changes.extend(self.currents.keys().map(|id| Change::Current(id.clone(), None)));
@@ -280,7 +279,7 @@ impl ConsumerGroup {
         changes
     }
 
-    /// Whether nobody but perhaps `member` has the partition or is about to give it up.
+    /// Whether no member other than `member` owns or is revoking the partition.
     fn is_free_for(&self, member: &Current, topic: TopicId, partition: PartitionIndex) -> bool {
         let holds = |of: &Assigned| of.get(&topic).is_some_and(|all| all.contains_key(&partition));
         let mine = u32::from(holds(&member.assigned)) + u32::from(holds(&member.revoking));
@@ -290,7 +289,7 @@ impl ConsumerGroup {
 }
 
 impl Current {
-    /// Nothing, in this epoch.
+    /// An empty assignment in this epoch.
     pub fn new(epoch: i32) -> Current {
         Current {
             epoch,
@@ -301,7 +300,7 @@ impl Current {
         }
     }
 
-    /// What the member may use, without epochs.
+    /// The partitions that the member may use, without epochs.
     pub fn partitions(&self) -> Partitions {
         without_epochs(&self.assigned)
     }
@@ -322,7 +321,7 @@ fn replace<T>(map: &mut BTreeMap<Rc<str>, T>, key: &Rc<str>, value: Option<T>) {
 }
 
 impl GroupValue {
-    /// What the log remembers of `group` itself, in its next epoch.
+    /// The record of `group` itself for its next epoch.
     fn next(group: &ConsumerGroup, topics_hash: i64, now: Timestamp) -> GroupValue {
         let epoch = group.epoch.checked_add(1).expect("an epoch a second lasts 68 years");
         GroupValue { epoch, topics_hash, created: group.created.or(Some(now)) }

@@ -1,5 +1,5 @@
-//! Consumer groups in the machine: whom a request is for, what comes of it, and the way between
-//! the two protocols. What a consumer group decides is in [`super::consumer`].
+//! Consumer groups in the machine: routes requests, applies their effects, and converts between the
+//! two protocols. A consumer group's own decisions are in [`super::consumer`].
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ use super::timers::Alarm;
 use super::{Group, Groups, Hard, Soft, check_name, desk};
 use crate::machine::{Outcome, Seen, Token};
 
-/// How long members that are silent are let be where topics are not known yet but needed.
+/// How long the expiry of silent members is postponed when it needs topics that are not known yet.
 const TOPICS_PAUSE: Duration = Duration::from_secs(1);
 
 /// The consumer group of this name.
@@ -32,7 +32,7 @@ pub(super) fn find<'a>(hard: &'a Hard, name: &str) -> Option<(&'a Rc<str>, &'a C
     }
 }
 
-/// The things beyond a group that it looks at.
+/// The outside state that a group reads.
 struct Sight {
     topics: View,
     patterns_max: Amount,
@@ -51,7 +51,7 @@ pub(super) fn patterns(seen: Seen<'_, Groups>, soft: &Soft) -> BTreeSet<Arc<str>
 }
 
 impl Soft {
-    /// What the group of this name looks at.
+    /// The outside state for the group with this name.
     fn sight(&self, group: &str) -> Sight {
         let own = self.patterns.get(group).copied().unwrap_or_default();
         let left = |most: usize, all: usize, own: usize| most.saturating_sub(all - own);
@@ -75,7 +75,7 @@ impl Soft {
         all.names = all.names - before.names + now.names;
     }
 
-    /// Looks at the topics as `view` shows them, unless it knows of newer ones.
+    /// Switches to the topics of `view`, unless newer ones are known.
     pub(super) fn see(&mut self, seen: Seen<'_, Groups>, mut view: View) {
         self.topics.take_brought(&mut view);
         if view.version() <= self.topics.version() {
@@ -88,7 +88,7 @@ impl Soft {
         }
     }
 
-    /// Groups that were taken up before anything was known of their own settings go by them.
+    /// Applies their own settings to groups that were loaded before those settings were known.
     fn take_up_times(&mut self, seen: Seen<'_, Groups>) {
         for (name, mut life) in std::mem::take(&mut self.consumers) {
             if let Some((_, group)) = find(seen.hard, &name) {
@@ -116,7 +116,7 @@ impl Soft {
         }
     }
 
-    /// Makes a decision come true: `life` is the group's from now on.
+    /// Carries out a decision. `life` becomes the group's soft state.
     fn keep(
         &mut self,
         seen: Seen<'_, Groups>,
@@ -131,7 +131,7 @@ impl Soft {
         tracing::info!(group = %name, members = classic.members.len(), "is a classic group now");
         let mut live = Live::from_consumers(classic, seen.at.wall);
         let mut desk = desk(seen, name.clone(), &mut self.timers, out);
-        // A coordinator that takes over before they have assigned anew has to know.
+        // A coordinator that takes over before the members reassign must know that they have not.
         let mut value = ClassicValue { leader: None, ..live.to_value() };
         if seen.config.consumer.mutant == Some(Mutant::DowngradeTakenForAssigned) {
             value = live.to_value();
@@ -150,7 +150,7 @@ pub(super) fn take_up(
     group: &ConsumerGroup,
 ) {
     let mut life = consumer::Soft::default();
-    // Its own are not known before somebody shows them.
+    // The group's own times are unknown until a request brings them.
     let times = match seen.config.consumer.mutant {
         Some(Mutant::OwnTimesForgotten) => seen.config.consumer.times.usual,
         _ => seen.config.consumer.times.unknown(),
@@ -172,8 +172,8 @@ pub(super) fn on_alarm(
     let before = (sight.topics.version() == UNKNOWN).then(|| life.clone());
     expiry::expire(name, group, &mut life, scene(seen, &sight, name), &mut effects);
     if let Some(before) = before.filter(|_| effects.downgraded.is_some()) {
-        // What its members have cannot be named. They say soon that they live, and what topics
-        // there are with it; or they are gone, too.
+        // The names of its members' topics are unknown. Either a heartbeat soon brings the topics,
+        // or those members are gone too.
         soft.consumers.insert(name.clone(), before);
         let again = seen.at.now.after(TOPICS_PAUSE);
         return soft.timers.set(Alarm::Consumer(name.clone()), again);
@@ -200,8 +200,8 @@ pub(super) fn decide_heartbeat(
         },
         None => begin(seen, soft, name.into(), None, beat, out),
     };
-    // That all is as the member knows it says nothing that it was not told before; it must not be
-    // taken for dead because nothing becomes durable for a while.
+    // A response without changes reveals nothing new, so it need not wait. The member must not be
+    // declared dead because nothing becomes durable for a while.
     let is_quiet = out.records.len() == records
         && answer.as_ref().is_ok_and(|told| told.epoch == epoch && told.assignment.is_none());
     let reply = Reply::ConsumerHeartbeat(answer);
@@ -228,8 +228,8 @@ fn stay(
     answer
 }
 
-/// A heartbeat where no group is, or a classic one without members, which makes room: its name and
-/// offsets stay.
+/// A heartbeat to a missing group or an empty classic one. The classic group is replaced; its name
+/// and offsets stay.
 fn begin(
     seen: Seen<'_, Groups>,
     soft: &mut Soft,
@@ -252,8 +252,8 @@ fn begin(
     Ok(beaten)
 }
 
-/// A heartbeat to a classic group with members: it becomes a consumer group, if it can and the
-/// member joins. Kafka tells the member that there is no such group if it cannot.
+/// A heartbeat to a classic group with members. If the member is joining, the group becomes a
+/// consumer group. If it cannot, Kafka reports that there is no such group.
 fn upgrade(
     seen: Seen<'_, Groups>,
     soft: &mut Soft,
@@ -319,7 +319,8 @@ pub(super) fn decide_join(
     soft.keep(seen, name.clone(), life, effects, out);
     match answer {
         Ok(joined) => {
-            // Nobody leads: the broker assigns. The one that is named must not be the asker.
+            // No member leads, because the broker assigns. The named leader must not be this
+            // member.
             let generation = Generation {
                 id: joined.generation,
                 protocol_type: Some(CONSUMER.into()),

@@ -13,7 +13,7 @@ use super::{Group, Hard, Soft};
 /// Kafka's name of a group that is not there.
 const DEAD: &str = "Dead";
 
-/// A classic group in full. One of the consumer protocol is none to who asks for classic ones.
+/// Describes a classic group. A group of the consumer protocol counts as missing here.
 pub(super) fn describe(hard: &Hard, soft: &Soft, name: String) -> Described {
     let found = hard.groups.get(&name);
     let Some(group) = found.filter(|group| matches!(group, Group::Classic(_))) else {
@@ -45,7 +45,7 @@ pub(super) fn describe(hard: &Hard, soft: &Soft, name: String) -> Described {
     }
 }
 
-/// A group of which nothing is told, and why.
+/// A description that carries only an error.
 pub(super) fn refused(group: String, fault: GroupFault) -> Described {
     let (protocol_type, protocol) = Default::default();
     let (fault, members) = (Some(fault), Vec::new());
@@ -80,8 +80,8 @@ pub(super) fn list(hard: &Hard, soft: &Soft, asked: &List) -> Vec<Listed> {
     listed.collect()
 }
 
-/// Forgets a group and all that it committed, if it has no members. Where that takes more than `room`
-/// bytes of records, it forgets as much as fits, and its client asks again.
+/// Deletes an empty group and its offsets. If that takes more than `room` bytes of records, deletes
+/// as much as fits, and the client retries.
 pub(super) fn delete(
     hard: &Hard,
     soft: &mut Soft,
@@ -100,7 +100,7 @@ pub(super) fn delete(
     // A client that was given an id and has not come yet has to ask anew.
     soft.live.remove(name);
     let committed = hard.offsets.of_group(name).map(|(topic, partition, _)| (&**topic, partition));
-    // What open transactions are about to commit goes, too.
+    // Pending offsets of open transactions are deleted too.
     let mut offsets = hard.pending.of_group(name);
     offsets.extend(committed);
     for (topic, partition) in offsets {

@@ -1,5 +1,5 @@
-//! Which partition of the internal topic a group's memory is in. Clients never compute it, but
-//! brokers have to agree for ever: Kafka's choice.
+//! Maps a group to its partition of the internal topic, as Kafka does. Clients never compute this,
+//! but brokers must agree on it for ever.
 
 /// The partition that holds `group`, of `partitions` (at least 1): Java's `String.hashCode` over
 /// UTF-16 units, without its sign as Kafka's `Utils.abs` has it, modulo the number of partitions.

@@ -1,4 +1,4 @@
-//! Committed offsets: the table, and what is asked about it.
+//! Committed offsets: the table and its requests.
 //!
 //! The table must hold millions: one ordered map whose keys are three numbers, with the names of
 //! groups and topics kept once. An offset costs about 120 bytes with its place in the map; the
@@ -20,7 +20,7 @@ pub mod interned;
 pub mod pending;
 pub mod sweep;
 
-/// What a partition's groups have committed.
+/// The committed offsets of one partition's groups.
 #[derive(Clone, Default)]
 pub struct OffsetTable {
     groups: Names,
@@ -28,7 +28,7 @@ pub struct OffsetTable {
     committed: BTreeMap<Spot, Committed>,
 }
 
-/// Whose offset, by the numbers of names.
+/// The key of an offset, with names replaced by their numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Spot {
     group: u32,
@@ -43,9 +43,9 @@ pub struct Committed {
     pub offset: i64,
     /// When it was committed.
     pub committed: Timestamp,
-    /// When it expires by its own word; [`Timestamp::NONE`] if it does not say.
+    /// Its explicit expiry time, or [`Timestamp::NONE`].
     expires: Timestamp,
-    /// What was remembered with it; nothing is allocated for nothing.
+    /// Its metadata. Empty metadata allocates nothing.
     metadata: Option<Box<str>>,
     /// −1: not known.
     epoch: i32,
@@ -68,12 +68,12 @@ impl Committed {
         (self.epoch >= 0).then_some(LeaderEpoch(self.epoch))
     }
 
-    /// What was remembered with it.
+    /// Its metadata.
     pub fn metadata(&self) -> &str {
         self.metadata.as_deref().unwrap_or_default()
     }
 
-    /// When it expires by its own word, if it says so.
+    /// Its explicit expiry time, if any.
     pub fn expires(&self) -> Option<Timestamp> {
         (self.expires != Timestamp::NONE).then_some(self.expires)
     }
@@ -109,7 +109,7 @@ impl OffsetTable {
         Some(Spot { group, topic, partition })
     }
 
-    /// What a group committed for a partition.
+    /// A group's committed offset for a partition.
     pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&Committed> {
         self.committed.get(&self.spot(group, topic, partition)?)
     }
@@ -122,8 +122,8 @@ impl OffsetTable {
         self.of_group_after(group, None)
     }
 
-    /// What comes behind `after`, a topic and a partition, of [`OffsetTable::of_group`]; all of
-    /// it if nobody has committed for that topic any more.
+    /// The part of [`OffsetTable::of_group`] that follows `after`, a topic and a partition. All of
+    /// it if no group has offsets for that topic any more.
     pub(super) fn of_group_after<'a>(
         &'a self,
         group: &str,

@@ -1,8 +1,7 @@
-//! What `__consumer_offsets` holds, exactly as Kafka writes it, so that its tools read our log and
-//! we theirs: keys of type 0 and 1 (a committed offset) and 2 (a classic group), each with a value
-//! or, as a tombstone, without; those of consumer groups are in [`consumer::records`]. Kafka's
-//! schemas are `OffsetCommitKey`, `OffsetCommitValue`,
-//! `GroupMetadataKey` and `GroupMetadataValue`.
+//! The records of `__consumer_offsets`, exactly as Kafka writes them, so that its tools read our
+//! log and we read its log. Keys have type 0 or 1 (a committed offset) or 2 (a classic group), with
+//! a value or as a tombstone. Records of consumer groups are in [`consumer::records`]. Kafka's
+//! schemas are `OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey` and `GroupMetadataValue`.
 //!
 //! Values are written as Kafka 4 writes them: version 3, and version 1 for an offset that brings
 //! its own expiry. All versions up to 4 are read. Keys of types that are not known here belong to
@@ -24,17 +23,17 @@ use bytes::{Reader, Writer};
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// An offset that a group committed, or that it has none any more.
+    /// A committed offset, or its tombstone.
     Offset(OffsetKey, Option<OffsetValue>),
-    /// A classic group as of its newest generation, or that it is gone.
+    /// A classic group as of its newest generation, or its tombstone.
     Classic(String, Option<Rc<ClassicValue>>),
-    /// Something about a consumer group.
+    /// A record of a consumer group.
     Consumer(consumer::Record),
     /// Something of a key type that this broker does not know. Never written.
     Unknown(i16),
 }
 
-/// Whose offset it is.
+/// The key of a committed offset.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OffsetKey {
     /// The group.
@@ -52,7 +51,7 @@ pub struct OffsetValue {
     pub offset: i64,
     /// The leader epoch of the last record consumed, where the client knew it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// What the client wanted to remember with it.
+    /// The client's metadata for the offset.
     pub metadata: String,
     /// When it was committed.
     pub committed: Timestamp,
@@ -63,7 +62,7 @@ pub struct OffsetValue {
 /// A classic group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicValue {
-    /// What kind of members it has, "consumer" or another; empty if it never had any.
+    /// Its protocol type, such as "consumer"; empty if it never had members.
     pub protocol_type: String,
     /// The generation.
     pub generation: i32,
@@ -71,7 +70,7 @@ pub struct ClassicValue {
     pub protocol: Option<String>,
     /// The member that assigns.
     pub leader: Option<String>,
-    /// When it entered its present state; `None` if whoever wrote it did not say.
+    /// When it entered its current state; `None` if the record does not say.
     pub since: Option<Timestamp>,
     /// Its members.
     pub members: Vec<MemberValue>,
@@ -92,9 +91,9 @@ pub struct MemberValue {
     pub rebalance_ms: i32,
     /// How long it may be silent, in milliseconds.
     pub session_ms: i32,
-    /// What it said about itself in the group's protocol.
+    /// Its metadata for the group's protocol.
     pub subscription: Rc<[u8]>,
-    /// What the leader gave it.
+    /// Its assignment from the leader.
     pub assignment: Rc<[u8]>,
 }
 
@@ -108,13 +107,13 @@ pub enum RecordError {
     #[error("it ends early")]
     Short,
     /// A length makes no sense.
-    #[error("a length that cannot be")]
+    #[error("an invalid length")]
     Length,
     /// Text that is not UTF-8.
     #[error("text that is not UTF-8")]
     Text,
-    /// Null where something has to be.
-    #[error("null where something has to be")]
+    /// Null where a value is required.
+    #[error("null where a value is required")]
     Null,
     /// A version of the value that is not known here.
     #[error("version {0} of the value is not known")]

@@ -1,6 +1,6 @@
-//! What may be asked of groups and what they answer, in no wire's words: ids are strings,
-//! subscriptions and assignments bytes. `net` translates, and gives each [`GroupFault`] its number.
-//! Nothing here is tied to a shard: requests and replies may cross lanes.
+//! Requests to groups and their responses, independent of the wire format: ids are strings,
+//! subscriptions and assignments are bytes. `net` translates them and gives each [`GroupFault`] its
+//! number. Nothing here is tied to a shard, so requests and responses may cross lanes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::consumer::heartbeat::Beaten;
 use super::consumer::topics::{Matches, View};
 use super::consumer::{self, Fault};
 
-/// One question about groups of one partition of the internal topic.
+/// One request to the groups of one partition of the internal topic.
 #[derive(Clone, Debug)]
 pub enum Request {
     /// JoinGroup.
@@ -40,21 +40,20 @@ pub enum Request {
     List(List),
     /// DeleteGroups.
     Delete(Vec<String>),
-    /// The cluster as it is: its topics, and the settings of groups. Not from a client; whoever
-    /// loads the machine shows it, so that it need not wait until somebody asks.
+    /// The cluster's current topics and group settings. Not from a client: the task that loads the
+    /// machine sends it, so that the machine need not wait for a client's request.
     See(View),
-    /// Topics have come: which regular expressions are in use? The asker searches among these
-    /// topics, and tells with [`Request::Matches`]. Not from a client.
+    /// Asks which regular expressions are in use, after topics were created. The caller searches
+    /// these topics and reports the result with [`Request::Matches`]. Not from a client.
     Patterns(View),
-    /// What regular expressions stand for by now. Not from a client.
+    /// The current matches of the regular expressions. Not from a client.
     Matches(Arc<Matches>),
-    /// Topics of these names are gone: so are the offsets that were committed for them. Not from
-    /// a client; whoever follows the cluster's image asks it. Answered at once; the work is done
-    /// in steps.
+    /// Deletes the committed offsets of these deleted topics. Not from a client: the task that
+    /// follows the metadata image sends it. Answered at once; the work is done in steps.
     ForgetTopics(Vec<String>),
 }
 
-/// What is answered: the kind of the request.
+/// A response, of the same kind as its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// To [`Request::Join`].
@@ -65,11 +64,11 @@ pub enum Reply {
     Heartbeat(Result<(), GroupFault>),
     /// To [`Request::Leave`].
     Left(Result<Vec<Left>, GroupFault>),
-    /// To [`Request::CommitOffsets`]: per topic and partition as asked, what was wrong with it.
+    /// To [`Request::CommitOffsets`]: the error of each requested partition, if any.
     OffsetsCommitted(Result<Vec<Outcomes>, GroupFault>),
     /// To [`Request::FetchOffsets`], group by group as asked.
     Offsets(Vec<Fetched>),
-    /// To [`Request::DeleteOffsets`]: per topic and partition as asked, what was wrong with it.
+    /// To [`Request::DeleteOffsets`]: the error of each requested partition, if any.
     OffsetsDeleted(Result<Vec<Outcomes>, GroupFault>),
     /// To [`Request::ConsumerHeartbeat`].
     ConsumerHeartbeat(Result<Beaten, Fault>),
@@ -95,14 +94,14 @@ const _: () = {
     crosses_lanes::<Reply>();
 };
 
-/// A topic's name, and per partition what was wrong with it, if anything was.
+/// A topic's name, and each partition's error, if any.
 pub type Outcomes = (String, Vec<(i32, Option<GroupFault>)>);
 
-/// About how many bytes one answer about several groups has. The group with which it is reached is
-/// told whole, those behind it are refused with [`GroupFault::AnswerFull`].
+/// Approximate size limit of one response about several groups, in bytes. The group that reaches it
+/// is returned whole. Later groups are refused with [`GroupFault::AnswerFull`].
 pub const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// Why a group does not do what it is asked. The names are Kafka's errors.
+/// Why a group refuses a request. The names are Kafka's errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupFault {
     /// INVALID_GROUP_ID: the group has no name.
@@ -119,8 +118,8 @@ pub enum GroupFault {
     /// GROUP_ID_NOT_FOUND: there is a group of this name, but of the other type.
     #[error("the group is of another type")]
     OtherType,
-    /// COORDINATOR_LOAD_IN_PROGRESS: other groups have filled the answer. Clients ask again, and only
-    /// for those that they were not told of.
+    /// COORDINATOR_LOAD_IN_PROGRESS: other groups have filled the response. Clients retry only the
+    /// missing groups.
     #[error("the answer is full; ask again for this group")]
     AnswerFull,
     /// NON_EMPTY_GROUP: it has members.
@@ -176,7 +175,7 @@ pub enum GroupFault {
 }
 
 impl From<Fault> for GroupFault {
-    /// What members of the classic protocol are told by a consumer group, and who commits offsets.
+    /// Converts a consumer group's errors for classic members and for clients that commit offsets.
     fn from(fault: Fault) -> GroupFault {
         match fault {
             Fault::InvalidRequest(_) | Fault::TooManyTopics => GroupFault::InvalidRequest,
@@ -203,19 +202,19 @@ impl From<Fault> for GroupFault {
     }
 }
 
-/// A member of a consumer group says that it lives, what it wants, and what it has; or that it
-/// joins or leaves.
+/// A heartbeat of a consumer group's member, with its subscription and owned partitions. Members
+/// also join and leave with it.
 #[derive(Clone, Debug)]
 pub struct ConsumerHeartbeat {
     /// The group.
     pub group: String,
-    /// What it says.
+    /// The heartbeat.
     pub beat: consumer::heartbeat::Heartbeat,
-    /// The topics as whoever asks sees them.
+    /// The caller's view of the topics.
     pub topics: View,
 }
 
-/// Wants to become, or stay, a member.
+/// A request to join or rejoin a group.
 #[derive(Clone, Debug, Default)]
 pub struct Join {
     /// The group.
@@ -232,9 +231,9 @@ pub struct Join {
     pub session_ms: i32,
     /// How long it may take to rejoin, in milliseconds. In version 0 the session timeout.
     pub rebalance_ms: i32,
-    /// What kind of members these are.
+    /// The protocol type.
     pub protocol_type: String,
-    /// What it can do, best first, and what it says about itself in each.
+    /// The member's protocols, best first, each with its metadata.
     pub protocols: Vec<Protocol>,
     /// Why it joins, for the log (KIP-800).
     pub reason: Option<String>,
@@ -242,7 +241,7 @@ pub struct Join {
     pub takes_member_id: bool,
     /// The client understands that it leads and need not assign (version 9 on, KIP-814).
     pub may_skip_assignment: bool,
-    /// The topics as whoever asks sees them; looked at in a consumer group only.
+    /// The caller's view of the topics. Only a consumer group uses it.
     pub topics: View,
 }
 
@@ -251,11 +250,11 @@ pub struct Join {
 pub struct Protocol {
     /// Its name.
     pub name: String,
-    /// What the member says about itself in it.
+    /// The member's metadata for this protocol.
     pub metadata: Vec<u8>,
 }
 
-/// What came of joining.
+/// The result of a join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     /// The member's id: also with [`GroupFault::MemberIdRequired`].
@@ -269,7 +268,7 @@ pub struct Joined {
 pub struct Generation {
     /// Its number.
     pub id: i32,
-    /// What kind of members these are.
+    /// The protocol type.
     pub protocol_type: Option<String>,
     /// The protocol that they agreed on.
     pub protocol: Option<String>,
@@ -288,11 +287,11 @@ pub struct JoinedMember {
     pub id: String,
     /// Its `group.instance.id`.
     pub instance: Option<String>,
-    /// What it says about itself in the generation's protocol.
+    /// Its metadata for the generation's protocol.
     pub metadata: Vec<u8>,
 }
 
-/// Asks for an assignment; the leader brings those of all.
+/// Asks for an assignment. The leader's request carries those of all members.
 #[derive(Clone, Debug, Default)]
 pub struct Sync {
     /// The group.
@@ -303,28 +302,28 @@ pub struct Sync {
     pub instance: Option<String>,
     /// The generation it is in.
     pub generation: i32,
-    /// What the member believes to be the group's, from version 5 on.
+    /// The protocol type that the member expects, from version 5 on.
     pub protocol_type: Option<String>,
-    /// What the member believes to be the generation's, from version 5 on.
+    /// The protocol that the member expects, from version 5 on.
     pub protocol: Option<String>,
     /// By member id.
     pub assignments: Vec<(String, Vec<u8>)>,
-    /// The topics as whoever asks sees them; looked at in a consumer group only.
+    /// The caller's view of the topics. Only a consumer group uses it.
     pub topics: View,
 }
 
 /// An assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
-    /// What kind of members these are.
+    /// The protocol type.
     pub protocol_type: Option<String>,
     /// The generation's protocol.
     pub protocol: Option<String>,
-    /// What the leader gave.
+    /// The assignment from the leader.
     pub assignment: Vec<u8>,
 }
 
-/// Says that a member lives.
+/// Reports that a member is alive.
 #[derive(Clone, Debug, Default)]
 pub struct Heartbeat {
     /// The group.
@@ -335,7 +334,7 @@ pub struct Heartbeat {
     pub instance: Option<String>,
     /// The generation it is in.
     pub generation: i32,
-    /// The topics as whoever asks sees them; looked at in a consumer group only.
+    /// The caller's view of the topics. Only a consumer group uses it.
     pub topics: View,
 }
 
@@ -344,9 +343,9 @@ pub struct Heartbeat {
 pub struct Leave {
     /// The group.
     pub group: String,
-    /// The member.
+    /// The members.
     pub members: Vec<Leaver>,
-    /// The topics as whoever asks sees them; looked at in a consumer group only.
+    /// The caller's view of the topics. Only a consumer group uses it.
     pub topics: View,
 }
 
@@ -361,7 +360,7 @@ pub struct Leaver {
     pub reason: Option<String>,
 }
 
-/// What came of one leaving.
+/// The result for one leaving member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
     /// As asked.
@@ -372,29 +371,29 @@ pub struct Left {
     pub fault: Option<GroupFault>,
 }
 
-/// Remembers offsets.
+/// Commits offsets.
 #[derive(Clone, Debug, Default)]
 pub struct CommitOffsets {
     /// The group.
     pub group: String,
-    /// The member; empty for who uses no membership.
+    /// The member; empty for a client that is not a member.
     pub member: String,
     /// Its `group.instance.id`.
     pub instance: Option<String>,
-    /// The generation it is in; −1 for who uses no membership.
+    /// The member's generation; −1 for a client that is not a member.
     pub generation: i32,
     /// The request is of a version that knows generations, but no member epochs (before 9).
     pub is_old: bool,
-    /// They count once the producer's transaction is committed: TxnOffsetCommit. The request is
-    /// asked in the name of the producer ([`crate::runtime::Runtime::request_for`]).
+    /// TxnOffsetCommit: the offsets take effect when the producer's transaction commits. The
+    /// request runs on behalf of the producer ([`crate::runtime::Runtime::request_for`]).
     pub transactional: bool,
     /// How long they shall be kept, from clients that still say so (versions 2 to 4).
     pub retention: Option<Duration>,
-    /// Topics and their partitions. That they exist has been checked.
+    /// Topics and their partitions. The caller has checked that they exist.
     pub topics: Vec<(String, Vec<OffsetOf>)>,
 }
 
-/// One offset to remember.
+/// One offset to commit.
 #[derive(Clone, Debug, Default)]
 pub struct OffsetOf {
     /// The partition.
@@ -403,11 +402,11 @@ pub struct OffsetOf {
     pub offset: i64,
     /// The leader epoch of the last record consumed.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// To remember with it; null is as good as empty.
+    /// The client's metadata; null equals empty.
     pub metadata: Option<String>,
 }
 
-/// Asks for what one group committed.
+/// Asks for one group's committed offsets.
 #[derive(Clone, Debug, Default)]
 pub struct FetchOffsets {
     /// The group.
@@ -421,7 +420,7 @@ pub struct FetchOffsets {
     pub require_stable: bool,
 }
 
-/// What one group committed.
+/// One group's committed offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched {
     /// The group.
@@ -443,14 +442,14 @@ impl Fetched {
     }
 }
 
-/// What was committed for a partition.
+/// The committed offset of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedOffset {
     /// The partition.
     pub partition: i32,
-    /// What was committed; `None`: nothing, which Kafka writes as offset −1. Not a fault.
+    /// The committed offset, if any. `None` is not an error; Kafka writes it as offset −1.
     pub committed: Option<CommittedOffset>,
-    /// Why it is not told.
+    /// Why the offset is not returned.
     pub fault: Option<GroupFault>,
 }
 
@@ -461,16 +460,16 @@ pub struct CommittedOffset {
     pub offset: i64,
     /// The leader epoch of the last record consumed.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// What was remembered with it.
+    /// Its metadata.
     pub metadata: String,
 }
 
-/// Forgets offsets.
+/// Deletes offsets.
 #[derive(Clone, Debug, Default)]
 pub struct DeleteOffsets {
     /// The group.
     pub group: String,
-    /// Which.
+    /// Topics and their partitions.
     pub topics: Vec<(String, Vec<i32>)>,
 }
 
@@ -488,7 +487,7 @@ pub struct List {
 pub struct Listed {
     /// Its name.
     pub group: String,
-    /// What kind of members it has; empty if none ever.
+    /// Its protocol type; empty if it never had members.
     pub protocol_type: String,
     /// Kafka's name of its state.
     pub state: &'static str,
@@ -508,12 +507,12 @@ impl Listed {
 pub struct Described {
     /// Its name.
     pub group: String,
-    /// Why there is nothing to describe. From version 6 on it is told; before that a group that is
-    /// not there is described as one in state "Dead".
+    /// Why there is nothing to describe. Returned from version 6 on. Older versions describe a
+    /// missing group as in state "Dead".
     pub fault: Option<GroupFault>,
     /// Kafka's name of its state.
     pub state: &'static str,
-    /// What kind of members it has.
+    /// Its protocol type.
     pub protocol_type: String,
     /// The generation's protocol, when it is stable.
     pub protocol: String,
@@ -544,9 +543,9 @@ pub struct DescribedMember {
     pub client_id: String,
     /// Where the client is.
     pub client_host: String,
-    /// What it says about itself in the group's protocol; empty when the group is not stable.
+    /// Its metadata for the group's protocol; empty when the group is not stable.
     pub metadata: Vec<u8>,
-    /// What the leader gave it; empty when the group is not stable.
+    /// Its assignment from the leader; empty when the group is not stable.
     pub assignment: Vec<u8>,
 }
 

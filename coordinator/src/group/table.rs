@@ -1,5 +1,5 @@
-//! All groups of a machine, by name. There may be millions, most of which only committed offsets:
-//! what is remembered of those besides is one pointer.
+//! All groups of a machine, by name. There may be millions, most of which only committed offsets.
+//! Such a group costs just one extra pointer.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,7 +9,7 @@ use super::consumer::ConsumerGroup;
 use super::consumer::records::Change;
 use super::records::ClassicValue;
 
-/// What the log remembers of one group, without its offsets.
+/// The stored state of one group, without its offsets.
 #[derive(Clone, Copy, Debug)]
 pub enum Group<'a> {
     /// A group of the classic protocol; or, without a value, one that only committed offsets.
@@ -91,8 +91,8 @@ impl GroupTable {
         }
     }
 
-    /// Makes a record of a classic group true. A tombstone takes nothing from a consumer group,
-    /// because it is of what was there before, and leaves the name where there are offsets.
+    /// Applies a record of a classic group. A tombstone does not affect a consumer group, because
+    /// it refers to the earlier group of that name. The name stays if it has offsets.
     pub(super) fn apply_classic(
         &mut self,
         name: &str,
@@ -109,8 +109,8 @@ impl GroupTable {
         }
     }
 
-    /// Makes a record of a consumer group true. Tombstones take nothing from a classic group, for
-    /// the same reason, and leave the name where there are offsets.
+    /// Applies a record of a consumer group. Tombstones do not affect a classic group, for the same
+    /// reason. The name stays if it has offsets.
     pub(super) fn apply_consumer(&mut self, name: &Rc<str>, change: &Change, has_offsets: bool) {
         let there = self.0.get_mut(name);
         let is_there = there.is_some();

@@ -1,11 +1,11 @@
-//! When something is due, by what it is. Soft state: a machine that takes over sets them anew.
+//! The alarms of groups. Soft state: a machine that takes over sets them again.
 
 use std::rc::Rc;
 
-/// What can be due.
+/// The kinds of alarm.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Alarm {
-    /// A member, or one who has been given an id, was silent for its session: group and member.
+    /// The session of a member or pending member has expired: group and member.
     Session(Rc<str>, Rc<str>),
     /// The time to join is over.
     Join(Rc<str>),
@@ -17,5 +17,5 @@ pub enum Alarm {
     Sweep,
 }
 
-/// All that is set for groups.
+/// All pending alarms of groups.
 pub type Timers = crate::timers::Timers<Alarm>;

@@ -1,4 +1,4 @@
-//! What differs between two images, for shards that open, change and close partitions by it.
+//! The differences between two images. Shards use them to open, change and close partitions.
 //!
 //! It compares any two images, not only neighbours, so a shard that was busy may leave some out;
 //! parts that the two share are skipped, so its cost is that of the change.
@@ -13,7 +13,7 @@ use crate::cluster::{Broker, DeletedTopic, Partition, Topic};
 
 type Brokers = BTreeMap<BrokerId, Arc<Broker>>;
 
-/// The differences, by topic identity: a topic that was deleted and made again is in both lists.
+/// The differences, by topic id. A topic that was deleted and created again is in both lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
     /// Topics that only the newer image has.
@@ -54,7 +54,7 @@ impl BrokerDifference {
         self.after.as_ref().is_some_and(|broker| !broker.fenced)
     }
 
-    /// Whether it began another uptime session, so that what was known of its last one is void.
+    /// Whether it began a new uptime session, which invalidates all state about its last one.
     pub fn has_restarted(&self) -> bool {
         let epoch = |side: &Option<Arc<Broker>>| side.as_ref().map(|broker| broker.epoch);
         epoch(&self.before) != epoch(&self.after)
@@ -64,9 +64,9 @@ impl BrokerDifference {
 /// A partition before and after, for a broker that keeps it or kept it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Duty<'a> {
-    /// Which.
+    /// The partition.
     pub id: TopicPartition,
-    /// Its topic; as it was, if it is no more.
+    /// Its topic; the old one if the topic was deleted.
     pub topic: &'a Arc<Topic>,
     /// As it was; `None`: it is new, or the broker did not keep it.
     pub before: Option<&'a Partition>,
@@ -105,7 +105,7 @@ impl TopicChange {
 }
 
 impl Delta {
-    /// What happened from `before` to `after`.
+    /// The changes from `before` to `after`.
     pub fn between(before: &Image, after: &Image) -> Delta {
         let mut delta = Delta::default();
         let (old, new) = (before.cluster.brokers_by_id(), after.cluster.brokers_by_id());
@@ -150,8 +150,8 @@ impl Delta {
             && self.groups.is_empty()
     }
 
-    /// What changed of the partitions that `broker` keeps or kept: created, deleted, or with
-    /// another leader, epoch, ISR or set of replicas.
+    /// The changed partitions that `broker` hosts or hosted: created, deleted, or with another
+    /// leader, epoch, ISR or set of replicas.
     pub fn duties(&self, broker: BrokerId) -> impl Iterator<Item = Duty<'_>> {
         let created = self.created.iter().map(|topic| (None, Some(topic)));
         let deleted = self.deleted.iter().map(|topic| (Some(topic), None));

@@ -1,10 +1,10 @@
 //! The driver of the controller on the quorum.
 //!
-//! While this node leads, it decides one entry at a time: it takes the requests that wait, decides
-//! them in order against the committed state and what it has just decided, appends what comes of
-//! all of them as *one* entry, and answers when that is committed and applied. Requests that come
-//! meanwhile wait for the next entry; that is the group commit. So nothing speculative outlives an
-//! entry, and losing the lead means only to tell those who wait.
+//! While this node leads, the driver decides one entry at a time. It decides the waiting requests
+//! in order, against the committed state plus the decisions just made. It appends all their records
+//! as *one* entry, and responds when that is committed and applied. Requests that arrive meanwhile
+//! wait for the next entry; that is the group commit. So no speculative state outlives an entry,
+//! and losing leadership only means failing the waiting requests.
 //!
 //! Timers run on the node that leads, and nowhere else.
 
@@ -53,7 +53,7 @@ struct Inner<E: Env> {
     next_token: Cell<u64>,
     /// Requests that are not decided yet.
     asked: RefCell<VecDeque<(Token, Request)>>,
-    /// Requests without their answer, those among them.
+    /// Unanswered requests, including the undecided ones.
     waiting: RefCell<BTreeMap<Token, Slot>>,
     /// Rises with each request; closed when this ends.
     work: Watch,
@@ -65,17 +65,17 @@ enum Slot {
     Filled(Result<Answer<Reply>, RequestError>),
 }
 
-/// What comes of the requests that were taken together.
+/// The outcome of the requests that were decided together.
 struct Batch {
     records: Vec<Vec<u8>>,
     bytes: usize,
     replies: Vec<(Token, Reply)>,
-    /// Whose requests these were.
+    /// The tokens of these requests.
     tokens: Vec<Token>,
 }
 
 impl<E: Env> Control<E> {
-    /// Begins to drive.
+    /// Starts the driver.
     pub fn begin(
         env: &E,
         quorum: &Quorum<E, Published>,
@@ -96,7 +96,7 @@ impl<E: Env> Control<E> {
         control
     }
 
-    /// Asks the controller, and waits until its answer may be told.
+    /// Sends a request to the controller and waits until its response may be released.
     pub async fn request(&self, request: Request) -> Result<Answer<Reply>, RequestError> {
         let inner = &self.0;
         if inner.work.is_closed() {
@@ -116,7 +116,7 @@ impl<E: Env> Control<E> {
         Waiting { inner, token }.filled().await
     }
 
-    /// Ends it: requests that wait are told.
+    /// Stops the driver and fails the waiting requests.
     pub fn stop(&self) {
         self.0.work.close();
         self.0.tell_all(|| RequestError::Ended("stopped".into()));
@@ -170,7 +170,7 @@ impl<E: Env> Inner<E> {
     async fn lead(&self, term: u64, changes: &mut Changes) {
         #[allow(clippy::let_unit_value, reason = "how much a machine may forget is its own affair")]
         let mut soft = Soft::default();
-        // Introducing a voter was tried in vain; the next news may allow it.
+        // Introducing a voter failed; the next change in the quorum may allow it.
         let mut tried = false;
         while !self.work.is_closed() && self.leads(term) {
             let seen = self.work.value();
@@ -190,7 +190,7 @@ impl<E: Env> Inner<E> {
             }
             let at = self.quorum.next();
             if self.published.committed().1 != at {
-                // Somebody else's entry (of a change of the voters) is on its way.
+                // Another task's entry (a change of the voters) is in flight.
                 drop(turn);
                 self.quorum.changed(changes).await;
                 continue;
@@ -218,7 +218,7 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// Decides what is due and what was asked, in order. One turn, from the first line to the last.
+    /// Decides due timers and waiting requests, in order. The whole function runs in one turn.
     fn decide(&self, soft: &mut Soft, at: Offset) -> Batch {
         let (mut hard, _) = self.published.committed();
         let moment = || Moment {
@@ -234,13 +234,13 @@ impl<E: Env> Inner<E> {
             let seen = Seen { hard: &hard, config: &self.config, at: moment() };
             Controller::expire(seen, soft, &mut out);
             if let Err(error) = self.take(out, &mut hard, at, &mut batch) {
-                tracing::error!(%error, "what time brought about was not remembered");
+                tracing::error!(%error, "the records of timed events were not written");
             }
         }
         while batch.bytes < ENTRY_BYTES {
             let Some((token, request)) = self.asked.borrow_mut().pop_front() else { break };
             if !self.waiting.borrow().contains_key(&token) {
-                // The asker does not wait any more.
+                // The caller no longer waits.
                 continue;
             }
             let mut out = Outcome::default();
@@ -258,8 +258,8 @@ impl<E: Env> Inner<E> {
         batch
     }
 
-    /// Takes an outcome into the batch; not if it is more than one request may bring about, nor if
-    /// older nodes could not read it: they would end.
+    /// Adds an outcome to the batch. Refuses one that exceeds the limit for a request, or that
+    /// older nodes could not read, because they would stop.
     fn take(
         &self,
         out: Outcome<Controller>,
@@ -287,7 +287,7 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
-    /// Appends what was decided and answers; whether this node goes on leading.
+    /// Appends the decided records and responds. Returns whether this node keeps leading.
     async fn carry_out(
         &self,
         turn: &Turn<'_>,
@@ -322,7 +322,7 @@ impl<E: Env> Inner<E> {
                 };
                 match future::or(proposed, deposed).await {
                     Ok(committed) => {
-                        assert_eq!(committed, at, "whoever has the turn appends alone");
+                        assert_eq!(committed, at, "only the holder of the turn appends");
                         None
                     }
                     Err(error) => Some(error),
@@ -348,7 +348,7 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// Tells everybody whom a batch concerns that nothing comes of it.
+    /// Fails every request that a batch concerns.
     fn tell(&self, batch: &Batch, why: impl Fn() -> RequestError) {
         let replied = batch.replies.iter().map(|(token, _)| token);
         for token in batch.tokens.iter().chain(replied) {
@@ -366,7 +366,7 @@ impl<E: Env> Inner<E> {
 
     fn fill(&self, token: Token, answer: Result<Answer<Reply>, RequestError>) {
         let mut waiting = self.waiting.borrow_mut();
-        // Gone: whoever asked does not wait any more. Filled: the first word counts.
+        // Missing: the caller no longer waits. Filled: the first response counts.
         let Some(slot @ Slot::Open(_)) = waiting.get_mut(&token) else { return };
         let before = std::mem::replace(slot, Slot::Filled(answer));
         drop(waiting);
@@ -376,7 +376,7 @@ impl<E: Env> Inner<E> {
     }
 }
 
-/// What whoever asked the controller is told.
+/// The error that the controller's caller gets.
 fn told(error: ProposeError) -> RequestError {
     match error {
         ProposeError::NotLeader { leader } => RequestError::NotController { leader },

@@ -1,4 +1,4 @@
-//! The committed cluster of this node: what the quorum's entries make of it, and the newest image.
+//! This node's committed metadata: the result of the quorum's entries, and the newest image.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -22,9 +22,9 @@ pub(super) struct Published {
     newest: RefCell<Arc<Image>>,
     /// The newest image's offset; closed when there will be none any more.
     offset: Watch,
-    /// Why the quorum ended on this node though nobody closed it.
+    /// Why the quorum stopped unexpectedly on this node.
     failure: RefCell<Option<String>>,
-    /// What was committed and cannot be read by this release.
+    /// Describes committed data that this release cannot read.
     unreadable: RefCell<Option<String>>,
     /// Raised to 1 by that.
     failed: Watch,
@@ -44,7 +44,7 @@ impl Published {
         }
     }
 
-    /// What is committed, and the exclusive end of it.
+    /// The committed state and its exclusive end offset.
     pub fn committed(&self) -> (Cluster, Offset) {
         (self.cluster.borrow().clone(), self.end.get())
     }
@@ -61,7 +61,7 @@ impl Published {
         self.offset.close();
     }
 
-    /// The quorum has ended on this node though nobody closed it.
+    /// Records that the quorum stopped unexpectedly on this node.
     pub fn fail(&self, why: String) {
         self.failure.borrow_mut().get_or_insert(why);
         self.failed.raise(1);
@@ -73,7 +73,7 @@ impl Published {
         self.failure.borrow().clone().unwrap_or_default()
     }
 
-    /// What was committed that this release cannot read, if that is why the quorum ended here.
+    /// Describes the committed data that this release cannot read, if that stopped the quorum here.
     pub fn unreadable(&self) -> Option<String> {
         self.unreadable.borrow().clone()
     }
@@ -103,7 +103,7 @@ impl Published {
 impl Memory for Published {
     fn apply(&self, at: Offset, records: &[Vec<u8>]) -> Result<(), String> {
         assert_eq!(at, self.end.get(), "entries come in order");
-        // All or none: whether they can be read is known before the first is made true.
+        // All or none: decode every record before applying the first.
         let load = |value: &Vec<u8>| Record::load(None, Some(value));
         let records: Result<Vec<Record>, _> = records.iter().map(load).collect();
         let records = records.map_err(|error| self.cannot_read(error))?;

@@ -21,17 +21,17 @@ use super::types::{Directory, LogId, Vote};
 
 const MAGIC: &[u8; 4] = b"RBqf";
 const VERSION: u32 = 2;
-/// What the first release wrote.
+/// The version that the first release wrote.
 const FIRST_VERSION: u32 = 1;
 /// The two files.
 const SLOTS: [&str; 2] = ["facts.a", "facts.b"];
 /// Room of each, in bytes: a cluster's name and a handful of peers are far less.
 const SLOT_BYTES: u64 = 16 << 10;
 
-/// Words of runs that are remembered until a run of their number is known elsewhere.
+/// Most random words of runs that are kept until a peer knows a run with their number.
 const WORDS_MAX: usize = 64;
 
-/// Another coordinator, as it was last met.
+/// Another controller, as of the last contact.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct PeerV2 {
     pub id: i32,
@@ -94,7 +94,7 @@ impl From<FactsV1> for FactsV2 {
     }
 }
 
-/// What a directory says, or is to say.
+/// The facts that a directory holds or is about to hold.
 pub(super) struct Facts<E: Env>(Rc<Inner<E>>);
 
 impl<E: Env> Clone for Facts<E> {
@@ -115,15 +115,15 @@ struct Inner<E: Env> {
 /// Why the facts of a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FactsError {
-    /// The device said no.
+    /// An IO error.
     #[error("{}: {error}", path.display())]
     Io {
-        /// What was being used.
+        /// The path in use.
         path: PathBuf,
-        /// What went wrong.
+        /// The cause.
         error: io::Error,
     },
-    /// They are gone although the rest is there: the node might vote twice.
+    /// The facts are missing although other files exist, so the node might vote twice.
     #[error("{} holds a log or snapshots, but not how this node voted", path.display())]
     Gone {
         /// The directory.
@@ -134,7 +134,7 @@ pub enum FactsError {
     OtherNode {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// Its owner.
         owner: BrokerId,
         /// The candidate that wants it.
         me: BrokerId,
@@ -144,14 +144,14 @@ pub enum FactsError {
     OtherCluster {
         /// The directory.
         path: PathBuf,
-        /// Which it belongs to.
+        /// Its cluster.
         found: String,
-        /// Which it was expected to belong to.
+        /// The expected cluster.
         expected: String,
     },
 }
 
-/// Whose directory it is to be.
+/// The expected owner of the directory.
 pub(super) struct Owner<'a> {
     pub me: BrokerId,
     pub cluster: Option<&'a str>,
@@ -170,7 +170,8 @@ impl<E: Env> Facts<E> {
         let (me, path) = (owner.me, dir.to_owned());
         if let Some((mut now, version)) = found {
             if now.vote.is_none() {
-                // It has had nothing to do with anybody yet: what it was told may be corrected.
+                // The node has had no contact with others yet, so its identity may still be
+                // corrected.
                 now.me = me.0;
                 now.cluster = now.cluster.filter(|_| owner.cluster.is_none());
             }
@@ -189,7 +190,8 @@ impl<E: Env> Facts<E> {
                 facts.update(|facts| facts.cluster = Some(name.to_owned())).await.map_err(io)?;
             }
             if version == FIRST_VERSION {
-                // Into both files: the first release must find neither rather than an older vote.
+                // Write both files: the first release must find no readable file rather than an
+                // older vote.
                 facts.update(|_| ()).await.map_err(io)?;
                 facts.update(|_| ()).await.map_err(io)?;
             }
@@ -218,7 +220,7 @@ impl<E: Env> Facts<E> {
         Ok((facts, true))
     }
 
-    /// Opens both files, and makes those that are not there.
+    /// Opens both files, creating missing ones.
     async fn on(env: &E, dir: &Path, now: FactsV2, mutant: Option<Mutant>) -> io::Result<Facts<E>> {
         let files = [slot(env, &dir.join(SLOTS[0])).await?, slot(env, &dir.join(SLOTS[1])).await?];
         // Also when they were there: their names may not have been durable.
@@ -270,7 +272,7 @@ impl<E: Env> Facts<E> {
         self.0.now.borrow().vote.map(Vote::from)
     }
 
-    /// Saves how this node votes; it may be told when this returns.
+    /// Saves this node's vote. The vote may be sent once this returns.
     pub async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
         let vote = VoteV1::from(vote);
         let how = match self.has(Mutant::VoteUnsynced) {
@@ -280,12 +282,13 @@ impl<E: Env> Facts<E> {
         self.write(|facts| facts.vote = Some(vote), how).await
     }
 
-    /// What was known to be committed when something else was last saved; later, more may be.
+    /// The last entry known to be committed when facts were last saved. More may be committed by
+    /// now.
     pub fn committed(&self) -> Option<LogId> {
         self.0.now.borrow().committed.map(LogId::from)
     }
 
-    /// Remembers what is committed with the next fact that is saved.
+    /// Notes the last committed entry, to be saved with the next fact.
     pub fn note_committed(&self, committed: Option<LogId>) {
         self.0.now.borrow_mut().committed = committed.as_ref().map(LogIdV1::from);
     }
@@ -295,7 +298,7 @@ impl<E: Env> Facts<E> {
         self.0.now.borrow().purged.map(LogId::from)
     }
 
-    /// The log lets go of what is below and including this.
+    /// Records that the log drops all entries up to and including this one.
     pub async fn save_purged(&self, purged: &LogId) -> io::Result<()> {
         let purged = LogIdV1::from(purged);
         self.update(|facts| facts.purged = Some(purged)).await
@@ -326,7 +329,7 @@ impl<E: Env> Facts<E> {
         self.0.now.borrow().peers.iter().find(|peer| peer.id == id.0).cloned()
     }
 
-    /// Remembers a peer. Of more than `max` those go first that `stays` does not hold on to.
+    /// Saves a peer. Beyond `max` peers, first evicts those for which `stays` is false.
     pub async fn save_peer(
         &self,
         peer: PeerV2,
@@ -344,8 +347,8 @@ impl<E: Env> Facts<E> {
         .await
     }
 
-    /// Begins a run of which the others are to hear: its number, and the words by which it may be
-    /// known, the last of them new.
+    /// Begins a run to announce to the peers. Returns its number and the words that may identify
+    /// it; the last word is new.
     pub async fn begin_run(&self, word: u64) -> io::Result<(u64, Vec<u64>)> {
         self.update(|facts| {
             if facts.words.len() >= WORDS_MAX {
@@ -358,7 +361,7 @@ impl<E: Env> Facts<E> {
         Ok((now.run + 1, now.words.clone()))
     }
 
-    /// Somebody else has heard of run `run`: the next one gets the next number.
+    /// Records that a peer knows run `run`, so the next run gets the next number.
     pub async fn save_run(&self, run: u64) -> io::Result<()> {
         self.update(|facts| (facts.run, facts.words) = (run, Vec::new())).await
     }

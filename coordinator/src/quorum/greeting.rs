@@ -1,11 +1,11 @@
-//! The first word of each run of a coordinator to the others. Until another has welcomed it, the
-//! two tell each other nothing else.
+//! The first message from each run of a controller to its peers. Until a peer has welcomed the run,
+//! the two exchange nothing else.
 //!
-//! - Others remember the last run of each directory that they met, so that a copy of an older state
-//!   (a restored backup) is found out: it lacks what it had acknowledged, and may vote twice.
-//! - Coordinators that have no log learn whether a quorum exists. They begin one only when all that
-//!   their settings name are there, none has a log, and all name the same ones. The one with the
-//!   lowest id writes the first entry; the others hear of it like any follower.
+//! - Peers remember the last run of each directory that they met, so they detect a copy of an older
+//!   state (a restored backup). Such a copy lacks acknowledged entries and may vote twice.
+//! - Controllers without a log learn whether a quorum exists. They begin one only when all
+//!   configured voters are up, none has a log, and all name the same voters. The one with the
+//!   lowest id writes the first entry; the others receive it like any follower.
 //! - The leader learns where the others listen now.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ use super::{Mutant, OpenError, Quorum};
 /// How much longer the pause between greetings without an answer may get, in election timeouts.
 const PAUSE_MAX: u32 = 4;
 
-/// What another coordinator says of itself.
+/// Another controller's report about itself.
 struct Met {
     id: BrokerId,
     directory: Directory,
@@ -39,7 +39,7 @@ struct Met {
 }
 
 impl<E: Env, S: Memory> Quorum<E, S> {
-    /// Greets whom this node may have to do with, until the quorum ends here.
+    /// Greets all possible peers of this node, until the quorum stops here.
     pub(super) async fn greet_all(self) {
         let inner = &self.0;
         let mut metrics = inner.raft.metrics();
@@ -85,7 +85,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         }
     }
 
-    /// Greets one; `None` if it says nothing of itself.
+    /// Greets one peer; `None` if the peer reports nothing about itself.
     async fn greet(
         &self,
         id: BrokerId,
@@ -130,7 +130,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         Some(Met { id, directory, has_log, number, named: named.into_iter().collect() })
     }
 
-    /// With whom this node is to begin a quorum now, if it is.
+    /// The voters with which this node should begin a quorum now, if it should.
     fn first_voters(&self, met: &[Met]) -> Option<BTreeMap<BrokerId, Voter>> {
         let inner = &self.0;
         let (me, named) = (inner.options.me, &inner.options.voters);
@@ -197,7 +197,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         Ok(())
     }
 
-    /// Says why this node waits, if a quorum exists; whether it does.
+    /// If a quorum exists, logs why this node waits. Returns whether one exists.
     fn tell_of_quorum(&self, met: &[Met]) -> bool {
         let Some(one) = met.iter().find(|met| met.has_log) else { return false };
         tracing::warn!(
@@ -212,7 +212,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     /// Ends the quorum on this node: it must not take part any more.
     async fn end(&self, why: String) {
         let inner = &self.0;
-        tracing::error!(why, "this coordinator takes no part any more");
+        tracing::error!(why, "this controller takes no part in the quorum any more");
         inner.why.borrow_mut().get_or_insert(why);
         inner.ended.close();
         let _ = inner.world.within(inner.raft.shutdown()).await;

@@ -1,6 +1,6 @@
-//! How what the quorum keeps and sends stands in bytes: one struct per thing and version, plain
-//! numbers, strings and lists, checked (`bytecheck`) before it is believed. Layouts are never
-//! changed, only succeeded.
+//! The byte layouts of the quorum's files and messages: one struct per type and version, of plain
+//! numbers, strings and lists, validated (`bytecheck`) before use. Layouts never change; new
+//! versions replace them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -150,7 +150,7 @@ impl From<&Entry> for EntryV1 {
 }
 
 impl EntryV1 {
-    /// Roughly what it takes in a log, in bytes.
+    /// Its approximate size in a log, in bytes.
     pub fn bytes(&self) -> usize {
         let payload = match &self.payload {
             PayloadV1::Blank => 0,
@@ -232,19 +232,19 @@ where
     bytes
 }
 
-/// What stands behind something sealed; nothing where it is cut short.
+/// The bytes that follow a sealed value; empty if that value is truncated.
 pub(crate) fn after_seal(bytes: &[u8]) -> &[u8] {
     let length = bytes.get(8..12).and_then(|at| at.try_into().ok()).map_or(0, u32::from_le_bytes);
     bytes.get(SEAL_BYTES + length as usize..).unwrap_or_default()
 }
 
-/// Why bytes are not what they should be.
+/// Why sealed bytes cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SealError {
     /// They are something else, or too short.
-    #[error("not what it should be")]
+    #[error("not in the expected format")]
     Foreign,
-    /// A newer release wrote them: they are as good as ever, and nobody may put them aside.
+    /// A newer release wrote the bytes. They are intact and must not be set aside.
     #[error("version {0} was written by a newer release: start that one")]
     Unknown(u32),
     /// Torn or rotten.
@@ -252,7 +252,7 @@ pub enum SealError {
     Corrupt(String),
 }
 
-/// Opens what [`seal`] made; bytes after it are not looked at.
+/// Decodes the output of [`seal`] and ignores trailing bytes.
 pub(crate) fn unseal<T>(magic: &[u8; 4], version: u32, bytes: &[u8]) -> Result<T, SealError>
 where
     T: Archive,

@@ -4,14 +4,14 @@
 //! DIR/00000000000000000000.entries    entries from that index on, frame after frame
 //! DIR/00000000000000004711.entries    the last one is being appended to
 //! ```
-//! [`Entries::append`] puts entries into memory at once and into the hands of one task, the
-//! writer, which writes whatever has come together with one synced write and then says so (group
-//! commit). Cutting, letting go and making room take their turns in the same task. Memory is
-//! bounded by what lies between two snapshots.
+//! [`Entries::append`] puts entries into memory at once and queues them for one task, the writer.
+//! The writer stores all queued entries with one synced write and then reports that (group commit).
+//! The same task truncates, purges and reserves space. Memory is bounded by the entries between two
+//! snapshots.
 //!
-//! An error of the device is final: everything after it fails, too. Only room is different: who
-//! asks for it with [`Entries::reserve`] before there is an entry learns in time that the device
-//! is full, and nothing has happened.
+//! A device error is final: every later operation fails too. Reserving space is the exception. A
+//! caller that uses [`Entries::reserve`] before it creates an entry learns in time that the device
+//! is full, and nothing has changed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -90,28 +90,28 @@ impl Kept {
     }
 }
 
-/// What the writer is to do, in order.
+/// Commands for the writer, which runs them in order.
 enum Command {
     Append {
         entries: Vec<Entry>,
         done: Option<IOFlushed<Types>>,
     },
-    /// Nothing is left from this index on.
+    /// Removes all entries from this index on.
     Truncate {
         end: u64,
         done: Done,
     },
-    /// Nothing is left up to and including this one.
+    /// Removes all entries up to and including this one.
     Purge {
         upto: LogId,
         done: Done,
     },
-    /// Room for so many bytes of entries.
+    /// Reserves space for this many bytes of entries.
     Reserve {
         bytes: u64,
         done: Done,
     },
-    /// Nothing; the answer says whether all is well.
+    /// Only reports whether the writer has failed.
     Settle {
         done: Done,
     },
@@ -157,7 +157,7 @@ impl<E: Env> Entries<E> {
         self.0.kept.borrow().end()
     }
 
-    /// The last entry's id; without any, the last one that was let go of.
+    /// The last entry's id, or the last purged one if the log is empty.
     pub fn last(&self) -> Option<LogId> {
         let last = self.0.kept.borrow().entries.back().map(|entry| entry.log_id);
         last.or_else(|| self.0.facts.purged())
@@ -214,14 +214,14 @@ impl<E: Env> Entries<E> {
         self.command(Command::Append { entries, done });
     }
 
-    /// Takes back everything from index `end` on; it is gone for good when this returns.
+    /// Removes all entries from index `end` on. The removal is durable when this returns.
     pub async fn truncate(&self, end: u64) -> io::Result<()> {
         self.0.kept.borrow_mut().truncate(end);
         self.0.memberships.borrow_mut().retain(|(at, _)| *at < end);
         self.ask(|done| Command::Truncate { end, done }).await
     }
 
-    /// Lets go of everything up to and including `upto`, also if that is more than there is.
+    /// Purges all entries up to and including `upto`, which may lie beyond the log's end.
     pub async fn purge(&self, upto: LogId) -> io::Result<()> {
         self.0.kept.borrow_mut().purge(upto.index + 1);
         self.ask(|done| Command::Purge { upto, done }).await
@@ -237,7 +237,7 @@ impl<E: Env> Entries<E> {
         self.ask(|done| Command::Settle { done }).await
     }
 
-    /// Ends the writer when it has done what it was told before.
+    /// Stops the writer after its queued commands.
     pub fn close(&self) {
         self.0.work.close();
     }

@@ -26,12 +26,12 @@ pub enum ChangeError {
     /// Another leads, or the quorum has ended here.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// A number of voters that nobody should run.
+    /// An unsuitable number of voters.
     #[error("{count} voters: {why}")]
     Voters {
         /// How many there would be.
         count: usize,
-        /// What is wrong with that.
+        /// Why that number is unsuitable.
         why: &'static str,
     },
     /// It votes already.
@@ -40,7 +40,7 @@ pub enum ChangeError {
     /// It is no voter.
     #[error("node {0} is not a voter")]
     NotMember(BrokerId),
-    /// Its directory must be said: a voter is its id and its directory.
+    /// The node's directory must be given: a voter is its id and its directory.
     #[error("the directory of node {0} is not known")]
     NoDirectory(BrokerId),
     /// Not every voter has been heard of since the quorum began.
@@ -60,11 +60,11 @@ pub enum ChangeError {
 type Answer<T> = Result<T, RaftError<Types, ClientWriteError<Types>>>;
 
 impl<E: Env, S: Memory> Quorum<E, S> {
-    /// Changes the voters in one step: `add` are given the log first, then `remove` go as they
-    /// come. Both sets must agree while it happens (joint consensus).
+    /// Changes the voters in one step: the nodes in `add` first receive the log, then join as those
+    /// in `remove` leave. Both sets must agree during the change (joint consensus).
     ///
-    /// A node in both lost its directory and comes back with another: it goes first, because what
-    /// it had acknowledged is gone. Until it has caught up there is one voter less.
+    /// A node in both lists has lost its directory and returns with a new one. It is removed first,
+    /// because its acknowledged entries are gone. Until it has caught up there is one voter less.
     pub async fn change_voters(
         &self,
         add: &[(BrokerId, Voter)],
@@ -130,7 +130,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         if to == self.0.options.me {
             return Ok(());
         }
-        // What is on its way here is committed first; the other one must have it.
+        // Commit the entry in flight first; the new leader must have it.
         let turn = self.turn().await;
         let transfer = async { self.0.raft.trigger().transfer_leader(to).await };
         let transfer = self.0.world.within(transfer).await;
@@ -161,8 +161,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         !self.0.peers.to_introduce().is_empty()
     }
 
-    /// Writes directories that became known into the membership, if this node leads; whether it
-    /// did. To be called with the turn.
+    /// Writes newly learned directories into the membership, if this node leads. Returns whether it
+    /// did. The caller must hold the turn.
     pub async fn introduce(&self) -> Result<bool, ProposeError> {
         if self.leading_unintroduced()?.is_none() {
             return Ok(false);
@@ -210,7 +210,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         }
     }
 
-    /// Waits until a learner has what the leader has, nearly.
+    /// Waits until a learner has nearly caught up with the leader.
     async fn has_caught_up(&self, id: BrokerId) -> Result<(), ChangeError> {
         let patience = self.0.env.now().after(CATCH_UP);
         loop {

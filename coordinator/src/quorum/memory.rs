@@ -1,4 +1,4 @@
-//! What the committed entries are for: a machine's memory, and openraft's hold on it.
+//! The state that committed entries are applied to, and its adapter for openraft.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -14,23 +14,23 @@ use super::mutant::Mutant;
 use super::snapshots::{Snapshot, Snapshots, end_of};
 use super::types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
 
-/// What a memory was at one moment; called, it turns that into bytes.
+/// The state at one moment. Calling it serializes that state.
 pub type Picture = Box<dyn FnOnce() -> Vec<u8>>;
 
-/// A machine's memory, in the hands of the quorum. Shared: whoever drives the machine looks at it.
+/// A machine's state, which the quorum updates. The machine's driver shares it and reads it.
 pub trait Memory: 'static {
-    /// Takes in the records of the entry at offset `at`, the next one: all entries come, in order,
-    /// also those without records. They are committed. An error ends the quorum on this node.
+    /// Applies the records of the next committed entry, at offset `at`. All entries arrive in
+    /// order, also those without records. An error stops the quorum on this node.
     fn apply(&self, at: Offset, records: &[Vec<u8>]) -> Result<(), String>;
 
-    /// What it is now, to be turned into bytes later and elsewhere.
+    /// Captures the current state, to be serialized later and elsewhere.
     fn picture(&self) -> Picture;
 
-    /// Becomes what `bytes`, another's picture, say: every entry below `end` is in there.
+    /// Replaces the state with the snapshot `bytes`, which covers every entry below `end`.
     fn restore(&self, bytes: &[u8], end: Offset) -> Result<(), String>;
 }
 
-/// openraft's state machine: it keeps count, the [`Memory`] remembers.
+/// openraft's state machine. It tracks progress, and the [`Memory`] holds the state.
 pub(super) struct Applier<E: Env, S: Memory> {
     memory: Rc<S>,
     snapshots: Snapshots<E>,
@@ -38,15 +38,15 @@ pub(super) struct Applier<E: Env, S: Memory> {
     mutant: Option<Mutant>,
 }
 
-/// How far it has come, for all who look.
+/// The applier's progress, shared with its readers.
 #[derive(Default)]
 pub(super) struct State {
     pub last: RefCell<Option<LogId>>,
     membership: RefCell<StoredMembership>,
     /// Index of the next entry that is applied.
     pub applied: Watch,
-    /// Index below which everything was taken in as a snapshot. What the log still has from below
-    /// it need not be what was committed: openraft lets go of it only afterwards.
+    /// Index below which the state came from a snapshot. Entries below it that are still in the log
+    /// may differ from the committed ones, because openraft purges them only afterwards.
     pub restored: Cell<u64>,
     /// A snapshot that was read at the start, until it has been taken in.
     pub found: RefCell<Option<Snapshot>>,
@@ -60,7 +60,7 @@ impl State {
         State { found: RefCell::new(found), ..State::default() }
     }
 
-    /// What a snapshot that is taken now is of.
+    /// The metadata of a snapshot taken now.
     fn meta(&self) -> SnapshotMeta {
         let last_membership = self.membership.borrow().clone();
         SnapshotMeta { last_log_id: *self.last.borrow(), last_membership }
@@ -102,7 +102,7 @@ impl<E: Env, S: Memory> Applier<E, S> {
     }
 }
 
-/// Gives a memory what an entry holds.
+/// Applies an entry's records to a memory.
 pub(super) fn apply_to<S: Memory>(memory: &S, entry: &Entry) -> io::Result<()> {
     let at = Offset::new(entry.log_id.index);
     let records: &[Vec<u8>] = match &entry.payload {
@@ -135,8 +135,8 @@ impl<E: Env, S: Memory> RaftStateMachine<Types> for Applier<E, S> {
         Ok(())
     }
 
-    /// One that was taken ([`photograph`]) waits to be told; openraft takes none unasked, unless
-    /// it needs one at once.
+    /// Reports a snapshot that [`photograph`] has taken. openraft takes none by itself, unless it
+    /// needs one at once.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Taken<E>> {
         let taken = self.state.taken.take();
         if taken.is_none() && !force {
@@ -179,8 +179,8 @@ impl<E: Env, S: Memory> RaftStateMachine<Types> for Applier<E, S> {
 
 type RaftSnapshot = openraft::type_config::alias::SnapshotOf<Types, Rc<[u8]>>;
 
-/// Takes a snapshot and writes it. It is not openraft's to do, because a device that is full must
-/// not end the quorum: the log holds everything.
+/// Takes a snapshot and writes it. This is not left to openraft, because a full device must not
+/// stop the quorum: the log holds everything.
 pub(super) async fn photograph<E: Env, S: Memory>(
     memory: &S,
     state: &State,
@@ -194,7 +194,7 @@ pub(super) async fn photograph<E: Env, S: Memory>(
     Ok(())
 }
 
-/// What openraft calls the builder of a snapshot: it has been built already, as a rule.
+/// openraft's snapshot builder. Usually the snapshot is already built.
 pub(super) struct Taken<E: Env> {
     snapshots: Snapshots<E>,
     taken: Option<Snapshot>,

@@ -1,7 +1,7 @@
-//! Bugs on purpose. The simulation proves that it can see: each of these, switched on in
+//! Mutants, which prove that the simulation detects bugs. Each one, switched on in
 //! [`super::Options::mutant`], must make it fail within a few hundred seeds. They live here and not
-//! in a patch so that the proof runs with every test run, on the code as it is. A coordinator has
-//! no way to set one.
+//! in a patch, so that every test run repeats the proof on the current code. A controller has no
+//! way to set one.
 
 /// One bug that quorums have really had.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,21 +12,21 @@ pub enum Mutant {
     VoteForgotten,
     /// Entries are acknowledged before they are synced.
     AcknowledgeEarly,
-    /// Entries that a new leader took back are there again after a start.
+    /// Entries that a new leader truncated reappear after a restart.
     KeepTruncated,
-    /// A snapshot is written over in place, and not synced before the log lets go.
+    /// A snapshot is overwritten in place, and not synced before the log is purged.
     SnapshotInPlace,
     /// Entries are applied when they are appended, not when they are committed.
     ApplyUncommitted,
     /// Observers are shown entries that a snapshot from the leader has replaced, while the log
     /// still has them.
     ShowReplaced,
-    /// Empty coordinators begin a quorum as soon as a majority of those that are named is there,
-    /// whatever the others have.
+    /// Empty controllers begin a quorum as soon as a majority of the configured voters is up,
+    /// whatever the others hold.
     FoundUnasked,
-    /// A node takes the word of another quorum's leader for its own's.
+    /// A node obeys the leader of another quorum as if it were its own.
     ObeyStrangers,
-    /// Nobody remembers the runs of the others, so that a copy of a directory is believed.
+    /// Nodes do not remember their peers' runs, so they trust a copy of a directory.
     BelieveCopies,
 }
 

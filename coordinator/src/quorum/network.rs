@@ -1,5 +1,5 @@
-//! openraft's view of the other coordinators: each question becomes a message in the outbox, and
-//! waits for its answer as long as it may.
+//! openraft's view of the other controllers: each request becomes a message in the outbox, and
+//! waits for its response until it times out.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -27,7 +27,7 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<Types, Rc<[u8]>>;
 /// Bytes of a snapshot in one message.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Makes a [`Line`] for each peer.
+/// Creates a [`Line`] for each peer.
 pub(super) struct Lines<E: Env> {
     pub env: E,
     pub me: BrokerId,
@@ -69,7 +69,7 @@ fn unreachable(why: impl ToString) -> Trouble {
 }
 
 impl<E: Env> Line<E> {
-    /// Asks, and waits for an answer from whom was asked.
+    /// Sends a request and waits for a response from that same peer.
     async fn ask(
         &self,
         action: RPCTypes,
@@ -96,7 +96,7 @@ impl<E: Env> Line<E> {
         let checked = self.peers.check(self.to, &reply).await.map_err(unreachable)?;
         checked.map_err(unreachable)?;
         if reply.body.number() > self.peers.number() {
-            // Its word would lift this quorum into the terms of another.
+            // Its response would raise this quorum to the terms of another.
             return Err(unreachable(Refusal::OtherQuorum));
         }
         Ok(reply.body)
@@ -122,7 +122,7 @@ impl<E: Env> Line<E> {
         }
     }
 
-    /// As many of the entries as this peer may have: what is decided only when its directory stands
+    /// How many of the entries this peer may receive. It gets decisions only when its directory is
     /// in the membership (see [`super::peers`]).
     fn permitted(&self, ask: &AppendEntriesRequest<Types>) -> usize {
         if self.peers.is_introduced(self.to) {

@@ -1,5 +1,5 @@
-//! Messages on their way out, as data: whoever owns the sockets takes them, delivers them and
-//! brings the answers back.
+//! Outgoing messages as data. The transport takes them, delivers them and brings the responses
+//! back.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -11,14 +11,14 @@ use openraft::async_runtime::OneshotSender;
 
 use super::runtime::oneshot;
 
-/// Most messages that wait to be taken; older ones, which nobody waits for any more, go first.
+/// Most queued messages. Older ones, whose senders no longer wait, are dropped first.
 const MESSAGES_MAX: usize = 1_000;
 
-/// A message for another coordinator.
+/// A message for another controller.
 pub struct Outbound {
-    /// Whom it is for.
+    /// The recipient.
     pub to: BrokerId,
-    /// Where that one listens, as the membership says.
+    /// The recipient's address, from the membership.
     pub endpoint: String,
     /// To hand to its [`super::Quorum::receive`], unchanged.
     pub message: Vec<u8>,
@@ -30,13 +30,13 @@ pub struct Outbound {
 pub struct Answering(oneshot::Sender<Vec<u8>>);
 
 impl Answering {
-    /// Hands in what the other one's `receive` returned.
+    /// Delivers the result of the recipient's `receive`.
     pub fn send(self, reply: Vec<u8>) {
-        // The asker may have stopped waiting.
+        // The sender may have stopped waiting.
         let _ = self.0.send(reply);
     }
 
-    /// Whether somebody still waits for it.
+    /// Whether the sender still waits for the response.
     pub fn is_wanted(&self) -> bool {
         self.0.is_wanted()
     }
@@ -74,7 +74,7 @@ impl Outbox {
         self.0.waiting.borrow_mut().pop_front()
     }
 
-    /// Puts a message in; the answer comes to whoever holds what is returned.
+    /// Queues a message and returns the receiver for its response.
     pub(super) fn put(
         &self,
         to: BrokerId,

@@ -1,12 +1,12 @@
-//! The other coordinators: whether one that says an id is the one that had it before.
+//! The other controllers: checks that a node that claims an id is the one that had it before.
 //!
-//! A voter is its id *and* its directory. Directories stand in the membership, which is replicated,
-//! from its first entry on. (An older release began quorums without them. There each node keeps the
-//! first directory that it meets under a voter's id, the leader writes those into the membership
-//! before anything else is decided, and gives no voter decisions whose directory does not stand
-//! there.) So a voter that comes back with an empty directory finds nobody who takes its word.
+//! A voter is its id *and* its directory. The replicated membership holds the directories from its
+//! first entry on. (An older release began quorums without them. There each node keeps the first
+//! directory that it meets under a voter's id. The leader writes those into the membership before
+//! any other decision, and sends no decisions to a voter whose directory is missing.) So no node
+//! trusts a voter that returns with an empty directory.
 //!
-//! One that comes back with an older state of its directory is found out by its run: see
+//! A voter that returns with an older state of its directory is detected by its run: see
 //! [`super::greeting`].
 
 use std::cell::{Cell, RefCell};
@@ -26,10 +26,10 @@ use super::types::{Directory, Membership, Voter, number_of, term_of};
 use super::wire::{AskBodyV1, AskV1, Refusal, RefusalV1, ReplyBodyV1, ReplyV1};
 use super::{Mutant, Options};
 
-/// Most peers that are remembered by what they said of themselves.
+/// Most peers whose self-reported identity is remembered.
 const PEERS_MAX: usize = 16;
 
-/// The other coordinators, as this one knows them. Cloning shares it.
+/// The other controllers, as this one knows them. Cloning shares it.
 pub(super) struct Peers<E: Env>(Rc<Inner<E>>);
 
 impl<E: Env> Clone for Peers<E> {
@@ -47,7 +47,7 @@ struct Inner<E: Env> {
     state: Rc<State>,
     /// Peers that cannot be worked with, and why.
     trouble: RefCell<BTreeMap<BrokerId, Refusal>>,
-    /// The coordinators that have welcomed this run of this node.
+    /// The controllers that have welcomed this run of this node.
     welcomed: RefCell<BTreeSet<BrokerId>>,
     /// Rises with each of them.
     welcomes: Watch,
@@ -55,15 +55,15 @@ struct Inner<E: Env> {
     stir: Watch,
     /// Where others say that they listen.
     endpoints: RefCell<BTreeMap<BrokerId, String>>,
-    /// Whether somebody else has heard of this run.
+    /// Whether a peer knows this run.
     is_known: Cell<bool>,
-    /// Messages of other coordinators that openraft has not answered yet.
+    /// Messages from other controllers that openraft has not answered yet.
     answering: Gate,
     /// Whether this node begins a quorum at the moment.
     founding: Cell<bool>,
 }
 
-/// While it lives, no message of another coordinator reaches openraft.
+/// While this guard lives, no message from another controller reaches openraft.
 pub(super) struct Founding<E: Env>(Peers<E>);
 
 impl<E: Env> Drop for Founding<E> {
@@ -111,7 +111,7 @@ impl<E: Env> Peers<E> {
         last.map_or_else(voted, |last| number_of(term_of(&last)))
     }
 
-    /// Whether this node has the lowest id of those that its settings name, and others stand there.
+    /// Whether this node has the lowest id of several configured voters.
     pub fn is_first(&self) -> bool {
         let named = &self.0.options.voters;
         let first = named.iter().map(|(id, _)| *id).min();
@@ -130,8 +130,7 @@ impl<E: Env> Peers<E> {
         endpoint.filter(|endpoint| !endpoint.is_empty())
     }
 
-    /// With whom this node may have to do, and where they listen: the members, and whom the
-    /// settings name.
+    /// This node's possible peers and their addresses: the members and the configured voters.
     fn others(&self) -> BTreeMap<BrokerId, String> {
         let mut others: BTreeMap<BrokerId, String> =
             self.0.options.voters.iter().cloned().collect();
@@ -166,14 +165,14 @@ impl<E: Env> Peers<E> {
         self.0.stir.raise(self.0.stir.value() + 1);
     }
 
-    /// Another one has welcomed this run.
+    /// Notes that a peer has welcomed this run.
     pub fn welcomed_by(&self, id: BrokerId) {
         if self.0.welcomed.borrow_mut().insert(id) {
             self.0.welcomes.raise(self.0.welcomes.value() + 1);
         }
     }
 
-    /// Remembers that somebody else has heard of this run.
+    /// Records that a peer knows this run.
     pub async fn note_run(&self, run: u64) -> io::Result<()> {
         match self.0.is_known.replace(true) {
             true => Ok(()),
@@ -181,7 +180,7 @@ impl<E: Env> Peers<E> {
         }
     }
 
-    /// Waits until another one has welcomed this run. A node that is neither a member nor named
+    /// Waits until the peer has welcomed this run. A node that is neither a member nor configured
     /// cannot be greeted.
     pub async fn welcome(&self, id: BrokerId) {
         loop {
@@ -196,7 +195,7 @@ impl<E: Env> Peers<E> {
         }
     }
 
-    /// Lets a question of quorum `number` through to openraft. What is returned is to be kept until
+    /// Lets a request of quorum `number` through to openraft. The caller must keep the result until
     /// openraft has answered.
     pub async fn pass(&self, from: BrokerId, number: u32) -> Result<Pass, RefusalV1> {
         let patience = self.0.options.election_timeout;
@@ -219,7 +218,7 @@ impl<E: Env> Peers<E> {
         self.0.answering.enter().ok_or(RefusalV1::Unmet)
     }
 
-    /// Begins to begin a quorum; `None`: another one may have a hold on this node already.
+    /// Starts founding a quorum; `None` if another quorum may already have claimed this node.
     pub fn found(&self) -> Option<Founding<E>> {
         if self.has_log() || self.0.answering.inside() > 0 || self.0.founding.replace(true) {
             return None;
@@ -255,7 +254,7 @@ impl<E: Env> Peers<E> {
             self.0.endpoints.borrow_mut().insert(id, endpoint);
         }
         if !self.0.welcomed.borrow().contains(&id) {
-            // It is there now.
+            // The peer is up now.
             self.stir();
         }
         let named = self.0.options.voters.iter().map(|(id, _)| id.0).collect();
@@ -323,7 +322,7 @@ impl<E: Env> Peers<E> {
         self.0.trouble.borrow().clone()
     }
 
-    /// A question with this node's name on it.
+    /// A request that carries this node's identity.
     pub fn ask(&self, to: BrokerId, body: AskBodyV1) -> AskV1 {
         let facts = &self.0.facts;
         AskV1 {
@@ -336,13 +335,13 @@ impl<E: Env> Peers<E> {
         }
     }
 
-    /// An answer with this node's name on it.
+    /// A response that carries this node's identity.
     pub fn reply(&self, body: ReplyBodyV1) -> ReplyV1 {
         ReplyV1 { from: self.0.me.0, directory: self.0.facts.directory().0, body }
     }
 
-    /// Whether a question is for this node and from whom it says; the first time, that is believed
-    /// and kept.
+    /// Checks that a request is for this node and from the node that it claims. The first claim is
+    /// trusted and stored.
     pub async fn admit(&self, ask: &AskV1) -> io::Result<Result<(), RefusalV1>> {
         let facts = &self.0.facts;
         if let (Some(mine), Some(theirs)) = (facts.cluster(), &ask.cluster)
@@ -360,7 +359,7 @@ impl<E: Env> Peers<E> {
         self.meet(BrokerId(ask.from), Directory(ask.from_directory)).await
     }
 
-    /// Whether an answer is from whom was asked.
+    /// Checks that a response is from the node that was asked.
     pub async fn check(&self, asked: BrokerId, reply: &ReplyV1) -> io::Result<Result<(), Refusal>> {
         if reply.from != asked.0 {
             return Ok(Err(self.note(asked, Refusal::OtherNode(BrokerId(reply.from)))));
@@ -396,7 +395,7 @@ impl<E: Env> Peers<E> {
     fn note(&self, peer: BrokerId, refusal: Refusal) -> Refusal {
         let before = self.0.trouble.borrow_mut().insert(peer, refusal.clone());
         if before.as_ref() != Some(&refusal) {
-            tracing::warn!(%peer, %refusal, "a coordinator does not work with this one");
+            tracing::warn!(%peer, %refusal, "another controller does not work with this one");
         }
         refusal
     }

@@ -1,4 +1,4 @@
-//! Messages from the other coordinators: checked, handed to openraft, answered.
+//! Checks messages from the other controllers, hands them to openraft and answers them.
 
 use std::cell::RefCell;
 use std::io;
@@ -30,7 +30,7 @@ pub(super) struct Desk<E: Env, S: Memory> {
     pub incoming: RefCell<Option<Incoming>>,
 }
 
-/// What has come of a snapshot.
+/// The part of a snapshot received so far.
 pub(super) struct Incoming {
     vote: VoteV1,
     meta: SnapshotMetaV1,
@@ -39,14 +39,14 @@ pub(super) struct Incoming {
 }
 
 impl<E: Env, S: Memory> Desk<E, S> {
-    /// The answer to a message. Never fails: what cannot be done is an answer, too.
+    /// The response to a message. Never fails: a refusal is a response too.
     pub async fn receive(&self, message: &[u8]) -> Vec<u8> {
         let body = match AskV1::decode(message) {
             Err(error) => ReplyBodyV1::Refused(RefusalV1::Unreadable(error.to_string())),
             Ok(ask) => match self.peers.admit(&ask).await {
                 Err(error) => ReplyBodyV1::Refused(RefusalV1::Ended(error.to_string())),
                 Ok(Err(refusal)) => {
-                    tracing::debug!(from = ask.from, ?refusal, "refused a coordinator's message");
+                    tracing::debug!(from = ask.from, ?refusal, "refused a controller's message");
                     ReplyBodyV1::Refused(refusal)
                 }
                 Ok(Ok(())) => self.answer(ask).await.unwrap_or_else(ReplyBodyV1::Refused),

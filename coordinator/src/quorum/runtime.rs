@@ -1,5 +1,5 @@
-//! What openraft needs of a runtime, over the environment of this crate: tasks, time, randomness,
-//! channels. It knows nothing of quorums.
+//! openraft's runtime on this crate's environment: tasks, time, randomness, channels. It knows
+//! nothing of quorums.
 //!
 //! openraft asks its runtime through functions without a receiver, so that the environment must be
 //! found from where a task is polled. Every future that openraft runs is wrapped in a [`Within`],
@@ -32,7 +32,7 @@ pub use oneshot::{Dropped, Oneshots};
 pub use watch::Watches;
 
 thread_local! {
-    /// Whose future is being polled.
+    /// The environment of the future that is being polled.
     static CURRENT: RefCell<Option<World>> = const { RefCell::new(None) };
 }
 
@@ -68,7 +68,7 @@ impl<E: Env> Seam for E {
 pub struct World(Rc<dyn Seam>);
 
 impl World {
-    /// Of an environment.
+    /// Wraps an environment.
     pub fn new<E: Env>(env: &E) -> World {
         World(Rc::new(env.clone()))
     }
@@ -218,7 +218,7 @@ impl Future for Sleep {
     }
 }
 
-/// The time for something was up before it was done.
+/// An operation timed out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the time is up")]
 pub struct TimeIsUp;
@@ -307,7 +307,7 @@ impl AsyncRuntime for Runtime {
         Runtime
     }
 
-    /// On this thread, in the current world; whoever made that world drives it.
+    /// Runs on this thread, in the current world. The world's creator drives it.
     fn block_on<F, T>(&mut self, future: F) -> T
     where
         F: Future<Output = T>,

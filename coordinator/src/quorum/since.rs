@@ -1,5 +1,5 @@
-//! What was committed since an offset, for those who hold no vote: entries, or a snapshot when the
-//! entries are gone. As bytes it is versioned, checksummed and checked when read.
+//! The metadata committed since an offset, for nodes without a vote: entries, or a snapshot when
+//! the entries are gone. Its encoding is versioned, checksummed and checked when read.
 
 use std::rc::Rc;
 
@@ -16,14 +16,14 @@ use super::{ProposeError, Quorum};
 const MAGIC: &[u8; 4] = b"RBqo";
 const VERSION: u32 = 1;
 
-/// What was committed since an offset.
+/// The metadata committed since an offset.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Since {
-    /// The leader, as far as the coordinator that answers knows.
+    /// The leader, as far as the responding controller knows.
     pub leader: Option<BrokerId>,
-    /// The offset that whoever takes it all in has reached.
+    /// The offset that the reader reaches by applying all of it.
     pub end: Offset,
-    /// What came.
+    /// The entries or the snapshot.
     pub news: News,
 }
 
@@ -32,7 +32,7 @@ pub struct Since {
 pub enum News {
     /// The records of each entry from the offset asked for up to `end`; perhaps none.
     Entries(Vec<Vec<Vec<u8>>>),
-    /// The picture of everything below `end`: what [`Memory::restore`] takes.
+    /// A snapshot of everything below `end`, as input for [`Memory::restore`].
     Snapshot(Rc<[u8]>),
 }
 
@@ -74,8 +74,8 @@ impl Since {
 }
 
 impl<E: Env, S: Memory> Quorum<E, S> {
-    /// What is committed and known here from `offset` on: entries of at most `max_bytes` (one may
-    /// be more), or the newest snapshot where the log begins later.
+    /// The committed metadata known here from `offset` on: entries of at most `max_bytes` (a single
+    /// entry may exceed that), or the newest snapshot if the log begins later.
     pub async fn committed_since(
         &self,
         offset: Offset,

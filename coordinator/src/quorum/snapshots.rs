@@ -23,8 +23,8 @@ use super::mutant::Mutant;
 use super::runtime::Lock;
 use super::types::SnapshotMeta;
 
-/// How the names of snapshots begin; in 20 digits follows the index of the first entry that is
-/// not in it.
+/// The prefix of snapshot names. The index of the first entry after the snapshot follows, in 20
+/// digits.
 const PREFIX: &str = "snapshot.";
 /// The name of one that is being written.
 const UNFINISHED: &str = "unfinished-snapshot";
@@ -50,7 +50,7 @@ impl<E: Env> Clone for Snapshots<E> {
 struct Inner<E: Env> {
     env: E,
     dir: PathBuf,
-    /// One at a time: one's own and one that comes from the leader have the same unfinished name.
+    /// One write at a time: a local snapshot and one from the leader use the same temporary name.
     writing: Lock<()>,
     mutant: Option<Mutant>,
 }
@@ -68,17 +68,17 @@ pub(super) fn end_of(meta: &SnapshotMeta) -> u64 {
 }
 
 impl<E: Env> Snapshots<E> {
-    /// Those in `dir`, which exists.
+    /// The snapshots in `dir`, which must exist.
     pub fn new(env: &E, dir: &Path, mutant: Option<Mutant>) -> Snapshots<E> {
         let (env, dir, writing) = (env.clone(), dir.to_owned(), Lock::new(()));
         Snapshots(Rc::new(Inner { env, dir, writing, mutant }))
     }
 
-    /// The newest whole one. Damaged ones are passed over and put aside: the log then says whether
-    /// it holds what they held. What a crash left of older ones is removed. One that a newer release
-    /// wrote is an error, and stays.
+    /// The newest intact snapshot. Damaged ones are skipped and set aside; the log then shows
+    /// whether it holds their entries. Older ones that a crash left behind are removed. A snapshot
+    /// from a newer release is an error, and stays.
     pub async fn newest(&self) -> io::Result<Option<Snapshot>> {
-        // An observer may ask while the next one is being put in place of what is read here.
+        // An observer may ask while the next snapshot is replacing the one that is read here.
         let _writing = self.0.writing.lock().await;
         for end in self.ends().await?.into_iter().rev() {
             let path = self.path(end);
@@ -89,7 +89,7 @@ impl<E: Env> Snapshots<E> {
                     return Ok(Some(snapshot));
                 }
                 Ok(_) => {
-                    tracing::error!(path = %path.display(), "a snapshot has another's name");
+                    tracing::error!(path = %path.display(), "a snapshot has the wrong name");
                 }
                 Err(error @ SealError::Unknown(_)) => {
                     return Err(io::Error::other(format!("{}: {error}", path.display())));
@@ -223,7 +223,7 @@ fn decode(bytes: &[u8]) -> Result<Snapshot, SealError> {
     let head_end = long(16).and_then(|len| len.checked_add(HEADER_BYTES));
     let end = head_end.and_then(|head| head.checked_add(long(24)?));
     let (Some(head_end), Some(end)) = (head_end, end) else {
-        return Err(corrupt("its lengths are none"));
+        return Err(corrupt("its lengths are invalid"));
     };
     let checked = bytes.get(16..end).ok_or_else(|| corrupt("it is cut short"))?;
     if crc32c::crc32c(checked) != word(12) {

@@ -1,4 +1,4 @@
-//! What an operator asks a quorum: who leads, who votes, how far each has come.
+//! The quorum's status for operators: the leader, the voters and their progress.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use super::memory::Memory;
 use super::types::{Directory, FOUNDER, count_of};
 use super::{Quorum, Refusal};
 
-/// A quorum as one coordinator sees it; Kafka's DescribeQuorum.
+/// A quorum as one controller sees it; Kafka's DescribeQuorum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// The coordinator that says so.
+    /// The reporting controller.
     pub me: BrokerId,
     /// Its directory.
     pub directory: Directory,
@@ -42,16 +42,16 @@ pub struct Progress {
     pub directory: Option<Directory>,
     /// Where it listens.
     pub endpoint: String,
-    /// Exclusive end of what it has durably, as far as the leader knows; only the leader knows.
+    /// Exclusive end of its durable log, as far as the leader knows. Only the leader reports it.
     pub end: Option<Offset>,
     /// How long ago the leader heard of it; only the leader knows.
     pub heard: Option<Duration>,
-    /// Why this coordinator cannot work with it.
+    /// Why this controller cannot work with it.
     pub trouble: Option<Refusal>,
 }
 
 impl<E: Env, S: Memory> Quorum<E, S> {
-    /// What is known here and now.
+    /// The current status as this node knows it.
     pub fn status(&self) -> Status {
         let inner = &self.0;
         let metrics = inner.raft.metrics();

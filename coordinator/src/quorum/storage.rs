@@ -15,14 +15,14 @@ use super::types::{Entry, LogId, Types, Vote};
 /// Most records of one answer to a reader, in bytes; one entry may be more.
 const READ_BYTES: usize = 1 << 20;
 
-/// Is shown entries before they are committed.
+/// A callback that gets entries before they are committed.
 pub(super) type Early = Rc<dyn Fn(&Entry)>;
 
 /// The log and the facts of a voter.
 pub(super) struct Storage<E: Env> {
     pub log: Entries<E>,
     pub facts: Facts<E>,
-    /// Shown each entry when it is appended (a bug on purpose).
+    /// Called with each entry when it is appended (a mutant).
     pub early: Option<Early>,
 }
 

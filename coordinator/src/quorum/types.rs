@@ -1,4 +1,4 @@
-//! The words of the quorum, and openraft's types in them.
+//! The quorum's types, and openraft's types instantiated with them.
 
 use std::fmt;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use openraft::impls::leader_id_std;
 use super::runtime::Runtime;
 
 openraft::declare_raft_types!(
-    /// What openraft is instantiated with.
+    /// The type parameters for openraft.
     pub Types:
         D = Decided,
         R = (),
@@ -21,7 +21,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// What one entry of the log holds: records decided together, all or none. Cheap to clone.
+/// The payload of one log entry: records decided together, all or none. Cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Decided {
     /// When, by the wall clock of the controller that decided.
@@ -67,12 +67,12 @@ impl fmt::Debug for Directory {
     }
 }
 
-/// What is known of a voter besides its id.
+/// A voter's properties besides its id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Voter {
     /// Its directory; `None` until it has been heard of for the first time.
     pub directory: Option<Directory>,
-    /// Where it listens for the other coordinators, in words that only `net` reads.
+    /// Its address for the other controllers, in a form that only `net` reads.
     pub endpoint: String,
 }
 
@@ -96,7 +96,7 @@ pub(super) fn log_id(term: u64, index: u64) -> LogId {
 const COUNT_BITS: u32 = 32;
 /// Largest number of a quorum.
 pub(super) const NUMBER_MAX: u32 = i32::MAX as u32;
-/// In whose name the first entry of a quorum stands: nobody is elected yet.
+/// The author of a quorum's first entry, which is written before any election.
 pub(super) const FOUNDER: BrokerId = BrokerId(-1);
 
 /// The number of the quorum that a term belongs to.
@@ -109,7 +109,7 @@ pub(super) fn first_term(number: u32) -> u64 {
     u64::from(number) << COUNT_BITS
 }
 
-/// How many elections a quorum has seen up to a term: what operators are shown of it.
+/// How many elections a quorum has seen up to a term. Operators see this as the term.
 pub(crate) fn count_of(term: u64) -> u64 {
     term & ((1 << COUNT_BITS) - 1)
 }

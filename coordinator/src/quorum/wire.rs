@@ -1,11 +1,11 @@
-//! What coordinators tell each other, as bytes: versioned, checksummed, checked when read.
+//! The messages between controllers, as bytes: versioned, checksummed, checked when read.
 //!
-//! Each message says from whom it is and for whom, down to the directory, and which cluster both
-//! belong to. So a node that lost its disk, was given another's id, or was wired into another
-//! cluster is found out at the first word, and told why.
+//! Each message names its sender and recipient, with their directories, and their cluster. So the
+//! first message exposes a node that lost its disk, was given another node's id, or was wired into
+//! another cluster. That node gets the reason.
 //!
-//! Questions, answers and refusals may get new variants at their ends, none of which is longer than
-//! the longest so far: a release that does not know one says that it cannot read it.
+//! Requests, responses and refusals may get new variants at the end, none longer than the longest
+//! so far. A release that does not know a variant reports that it cannot read it.
 
 use engine::ids::BrokerId;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -17,19 +17,19 @@ const ASK_MAGIC: &[u8; 4] = b"RBqa";
 const REPLY_MAGIC: &[u8; 4] = b"RBqr";
 const VERSION: u32 = 1;
 
-/// A question.
+/// A request.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(super) struct AskV1 {
     pub cluster: Option<String>,
     pub from: i32,
     pub from_directory: [u8; 16],
     pub to: i32,
-    /// Whom it is meant for, where that is known.
+    /// The recipient's directory, if known.
     pub to_directory: Option<[u8; 16]>,
     pub body: AskBodyV1,
 }
 
-/// What is asked.
+/// The body of a request.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(super) enum AskBodyV1 {
     PreVote(VoteAskV1),
@@ -53,19 +53,19 @@ pub(super) enum AskBodyV1 {
         to: i32,
         last: Option<LogIdV1>,
     },
-    /// The first word of a run of a node to each of the others (see [`super::greeting`]).
+    /// The first message from a node's run to each peer (see [`super::greeting`]).
     Greeting {
         /// The number of this run.
         run: u64,
-        /// The words by which it is known: the last is this run's, those before it are of runs of
-        /// the same number of which nobody may have heard.
+        /// The words that identify the run. The last is this run's. Earlier ones belong to runs
+        /// with the same number that may never have reached a peer.
         words: Vec<u64>,
         /// Where the node listens, if its settings say it.
         endpoint: String,
     },
 }
 
-/// A vote that is asked for.
+/// A request for a vote.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(super) struct VoteAskV1 {
     pub vote: VoteV1,
@@ -73,7 +73,7 @@ pub(super) struct VoteAskV1 {
     pub transfer: bool,
 }
 
-/// An answer.
+/// A response.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(super) struct ReplyV1 {
     pub from: i32,
@@ -81,7 +81,7 @@ pub(super) struct ReplyV1 {
     pub body: ReplyBodyV1,
 }
 
-/// What is answered.
+/// The body of a response.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(super) enum ReplyBodyV1 {
     Voted {
@@ -122,7 +122,7 @@ pub(super) enum ReplyBodyV1 {
 }
 
 impl ReplyBodyV1 {
-    /// The vote that an answer tells.
+    /// The vote that a response reports.
     fn vote(&self) -> Option<&VoteV1> {
         match self {
             ReplyBodyV1::Voted { vote, .. }
@@ -133,14 +133,14 @@ impl ReplyBodyV1 {
         }
     }
 
-    /// The number of the quorum that an answer speaks of; 0 if of none.
+    /// The number of the quorum that a response refers to; 0 if none.
     pub fn number(&self) -> u32 {
         self.vote().map_or(0, VoteV1::number)
     }
 }
 
 impl AskBodyV1 {
-    /// The number of the quorum that a question comes from; `None` for a greeting.
+    /// The number of the quorum that a request comes from; `None` for a greeting.
     pub fn number(&self) -> Option<u32> {
         let vote = match self {
             AskBodyV1::PreVote(ask) | AskBodyV1::Vote(ask) => &ask.vote,
@@ -152,7 +152,7 @@ impl AskBodyV1 {
     }
 }
 
-/// Why a message was not looked at.
+/// Why a message was refused.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(super) enum RefusalV1 {
     OtherCluster(String),
@@ -167,19 +167,19 @@ pub(super) enum RefusalV1 {
     Unmet,
 }
 
-/// Why a coordinator refuses to hear another.
+/// Why a controller refuses another controller's messages.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     /// It belongs to another cluster.
     #[error("it belongs to cluster {0}")]
     OtherCluster(String),
-    /// Somebody else listens there.
+    /// Another node listens at that address.
     #[error("node {0} listens there")]
     OtherNode(BrokerId),
     /// The node that listens there has lost its directory, or is another one with the same id.
     #[error("its directory is {0} now: the one that voted is gone, or two nodes share an id")]
     OtherDirectory(Directory),
-    /// It knows the asker's id with another directory.
+    /// The peer knows the sender's id with another directory.
     #[error("it knows this node's id with directory {0}: that one is gone, or two share an id")]
     Stranger(Directory),
     /// Its device is full.
@@ -194,14 +194,14 @@ pub enum Refusal {
     /// It has the log of another quorum.
     #[error("it has the log of another quorum, which it would lose")]
     OtherQuorum,
-    /// It has met a later run of the asker's directory.
+    /// The peer has met a later run of the sender's directory.
     #[error(
-        "the directory is a copy of an older state, and what this coordinator acknowledged since is \
+        "the directory is a copy of an older state, and what this controller acknowledged since is \
          missing from it; empty the directory, start again, and let the node in with \
          `ringbolt quorum add HOST:PORT --remove ID`"
     )]
     OldCopy,
-    /// It has only just started, and waits for the asker's answer to its greeting.
+    /// The peer has just started, and waits for the sender's response to its greeting.
     #[error("it waits for the answer to its greeting")]
     Unmet,
 }

@@ -222,8 +222,8 @@ pub(super) fn write<L: for<'a> Serialize<Writer<'a>>>(layout: &L) -> AlignedVec 
     rkyv::to_bytes::<rancor::Error>(layout).expect("an archive in memory fits 2 GiB")
 }
 
-/// Checks an archive and reads the layout out of it. It is copied first, because rkyv wants it
-/// aligned and a record's value lies where it lies.
+/// Validates an archive and reads the layout from it. The archive is copied first, because rkyv
+/// needs it aligned and a record's value may not be.
 pub(super) fn read<L>(archive: &[u8]) -> Result<L, String>
 where
     L: Archive,

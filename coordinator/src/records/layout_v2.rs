@@ -40,7 +40,7 @@ pub(crate) struct PartitionV2 {
     leader: Option<i32>,
     leader_epoch: i32,
     epoch: i32,
-    /// What most partitions have nothing of.
+    /// Fields that are empty for most partitions.
     unsettled: Option<UnsettledV2>,
 }
 
@@ -128,7 +128,7 @@ impl From<&Broker> for BrokerV2 {
     }
 }
 
-/// An offset as it was written; numbers that are none become the last one there could be.
+/// A stored offset. A number that is out of range becomes the largest offset.
 fn offset(value: u64) -> Offset {
     Offset::new(value.min(Offset::MAX.value()))
 }

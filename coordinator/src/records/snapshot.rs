@@ -137,7 +137,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Cluster, Offset), SnapshotError> {
         return Err(corrupt("its checksum does not match"));
     }
     let offset = i64::try_from(long(16)).ok().and_then(Offset::from_wire);
-    let offset = offset.ok_or_else(|| corrupt("its offset is none"))?;
+    let offset = offset.ok_or_else(|| corrupt("its offset is invalid"))?;
     let archive = &checked[HEADER_BYTES - 16..];
     let parts = match version {
         1 => layout::read::<SnapshotV1>(archive).map(Parts::from),

@@ -1,6 +1,7 @@
-//! Bugs on purpose of the driver: each is an obvious way to get it wrong. The simulated cluster
-//! (`net/tests/simulated/sim_cluster.rs`) proves that its clients would notice. A broker has no way to set
-//! one; a machine's configuration hands it on ([`crate::machine::Machine::runtime_mutant`]).
+//! Mutants of the driver: each is an obvious way to get it wrong. The simulated cluster
+//! (`net/tests/simulated/sim_cluster.rs`) proves that its clients would notice. A broker has no way
+//! to set one; a machine's configuration passes it on
+//! ([`crate::machine::Machine::runtime_mutant`]).
 
 /// One bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -9,8 +10,8 @@ pub enum Mutant {
     ReplyBeforeCommit,
     /// A machine that is being loaded answers as if it were loaded.
     AnswersWhileLoading,
-    /// A machine is loaded as far as the new leader knows that its log is committed, which is less
-    /// than what the one before acknowledged.
+    /// A machine loads only up to the new leader's high watermark, which omits records that the
+    /// previous leader acknowledged.
     LoadsToWatermark,
 }
 

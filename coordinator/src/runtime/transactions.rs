@@ -1,6 +1,6 @@
 //! Transactions that write to a machine's log: offsets that a producer commits together with its
-//! records. What such a request brings about counts once the transaction's coordinator says so,
-//! with a marker in the same log.
+//! records. Such a request takes effect when the transaction coordinator writes a commit marker to
+//! the same log.
 
 use engine::env::Env;
 use engine::ids::{Offset, ProducerEpoch, ProducerId};
@@ -12,8 +12,8 @@ use crate::journal::{Entry, InTransaction, ProposeError};
 use crate::machine::Machine;
 
 impl<E: Env, M: Machine> Runtime<E, M> {
-    /// What has to be done before [`Runtime::request_for`] a producer. `bumps`: the client speaks
-    /// `transaction.version` 2.
+    /// The verification that a producer needs before [`Runtime::request_for`]. `bumps`: the client
+    /// speaks `transaction.version` 2.
     pub fn verification(
         &self,
         producer: ProducerId,
@@ -26,8 +26,8 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         Ok(self.0.journal.verification(producer, epoch, bumps)?)
     }
 
-    /// Like [`Runtime::request`], in the name of a producer: what comes of it counts once its
-    /// transaction is committed. The answer waits until it is in the log for good.
+    /// Like [`Runtime::request`], on behalf of a producer: the records take effect when its
+    /// transaction commits. The response waits until they are committed to the log.
     pub async fn request_for(
         &self,
         part: InTransaction,
@@ -36,8 +36,8 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         self.ask(request, Some(part)).await
     }
 
-    /// The transaction of a producer is committed or aborted (WriteTxnMarkers). Returns when that is
-    /// in the log for good; from then on the machine's answers show it. May come again.
+    /// Commits or aborts a producer's transaction (WriteTxnMarkers). Returns when the marker is
+    /// committed to the log; later responses reflect it. May be repeated.
     pub async fn end_transaction(&self, marker: &Marker) -> Result<(), RequestError> {
         let inner = &self.0;
         inner.ready().await?;
@@ -61,7 +61,7 @@ impl<E: Env, M: Machine> Inner<E, M> {
     }
 }
 
-/// Makes true what stands in a log below `bound`.
+/// Applies a log entry if it is below `bound`.
 pub(super) fn apply<M: Machine>(hard: &mut M::Hard, bound: Offset, entry: Entry<M::Record>) {
     match entry {
         Entry::Record { at, .. } | Entry::End { at, .. } if at >= bound => {}

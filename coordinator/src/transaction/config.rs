@@ -10,7 +10,7 @@ use crate::runtime;
 pub struct TransactionConfig {
     /// Longest timeout that a producer may ask for (`transaction.max.timeout.ms`).
     pub timeout_max: Duration,
-    /// How long a transactional id is kept that nobody uses (`transactional.id.expiration.ms`).
+    /// How long an unused transactional id is kept (`transactional.id.expiration.ms`).
     pub id_expiration: Duration,
     /// How often the machine looks for such ids
     /// (`transaction.remove.expired.transaction.cleanup.interval.ms`).
@@ -18,9 +18,9 @@ pub struct TransactionConfig {
     /// Most bytes of records that one request may write; at most the batch that the internal topic
     /// takes (its `max.message.bytes`). Bounds the partitions of one transaction.
     pub records_bytes_max: usize,
-    /// A bug on purpose, for tests that prove that they would see it. `None` everywhere else.
+    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
     pub mutant: Option<Mutant>,
-    /// The same of the machine's driver.
+    /// The same for the machine's driver.
     pub runtime_mutant: Option<runtime::Mutant>,
 }
 

@@ -26,7 +26,7 @@ pub(super) fn describe(hard: &Hard, ids: Vec<String>) -> Vec<(String, Result<Des
 /// The transactions that `list` asks for.
 pub(super) fn list(seen: Seen<'_, Transactions>, list: &List) -> Vec<Listed> {
     let transactions = seen.hard.iter().filter(|(_, transaction)| {
-        // Kafka counts from the epoch what never began.
+        // Kafka measures a transaction that never began from the Unix epoch.
         let started = transaction.started.map_or(-1, |started| started.0);
         let lasts = seen.at.wall.0.saturating_sub(started);
         (list.producers.is_empty() || list.producers.contains(&transaction.producer.id))

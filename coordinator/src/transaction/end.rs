@@ -8,7 +8,7 @@ use super::state::{EPOCH_MAX, State, Transaction};
 use super::{Alarm, Mutant, Soft, Transactions, remember};
 use crate::machine::{Outcome, Seen};
 
-/// Decides a transaction for its client. The producer of the next one.
+/// Decides a transaction for its client. Returns the producer of the next one.
 pub(super) fn end(
     seen: Seen<'_, Transactions>,
     soft: &mut Soft,
@@ -26,7 +26,7 @@ pub(super) fn end(
         return match known.state.is_commit() == end.commit {
             false => Err(Fault::InvalidTxnState),
             true if known.client().epoch != EPOCH_MAX => Ok(known.client()),
-            // No client may have this epoch. It has no transaction before it has another id.
+            // No client may have this epoch. The client needs a new id before its next transaction.
             true if known.state.is_preparing() => Err(Fault::ConcurrentTransactions),
             true => {
                 let next_id = Some(end.new_id.ok_or(Fault::NeedsProducerId)?);
@@ -44,14 +44,14 @@ pub(super) fn end(
     }
     match known.state {
         State::Ongoing => {}
-        // With epochs of their own this is the next transaction. Its client sent records that all
-        // were refused, or none.
+        // With an epoch per transaction, this is the next transaction. Its client sent no records,
+        // or all were refused.
         State::PrepareCommit | State::PrepareAbort if end.bumps => {
             return Err(Fault::ConcurrentTransactions);
         }
         State::Empty | State::CompleteCommit | State::CompleteAbort if end.bumps && !end.commit => {
         }
-        // Without, it is the same one.
+        // Otherwise it is the same transaction.
         State::Empty => return Err(Fault::InvalidTxnState),
         _ if !end.bumps && known.state.is_commit() == end.commit => return Ok(client),
         _ => return Err(Fault::InvalidTxnState),
@@ -99,7 +99,7 @@ pub(super) fn fence(
     decide(soft, id, aborted, out);
 }
 
-/// Writes a decision down and lets its markers out. The client's producer from now on.
+/// Records a decision and emits its markers. Returns the client's producer from now on.
 fn decide(
     soft: &mut Soft,
     id: &Rc<str>,

@@ -1,6 +1,6 @@
-//! Bugs on purpose: each has been in Kafka or Redpanda, or is the obvious way to get transactions
-//! wrong. The simulation (`tests/transactions.rs`) proves that it sees each of them within a
-//! thousand seeds. A broker has no way to set one.
+//! Mutants: each was a bug in Kafka or Redpanda, or is an obvious way to get transactions wrong.
+//! The simulation (`tests/transactions.rs`) proves that it detects each within a thousand seeds. A
+//! broker has no way to set one.
 
 /// One bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -8,8 +8,8 @@ pub enum Mutant {
     /// The end of a transaction does not bump the epoch, so that a delayed EndTxn ends the next one
     /// (KAFKA-17754).
     KeepsEpoch,
-    /// A partition is told that it takes part without a look at the transaction: a late batch
-    /// begins one that nobody ends (KAFKA-14402, KAFKA-14884).
+    /// A partition is verified without checking the transaction, so a late batch begins a
+    /// transaction that never ends (KAFKA-14402, KAFKA-14884).
     VerifiesBlindly,
     /// Partitions are added while the markers of the transaction before are on their way
     /// (KAFKA-18575, KAFKA-18227).

@@ -20,7 +20,7 @@ pub(super) fn add(
 ) -> Vec<(String, Result<Missing, Fault>)> {
     let (mut ids, mut room) = (BTreeSet::new(), seen.config.records_bytes_max);
     let decide = |one: AddPartitions| {
-        // What is decided here is not seen before the next request.
+        // Decisions made here are not visible until the next request.
         let is_decided = match one.verify_only {
             true => ids.contains(&one.transactional_id),
             false => !ids.insert(one.transactional_id.clone()),

@@ -66,7 +66,7 @@ pub(super) fn init(
     }
 }
 
-/// What is to be done for a client that says which producer it has been.
+/// The action for a client that names its previous producer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// It gets another epoch.

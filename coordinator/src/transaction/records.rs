@@ -1,9 +1,8 @@
-//! What `__transaction_state` holds, exactly as Kafka writes it, so that its tools read our log and
-//! we theirs. Kafka's schemas are `TransactionLogKey` and `TransactionLogValue`.
+//! The records of `__transaction_state`, exactly as Kafka writes them, so that its tools read our
+//! log and we read its log. Kafka's schemas are `TransactionLogKey` and `TransactionLogValue`.
 //!
-//! Values are written in version 1, whose tagged fields hold what epochs of their own need
-//! (KIP-890). Version 0 is read, too. Keys of versions that are not known here belong to newer
-//! brokers, and are passed over.
+//! Values are written in version 1, whose tagged fields support an epoch per transaction (KIP-890).
+//! Version 0 is read too. Keys of unknown versions belong to newer brokers, and are skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -19,7 +18,7 @@ use crate::machine::Stored;
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// A transactional id as it is from now on, or that it is forgotten.
+    /// The new state of a transactional id, or its tombstone.
     Transaction(Rc<str>, Option<Rc<Transaction>>),
     /// Something whose key has a version that this broker does not know. Never written.
     Unknown(i16),
@@ -31,14 +30,14 @@ pub enum RecordError {
     /// It has no key.
     #[error("no key")]
     NoKey,
-    /// Its bytes are not what they are said to be.
+    /// Its bytes cannot be decoded.
     #[error(transparent)]
     Bytes(#[from] BytesError),
     /// No transaction is ever written in this state.
     #[error("state {0} is not known")]
     State(i8),
     /// The producer id or epoch is negative.
-    #[error("a producer that cannot be")]
+    #[error("a negative producer id or epoch")]
     Producer,
 }
 

@@ -73,7 +73,7 @@ pub struct InitProducerId {
     pub timeout_ms: i32,
     /// The producer that the client has been so far (KIP-360).
     pub expected: Option<Producer>,
-    /// A producer id that nobody has, if the first try was answered [`Fault::NeedsProducerId`].
+    /// An unused producer id, if the first try returned [`Fault::NeedsProducerId`].
     pub new_id: Option<ProducerId>,
 }
 
@@ -99,10 +99,10 @@ pub struct EndTxn {
     pub producer: Producer,
     /// Commits; otherwise aborts.
     pub commit: bool,
-    /// The client speaks `transaction.version` 2: each transaction has an epoch of its own, and the
-    /// reply tells the next one. EndTxn from version 5 on.
+    /// The client speaks `transaction.version` 2: each transaction has its own epoch, and the
+    /// response carries the next one. EndTxn from version 5 on.
     pub bumps: bool,
-    /// A producer id that nobody has, if the first try was answered [`Fault::NeedsProducerId`].
+    /// An unused producer id, if the first try returned [`Fault::NeedsProducerId`].
     pub new_id: Option<ProducerId>,
 }
 
@@ -130,7 +130,7 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// Bytes that an answer with it takes, roughly.
+    /// Its approximate size in a response, in bytes.
     pub fn size(&self) -> usize {
         self.transactional_id.len() + 32
     }
@@ -152,14 +152,14 @@ pub struct Described {
 }
 
 impl Described {
-    /// About how many bytes an answer has with it.
+    /// Its approximate size in a response, in bytes.
     pub fn size(&self) -> usize {
         let topics = self.partitions.iter();
         100 + topics.map(|(topic, all)| 8 + topic.len() + 4 * all.len()).sum::<usize>()
     }
 }
 
-/// Names one decision: no other one, of whichever transaction, is equal.
+/// Identifies one decision, uniquely across all transactions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Decision {
     /// The transactional id.

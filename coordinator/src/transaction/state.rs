@@ -1,4 +1,4 @@
-//! What the log remembers of one transactional id, and the steps from one state to the next.
+//! The stored state of one transactional id, and its transitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use super::request::{Decision, Partitions, Producer, WriteMarkers};
 /// The largest epoch. No client is given it, so that there is always one left to fence with.
 pub const EPOCH_MAX: ProducerEpoch = ProducerEpoch(i16::MAX);
 
-/// Where a transactional id stands.
+/// The state of a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
     /// It has a producer and no transaction yet.
@@ -102,12 +102,12 @@ impl Producer {
         self.epoch.0 >= EPOCH_MAX.0 - 1
     }
 
-    /// Whether a client can have it: nobody is given the largest epoch.
+    /// Whether a client can have it: no client gets the largest epoch.
     pub(super) fn is_of_client(self) -> bool {
         self.epoch < EPOCH_MAX
     }
 
-    /// The same id in its next epoch. The largest one has none, and nobody else has it.
+    /// The same id in its next epoch. The largest epoch has no successor, and no client has it.
     pub(super) fn next(self) -> Producer {
         Producer { epoch: ProducerEpoch(self.epoch.0.saturating_add(1)), ..self }
     }
@@ -144,8 +144,8 @@ impl Transaction {
         self.next_id.map_or(self.producer, Producer::first)
     }
 
-    /// The producer that the last transaction had, if its end gave it another epoch. A client that
-    /// missed the reply still believes to be this one.
+    /// The last transaction's producer, if ending it bumped the epoch. A client that missed the
+    /// response still uses this producer.
     pub(super) fn ended(&self) -> Option<Producer> {
         if !self.bumped || self.state < State::PrepareCommit {
             return None;
@@ -177,7 +177,7 @@ impl Transaction {
         }
     }
 
-    /// What a batch with its record takes in the log, in bytes; a little more than it does.
+    /// A slight overestimate of the size of a batch with its record, in bytes.
     pub(super) fn bytes(&self, id: &str) -> usize {
         let topics = self.partitions.iter();
         192 + id.len() + topics.map(|(topic, all)| topic.len() + 8 + 4 * all.len()).sum::<usize>()

@@ -1,5 +1,5 @@
-//! Transactional ids that nobody has used for long are forgotten: a walk over all of them, in steps
-//! so that requests get their turn. Kafka: `TransactionStateManager.removeExpiredTransactionalIds`.
+//! Deletes transactional ids that have long been unused. Walks over all ids in steps, so that
+//! requests get their turn. Kafka: `TransactionStateManager.removeExpiredTransactionalIds`.
 
 use std::ops::Bound;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use super::state::{State, Transaction};
 use super::{Alarm, Soft, Transactions};
 use crate::machine::{Outcome, Seen};
 
-/// What a tombstone takes in the log beyond its id, in bytes; more than it does.
+/// Upper bound of a tombstone's size in the log beyond its id, in bytes.
 const TOMBSTONE_BYTES: usize = 64;
 
 /// The next walk begins an interval from now.

@@ -1,4 +1,4 @@
-//! What operators do to the brokers, backups included, and what becomes of damaged copies.
+//! Operator actions on brokers, backups included, and the handling of damaged replicas.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ use crate::oracle::{standing, tracing};
 pub(super) struct Copied {
     directory: DirectoryId,
     past: Past,
-    /// What the last end before the copy has cost, which the next start finds out.
+    /// The loss from the last shutdown before the copy, which the next start detects.
     ended: Loss,
     has: BTreeMap<TopicPartition, u64>,
 }
 
 impl World {
-    /// Somebody copies a broker's directory.
+    /// An operator copies a broker's directory.
     pub(super) fn copy(&mut self, at: usize) {
         let is_clean = self.random.one_in(2);
         if is_clean {
@@ -40,8 +40,8 @@ impl World {
         node.copy = Some(Copied { directory, past, ended, has });
     }
 
-    /// A broker's directory is replaced by a copy that was made earlier. Not that of a broker that was
-    /// struck off: the controller has forgotten its runs, and would believe the copy. That is a gap.
+    /// Replaces a broker's directory with an earlier copy. Skips unregistered brokers: the
+    /// controller has forgotten their runs and would trust the copy. That is a gap.
     pub(super) fn restore(&mut self, at: usize) {
         let Some(copy) = self.nodes[at].copy.clone() else { return };
         if self.hard.broker(self.nodes[at].id).is_none() {
@@ -72,7 +72,7 @@ impl World {
             let now = self.hard.topic_by_id(id.topic).unwrap().partition(id.partition).unwrap();
             let is_kept = standing(now).any(|one| one != broker);
             assert!(is_kept, "LastReplicaStanding: {id}: {broker} gave up the last copy: {now:?}");
-            // The reply comes with the picture that shows it.
+            // The reply comes with the metadata image that shows the change.
             self.look(at, true);
             self.nodes[at].has.remove(&id);
         } else {
@@ -116,7 +116,7 @@ impl World {
                 Request::AlterConfigs { topics, validate_only: false }
             }
             11 => {
-                // A leader's device was full; or that was one term ago.
+                // A leader's device was full, in this leader epoch or the previous one.
                 let now = self.hard.topic_by_id(id.topic).unwrap().partition(partition).unwrap();
                 let Some(broker) = now.leader else { return };
                 let epoch = self.hard.broker(broker).map(|known| known.epoch).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What the simulation knows and the controller does not: which records were acknowledged.
+//! Tracks the acknowledged records, which the simulation knows and the controller does not.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,13 @@ use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 pub struct Truth {
     /// How many records were acknowledged and not given up by an unclean election.
     pub acked: u64,
-    /// How many brokers would have had to lose the newest of them for it to be lost; 0: none was
-    /// promised anything.
+    /// How many brokers must lose the newest of them before it is lost; 0: nothing was promised.
     pub tolerance: usize,
-    /// How many have told the controller that they lost it.
+    /// How many brokers have reported its loss to the controller.
     pub losses: usize,
-    /// Term of the newest unclean election; what is acknowledged in an earlier one is given up.
+    /// Leader epoch of the newest unclean election. Records acknowledged earlier are given up.
     pub unclean_term: LeaderEpoch,
-    /// The leader of each term.
+    /// The leader of each leader epoch.
     terms: BTreeMap<LeaderEpoch, (BrokerId, BrokerEpoch)>,
 }
 
@@ -34,7 +33,7 @@ pub struct Oracle {
     pub cancelled: bool,
     /// The last decision took the registration of a broker that has lost something.
     pub lossy: Option<BrokerId>,
-    /// How often records were given up by leave of the rules.
+    /// How often the rules allowed records to be given up.
     pub given_up: u64,
 }
 
@@ -61,8 +60,8 @@ pub fn rules(cluster: &Cluster, config: &Config, id: TopicPartition) -> Rules {
 }
 
 impl Oracle {
-    /// Looks at one change of the cluster. `has`: how many acknowledged records a broker has of a
-    /// partition, and whether it has told all of its losses.
+    /// Checks one change of the cluster. `has`: how many acknowledged records of a partition a
+    /// broker has, and whether it has reported all its losses.
     pub fn check(
         &mut self,
         before: &Cluster,
@@ -150,7 +149,7 @@ impl Truth {
     }
 }
 
-/// What holds of every state.
+/// Invariants of every state.
 fn shape(cluster: &Cluster, now: &Partition) {
     let known = |id: &BrokerId| cluster.broker(*id);
     assert!(now.isr.iter().all(|one| now.replicas.contains(one)), "LeaderIsInSync: {now:?}");
@@ -167,7 +166,7 @@ fn shape(cluster: &Cluster, now: &Partition) {
     assert!(!now.isr.is_empty() || now.elr.is_empty(), "LastReplicaStanding: {now:?}");
 }
 
-/// What holds of every change.
+/// Invariants of every change.
 fn moves(cluster: &Cluster, then: &Partition, now: &Partition) {
     if then == now {
         return;

@@ -54,13 +54,13 @@ impl Random {
     }
 }
 
-/// What a leader remembers of one term.
+/// A leader's state in one leader epoch.
 #[derive(Default)]
 struct Term {
     epoch: LeaderEpoch,
     /// How far each follower said it is, and in which session.
     known: BTreeMap<BrokerId, (u64, BrokerEpoch)>,
-    /// An ISR that was asked for, of which nothing was heard yet, and from which version.
+    /// A proposed ISR without a response yet, and the version that it builds on.
     asked: Option<(PartitionEpoch, Vec<BrokerId>)>,
 }
 
@@ -71,24 +71,24 @@ struct Node {
     heard: Instant,
     incarnation: Incarnation,
     directory: DirectoryId,
-    /// Its session, once the controller has told it.
+    /// The broker epoch, once the controller has returned it.
     epoch: Option<BrokerEpoch>,
-    /// What its ends have cost it since the controller last took its registration.
+    /// The broker's losses since the controller last accepted its registration.
     lost: Loss,
-    /// What its directory remembers, and what the last end may have cost.
+    /// The directory's history, and the possible loss from the last shutdown.
     past: Past,
     ended: Loss,
     /// Whether it is of the release that the cluster is upgraded to.
     is_new: bool,
     stopping: bool,
-    /// The picture it has, and below which offset it is.
+    /// The broker's metadata image, and its end offset.
     view: Cluster,
     reached: Offset,
     has: BTreeMap<TopicPartition, u64>,
     terms: BTreeMap<TopicPartition, Term>,
-    /// A copy of its directory that somebody made.
+    /// An operator's copy of the broker's directory.
     copy: Option<Copied>,
-    /// It has been put back, and the controller has not been told.
+    /// The copy has been restored, and the controller does not know yet.
     is_restored: bool,
 }
 
@@ -100,7 +100,7 @@ pub struct World {
     now: Instant,
     /// When the controller that is active was first asked something.
     active_since: Option<Instant>,
-    /// Pictures that brokers may have, oldest first; the end of each.
+    /// Metadata images that brokers may have, oldest first, each with its end offset.
     images: Vec<(Cluster, Offset)>,
     nodes: Vec<Node>,
     /// Requests under way.
@@ -109,7 +109,7 @@ pub struct World {
     pub oracle: Oracle,
     runs: u128,
     healing: bool,
-    /// What leaders ask for now is delayed.
+    /// Whether the leaders' requests are delayed now.
     delaying: bool,
 }
 
@@ -154,7 +154,7 @@ impl World {
         world.config.mutant = None;
         for node in 0..world.nodes.len() {
             world.start(node);
-            // Again if it is of a release that is too old for the cluster.
+            // Register again in case the broker's release is too old for the cluster.
             (0..2).for_each(|_| world.register(node));
             world.look(node, true);
             world.beat(node);
@@ -198,12 +198,12 @@ impl World {
         Moment { now: self.now, wall: self.wall(), ages_by: self.wall(), random }
     }
 
-    /// What the clocks show that are right.
+    /// The correct wall-clock time.
     fn wall(&self) -> Timestamp {
         Timestamp((self.now.nanos() / 1_000_000) as i64)
     }
 
-    /// What a broker's clock shows: that of the first one is wrong.
+    /// The time on a broker's clock. The first broker's clock is wrong.
     fn clock(&self, at: usize) -> Option<Timestamp> {
         let ahead = if at == 0 { 864_000_000 } else { 0 };
         Some(Timestamp(self.wall().0 + ahead))
@@ -282,7 +282,7 @@ impl World {
         self.nodes.iter().any(|node| node.reached >= image)
     }
 
-    /// A registration has been taken: what it said was lost is known now.
+    /// Accounts for the losses that an accepted registration reported.
     fn account(&mut self, before: &Cluster, epoch: BrokerEpoch) {
         let broker = self.hard.brokers().find(|broker| broker.epoch == epoch).unwrap().id;
         if before.broker(broker).is_some_and(|known| known.epoch == epoch) {
@@ -386,7 +386,7 @@ impl World {
         };
         let reply = self.ask(Request::RegisterBroker(registration));
         let Reply::Registered(registered) = reply else { panic!("{reply:?}") };
-        // The answer may be lost; then it asks again.
+        // The response may be lost; then it asks again.
         let heard = self.healing || !self.random.one_in(5);
         match registered {
             Ok(registered) if heard => {
@@ -434,7 +434,7 @@ impl World {
         }
     }
 
-    /// A broker sees a newer picture: the next one, or the newest.
+    /// A broker sees a newer metadata image: the next one, or the newest.
     fn look(&mut self, at: usize, newest: bool) {
         let node = &mut self.nodes[at];
         if !node.up {
@@ -470,8 +470,8 @@ impl World {
         }
     }
 
-    /// Whether `follower` follows `leader` in the leader's term: both have seen it, and know of
-    /// themselves that they are members.
+    /// Whether `follower` follows `leader` in the leader's epoch: both have seen that epoch, and
+    /// know that they are members.
     fn follows(&self, follower: usize, leader: usize, id: TopicPartition) -> bool {
         let (leader, follower) = (&self.nodes[leader], &self.nodes[follower]);
         let Some(term) = leader.terms.get(&id) else { return false };
@@ -504,7 +504,7 @@ impl World {
         term.known.insert(broker, promise);
     }
 
-    /// A record is appended, fetched by everybody who has to, and acknowledged.
+    /// A record is appended, fetched by all required replicas, and acknowledged.
     fn produce(&mut self, leader: usize, id: TopicPartition) {
         let node = &self.nodes[leader];
         let (Some(term), true) = (node.terms.get(&id), node.is_member()) else { return };
@@ -586,8 +586,8 @@ impl World {
         }
     }
 
-    /// A request reaches the controller. A refusal that says that nothing has changed frees the
-    /// leader to ask again; everything else is told by the next picture.
+    /// A request reaches the controller. If the refusal says that nothing changed, the leader may
+    /// ask again. It learns every other result from the next metadata image.
     fn deliver(&mut self, request: Request) {
         let of = match &request {
             Request::AlterPartitions { broker, .. } => Some(self.node_of(*broker)),
@@ -604,7 +604,7 @@ impl World {
         }
     }
 
-    // What happens.
+    // Events.
 
     fn some_partition(&mut self) -> TopicPartition {
         let all: Vec<TopicPartition> = partitions(&self.hard).map(|(id, _)| id).collect();
@@ -653,8 +653,8 @@ impl World {
         }
     }
 
-    /// One of the ways in which things have gone wrong elsewhere, with some of its parts left out:
-    /// chance alone brings them together too seldom.
+    /// Replays a failure known from other systems, with some steps left out. Chance alone combines
+    /// these steps too rarely.
     fn mishap(&mut self, id: TopicPartition) {
         let partition = self.hard.topic_by_id(id.topic).unwrap().partition(id.partition).unwrap();
         let Some(leader) = partition.leader.map(|leader| self.node_of(leader)) else { return };
@@ -670,18 +670,18 @@ impl World {
         }
         let waiting = self.late.len();
         match kind {
-            // It asks for a follower that loses all it has before the request arrives.
+            // The leader proposes a follower that loses its data before the request arrives.
             0 => {
                 self.grow_late(leader, id);
                 self.perhaps(|world| world.crash(follower, Loss::Everything));
-                // With another directory it is not believed before its last session is over.
+                // A broker with a new directory is refused until its last session ends.
                 for _ in 0..4 {
                     self.pass(450);
                     (0..self.nodes.len()).for_each(|at| self.beat(at));
                 }
                 self.come_back(follower);
             }
-            // It asks, hears of another change, and goes on without the follower.
+            // The leader proposes, learns of another change, and continues without the follower.
             1 => {
                 self.grow_late(leader, id);
                 self.perhaps(|world| world.reassign(id, |all| all.extend(1..=BROKERS)));
@@ -767,7 +767,7 @@ impl World {
         self.late.clear();
         for node in &mut self.nodes {
             node.stopping = false;
-            // What was asked and lost on the way is asked again in the next term at the latest.
+            // A lost proposal is repeated in the next leader epoch at the latest.
             node.terms.values_mut().for_each(|term| term.asked = None);
         }
         for _ in 0..40 {
@@ -793,7 +793,7 @@ impl World {
         }
     }
 
-    /// What was written says what is.
+    /// Replaying the log gives the current state.
     pub fn replay(&self) {
         let mut again = Cluster::default();
         for (at, record) in (0..).zip(&self.log) {
@@ -808,7 +808,7 @@ impl World {
     }
 }
 
-/// What a broker of the new release can do.
+/// The features that a broker of the new release supports.
 fn ranges() -> BTreeMap<String, FeatureRange> {
     FEATURES.iter().map(|one| (one.name.to_string(), one.range)).collect()
 }

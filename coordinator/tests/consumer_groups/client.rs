@@ -1,4 +1,4 @@
-//! A member as KIP-848's clients behave: it does what it is told, in its own time.
+//! A member that behaves like KIP-848's clients: it follows the coordinator, at its own pace.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use engine::time::Instant;
 
 use crate::world::Random;
 
-/// How long it waits for an answer.
+/// How long it waits for a response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a client is doing.
+/// A client's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Life {
     /// It is a member, or wants to be.
     Up,
-    /// It is telling that it leaves.
+    /// The client is sending its leave heartbeat.
     Leaving(i32),
     /// It is not running; it comes back at this time.
     Down(Instant),
@@ -31,13 +31,13 @@ pub struct Client {
     pub instance: Option<String>,
     pub life: Life,
     pub epoch: i32,
-    /// What it uses.
+    /// The partitions that the client uses.
     pub owned: Partitions,
-    /// What it is to use.
+    /// The partitions assigned to the client.
     pub assignment: Option<Partitions>,
-    /// Until when it is giving up what it is not to use any more; `None` in time: it never ends.
+    /// When the current revocation ends; an inner `None` means never.
     revoking: Option<Option<Instant>>,
-    /// When its last request is given up, if one is under way; its number.
+    /// The number and timeout of the request in flight, if any.
     pub waiting: Option<(u64, Instant)>,
     next_beat: Instant,
     says_all: bool,
@@ -74,7 +74,7 @@ impl Client {
         client
     }
 
-    /// Begins to run, as somebody new; the instance stays.
+    /// Starts as a new member with the same instance id.
     pub fn start(&mut self) {
         self.incarnation += 1;
         self.id = format!("member-{}-{}", self.number, self.incarnation);
@@ -164,7 +164,7 @@ impl Client {
         Some(beat)
     }
 
-    /// One step towards the assignment. Whether there is something to tell.
+    /// Takes one step towards the assignment. Returns whether there is a change to report.
     fn reconcile(&mut self, now: Instant, faults: bool, random: &mut Random) -> bool {
         let Some(assignment) = &self.assignment else { return false };
         let surplus = self.owned.iter().any(|(topic, partitions)| {
@@ -218,7 +218,7 @@ impl Client {
         }
     }
 
-    /// Hears an answer to what it sent. `Err`: the answer is one that must not be.
+    /// Handles a response. `Err`: the response is invalid.
     pub fn hear(
         &mut self,
         now: Instant,

@@ -179,7 +179,7 @@ fn a_classic_group_goes_over_and_back_and_nobody_loses_what_it_keeps() {
     let has = |at: usize| embedded::read_assignment(&classic.members[at].assignment);
     assert_eq!((has(0), has(1)), (Ok(named("t", 0..2)), Ok(named("t", 3..5))));
     assert_eq!(classic.members[0].session_ms, 10_000);
-    // And forth again.
+    // And upgrade again.
     desk.upgrade(&classic).expect("it may");
     assert_eq!(desk.group().epoch(), 8);
 }
@@ -373,7 +373,7 @@ fn both_protocols_share_a_group_safely() {
     }
 }
 
-/// Those whom the group has struck off are owners no more, whatever they believe.
+/// Removed members no longer count as owners, whatever they believe.
 fn check_owners(
     seed: u64,
     topic: TopicId,

@@ -32,7 +32,7 @@ pub struct Desk {
 impl Desk {
     pub fn new(topics: &[(&str, i32)]) -> Desk {
         let mut desk = Desk { patterns_max: GROUP_MAX, ..Desk::default() };
-        // What a step leads to is seen at once.
+        // Each step takes effect at once.
         desk.config.times.usual.assignment_interval = Duration::ZERO;
         topics
             .iter()
@@ -106,7 +106,7 @@ pub fn joining(member: &str) -> Heartbeat {
     }
 }
 
-/// A member that says that it lives.
+/// A plain heartbeat.
 pub fn living(member: &str, epoch: i32) -> Heartbeat {
     Heartbeat { epoch, rebalance_ms: None, topics: None, owned: None, ..joining(member) }
 }
@@ -125,7 +125,7 @@ fn a_second_member_waits_for_what_the_first_gives_up() {
     let kinds: Vec<&str> = desk.last.iter().map(|record| kind(&record.change)).collect();
     assert_eq!(kinds, ["member", "group", "target", "target epoch", "current"]);
 
-    // Nothing to tell while nothing changes, and nothing to write down.
+    // Without a change there is nothing to return and nothing to write.
     let quiet = desk.beat(having("a", 1, &all)).expect("it lives");
     assert_eq!((quiet.epoch, quiet.assignment), (1, None));
     assert!(desk.last.is_empty());
@@ -167,7 +167,8 @@ fn old_epochs_are_fenced_but_for_an_answer_that_got_lost() {
     let kept = desk.of("t", 0..2);
     desk.beat(living("a", 1)).expect("it lives");
     desk.beat(having("a", 1, &kept)).expect("it lives");
-    // The answer (epoch 2) got lost: it comes again with 1, and has nothing that it must not have.
+    // The response (epoch 2) got lost: it comes again with 1, and has nothing that it must not
+    // have.
     let again = desk.beat(having("a", 1, &desk.of("t", [1]))).expect("it is believed");
     assert_eq!(again.epoch, 2);
     let fenced = Err(Fault::FencedMemberEpoch { epoch: 2, received: 1 });
@@ -196,7 +197,7 @@ fn silence_and_slowness_end_a_membership() {
     let b = desk.beat(living("b", 2)).expect("it lives");
     assert_eq!((b.epoch, b.assignment), (3, Some(desk.of("t", 0..4))));
 
-    // c joins; b says that it lives, but never gives anything up.
+    // c joins; b sends heartbeats but never revokes anything.
     desk.beat(joining("c")).expect("it joins");
     for _ in 0..4 {
         desk.beat(having("b", 3, &desk.of("t", 0..4))).expect("it lives");
@@ -243,7 +244,7 @@ fn a_static_member_keeps_its_place() {
     let unknown = Heartbeat { instance: Some("j".into()), ..living("a", a.epoch) };
     assert_eq!(desk.beat(unknown), Err(Fault::UnknownMemberId));
 
-    // It goes away in the middle of giving something up: that is free, the rest stays its own.
+    // The member leaves during a revocation: those partitions are free, and it keeps the rest.
     desk.beat(named("a", |id| living(id, 1))).expect("it lives");
     let away = desk.beat(named("a", |id| living(id, AWAY_EPOCH))).expect("it goes");
     assert_eq!(away.epoch, AWAY_EPOCH);
@@ -361,7 +362,7 @@ fn patterns_have_as_much_room_as_there_is() {
     assert_eq!(desk.beat(with("d", "x")), Err(Fault::TooManyPatterns), "a third one");
     desk.beat(joining("d")).expect("it has none");
 
-    // A topic for which there is no room is left out, and nobody is refused for it.
+    // A topic that does not fit is left out, and no member is refused because of it.
     desk.topics.create("t2".into(), 1);
     let a = desk.beat(living("a", 1)).expect("it lives");
     assert!(!desk.group().is_subscribed("t2"));

@@ -103,7 +103,7 @@ impl Topics for Table {
         Own::default()
     }
 
-    /// Somebody has always looked.
+    /// Patterns are always resolved here.
     fn matching(&self, pattern: &str) -> Option<Found> {
         let known = self.found.borrow().get(pattern).cloned();
         if known.as_ref().is_some_and(|found| found.version == self.version) {
@@ -119,7 +119,7 @@ impl Topics for Table {
     }
 }
 
-/// What has happened.
+/// Event counts of a run.
 #[derive(Default, Clone, Debug, PartialEq, Eq)]
 pub struct Figures {
     pub failovers: u64,
@@ -181,7 +181,7 @@ pub struct World {
 }
 
 const STEP: Duration = Duration::from_millis(100);
-/// How long there are faults, and how long after them everybody has to be served.
+/// How long faults last, and how soon after them every member must be served.
 const FAULTY: Duration = Duration::from_secs(90);
 const HEALING: Duration = Duration::from_secs(70);
 
@@ -275,8 +275,8 @@ impl World {
         }
     }
 
-    /// A request comes that its client has long given up. Not if it is of the epoch that the
-    /// member is in, or was in before: there the protocol itself does not tell older from newer.
+    /// Delivers a request that its client abandoned long ago. Skips one from the member's current
+    /// or previous epoch, where the protocol cannot distinguish older from newer.
     fn deliver_stray(&mut self, beat: Heartbeat) {
         let client = self.clients.iter().find(|client| client.id == beat.member);
         let before = self.hard.as_ref().map(|group| group.current(&beat.member).previous_epoch);
@@ -320,7 +320,7 @@ impl World {
         for parcel in due {
             match parcel.answer {
                 None => {
-                    // What its client has given up does not overtake what it sent since.
+                    // An abandoned request does not overtake the client's later ones.
                     let leaves = parcel.sent.epoch < JOIN_EPOCH;
                     let waiting = self.clients[parcel.client].waiting.map(|(number, _)| number);
                     if waiting != Some(parcel.number) && !leaves {
@@ -458,8 +458,7 @@ impl World {
     fn one_owner_per_partition(&self) -> Result<(), String> {
         let Some(group) = &self.committed.0 else { return Ok(()) };
         let mut owners: BTreeMap<(TopicId, PartitionIndex), &str> = BTreeMap::new();
-        // Those whom the group has given up are owners no more, whatever they believe: they can
-        // commit nothing.
+        // Removed members no longer count as owners, whatever they believe: they cannot commit.
         for client in self.clients.iter().filter(|client| group.member(&client.id).is_some()) {
             for (topic, partition) in flat(&client.owned) {
                 if let Some(other) = owners.insert((topic, partition), &client.id) {

@@ -49,7 +49,7 @@ pub struct Alone {
 }
 
 impl Alone {
-    /// One without brokers.
+    /// A controller without brokers.
     pub fn new(config: Config, seed: u64) -> Alone {
         Alone {
             config,
@@ -61,7 +61,7 @@ impl Alone {
         }
     }
 
-    /// One with brokers `1..=brokers`.
+    /// A controller with brokers `1..=brokers`.
     pub fn with_brokers(brokers: i32) -> Alone {
         let mut alone = Alone::new(Config::default(), 7);
         for id in 1..=brokers {
@@ -139,7 +139,7 @@ impl Alone {
         self.cluster.topic(topic).unwrap().partition(PartitionIndex(index)).unwrap()
     }
 
-    /// Decides, remembers and applies one request; returns the reply and what was remembered.
+    /// Decides, logs and applies one request. Returns the reply and the records.
     pub fn ask_for_records(&mut self, request: Request) -> (Reply, Vec<Record>) {
         let mut out = Outcome::<Controller>::default();
         let at = moment(&mut self.random, self.now);
@@ -166,7 +166,7 @@ impl Alone {
         }
     }
 
-    /// Why one topic was not made, or `None` when it was.
+    /// Why a topic was not created, or `None` if it was.
     pub fn create_one(&mut self, topic: NewTopic) -> Option<Why> {
         let mut made = self.create(vec![topic]);
         assert_eq!(made.len(), 1);
@@ -205,7 +205,7 @@ impl Alone {
         }
     }
 
-    /// What replaying the log gives.
+    /// The state that replaying the log gives.
     pub fn replayed(&self) -> Cluster {
         let mut cluster = Cluster::default();
         for (at, value) in (0..).zip(&self.log) {

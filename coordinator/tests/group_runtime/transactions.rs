@@ -75,7 +75,7 @@ fn offsets_count_with_the_marker_also_after_a_replay() {
                 again(&env, &partition, &mut runtime).await;
             }
             let after = if commits { Some(offset) } else { before };
-            // It comes again, to this machine and to the next one.
+            // The marker arrives again, at this machine and at the next one.
             for _ in 0..2 {
                 runtime.end_transaction(&end(epoch, 1, commits)).await.unwrap();
                 runtime.end_transaction(&end(epoch, 1, commits)).await.unwrap();
@@ -125,7 +125,7 @@ fn a_power_cut_leaves_whole_transactions() {
     for seed in 0..30 {
         let sim = Sim::new(seed);
         let node = sim.node();
-        // What the coordinator has decided, and whether it was told that the marker is there.
+        // The coordinator's decision, and whether its marker was acknowledged.
         let decided: Rc<Cell<(i16, bool)>> = Rc::new(Cell::new((-1, true)));
         for round in 0..3 {
             let (env, decided) = (node.env(), decided.clone());
@@ -146,7 +146,7 @@ fn a_power_cut_leaves_whole_transactions() {
                     assert_eq!(found, expected(epoch), "seed {seed}, after {epoch}");
                     epoch += 1;
                     let write = in_transaction(epoch.into());
-                    // A transaction whose client was answered nothing goes on where it was.
+                    // A transaction whose client got no response continues where it was.
                     runtime.request_for(part(&runtime, epoch), write).await.unwrap();
                     decided.set((epoch, false));
                     runtime.end_transaction(&end(epoch, round, commits(epoch))).await.unwrap();

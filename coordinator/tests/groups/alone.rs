@@ -40,7 +40,7 @@ impl Alone {
         act(seen, &mut self.soft, &mut out);
         let first = self.log.len();
         for record in out.records {
-            // Through its bytes, as it will be read again.
+            // Encode the record, as a reload would read it.
             let (key, value) = record.store();
             let read = Stored::load(key.as_deref(), value.as_deref()).unwrap();
             assert_eq!(record, read);
@@ -68,12 +68,12 @@ impl Alone {
         token
     }
 
-    /// The answer, if it is there.
+    /// The response, if it is there.
     pub fn take(&mut self, token: Token) -> Option<Reply> {
         self.replies.remove(&token)
     }
 
-    /// Asks what is answered at once.
+    /// Sends a request that is answered at once.
     pub fn now(&mut self, request: Request) -> Reply {
         let token = self.ask(request);
         self.take(token).expect("answered at once")
@@ -195,7 +195,7 @@ impl Alone {
         }
     }
 
-    /// What is committed for a partition of a topic.
+    /// The committed offset of a partition.
     pub fn fetch(&mut self, topic: &str, partition: i32) -> Option<i64> {
         let fetch = FetchOffsets {
             group: "g".into(),

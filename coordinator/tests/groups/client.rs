@@ -1,5 +1,5 @@
-//! A member as Kafka's consumers are one: it joins, syncs, fetches, commits, says that it lives,
-//! and does what it is told. One request at a time.
+//! A member that behaves like Kafka's consumers: it joins, syncs, fetches, commits, sends
+//! heartbeats and follows the coordinator. One request at a time.
 
 use std::collections::BTreeMap;
 
@@ -23,24 +23,24 @@ pub enum Mode {
 #[derive(Debug)]
 pub struct Client {
     pub alive: bool,
-    /// It says that it lives, but never asks for its assignment.
+    /// The member sends heartbeats but never asks for its assignment.
     pub stuck: bool,
-    /// Another one after each timeout: nothing of the old ones arrives any more.
+    /// Changes after each timeout. Nothing from older connections arrives any more.
     pub connection: u64,
-    /// The node that it believes to be the coordinator; never one before another it knew.
+    /// The presumed coordinator. It never moves back to an earlier node.
     pub coordinator: usize,
     instance: Option<String>,
     id: String,
     pub generation: i32,
     pub mode: Mode,
-    /// What it gives, if it leads.
+    /// The assignments that the member hands out as leader.
     gives: Vec<(String, Vec<u8>)>,
     pub assignment: Vec<i32>,
     positions: BTreeMap<i32, i64>,
     wakes: u64,
     /// A commit of the generation before, which another thread of it has not sent yet.
     late: Option<CommitOffsets>,
-    /// What it asked last was that.
+    /// Whether the last request was that late commit.
     asked_late: bool,
     /// A request is on its way.
     asking: bool,
@@ -67,7 +67,7 @@ impl Client {
         }
     }
 
-    /// Another process in its place.
+    /// Restarts the client as a new process.
     pub fn start(&mut self) {
         let (connection, coordinator) = (self.connection + 1, self.coordinator);
         let wakes = self.wakes;
@@ -109,7 +109,7 @@ impl Client {
         }
     }
 
-    /// Time has come to ask something; or to give up on an answer.
+    /// Sends the next request, or gives up on a response.
     pub fn on_wake(world: &mut World, at: usize) {
         let knows = !world.faults || world.random.percent(80);
         let leader = world.leader();
@@ -196,7 +196,7 @@ impl Client {
         FetchOffsets { group: "g".into(), topics, ..FetchOffsets::default() }
     }
 
-    /// Consumes a little, and what it has to commit then.
+    /// Consumes a little and returns the offsets to commit.
     fn work(&mut self, work: bool) -> Option<CommitOffsets> {
         let mut done = Vec::new();
         for (partition, position) in &mut self.positions {
@@ -260,7 +260,7 @@ impl Client {
             }
             Ok(Reply::Heartbeat(beat)) => beat.err(),
             Ok(Reply::Synced(Err(why))) => Some(why),
-            // Whether the other thread succeeds is nothing to this one.
+            // This thread ignores the other thread's result.
             Ok(Reply::OffsetsCommitted(_)) if client.asked_late => None,
             Ok(Reply::OffsetsCommitted(outcome)) => outcome.err(),
             Ok(other) => panic!("{other:?}"),
@@ -298,7 +298,7 @@ impl Client {
         }
     }
 
-    /// Deals the partitions out; otherwise each time, so that two deals are not taken for one.
+    /// Assigns the partitions differently each time, so that two assignments cannot be confused.
     fn assign(world: &mut World, at: usize, members: &[JoinedMember]) {
         let mut deal: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
         for partition in 0..PARTITIONS as u8 {
@@ -319,7 +319,7 @@ impl Client {
                 }
                 client.mode = Mode::Joining;
             }
-            // Also if the whole group is gone, because nobody was there for long.
+            // Also if the group is gone because it was empty for long.
             GroupFault::UnknownMemberId | GroupFault::GroupIdNotFound => {
                 client.id.clear();
                 client.mode = Mode::Joining;

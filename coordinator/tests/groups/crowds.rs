@@ -19,7 +19,7 @@ fn group<'d>(desk: &'d Desk, name: &str) -> &'d ConsumerGroup {
     }
 }
 
-/// Makes a group with a long name, and says which.
+/// Creates a group with a long name, and says which.
 fn crowd(desk: &mut Desk, number: usize, members: usize) -> String {
     let name = format!("{number:0LONG$}");
     for member in 0..members {

@@ -1,4 +1,4 @@
-//! What was told, and what therefore must never be told again. Knows nothing of how groups work.
+//! Records responses and checks later ones against them. Knows nothing of how groups work.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use crate::world::RETENTION_MS;
 pub struct Oracle {
     /// The first invariant that broke, and how.
     pub broken: Option<String>,
-    /// The member that was told to own a partition in a generation.
+    /// The member that was assigned a partition in a generation.
     owners: BTreeMap<(i32, i32), String>,
-    /// The largest generation that was told assigned.
+    /// The highest generation whose assignment was returned.
     generation: i32,
     /// The newest acknowledged offset of each partition.
     acknowledged: BTreeMap<i32, i64>,
-    /// When the leader last told a member of an assigned generation that it is well. A zombie may
-    /// do so for longer, and of a generation that is not assigned a failover leaves nothing.
+    /// When the leader last returned success to a member of an assigned generation. A zombie may do
+    /// so for longer, and an unassigned generation does not survive a failover.
     well: u64,
     pub assignments: u64,
     pub commits: u64,
@@ -32,7 +32,7 @@ impl Oracle {
         self.broken.get_or_insert(format!("{invariant}: {how}"));
     }
 
-    /// The leader writes a record. Offsets may go when nobody was well for their retention.
+    /// The leader writes a record. Offsets may expire if no member was live during their retention.
     pub fn on_record(&mut self, now: u64, record: &Record) {
         let unused = now.saturating_sub(self.well) >= RETENTION_MS;
         match record {
@@ -44,7 +44,7 @@ impl Oracle {
                 let how = format!("partition {} is forgotten while it is consumed", key.partition);
                 self.fail("CommittedOffsetsNeverRegress", how);
             }
-            // The next one of this name begins anew.
+            // The next group with this name starts afresh.
             Record::Classic(_, None) => {
                 self.generation = 0;
                 self.owners.clear();
@@ -76,7 +76,7 @@ impl Oracle {
                     self.on_acknowledged(offset.partition, offset.offset);
                 }
             }
-            // What a zombie fetches may be old; nobody acts in its name.
+            // A zombie may return stale offsets; no member acts on its behalf.
             (_, Reply::Offsets(fetched)) if leads => {
                 self.fetches += 1;
                 for fetched in &fetched[0].topics.as_ref().unwrap()[0].1 {

@@ -24,7 +24,7 @@ impl Table {
         table
     }
 
-    /// Makes a topic, or lets it grow.
+    /// Creates a topic, or lets it grow.
     pub fn set(&mut self, name: &str, partitions: i32) {
         self.version += 1;
         let id = TopicId::from_bytes([u8::try_from(self.version).expect("few"); 16]);
@@ -43,7 +43,7 @@ impl Table {
         View::new(Arc::new(self.clone()))
     }
 
-    /// What a regular expression stands for.
+    /// The topics that a regular expression matches.
     #[allow(dead_code, reason = "each test file uses its part")]
     pub fn find(&self, pattern: &str) -> Found {
         let topics = Search::new(pattern).map(|mut search| {

@@ -54,7 +54,7 @@ pub enum Refusal {
 
 pub type Answer = Result<Reply, Refusal>;
 
-/// What a client is answered, and on which connection it asked.
+/// Identifies a client's request and its connection, for the response.
 #[derive(Clone)]
 pub struct Asked {
     pub client: usize,
@@ -74,7 +74,7 @@ pub enum Event {
 
 type Entry = (Option<Vec<u8>>, Option<Vec<u8>>);
 
-/// A broker in one term of its lead.
+/// A broker in one leader epoch.
 struct Node {
     up: bool,
     ready_at: u64,
@@ -392,7 +392,7 @@ impl World {
 }
 
 impl Node {
-    /// Through its bytes, as it will be read again.
+    /// Encodes the record, as a reload would read it.
     fn append(&mut self, record: &Record) {
         let (key, value) = record.store();
         let read: Record = Stored::load(key.as_deref(), value.as_deref()).unwrap();
@@ -401,8 +401,7 @@ impl Node {
     }
 }
 
-/// What compaction leaves of a log: the last record of each key, in their order; perhaps without
-/// tombstones.
+/// The compacted log: the last record of each key, in order, optionally without tombstones.
 fn compacted(log: Vec<Entry>, tombstones: bool) -> Vec<Entry> {
     let last: BTreeMap<Option<Vec<u8>>, usize> =
         log.iter().enumerate().map(|(at, (key, _))| (key.clone(), at)).collect();

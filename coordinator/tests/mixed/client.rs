@@ -1,5 +1,5 @@
-//! A member as Kafka's consumers are one, of the classic protocol (eager or cooperative) or of the
-//! consumer protocol; when it is started again perhaps of the other one. One request at a time.
+//! A member that behaves like Kafka's consumers. It uses the classic protocol (eager or
+//! cooperative) or the consumer protocol, and may switch on a restart. One request at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,28 +29,28 @@ pub struct Client {
     pub alive: bool,
     /// It speaks the consumer protocol.
     pub is_new: bool,
-    /// Of the classic protocol: it gives everything up before it joins.
+    /// Classic protocol only: the member revokes everything before it joins.
     eager: bool,
-    /// Another one after each timeout: nothing of the old ones arrives any more.
+    /// Changes after each timeout. Nothing from older connections arrives any more.
     pub connection: u64,
-    /// The node that it believes to be the coordinator; never one before another it knew.
+    /// The presumed coordinator. It never moves back to an earlier node.
     coordinator: usize,
     pub instance: Option<String>,
     pub id: String,
     /// Its generation, or its member epoch.
     pub epoch: i32,
     pub mode: Mode,
-    /// What it gives, if it leads.
+    /// The assignments that the member hands out as leader.
     gives: Vec<(String, Vec<u8>)>,
-    /// What it uses.
+    /// The partitions that the member uses.
     pub owned: BTreeSet<i32>,
-    /// What it is to use, of the consumer protocol.
+    /// Consumer protocol only: the partitions assigned to the member.
     target: BTreeSet<i32>,
     positions: BTreeMap<i32, i64>,
-    /// What it said last that it has, since it said everything.
+    /// The partitions last reported as owned, since the last full heartbeat.
     told: Option<BTreeSet<i32>>,
     wakes: u64,
-    /// When it said last that it lives: a commit does not say so in a consumer group.
+    /// Time of the last heartbeat. In a consumer group a commit does not count as one.
     beaten: u64,
     /// A request is on its way.
     asking: bool,
@@ -85,7 +85,7 @@ impl Client {
         client
     }
 
-    /// Another process in its place.
+    /// Restarts the client as a new process.
     pub fn start(&mut self, is_new: bool) {
         self.alive = true;
         self.is_new = is_new;
@@ -158,7 +158,7 @@ impl Client {
         }
     }
 
-    /// Time has come to ask something; or to give up on an answer.
+    /// Sends the next request, or gives up on a response.
     pub fn on_wake(world: &mut World, at: usize) {
         let client = &mut world.clients[at];
         if std::mem::take(&mut client.asking) {
@@ -208,7 +208,7 @@ impl Client {
         world.wake(at, patience);
     }
 
-    /// One step towards what it is to use. Whether there is something to tell.
+    /// Takes one step towards the assignment. Returns whether there is a change to report.
     fn reconcile(&mut self, dawdles: bool) -> bool {
         let kept: BTreeSet<i32> = self.owned.intersection(&self.target).copied().collect();
         if kept != self.owned {
@@ -418,8 +418,8 @@ impl Client {
         world.wake(at, 5);
     }
 
-    /// Deals the partitions out at random, evenly, but leaves what somebody has to its owner, and
-    /// gives what somebody has to give up to nobody yet.
+    /// Assigns partitions randomly and evenly. Owned partitions stay with their owner, and those
+    /// that must be revoked stay unassigned for now.
     fn assign(world: &mut World, at: usize, members: &[JoinedMember]) {
         let mut owners: BTreeMap<i32, (i32, &str)> = BTreeMap::new();
         for member in members {
@@ -472,7 +472,7 @@ impl Client {
                 client.abandon();
                 world.oracle.figures.fenced += 1;
             }
-            // Of a group that became a classic one, while it knows its member no more.
+            // The group became a classic one and no longer knows this member.
             GroupFault::IllegalGeneration => client.abandon(),
             other => panic!("{other:?}: {client:?}"),
         }

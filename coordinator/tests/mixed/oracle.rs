@@ -1,4 +1,4 @@
-//! What was told, and what therefore must never be told again.
+//! Records responses and checks later ones against them.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use engine::ids::{PartitionIndex, TopicId};
 
 use crate::client::Client;
 
-/// What has happened.
+/// Event counts of a run.
 #[derive(Clone, Default, Debug, PartialEq, Eq)]
 pub struct Figures {
     pub failovers: u64,
@@ -57,7 +57,7 @@ impl Oracle {
                     }
                 }
             }
-            // What a zombie fetches may be old; nobody acts in its name.
+            // A zombie may return stale offsets; no member acts on its behalf.
             (_, Reply::Offsets(all)) if leads => {
                 self.figures.fetches += 1;
                 for one in all.iter().flat_map(|one| &one.topics).flatten().flat_map(|t| &t.1) {
@@ -82,7 +82,7 @@ impl Oracle {
         }
     }
 
-    /// OneOwnerPerPartition: of those who use a partition one at most could commit for it.
+    /// OneOwnerPerPartition: at most one of the members that use a partition can commit for it.
     pub fn look(&mut self, topic: TopicId, group: Option<Group<'_>>, clients: &[Client]) {
         let may = |client: &Client, partition: i32| match group {
             None => false,

@@ -81,13 +81,12 @@ enum Event {
 
 type Entry = (Option<Vec<u8>>, Option<Vec<u8>>);
 
-/// A broker in one term of its lead.
+/// A broker in one leader epoch.
 struct Node {
     up: bool,
     ready_at: u64,
     log: Vec<Entry>,
-    /// Where batches of the log end that were not committed yet: one decision is in the log, or
-    /// nothing of it.
+    /// End offsets of uncommitted batches. A decision is in the log entirely or not at all.
     batches: Vec<usize>,
     committed: usize,
     hard: Hard,
@@ -427,7 +426,7 @@ impl World {
 }
 
 impl Node {
-    /// Through its bytes, as it will be read again.
+    /// Encodes the record, as a reload would read it.
     fn append(&mut self, record: &Record) {
         let (key, value) = record.store();
         let read: Record = Stored::load(key.as_deref(), value.as_deref()).expect("ours");
@@ -436,8 +435,8 @@ impl Node {
     }
 }
 
-/// What compaction of the first `part` records leaves of a log: the last record of each key, in
-/// their order; perhaps without tombstones.
+/// The log with its first `part` records compacted: the last record of each key, in order,
+/// optionally without tombstones.
 fn compacted(log: Vec<Entry>, part: usize, tombstones: bool) -> Vec<Entry> {
     let last: BTreeMap<Option<Vec<u8>>, usize> =
         log[..part].iter().enumerate().map(|(at, (key, _))| (key.clone(), at)).collect();

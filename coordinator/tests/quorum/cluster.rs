@@ -1,5 +1,5 @@
-//! Simulated coordinators with a network between them that does as it is told, a load, and an
-//! oracle that knows what was acknowledged.
+//! Simulated controllers with a scriptable network, a load, and an oracle that tracks
+//! acknowledgements.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 use std::cell::{Cell, RefCell};
@@ -21,10 +21,10 @@ pub type Voter = Quorum<SimEnv, List>;
 
 pub const DIR: &str = "/data/metadata";
 
-/// What all nodes must agree on, over all of their lives.
+/// The facts that all nodes must agree on, across all restarts.
 #[derive(Default)]
 pub struct Truth {
-    /// What was applied at each offset, by whoever was first.
+    /// The entry that was first applied at each offset, by any node.
     pub applied: BTreeMap<u64, Vec<Vec<u8>>>,
     /// The leader of each term.
     leaders: BTreeMap<u64, BrokerId>,
@@ -39,7 +39,7 @@ impl Truth {
         assert_eq!(before, records, "PrefixesAgree: two entries at offset {at}");
     }
 
-    /// The entries of a picture, which must be what everybody has.
+    /// The entries of a snapshot, which must match those of all nodes.
     fn unpack(&mut self, bytes: &[u8], end: Offset) -> Vec<Vec<Vec<u8>>> {
         let mut at = 0;
         let mut word = |len: usize| {
@@ -110,7 +110,7 @@ impl Memory for List {
     }
 }
 
-/// One machine, and the coordinator that runs on it now.
+/// One machine, and the controller that runs on it now.
 pub struct Place {
     pub node: Node,
     pub id: BrokerId,
@@ -132,7 +132,7 @@ pub struct Cluster {
     pub apart: Cell<Option<usize>>,
 }
 
-/// Which ways are cut, and how slow they are.
+/// Which links are cut, and how slow they are.
 pub struct Net {
     random: Random,
     pub cut: RefCell<BTreeSet<(i32, i32)>>,
@@ -191,7 +191,7 @@ impl Cluster {
             self.places.iter().map(|place| (place.id, format!("host-{}", place.id.0))).collect();
     }
 
-    /// Starts the coordinator of a place, if none runs there.
+    /// Starts the controller of a place, if none runs there.
     pub fn start(&self, at: usize) {
         let place = &self.places[at];
         if place.node.is_up() {
@@ -242,7 +242,7 @@ impl Cluster {
         place.node.end(End::Kill);
     }
 
-    /// What the directory of a place holds, which does not run.
+    /// Copies the directory of a stopped place.
     pub fn copy(&self, at: usize) -> Files {
         let place = &self.places[at];
         let env = place.node.env();
@@ -251,7 +251,7 @@ impl Cluster {
         files.unwrap()
     }
 
-    /// Puts a copy in place of the directory of a place, which does not run.
+    /// Replaces the directory of a stopped place with a copy.
     pub fn put_back(&self, at: usize, files: Files) {
         self.forget(at);
         let place = &self.places[at];
@@ -297,7 +297,7 @@ impl Cluster {
         }
     }
 
-    /// For whoever looks for the reason.
+    /// Prints the state, for debugging.
     fn show(&self) {
         for (at, place) in self.places.iter().enumerate() {
             match self.voter(at) {
@@ -317,14 +317,14 @@ impl Cluster {
         }
     }
 
-    /// Everything works again: whoever is down starts, all ways are open.
+    /// Ends all faults: starts the nodes that are down and opens all links.
     pub fn heal(&self) {
         self.net.cut.borrow_mut().clear();
         self.net.slow.set(0);
         (0..self.active.get()).for_each(|at| self.start(at));
     }
 
-    /// Nobody hears this place, and it hears nobody.
+    /// Cuts this place off in both directions.
     pub fn cut_off(&self, at: usize) {
         let me = self.places[at].id.0;
         let mut cut = self.net.cut.borrow_mut();
@@ -333,8 +333,8 @@ impl Cluster {
         }
     }
 
-    /// After everything works again: somebody leads, something new is decided, all come to know it,
-    /// and nothing that was acknowledged is missing.
+    /// Checks after healing: a node leads, a new entry is committed, all nodes learn of it, and no
+    /// acknowledged entry is missing.
     pub fn settle(&self) {
         let before = self.truth.borrow().acknowledged.len();
         self.within(Duration::from_secs(20), "decisions after everything is well", || {
@@ -365,7 +365,7 @@ impl Cluster {
         }
     }
 
-    /// One bad thing at random.
+    /// Injects one random fault.
     pub fn misfortune(&self, random: &Random) {
         let count = self.places.len() as u64;
         let at = random.below(count) as usize;
@@ -380,7 +380,7 @@ impl Cluster {
                 node.disk().cut_at(Cut { step, side, end });
             }
             5 => {
-                // Nobody hears it, or it hears nobody, or both.
+                // Cut the node's outgoing links, its incoming links, or both.
                 let kind = random.below(3);
                 let me = self.places[at].id.0;
                 let mut cut = self.net.cut.borrow_mut();
@@ -462,7 +462,7 @@ async fn write_all(env: &SimEnv, files: Files) {
     }
 }
 
-/// Follows what a coordinator shows to those who hold no vote.
+/// Follows a controller's log as a non-voting observer.
 async fn observe(env: SimEnv, quorum: Voter, truth: Rc<RefCell<Truth>>) {
     let mut at = Offset::ZERO;
     while let Ok(since) = quorum.committed_since(at, 100).await {
@@ -481,7 +481,7 @@ async fn observe(env: SimEnv, quorum: Voter, truth: Rc<RefCell<Truth>>) {
     }
 }
 
-/// Proposes for as long as this coordinator leads, one entry after the other.
+/// Proposes one entry after the other for as long as this controller leads.
 async fn propose(env: SimEnv, quorum: Voter, truth: Rc<RefCell<Truth>>) {
     let me = quorum.status().me;
     let mut changes = quorum.changes();
@@ -522,7 +522,7 @@ async fn propose(env: SimEnv, quorum: Voter, truth: Rc<RefCell<Truth>>) {
     }
 }
 
-/// Brings a message to whom it is for and the answer back, if the ways are open.
+/// Delivers a message and returns the response, if the links are open.
 async fn deliver(
     env: SimEnv,
     net: Rc<Net>,

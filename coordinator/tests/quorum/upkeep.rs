@@ -1,5 +1,5 @@
-//! What operators do to coordinators: they name more of them, put a copy of a directory back, and
-//! begin with some that are not there yet.
+//! Operator actions on controllers: adding more, restoring a copy of a directory, and starting
+//! while some do not exist yet.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use engine::env::sim::End;
 
 use crate::cluster::Cluster;
 
-/// Bugs on purpose that only these runs see.
+/// Mutants that only these runs detect.
 pub const MUTANTS: [Mutant; 3] =
     [Mutant::FoundUnasked, Mutant::ObeyStrangers, Mutant::BelieveCopies];
 
@@ -20,8 +20,8 @@ fn newcomer(cluster: &Cluster, at: usize) -> (engine::ids::BrokerId, Voter) {
     (status.me, Voter { directory: Some(status.directory), endpoint })
 }
 
-/// One coordinator has decided a lot. Then every file names three, and the two that are empty start
-/// first.
+/// One controller has committed many entries. Then every file names three, and the two empty ones
+/// start first.
 pub fn grown(seed: u64, mutant: Option<Mutant>) {
     let mut cluster = Cluster::new(seed, 1, mutant);
     let random = cluster.sim.workload(0);
@@ -46,9 +46,9 @@ pub fn grown(seed: u64, mutant: Option<Mutant>) {
     cluster.settle();
 }
 
-/// The directory of a coordinator is copied while it is stopped, and put back after more was
-/// decided. Then it starts with one that was cut off meanwhile: together they are a majority that
-/// lacks what was acknowledged.
+/// A stopped controller's directory is copied, and restored after more entries are committed. The
+/// controller then starts with one that was cut off meanwhile. Together they are a majority that
+/// lacks acknowledged entries.
 pub fn restored(seed: u64, mutant: Option<Mutant>) {
     let mut cluster = Cluster::new(seed, 3, mutant);
     if seed.is_multiple_of(2) {
@@ -80,7 +80,7 @@ pub fn restored(seed: u64, mutant: Option<Mutant>) {
     cluster.start(full);
     cluster.within(Duration::from_secs(5), "those with a past lead", || cluster.leader().is_some());
     assert_ne!(cluster.leader(), Some(old));
-    // Emptied and let in again, it is one of them.
+    // Once emptied and added again, the node is a voter.
     cluster.places[old].node.end(End::Kill);
     cluster.forget(old);
     cluster.start(old);
@@ -92,7 +92,7 @@ pub fn restored(seed: u64, mutant: Option<Mutant>) {
     cluster.settle();
 }
 
-/// A coordinator that has decided things in a quorum of its own is to be added to another.
+/// Tries to add a controller that has committed entries in a quorum of its own.
 pub fn claimed(seed: u64, mutant: Option<Mutant>) {
     let mut cluster = Cluster::new(seed, 1, mutant);
     cluster.add_place(2);

@@ -19,7 +19,7 @@ pub struct Alone {
     pub soft: Soft,
     pub now: Instant,
     pub log: Vec<Entry>,
-    /// What was set off and not taken yet.
+    /// Effects that were emitted and not taken yet.
     pub effects: Vec<WriteMarkers>,
     replies: BTreeMap<Token, Reply>,
     asked: u64,
@@ -56,7 +56,7 @@ impl Alone {
         let at = Moment { now: self.now, wall, ages_by: wall, random: [1, 2] };
         act(Seen { hard: &self.hard, config: &self.config, at }, &mut self.soft, &mut out);
         for record in out.records {
-            // Through its bytes, as it will be read again.
+            // Encode the record, as a reload would read it.
             let (key, value) = record.store();
             let read = Stored::load(key.as_deref(), value.as_deref()).unwrap();
             assert_eq!(record, read);
@@ -158,7 +158,7 @@ impl Alone {
         }
     }
 
-    /// All markers are written: of the only decision that is open.
+    /// Reports all markers of the only open decision as written.
     pub fn written(&mut self) -> WriteMarkers {
         assert_eq!(self.effects.len(), 1, "{:?}", self.effects);
         let effect = self.effects.remove(0);

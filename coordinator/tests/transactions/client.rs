@@ -41,7 +41,7 @@ pub struct Client {
     pub transactions_node: usize,
     pub groups_node: usize,
     me: Option<Producer>,
-    /// It asks for its id as who it was.
+    /// The client sends its previous identity when it asks for a producer id.
     goes_on: bool,
     position: i64,
     /// Where the records of this transaction go.
@@ -95,7 +95,7 @@ impl Client {
         format!("g{}", self.task)
     }
 
-    /// Time has come to ask something, or to give up on an answer.
+    /// Sends the next request, or gives up on a response.
     pub fn on_wake(world: &mut World, at: usize) {
         let impatient = world.faults && world.random.percent(30);
         world.find_coordinators(at);
@@ -209,7 +209,7 @@ impl Client {
                 1
             }
             Answer::Refused(Refused::Concurrent) => 20,
-            // The transaction timed out, or nobody knows whether it is still open.
+            // The transaction timed out, or its state is unknown.
             Answer::Refused(_) => {
                 (client.commit, client.lost_track) = (false, true);
                 client.step = Step::End;
@@ -260,7 +260,7 @@ impl Client {
                     client.me = Some(next);
                     client.sequences.clear();
                 } else if client.lost_track {
-                    // What it gave up on must not come in later.
+                    // An abandoned request must not take effect later.
                     (client.step, client.goes_on) = (Step::Init, true);
                 }
                 client.lost_track = false;

@@ -1,5 +1,5 @@
-//! A machine on one broker for one term, with its log: replies and effects wait until everything
-//! that the machine had seen is committed. And what the simulation draws from.
+//! A machine on one broker for one leader epoch, with its log. Replies and effects wait until
+//! everything that the machine had seen is committed. Also holds the random number generator.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl Random {
 
 type Bytes = Option<Vec<u8>>;
 
-/// What stands at one offset of a log.
+/// The entry at one offset of a log.
 #[derive(Clone)]
 pub enum Entry {
     Plain(Bytes, Bytes),
@@ -48,7 +48,7 @@ pub enum Entry {
     End(Mark),
 }
 
-/// What leaves a host once it may.
+/// A host's output, held until it may be released.
 pub enum Out<M: Machine> {
     Reply(Token, M::Reply),
     Effect(M::Effect),
@@ -145,7 +145,7 @@ impl<M: Machine> Host<M> {
         Ok(())
     }
 
-    /// What may leave now.
+    /// The output that may be released now.
     pub fn release(&mut self) -> Vec<Out<M>> {
         let held = std::mem::take(&mut self.held).into_iter();
         let (ready, held) = held.partition(|(end, _)| *end <= self.committed);
@@ -154,7 +154,7 @@ impl<M: Machine> Host<M> {
         ready.into_iter().map(|(_, out)| out).collect()
     }
 
-    /// The effects that wait, though it is too early.
+    /// Takes the waiting effects too early.
     pub fn take_effects(&mut self) -> Vec<Out<M>> {
         let held = std::mem::take(&mut self.held).into_iter();
         let (effects, held) = held.partition(|(_, out)| matches!(out, Out::Effect(_)));

@@ -1,4 +1,5 @@
-//! What clients were told and what partitions say in the end. Knows nothing of coordinators.
+//! Compares the clients' responses with the partitions' final content. Knows nothing of
+//! coordinators.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use crate::partition::Partition;
 pub struct Oracle {
     /// The first invariant that broke, and how.
     pub broken: Option<String>,
-    /// What clients were told of their transactions: whether they are committed.
+    /// The outcome of each transaction as its client learned it: whether it is committed.
     told: BTreeMap<u64, bool>,
 }
 

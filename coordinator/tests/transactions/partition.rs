@@ -47,7 +47,7 @@ struct Known {
     next: i32,
 }
 
-/// What a leader remembers of producers.
+/// A leader's producer state.
 #[derive(Default)]
 pub struct Ledger {
     producers: BTreeMap<ProducerId, Known>,

@@ -37,7 +37,7 @@ pub fn offsets_partition() -> (String, Vec<i32>) {
     ("__consumer_offsets".into(), vec![0])
 }
 
-/// A bug on purpose.
+/// A mutant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
     Machine(Mutant),
@@ -47,7 +47,7 @@ pub enum Bug {
     MarkerToldEarly,
 }
 
-/// What a client asks.
+/// A client's request.
 #[derive(Clone, Debug)]
 pub enum Ask {
     Transactions(Request),
@@ -71,7 +71,7 @@ struct Call {
     connection: u64,
     guard: u64,
     what: Ask,
-    /// Of the group coordinator.
+    /// The group coordinator's node.
     node: usize,
 }
 
@@ -125,9 +125,9 @@ pub struct World {
     partitions: Vec<Partition>,
     waiting: BTreeMap<Token, Waits>,
     senders: BTreeMap<u64, Sender>,
-    /// Whose task it is.
+    /// The client that owns each task.
     owners: Vec<usize>,
-    /// The last task's client dies when the faults end, and nobody takes over.
+    /// The last task's client dies when the faults end, and no client takes over.
     abandoned: bool,
     next_id: i64,
 }
@@ -240,7 +240,7 @@ impl World {
         self.after(millis, Event::Wake { client, serial });
     }
 
-    /// Whether nobody else has taken over the client's task.
+    /// Whether the client still owns its task.
     pub fn owner(&self, client: usize) -> bool {
         self.owners[self.clients[client].task] == client
     }
@@ -303,8 +303,8 @@ impl World {
         match event {
             Event::Arrive { client, connection, node, ask } => {
                 let from = &self.clients[client];
-                // A request may arrive after its client has given up on it. Against most of these an
-                // epoch for all transactions is no defence.
+                // A request may arrive after its client has given up on it. A single epoch for all
+                // transactions does not protect against most of these.
                 let is_late = connection != from.connection;
                 if !is_late || from.bumps || matches!(ask, Ask::Produce(_)) {
                     self.on_arrive(client, connection, node, ask);
@@ -536,7 +536,7 @@ impl World {
         }
     }
 
-    /// A decision is to be brought to the partitions, unless somebody does so already.
+    /// Sends a decision to the partitions, unless that is already in progress.
     fn on_effect(&mut self, node: usize, effect: WriteMarkers) {
         let mut senders = self.senders.values();
         if senders.any(|one| one.node == node && one.effect.decision == effect.decision) {
@@ -569,7 +569,7 @@ impl World {
         if place != OFFSETS {
             match self.partitions[place as usize].mark(mark) {
                 Err(_) => _ = self.senders.remove(&id),
-                // The answer is lost.
+                // The response is lost.
                 Ok(()) if self.faults && self.random.percent(5) => {
                     self.after(300, Event::Mark { sender: id, place });
                 }
@@ -658,8 +658,8 @@ impl World {
     }
 
     fn depose(&mut self, transactions: bool, node: usize) {
-        // Some do not know for a while. Group coordinators do: a copy is as good as the offsets that
-        // it begins with, and OffsetFetch has nothing by which to tell old ones.
+        // Some replaced coordinators do not notice for a while. Group coordinators do: a copy
+        // depends on its starting offsets, and OffsetFetch cannot detect stale ones.
         let time = if self.random.percent(50) { self.random.below(6_000) } else { 0 };
         let time = if transactions { time } else { 0 };
         self.after(time, Event::Kill { transactions, node });
@@ -691,7 +691,7 @@ impl World {
                 let ready_at = self.now + self.random.below(200);
                 self.groups.push(Host::new(log, 0, ready_at));
             }
-            // Somebody takes over from a client that lives on, or does not.
+            // A new client takes over; the old one may live on.
             60..85 => {
                 let owner = self.owners[task];
                 self.clients[owner].alive = self.random.percent(60);

@@ -1,4 +1,4 @@
-//! Building batches: for coordinators, whose memory is a log, for `perf` and for tests.
+//! Building batches: for coordinators, which keep their state in a log, for `perf` and for tests.
 //!
 //! A built batch has base offset 0 and no leader epoch, like a client's; the log stamps it.
 
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::time::Timestamp;
 
-/// Most bytes that a compressed control batch may decompress to. Nobody compresses them.
+/// Most bytes that a control batch may decompress to. In practice they are never compressed.
 const MARKER_BYTES_MAX: u64 = 4096;
 
 /// A header of a record: its key, and its value (`None` is null).
@@ -32,8 +32,8 @@ pub struct NewRecord<'a> {
     pub headers: &'a [RecordHeader<'a>],
 }
 
-/// What a coordinator writes at the end of a transaction, one record per control batch
-/// (KIP-98; Kafka's `ControlRecordType`).
+/// The record that a coordinator writes to end a transaction, one per control batch (KIP-98;
+/// Kafka's `ControlRecordType`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Marker {
     /// The transaction's records do not count.
@@ -42,19 +42,19 @@ pub enum Marker {
     Commit,
 }
 
-/// What a control batch says that ends a transaction.
+/// The content of a control batch that ends a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndMarker {
     /// How it ended.
     pub marker: Marker,
-    /// Term of the coordinator that wrote it.
+    /// Epoch of the coordinator that wrote the marker.
     pub coordinator_epoch: i32,
 }
 
 impl Batch<'_> {
-    /// The marker in a control batch (Kafka's `EndTransactionMarker`). None where the batch is
-    /// none, where compaction emptied it, and where its record says something else, like a new
-    /// leader's.
+    /// The marker in a control batch (Kafka's `EndTransactionMarker`). None if this is not a
+    /// control batch, if compaction emptied it, or if its record has another type, such as a leader
+    /// change.
     pub fn end_marker(&self) -> Option<EndMarker> {
         if !self.attributes().is_control() || self.record_count() == 0 {
             return None;
@@ -78,7 +78,7 @@ impl Batch<'_> {
 #[error("the batch is full")]
 pub struct BatchFull;
 
-/// Collects records and makes a batch of them.
+/// Collects records and builds a batch from them.
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     codec: Codec,
@@ -115,7 +115,7 @@ impl BatchBuilder {
     }
 
     /// A control batch with the marker that ends `producer`'s transaction. `coordinator_epoch` is
-    /// the transaction coordinator's term.
+    /// the transaction coordinator's epoch.
     pub fn marker(
         marker: Marker,
         producer: Producer,
@@ -173,7 +173,7 @@ impl BatchBuilder {
         HEADER_BYTES + self.records.len()
     }
 
-    /// Adds a record, unless the batch is full then. Timestamps before 1970 are a caller's error.
+    /// Adds a record if it fits. The caller must not pass timestamps before 1970.
     pub fn push(&mut self, record: &NewRecord<'_>) -> Result<(), BatchFull> {
         assert!(record.timestamp >= Timestamp::NONE, "{:?} is no timestamp", record.timestamp);
         let base = if self.count == 0 { record.timestamp } else { self.base_timestamp };

@@ -1,8 +1,8 @@
-//! Checking a batch once: what a client may append, and what a leader may replicate.
+//! Validates a batch once, before a client's batch is appended or a leader's is replicated.
 //!
-//! A client's record set is refused whole at the first fault, with one variant per cause so that
-//! the door can answer exactly what Kafka answers (named at each variant). The order of the checks
-//! is Kafka's: shape, one batch, base offset, size, CRC, count, flags, producer, records.
+//! The first fault refuses a client's whole record set. There is one variant per cause, so that the
+//! listener can return exactly Kafka's error (named at each variant). The order of the checks is
+//! Kafka's: shape, one batch, base offset, size, CRC, count, flags, producer, records.
 //!
 //! Stricter than Kafka where its leniency serves no client that exists: bytes behind the batch are
 //! refused (Kafka drops an incomplete rest), attribute bits without a meaning are refused, a
@@ -21,28 +21,27 @@ use super::{
 };
 use crate::time::Timestamp;
 
-/// Most bytes of records, as they are decompressed, that a shard looks through in one turn: 4 ms at
-/// gzip's 130 MB/s. A batch that holds more is looked through beside the shard
-/// ([`crate::log::Shared::aside`]).
+/// Most bytes of decompressed records that a shard scans in one turn: 4 ms at gzip's 130 MB/s. A
+/// larger batch is scanned off the shard's thread ([`crate::log::Shared::aside`]).
 pub const IN_TURN_BYTES_MAX: u64 = 512 << 10;
 
-/// Most records of one batch that a shard looks through in one turn, whatever is in them.
+/// Most records of one batch that a shard scans in one turn, whatever their content.
 pub const IN_TURN_RECORDS_MAX: u32 = 1 << 15;
 
-/// Largest batch of gzip, in bytes, that is looked through in one turn. Every dozen bytes may be a block
-/// that holds nothing and has tables of its own to be built, so the output is no measure of the work.
+/// Largest gzip batch that is scanned in one turn, in bytes. Every dozen bytes may be an empty
+/// block with its own tables to build, so the output size does not measure the work.
 pub const GZIP_IN_TURN_BYTES_MAX: usize = 32 << 10;
 
-/// Largest batch of uncompressed records, in bytes, that is looked through in one turn: 10 ms, if
-/// there is nothing but empty headers in them.
+/// Largest uncompressed batch that is scanned in one turn, in bytes: 10 ms if its records hold only
+/// empty headers.
 pub const PLAIN_IN_TURN_BYTES_MAX: usize = 4 << 20;
 
 /// How deep [`check`] looks.
 ///
-/// `Records` is what clients get. It is what finds lengths that lie inside, a count that is not
-/// the number of records, and size bombs; Kafka pays the same. Its price, measured on one core of
-/// a busy development machine with half-random records of 1 KiB in batches of 64 KiB and 1 MiB,
-/// per decompressed byte: uncompressed 5.2 and 10.5 GB/s (8.1 and 13.0 with `Header`; 20 ns per
+/// Clients' batches are checked with `Records`. It finds false lengths inside the batch, a wrong
+/// record count, and size bombs; Kafka pays the same. Its cost, measured on one core of a busy
+/// development machine with half-random records of 1 KiB in batches of 64 KiB and 1 MiB, per
+/// decompressed byte: uncompressed 5.2 and 10.5 GB/s (8.1 and 13.0 with `Header`; 20 ns per
 /// record), lz4 0.75 and 1.0 GB/s, snappy 0.3 and 0.5, zstd 0.4 and 0.4, gzip 0.13 and 0.24.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
@@ -66,7 +65,7 @@ pub struct TimestampRule {
     pub after_max_ms: u64,
 }
 
-/// What a client's batch must keep to.
+/// The rules that a client's batch must follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
     /// How deep to look.
@@ -82,14 +81,14 @@ pub struct Rules {
     pub keys_required: bool,
 }
 
-/// Why a topic does not take a record that is whole.
+/// Why a topic refuses a well-formed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotTaken {
     /// Its timestamp is too far from now. Kafka: INVALID_TIMESTAMP.
     #[error("timestamp {0} is out of range")]
     Timestamp(i64),
     /// It has no key, and the topic is compacted. Kafka: INVALID_RECORD.
-    #[error("a compacted topic takes no record without a key")]
+    #[error("a compacted topic cannot accept a record without a key")]
     NoKey,
 }
 
@@ -109,7 +108,7 @@ pub enum BatchError {
     Length(i32),
     /// Message format 0 or 1, which Produce has not carried since version 3. Kafka:
     /// INVALID_RECORD.
-    #[error("message format {0} is not taken; only record batches of format 2 are")]
+    #[error("message format {0} is not accepted; only record batches of format 2 are")]
     OldMagic(u8),
     /// A format that does not exist. Kafka: CORRUPT_MESSAGE.
     #[error("unknown magic {0}")]
@@ -128,15 +127,15 @@ pub enum BatchError {
         /// The topic's `max.message.bytes`.
         max: u32,
     },
-    /// The content is not what the CRC was made of. Kafka: CORRUPT_MESSAGE.
+    /// The content does not match the CRC. Kafka: CORRUPT_MESSAGE.
     #[error("CRC-32C in the batch is {stored:#010x}, of the batch {computed:#010x}")]
     Crc {
         /// As written in the header.
         stored: u32,
-        /// As the bytes have it.
+        /// As computed from the bytes.
         computed: u32,
     },
-    /// No records, or as many as the offsets do not span. Kafka: INVALID_RECORD.
+    /// No records, or a count that does not match the offset range. Kafka: INVALID_RECORD.
     #[error("record count {count} does not fit last offset delta {last_offset_delta}")]
     Count {
         /// The count in the header.
@@ -147,7 +146,7 @@ pub enum BatchError {
     /// Control records come from coordinators only. Kafka: INVALID_RECORD.
     #[error("clients may not write control batches")]
     Control,
-    /// A batch of a transaction without a producer, which cannot have one. INVALID_TXN_STATE.
+    /// A transactional batch without a producer id, which a transaction needs. INVALID_TXN_STATE.
     #[error("the batch is part of a transaction and has no producer id")]
     Transactional,
     /// Attribute bits that mean nothing in a client's batch. INVALID_RECORD.
@@ -166,7 +165,7 @@ pub enum BatchError {
         /// The base sequence in the header.
         sequence: i32,
     },
-    /// LogAppendTime is the broker's to set. Kafka: INVALID_TIMESTAMP.
+    /// Only the broker may set LogAppendTime. Kafka: INVALID_TIMESTAMP.
     #[error("a producer may not set timestamp type LogAppendTime")]
     TimestampType,
     /// The topic does not take some of the records. Kafka: the error of the first of them.
@@ -182,11 +181,11 @@ pub enum BatchError {
     Record {
         /// Index of the record in the batch.
         record: u32,
-        /// What is wrong.
+        /// The record's fault.
         fault: RecordFault,
     },
-    /// The records do not decompress. INVALID_RECORD, so that nobody retries what cannot succeed
-    /// (Kafka: UNKNOWN_SERVER_ERROR).
+    /// The records do not decompress. INVALID_RECORD, so that clients do not retry in vain (Kafka:
+    /// UNKNOWN_SERVER_ERROR).
     #[error("records do not decompress ({0:?})")]
     Undecodable(Codec),
     /// The records decompress here, and Kafka's clients could not read them. INVALID_RECORD, as
@@ -195,7 +194,7 @@ pub enum BatchError {
     Foreign {
         /// The codec.
         codec: Codec,
-        /// Where its readers stop.
+        /// Why the clients' decoders fail.
         why: &'static str,
     },
     /// Decompressed, the records would be larger than allowed. MESSAGE_TOO_LARGE: Java's producer
@@ -208,7 +207,7 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// Which records are at fault, where it is them, and why (Produce's errors by record).
+    /// The records at fault, if any, and why (the record errors of a Produce response).
     pub fn records(&self) -> Vec<(u32, String)> {
         match self {
             BatchError::Records { named, .. } => {
@@ -220,8 +219,8 @@ impl BatchError {
     }
 }
 
-/// Most refused records that are named of a batch of `size` bytes. Bounds what a small batch of
-/// many records makes the broker answer.
+/// Most refused records that are reported for a batch of `size` bytes. Bounds the response to a
+/// small batch of many records.
 pub fn named_max(size: usize) -> usize {
     8 + size / 16
 }
@@ -230,7 +229,7 @@ pub fn named_max(size: usize) -> usize {
 #[derive(Debug, Clone, Copy)]
 pub struct Checked<'a> {
     batch: Batch<'a>,
-    /// What the header must say about time once stored, where it differs from what it says.
+    /// Timestamp type and maximal timestamp to store, if they differ from the header's.
     times: Option<(TimestampType, Timestamp)>,
 }
 
@@ -243,8 +242,8 @@ impl<'a> Checked<'a> {
         }
     }
 
-    /// The same records, compressed like this; `into` takes them where that is another codec. The
-    /// batch must not become larger than the `rules` allow (Kafka checks that again, too).
+    /// The same records with this compression, written to `into` if the codec changes. The batch
+    /// must not become larger than the `rules` allow (Kafka also checks that again).
     pub fn recompressed<'b>(
         &self,
         how: Compression,
@@ -268,13 +267,13 @@ impl<'a> Checked<'a> {
         Ok(Checked { batch, times: self.times })
     }
 
-    /// The bytes as they were checked, unstamped: what a follower appends.
+    /// The bytes as they were checked, unstamped. A follower appends these.
     pub fn bytes(&self) -> &'a [u8] {
         self.batch.bytes()
     }
 
-    /// The header with which a log stores the batch: offset and leader epoch are stamped. Where the topic
-    /// or a wrong header asks for it, times and CRC are, too (a second pass over the records).
+    /// The header that a log stores, stamped with offset and leader epoch. If the topic or a wrong
+    /// header requires it, timestamps and CRC are rewritten too (a second pass over the records).
     pub fn stamped(&self, at: Stamp) -> Header {
         let mut header: Header = *self.batch;
         stamp(header.as_mut_bytes(), at);
@@ -331,13 +330,13 @@ impl<B: Deref<Target = [u8]>> Kept<B> {
     }
 }
 
-/// Checks what a client wants to append to one partition: exactly one batch.
+/// Checks a client's record set for one partition, which must be exactly one batch.
 pub fn check<'a>(bytes: &'a [u8], rules: &Rules) -> Result<Checked<'a>, BatchError> {
     check_within(bytes, rules, &mut { u64::MAX })
 }
 
-/// The same for one of several batches that share a limit: compressed records may decompress to
-/// `inflatable` bytes, from which is taken what they did, whether or not they are accepted.
+/// The same for one of several batches that share a limit. Compressed records may decompress to
+/// `inflatable` bytes. Their decompressed size is subtracted from it, even if they are refused.
 pub fn check_within<'a>(
     bytes: &'a [u8],
     rules: &Rules,
@@ -358,8 +357,9 @@ pub fn check_within<'a>(
     Ok(Checked { batch, times: if as_is { None } else { Some((kind, stored)) } })
 }
 
-/// Checks the first batch of bytes that come from a leader, or from this broker itself: shape and
-/// CRC. Offsets, terms, times and control batches are theirs to set. What follows is not looked at.
+/// Checks shape and CRC of the first batch in bytes from a leader or from this broker itself. These
+/// sources may set offsets, leader epochs and timestamps, and write control batches. Later bytes
+/// are ignored.
 pub fn check_trusted(bytes: &[u8]) -> Result<Checked<'_>, BatchError> {
     let batch = Batch::first(bytes).map_err(|error| explain(error, bytes))?;
     check_crc(&batch)?;

@@ -1,11 +1,11 @@
-//! The codecs, only where the broker must look inside a batch: decompression as a stream with a
-//! small window and a cap on what comes out, and compression for batches that are built here.
+//! The codecs, used only where the broker must look inside a batch: streaming decompression with a
+//! small window and a cap on the output, and compression for batches that are built here.
 //!
-//! What a batch of `n` bytes can cost: a window of 32 KiB here, plus the codec's own memory: gzip
-//! 32 KiB; lz4 at most two blocks of 4 MiB; zstd the frame's window, at most 128 MiB
-//! ([`ZSTD_WINDOW_LOG_MAX`], Kafka's own limit), of which only what comes out is ever touched;
-//! snappy one whole chunk, at most 22 × `n`, because its format refers back without a limit
-//! (franz-go does so over whole batches). All of them are also under the cap.
+//! A batch of `n` bytes can cost a window of 32 KiB here, plus the codec's own memory: gzip 32 KiB;
+//! lz4 at most two blocks of 4 MiB; zstd the frame's window, at most 128 MiB
+//! ([`ZSTD_WINDOW_LOG_MAX`], Kafka's own limit), of which only the output is ever touched; snappy
+//! one whole chunk, at most 22 × `n`, because its format refers back without a limit (franz-go does
+//! so over whole batches). The cap also applies to all of them.
 
 use std::cmp::Ordering;
 use std::io::{self, Read, Write};
@@ -18,7 +18,7 @@ use super::records::{RecordFault, Source};
 pub struct Compression {
     /// With which codec.
     pub codec: Codec,
-    /// How hard the codec tries, in its own numbers; `None`: as it does by default.
+    /// Compression level, on the codec's own scale; `None`: its default.
     pub level: Option<i32>,
 }
 
@@ -32,10 +32,10 @@ impl From<Codec> for Compression {
 const WINDOW_BYTES: usize = 32 * 1024;
 /// Largest zstd window, as a power of two: 128 MiB, as zstd and Kafka have it by default.
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
-/// The hardest that a broker tries with zstd, whatever a topic asks for: beyond this a megabyte costs up
+/// Highest zstd level that a broker uses, whatever a topic asks for. Above it a megabyte costs up
 /// to two seconds, in which the shard does nothing else.
 pub const ZSTD_LEVEL_MAX: i32 = 9;
-/// The same with gzip: records of two letters that were chosen for it take 9 forty seconds.
+/// The same for gzip: at level 9, crafted records of two letters take forty seconds.
 pub const GZIP_LEVEL_MAX: u32 = 6;
 /// The same with lz4.
 pub const LZ4_LEVEL_MAX: u32 = 9;
@@ -122,12 +122,12 @@ impl<'a> Inflate<'a> {
     }
 }
 
-/// Memory that takes little more than so many bytes: a write beyond them is refused
-/// ([`io::ErrorKind::FileTooLarge`]), so that compressing ends there.
+/// A buffer that accepts little more than its limit. A further write is refused
+/// ([`io::ErrorKind::FileTooLarge`]), which stops the compression.
 pub(super) struct Limited<'a> {
     /// The memory.
     pub out: &'a mut Vec<u8>,
-    /// How long it may become before no more is taken.
+    /// The length above which writes are refused.
     pub bytes_max: usize,
 }
 
@@ -254,8 +254,8 @@ impl Source for Inflate<'_> {
     }
 }
 
-/// Why the readers of Kafka's clients stop in these compressed bytes, though the decoders here may
-/// go on: Java's `Lz4BlockInputStream` and `SnappyInputStream` know only a part of their formats.
+/// Why Kafka's clients cannot decode these compressed bytes, even if the decoders here can: Java's
+/// `Lz4BlockInputStream` and `SnappyInputStream` support only part of their formats.
 pub(super) fn foreign(codec: Codec, bytes: &[u8]) -> Option<&'static str> {
     match codec {
         Codec::Lz4 => lz4_fault(bytes).err(),
@@ -316,7 +316,7 @@ fn xerial_fault(bytes: &[u8]) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// What begins a stream of the xerial library (Java, librdkafka's reader, sarama): magic, then
+/// The start of a stream of the xerial library (Java, librdkafka's reader, sarama): magic, then
 /// version and lowest compatible version, both `int32`.
 const XERIAL_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const XERIAL_HEADER_BYTES: usize = 16;

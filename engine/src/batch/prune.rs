@@ -1,9 +1,9 @@
-//! A stored batch with fewer records: what compaction leaves of it.
+//! Removes records from a stored batch, for compaction.
 //!
 //! Offsets are kept: the batch keeps its base offset, its last offset delta and its sequence, and
-//! each record that stays keeps its offset delta. Records are copied as they lie. Only where the
-//! batch gets a delete horizon (KIP-534) their time deltas are written anew, because the horizon
-//! takes the place of the base timestamp. Compressed batches stay compressed, with their own codec.
+//! each remaining record keeps its offset delta. Records are copied unchanged. Their timestamp
+//! deltas are rewritten only if the batch gets a delete horizon (KIP-534), because the horizon
+//! replaces the base timestamp. Compressed batches stay compressed, with their own codec.
 //!
 //! Source: Kafka's `MemoryRecords.filterTo` and `DefaultRecordBatch.writeEmptyHeader`.
 
@@ -51,16 +51,16 @@ impl Scratch {
         Scratch { inflated_max, inflated, kept, body, batch }
     }
 
-    /// The records of a batch, for whoever only reads them.
+    /// The records of a batch, for callers that only read them.
     pub fn records<'s>(&'s mut self, batch: &Batch<'s>) -> Result<Records<'s>, RecordFault> {
         batch.records(&mut self.inflated, self.inflated_max)
     }
 }
 
-/// What a batch is like without the records that go.
+/// The result of pruning a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Pruned<'s> {
-    /// Nothing goes, and nothing else changes.
+    /// No record is removed, and nothing else changes.
     Whole,
     /// No record is left.
     Nothing,
@@ -68,7 +68,7 @@ pub enum Pruned<'s> {
     Anew(&'s [u8]),
 }
 
-/// What a pass over the records found.
+/// The result of a pass over the records.
 struct Found {
     count: u32,
     gone: u32,
@@ -78,9 +78,9 @@ struct Found {
 }
 
 impl Batch<'_> {
-    /// The batch with the records for which `keep` holds. Where records without a value stay and
-    /// the batch has no delete horizon yet, it gets `horizon`; so it does where `marker` says that
-    /// it holds the marker of a transaction of which nothing else is left.
+    /// The batch with the records for which `keep` holds. A batch without a delete horizon gets
+    /// `horizon` if tombstones remain in it, or if `marker` says that it holds the marker of a
+    /// transaction with no records left.
     pub fn prune<'s>(
         &self,
         scratch: &'s mut Scratch,
@@ -120,9 +120,8 @@ impl Batch<'_> {
 }
 
 impl Batch<'_> {
-    /// Writes the batch with its records compressed like this. They decompress to at most
-    /// `decompressed_bytes_max`, or it fails. Where the new batch becomes longer than `batch_bytes_max`, it is
-    /// not finished.
+    /// Writes the batch with this compression. Fails if the records decompress to more than
+    /// `decompressed_bytes_max`. Stops if the new batch grows longer than `batch_bytes_max`.
     pub(super) fn write_as(
         &self,
         how: Compression,
@@ -207,7 +206,7 @@ fn write(
     seal(header, out)
 }
 
-/// Sets length and checksum of a batch whose records stand in `out` behind the header's place.
+/// Sets length and checksum of a batch whose records are in `out`, after the space for the header.
 fn seal(mut header: Header, out: &mut [u8]) -> Result<(), RecordFault> {
     let length = i32::try_from(out.len() - LENGTH_OVERHEAD).map_err(|_| RecordFault::Bomb)?;
     header.length.set(length);

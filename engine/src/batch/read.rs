@@ -1,7 +1,7 @@
-//! Reading the records of a stored batch: one after the other, or the one that a time asks for.
+//! Reading the records of a stored batch: in order, or by timestamp.
 //!
-//! For those who must know content: coordinators at replay, ListOffsets, tools, tests. Produce and
-//! Fetch never come here.
+//! For callers that need the content: coordinators at replay, ListOffsets, tools, tests. Produce
+//! and Fetch never come here.
 
 use std::ops::ControlFlow;
 

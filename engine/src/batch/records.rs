@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use super::{Header, TimestampType};
 use crate::time::Timestamp;
 
-/// What is wrong with a record's structure.
+/// A fault in a record's structure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
     /// The batch ends inside the record, or before it.
@@ -45,11 +45,11 @@ pub enum RecordFault {
 pub(super) struct WalkError {
     /// Its index in the batch.
     pub record: u32,
-    /// What is wrong.
+    /// The record's fault.
     pub fault: RecordFault,
 }
 
-/// What a walk tells about a record.
+/// The fields of a record that a walk reports.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Entry {
     /// Its index in the batch.
@@ -120,12 +120,12 @@ impl<'a> Cursor<'a> {
         Cursor { bytes, position: 0 }
     }
 
-    /// What was not taken yet.
+    /// The remaining bytes.
     pub fn rest(&self) -> &'a [u8] {
         &self.bytes[self.position..]
     }
 
-    /// Takes `count` bytes as they lie.
+    /// Takes `count` bytes without copying them.
     pub fn take(&mut self, count: usize) -> Result<&'a [u8], RecordFault> {
         let from = self.position;
         self.skip(count)?;

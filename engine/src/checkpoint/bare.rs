@@ -1,5 +1,5 @@
-//! The facts of a log that was last written by the version before they stood by themselves: they
-//! are read from where rkyv put them. Its root, 144 bytes, ends what it wrote.
+//! Reads the facts from a checkpoint of the last version that did not store them separately. They
+//! are read from where rkyv put them: its root is the last 144 bytes of its output.
 
 use super::{BARE_VERSION, Facts, HEAD_BYTES, body};
 

@@ -1,10 +1,10 @@
-//! What no segment tells about a log: [`Facts`], in a form that stays the same.
+//! The state of a log that no segment holds: [`Facts`], in a format that never changes.
 
 use super::{BARE_VERSION, Checkpoint, HEAD_BYTES, MAGIC, bare};
 use crate::ids::TopicPartition;
 
-/// What no segment tells. Every version of a slot has these behind its head, in the same form and
-/// with a checksum of their own; what a later version adds goes behind that.
+/// The state that no segment holds. Every version of a slot has these after its head, in the same
+/// form and with their own checksum. Later versions add their data after that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// Rises with each checkpoint.
@@ -68,7 +68,7 @@ impl Facts {
         Facts::read(slot.get(HEAD_BYTES..)?).map(|(facts, _)| facts)
     }
 
-    /// The facts at the front of these bytes, and what stands behind them.
+    /// The facts at the front of these bytes, and the bytes after them.
     pub(super) fn read(bytes: &[u8]) -> Option<(Facts, &[u8])> {
         let mut rest = Rest(bytes);
         let mut facts = Facts {
@@ -94,7 +94,7 @@ impl Facts {
     }
 }
 
-/// What has not been read yet.
+/// The unread bytes.
 struct Rest<'a>(&'a [u8]);
 
 impl Rest<'_> {

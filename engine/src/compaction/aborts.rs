@@ -24,7 +24,7 @@ impl Aborts {
         }
     }
 
-    /// Whether a batch was part of one of them.
+    /// Whether a batch belongs to an aborted transaction.
     pub fn hold(&self, batch: &Batch<'_>) -> bool {
         let attributes = batch.attributes();
         if !attributes.is_transactional() || attributes.is_control() {

@@ -1,4 +1,4 @@
-//! What stays of a batch, judged by a map of keys; and telling the map of a batch.
+//! Decides from a map of keys which records of a batch stay, and adds a batch's keys to the map.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,33 +10,33 @@ use crate::batch::{Batch, HEADER_BYTES, Pruned, Record, RecordFault, Scratch, em
 use crate::ids::{Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
 
-/// Which batch of a producer that the partition remembers has to stay, so that its sequence is
-/// known when producers are read back: the last one below the end of what is compacted, because
-/// what stands above that end may yet be truncated. (Kafka keeps the last one of all, and has
-/// snapshots of each segment's producers besides.)
+/// The batch of a known producer that must stay, so that rebuilding the producer state finds its
+/// sequence. It is the last one below the end of the compacted range, because batches above that
+/// end may still be truncated. (Kafka keeps the very last one, and also has a producer snapshot per
+/// segment.)
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LastWritten {
-    /// The one whose last offset this is.
+    /// The batch with this last offset.
     Ends(Offset),
-    /// Control batches of this epoch: it wrote nothing else.
+    /// Control batches of this epoch: the producer wrote nothing else.
     Markers(ProducerEpoch),
-    /// Somewhere below what is dirty: none goes.
+    /// Somewhere below the dirty part: all of the producer's batches stay.
     Unknown,
 }
 
 /// Why a batch stays although none of its records does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// It is the last one of its segment, which has to end where it ends.
+    /// The batch is the last of its segment, whose end offset must not change.
     pub is_last: bool,
 }
 
-/// What becomes of a batch.
+/// The filter's decision for a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Fate<'s> {
-    /// It stays as it is.
+    /// The batch stays unchanged.
     Whole,
-    /// It goes.
+    /// The batch is removed.
     Gone,
     /// These bytes take its place.
     Anew(Cow<'s, [u8]>),
@@ -56,26 +56,25 @@ impl Fate<'_> {
     }
 }
 
-/// A round's judgement. Batches are shown in the order of their offsets, from the first one of the
-/// log on.
+/// The filter of one round. It must see batches in offset order, starting with the log's first.
 #[derive(Clone)]
 pub struct Filter {
     map: Arc<KeyMap>,
     aborts: Arc<Aborts>,
     now: Timestamp,
-    /// What a batch gets in which deletion marks stay.
+    /// The delete horizon for a batch that keeps tombstones.
     horizon: Timestamp,
     producers: BTreeMap<ProducerId, LastWritten>,
-    /// Producers of whose present transaction data was seen.
+    /// Producers whose current transaction has data that the filter saw.
     in_transaction: BTreeSet<ProducerId>,
-    /// For the test of the tests: marks go without waiting.
+    /// For a mutant: tombstones are removed without waiting.
     hasty: bool,
-    /// Likewise: records of transactions are not seen.
+    /// For a mutant: transactional records are overlooked.
     blind: bool,
 }
 
 impl Filter {
-    /// By what `map` knows and the `aborts` of the log, at the wall time `now`. `producers` are
+    /// A filter that uses `map` and the log's `aborts`, at the wall time `now`. `producers` are
     /// those that the partition remembers.
     pub fn new(
         map: &Arc<KeyMap>,
@@ -91,7 +90,7 @@ impl Filter {
         Filter { map, aborts, now, horizon, producers, in_transaction, hasty: false, blind: false }
     }
 
-    /// Removes marks before their horizon ([`Mutant::RemoveMarksEarly`]).
+    /// Removes tombstones before their horizon ([`Mutant::RemoveMarksEarly`]).
     ///
     /// [`Mutant::RemoveMarksEarly`]: crate::log::Mutant::RemoveMarksEarly
     pub(crate) fn hasty(mut self, hasty: bool) -> Filter {
@@ -107,7 +106,7 @@ impl Filter {
         self
     }
 
-    /// What becomes of a batch.
+    /// Decides the fate of a batch.
     pub fn judge<'s>(
         &mut self,
         batch: &Batch<'_>,
@@ -137,7 +136,7 @@ impl Filter {
         }
     }
 
-    /// Whether its producer's last sequence stands in it, or its epoch.
+    /// Whether the batch holds its producer's last sequence or epoch.
     fn is_needed(&self, batch: &Batch<'_>) -> bool {
         let Some(producer) = batch.producer() else { return false };
         match self.producers.get(&producer.id) {
@@ -150,7 +149,7 @@ impl Filter {
         }
     }
 
-    /// Follows the transactions. Whether it is a marker of one of which nothing is left.
+    /// Tracks transactions. Returns whether the batch is the marker of one with no records left.
     fn ends_nothing(
         &mut self,
         batch: &Batch<'_>,
@@ -175,19 +174,19 @@ fn is_end_marker(record: &Record<'_>) -> bool {
     matches!(record.key, Some(&[_, _, 0, 0 | 1, ..]))
 }
 
-/// Whether a record of a client stays: the newest of its key, and no deletion mark that is due.
+/// Whether a client's record stays: it is the newest of its key, and not an expired tombstone.
 fn stays_in(map: &KeyMap, record: &Record<'_>, due: bool) -> bool {
     if record.offset >= map.known_to() {
         return true;
     }
-    // One without a key belongs to nothing; it was written before the topic was compacted.
+    // A record without a key is removed. It was written before the topic was compacted.
     let Some(key) = record.key else { return false };
     let newest = map.newest(key).is_none_or(|newest| newest <= record.offset);
     newest && (record.value.is_some() || !due)
 }
 
-/// Tells the map of a batch, of its records from `from` on, unless it was aborted. After [`MapFull`]
-/// it knows everything up to the record that had no room.
+/// Adds a batch's records from `from` on to the map, unless the batch was aborted. After
+/// [`MapFull`] the map covers everything up to the record that did not fit.
 pub fn learn(
     map: &mut KeyMap,
     aborts: &Aborts,
@@ -202,7 +201,7 @@ pub fn learn(
         for record in scratch.records(batch)? {
             let record = record?;
             let Some(key) = record.key.filter(|_| record.offset >= from) else { continue };
-            // What lies between has no key, or is not there.
+            // The offsets in between have no key or no record.
             map.knows(record.offset);
             if map.insert(key, record.offset).is_err() {
                 return Ok(Err(MapFull));

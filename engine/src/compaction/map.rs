@@ -1,7 +1,7 @@
-//! Where the newest record of each key stands, in bounded memory: a table of digests and offsets.
+//! The offset of each key's newest record, in bounded memory: a table of digests and offsets.
 //!
-//! Keys are told apart by 128 bits of SipHash under a key that nobody outside knows, so that nobody
-//! can make two keys collide. By chance two of a billion keys do once in 10^20 rounds. Kafka's
+//! Keys are identified by 128 bits of SipHash under a secret key, so that a client cannot craft a
+//! collision. By chance, two of a billion keys collide once in 10^20 rounds. Kafka's
 //! `SkimpyOffsetMap` does the same with MD5.
 
 use std::hash::Hasher;
@@ -13,11 +13,11 @@ use crate::ids::Offset;
 /// Bytes that one key takes.
 pub const SLOT_BYTES: usize = size_of::<Slot>();
 
-/// Of this many slots nine tenths are used: Kafka's `log.cleaner.io.buffer.load.factor`.
+/// Nine tenths of the slots are used: Kafka's `log.cleaner.io.buffer.load.factor`.
 const LOAD: (usize, usize) = (9, 10);
 
-/// No offset: an empty slot. All zeros, which the system gives for nothing and only where they are
-/// touched: a large map costs what is in it.
+/// An empty slot is all zeros. The system provides zeroed pages only when they are touched, so a
+/// large map costs only as much as it holds.
 const EMPTY: u64 = 0;
 
 /// The digest of a key, and one more than the offset.
@@ -28,7 +28,7 @@ type Slot = [u64; 3];
 #[error("the map of keys is full")]
 pub struct MapFull;
 
-/// Keys and the offset of the newest record of each, up to where it has been told everything.
+/// The offset of each key's newest record, up to the offset to which the map is complete.
 pub struct KeyMap {
     slots: Vec<Slot>,
     keys: usize,
@@ -67,19 +67,18 @@ impl KeyMap {
         self.keys == 0
     }
 
-    /// Every key of a record below this offset is in it, from where it began.
+    /// The map holds the key of every record from its start to below this offset.
     pub fn known_to(&self) -> Offset {
         self.known_to
     }
 
-    /// Everything below `to` was told: it may be further than the last record. Never less than
-    /// before.
+    /// Marks the map as complete below `to`, which may be past the last record. Never moves back.
     pub fn knows(&mut self, to: Offset) {
         self.known_to = self.known_to.max(to);
     }
 
-    /// A record with `key` stands at `offset`, which is not below those told before. A key that
-    /// is in the map finds its room even if there is none for others.
+    /// Adds a record with `key` at `offset`, which is not below earlier ones. A key that is already
+    /// in the map fits even if the map is full.
     pub fn insert(&mut self, key: &[u8], offset: Offset) -> Result<(), MapFull> {
         let digest = self.digest(key);
         let at = self.find(digest);
@@ -94,7 +93,7 @@ impl KeyMap {
         Ok(())
     }
 
-    /// Where the newest record of `key` stands, of those that it was told of.
+    /// The offset of the newest inserted record with `key`.
     pub fn newest(&self, key: &[u8]) -> Option<Offset> {
         let above = self.slots[self.find(self.digest(key))][2];
         (above != EMPTY).then(|| Offset::new(above - 1))

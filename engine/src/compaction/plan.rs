@@ -9,7 +9,7 @@ use crate::time::Timestamp;
 /// Widest span of offsets in one segment: Kafka's indexes have them relative, in 31 bits.
 const SPAN_MAX: u64 = i32::MAX as u64;
 
-/// What a plan needs to know of a segment that is finished: it has a successor.
+/// A plan's view of a closed segment, one that has a successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
     /// Its base offset.
@@ -25,7 +25,7 @@ pub struct Extent {
     pub latest: Option<Timestamp>,
 }
 
-/// What is dirty in a log.
+/// The dirty part of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Survey {
     /// First dirty offset.
@@ -75,7 +75,7 @@ pub fn survey(
 }
 
 impl Survey {
-    /// Whether enough of it is dirty, or anything for too long.
+    /// Whether enough of the log is dirty, or a record has been dirty for too long.
     pub fn is_worth_it(&self, config: &LogConfig) -> bool {
         let all = u128::from(self.clean_bytes) + u128::from(self.dirty_bytes);
         let dirty = u128::from(self.dirty_bytes) * 1_000_000;
@@ -84,9 +84,8 @@ impl Survey {
     }
 }
 
-/// Positions of segments that become one each, oldest first: those that begin below `to`. Together
-/// they are no larger than a segment may be, if each stayed as large as it is
-/// (`Cleaner.groupSegmentsBySize`).
+/// Groups the segments that begin below `to`, oldest first, by position. Each group is merged into
+/// one segment, and fits the size limit even if nothing is removed (`Cleaner.groupSegmentsBySize`).
 pub fn groups(segments: &[Extent], to: Offset, segment_bytes_max: u64) -> Vec<Range<usize>> {
     let mut groups: Vec<Range<usize>> = Vec::new();
     let mut bytes = 0;

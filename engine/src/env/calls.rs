@@ -1,5 +1,5 @@
-//! System calls that may wait for a device, each on a blocking thread of its shard: what the real
-//! environments have in common.
+//! System calls that may wait for a device, each on a blocking thread of its shard. The real
+//! environments share this code.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,11 +15,11 @@ use crate::time::Timestamp;
 
 /// The blocking threads of a shard.
 pub trait Apart: 'static {
-    /// Makes a call there.
+    /// Runs a call on one of them.
     fn apart<T: Send + 'static>(
         call: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T>;
-    /// Makes one that nobody waits for.
+    /// Starts a call without waiting for it.
     fn begin(call: impl FnOnce() + Send + 'static);
 }
 
@@ -67,8 +67,8 @@ thread_local! {
     static VOLUMES: RefCell<BTreeMap<PathBuf, Arc<File>>> = RefCell::default();
 }
 
-/// Flushes a volume by a descriptor that stays open: one that is opened now knows nothing of errors that
-/// somebody else's flush was told.
+/// Flushes a volume through a descriptor that stays open. A newly opened one would miss errors that
+/// were already reported to another flush.
 pub(super) async fn sync_volume<A: Apart>(path: &Path) -> io::Result<()> {
     let known = VOLUMES.with_borrow(|volumes| volumes.get(path).cloned());
     let volume = match known {

@@ -1,8 +1,8 @@
 //! The real world of a shard on epoll: tokio's single-threaded runtime, the page cache, and blocking
 //! threads for what waits for a device. It needs nothing that a container may forbid.
 //!
-//! Timers are good to a millisecond. Tasks of all queues take turns: what works for long gives the
-//! others theirs by [`Env::turn`].
+//! Timers are accurate to a millisecond. Tasks of all queues take turns: a long-running task yields
+//! through [`Env::turn`].
 
 use std::cell::Cell;
 use std::future::Future;

@@ -1,5 +1,5 @@
-//! Files in the page cache: plain system calls on the shard's own thread, which copy memory and no
-//! more. What may wait for a device goes to one of the shard's blocking threads: a ring would do the
+//! Files in the page cache: plain system calls on the shard's own thread, which only copy memory.
+//! Calls that may wait for a device run on one of the shard's blocking threads. A ring would do the
 //! same with buffered files (ext4 hands each operation to a worker thread of the kernel).
 
 use std::cell::Cell;
@@ -36,8 +36,8 @@ struct Flushes {
 
 thread_local! {
     static FLUSHES: Rc<Flushes> = Rc::default();
-    /// Whether this shard begins to write something back. One such call at a time: where the device is
-    /// slow it waits, and the journal needs the other blocking threads.
+    /// Whether this shard is starting a write-back. Only one such call runs at a time: it waits on
+    /// a slow device, and the journal needs the other blocking threads.
     static WRITES_BACK: Arc<AtomicBool> = Arc::default();
 }
 
@@ -57,7 +57,7 @@ impl<A: Apart> PagedFile<A> {
         Ok(PagedFile { file, waiting: Cell::default(), apart: PhantomData })
     }
 
-    /// Does what may wait for the device on a blocking thread.
+    /// Runs a call that may wait for the device on a blocking thread.
     async fn apart<T: Send + 'static>(&self, call: impl FnOnce(&File) -> T + Send + 'static) -> T {
         let file = self.file.clone();
         A::apart(move || call(&file)).await
@@ -140,7 +140,7 @@ impl<A: Apart> Paged for PagedFile<A> {
     }
 }
 
-/// Begins to write what the page cache has of a range. An error is found by the next sync.
+/// Starts writing back the cached pages of a range. The next sync reports any error.
 #[allow(unsafe_code)]
 fn write_back(file: &File, from: u64, len: u64) {
     let range = (libc::off64_t::try_from(from), libc::off64_t::try_from(len));
@@ -161,7 +161,7 @@ fn is_cached(file: &File, range: &Range<u64>) -> bool {
     done == 0 && counts[0] == range.end.div_ceil(page as u64) - range.start / page as u64
 }
 
-/// Reads up to `len` bytes that need no device into `bytes`, which has room for them; says how many.
+/// Reads up to `len` cached bytes into `bytes`, which has room for them; returns how many.
 #[allow(unsafe_code)]
 fn read_cached(file: &File, pos: u64, bytes: &mut Vec<u8>, len: usize) -> io::Result<usize> {
     if len == 0 {
@@ -182,7 +182,7 @@ fn read_cached(file: &File, pos: u64, bytes: &mut Vec<u8>, len: usize) -> io::Re
         }
         // Nothing of it is cached.
         Err(Errno::EAGAIN | Errno::EINTR) => Ok(0),
-        // A file system that cannot tell is memory itself, or none that a log should be on.
+        // A file system without this support is either in memory or unsuitable for a log.
         Err(Errno::EOPNOTSUPP) => {
             bytes.resize(len, 0);
             let read = read_full(file, bytes, pos as u64)?;

@@ -21,7 +21,7 @@ impl Slice {
         Slice { read: self.read.clone(), range: from + range.start..from + range.end }
     }
 
-    /// Lets go of the memory around it, where that is most: only its own length is counted as held.
+    /// Releases the surrounding buffer if most of it is unused: only the slice counts as held.
     pub fn shrink(&mut self) {
         if self.len() < self.read.len() / 2 {
             *self = self.to_vec().into();
@@ -52,7 +52,7 @@ impl Deref for Slice {
     }
 }
 
-/// Says that a file was cut, so that its bytes may be others now. Cloning shares it.
+/// A flag that a file was truncated, so its bytes may have changed. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Gone(Arc<AtomicBool>);
 
@@ -78,7 +78,7 @@ pub struct Region {
 }
 
 impl Region {
-    /// The file. An error if it was cut since the region was made.
+    /// The file. An error if it was truncated since the region was created.
     pub fn file(&self) -> io::Result<&File> {
         match self.gone.get() {
             true => Err(io::Error::other("the log was truncated while its records were sent")),

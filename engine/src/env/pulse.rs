@@ -1,6 +1,6 @@
-//! What one shard lets other threads see: how many of its tasks have been woken and not yet run,
-//! and how many polls it has made. A shard with runnable tasks whose polls stand still is either
-//! held by one task or asleep with work to do; see the watchdog in `net`.
+//! The counters that a shard shows to other threads: how many of its tasks have been woken and not
+//! yet run, and how many polls it has made. A shard with runnable tasks whose polls stand still is
+//! either held by one task or asleep with work to do; see the watchdog in `net`.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,7 +12,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use nix::sys::pthread::{Pthread, pthread_self};
 use nix::unistd::{Pid, gettid};
 
-/// Counters of one shard. Lives on every thread; written by its shard and by whoever wakes a task.
+/// Counters of one shard, shared by all threads. The shard and any thread that wakes a task write
+/// them.
 #[derive(Default)]
 pub struct Pulse {
     runnable: AtomicU64,
@@ -99,8 +100,8 @@ impl TaskWaker {
 
 /// A task of a shard, counted; a panic in it ends the process (a shard is never half alive).
 ///
-/// The task and its waker hold each other until it ends, so a task that waits for something which
-/// nobody can wake any more stays in memory.
+/// The task and its waker hold each other until the task ends, so a task that can never be woken
+/// again stays in memory.
 pub struct Tracked<F> {
     task: Pin<Box<F>>,
     pulse: Arc<Pulse>,

@@ -17,7 +17,7 @@
 //! assert!(node.run(env.list(Path::new("/"))).unwrap().unwrap().len() <= 1);
 //! ```
 //!
-//! - [`Sim`] owns the run: the seed, virtual time, all tasks. What it ends, ends at its drop.
+//! - [`Sim`] owns the run: the seed, virtual time, all tasks. Dropping it ends them.
 //! - [`Node`] is a machine: a disk that stays, a process that can be ended at any step.
 //! - [`SimEnv`] is what code under test sees: [`Env`] for one shard of one life of one node.
 //! - [`SimDisk`] is what tests see of the disk: faults, steps, cuts.
@@ -52,16 +52,16 @@ pub use self::file::{SimBlock, SimFile, SimPaged};
 pub use self::node::{Node, SimDisk};
 pub use self::random::{Random, Stream};
 
-/// What the wall clocks show at virtual time zero: a moment in 2024, in Kafka's milliseconds.
+/// The wall time at virtual time zero: a moment in 2024, in Kafka's milliseconds.
 const WALL_START: i64 = 1_717_171_717_171;
 
-/// How long work apart from a shard takes at most, in microseconds.
+/// Longest duration of work on a blocking thread, in microseconds.
 const APART_MICROS_MAX: u64 = 1_000;
 
 /// One run of the simulator. Dropping it drops every task of every node.
 pub struct Sim {
     executor: Executor,
-    /// The group of what belongs to no node: tests, clients, whoever pulls plugs.
+    /// The group of tasks that belong to no node: tests, clients, fault injectors.
     world: Group,
 }
 
@@ -217,7 +217,7 @@ impl Env for SimEnv {
         }
     }
 
-    /// It is done at once, some time later.
+    /// The work runs in one step, after a delay.
     async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let pause = Duration::from_micros(self.0.executor.draw(APART_MICROS_MAX));
         self.sleep_until(self.now().after(pause)).await;
@@ -289,7 +289,7 @@ impl Env for SimEnv {
     }
 
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> {
-        // What it covers is decided here, by the call.
+        // The sync covers the changes made before this call.
         let upto = self.0.node.next_name_change();
         let sync = self.start(Op::SyncDir { path: path.to_owned(), upto });
         async move { nothing(sync.await) }

@@ -14,13 +14,13 @@ use nix::unistd::Pid;
 use super::pulse::Pulse;
 use super::random::Random;
 
-/// What runs the tasks of one shard; made on its thread.
+/// Runs the tasks of one shard; created on the shard's thread.
 pub(crate) trait Executor: Sized {
-    /// What its tasks see of the world.
+    /// The environment of its tasks.
     type Env;
 
     fn make(options: &ShardOptions) -> io::Result<Self>;
-    /// Runs what `body` makes as a task of the shard, until that is ready.
+    /// Runs the future from `body` as a task of the shard, until it is ready.
     fn run<Fut: Future>(
         &self,
         random: Random,
@@ -60,25 +60,25 @@ impl Default for ShardOptions {
 /// Why a shard could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The thread could not be made or bound.
+    /// The thread could not be created or pinned.
     #[error("shard {shard}: no thread: {source}")]
     Thread {
         /// Which shard.
         shard: usize,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// The executor could not be made.
+    /// The executor could not be created.
     #[error("shard {shard}: no executor: {source}")]
     Executor {
         /// Which shard.
         shard: usize,
-        /// What the system, or the executor's own limit check, said.
+        /// The error from the system, or from the executor's own limit check.
         source: io::Error,
     },
 }
 
-/// What a shard is given before it exists.
+/// The start-up parameters of a shard.
 pub(crate) struct Seat {
     pub(crate) index: usize,
     pub(crate) shards: usize,
@@ -93,13 +93,13 @@ pub struct Shards<T> {
 }
 
 impl<T> Shards<T> {
-    /// What each shard publishes, in order.
+    /// The counters that each shard publishes, in order.
     pub fn pulses(&self) -> &[Arc<Pulse>] {
         &self.pulses
     }
 
-    /// Waits until every shard's body has returned; an `Err` is the panic of one (only with
-    /// `abort_on_panic` off). What signals the threads must have stopped before.
+    /// Waits until every shard's body has returned; an `Err` is a shard's panic (only with
+    /// `abort_on_panic` off). Any code that signals the threads must have stopped first.
     pub fn join(self) -> Vec<std::thread::Result<T>> {
         let outcome = |thread: JoinHandle<Option<T>>| {
             thread.join().map(|ran| ran.expect("a started shard has run its body"))
@@ -108,8 +108,8 @@ impl<T> Shards<T> {
     }
 }
 
-/// Starts one shard for each of `ends`, which it is given (its ends of the lanes, say), and
-/// returns when all of them have their rings. If one cannot have them, none runs its body.
+/// Starts one shard for each item of `ends` and passes it that item (its ends of the lanes, say).
+/// Returns when all shards have their rings. If one fails to get them, none runs its body.
 ///
 /// A shard lives until its body's future completes; tasks that are still waiting then are never
 /// polled again.
@@ -128,7 +128,7 @@ where
     let (origin, shards, body) = (std::time::Instant::now(), ends.len(), Arc::new(body));
     let (ready_tx, ready_rx) = mpsc::channel();
     let mut running = Shards { threads: Vec::new(), pulses: Vec::new() };
-    // Dropping a gate without opening it sends its shard home.
+    // Dropping a gate without opening it ends its shard.
     let mut gates = Vec::new();
     for (index, end) in ends.into_iter().enumerate() {
         let pulse = Pulse::new(options.abort_on_panic);
@@ -140,7 +140,7 @@ where
                 Ok(made) => (Some(made), Ok(())),
                 Err(error) => (None, Err(error)),
             };
-            // Nobody listens only if another shard has failed already.
+            // The receiver is gone only if another shard has already failed.
             drop(ready_tx.send(outcome));
             let (executor, random, _processor) = executor?;
             gate_rx.recv().ok()?;
@@ -163,8 +163,8 @@ where
     Ok(running)
 }
 
-/// Runs `body` as a start of one shard on the calling thread; for tests and small tools. A panic
-/// comes out as one.
+/// Runs `body` as a single shard on the calling thread; for tests and small tools. A panic
+/// propagates to the caller.
 pub(crate) fn run<X: Executor, Fut: Future>(
     body: impl FnOnce(X::Env) -> Fut,
 ) -> Result<Fut::Output, StartError> {
@@ -178,7 +178,7 @@ pub(crate) fn run<X: Executor, Fut: Future>(
 /// An executor, its random numbers, and the processor that it has for itself.
 type Made<X> = (X, Random, Option<File>);
 
-/// Makes the executor of the shard that will run on this thread.
+/// Creates the executor of the shard that will run on this thread.
 fn make<X: Executor>(options: &ShardOptions, shard: usize) -> Result<Made<X>, StartError> {
     let executor = X::make(options).map_err(|source| StartError::Executor { shard, source })?;
     let rest = || {
@@ -189,9 +189,9 @@ fn make<X: Executor>(options: &ShardOptions, shard: usize) -> Result<Made<X>, St
     Ok((executor, random, processor))
 }
 
-/// Binds this thread to one of the processors that it may use and that no other shard of the machine
-/// has: the first free one from the `shard`-th on. After the executor has made its blocking threads,
-/// which would inherit it.
+/// Pins this thread to an allowed processor that no other shard of the machine has: the first free
+/// one from the `shard`-th on. Call it after the executor has created its blocking threads, which
+/// would inherit the pinning.
 ///
 /// A shard has a processor while it holds a lock on its directory in sysfs, which the kernel gives
 /// back however the process ends. Only nodes that see the same sysfs see each other: containers

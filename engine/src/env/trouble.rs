@@ -1,5 +1,5 @@
-//! What an error of the operating system says about a device. Most errors are final for it; a full
-//! device and a process without descriptors are not, and nobody may take them for its end.
+//! Classifies errors of the operating system. Most errors are final for the device. A full device
+//! and a process without descriptors are not, and must not be treated as a device failure.
 
 use std::io;
 use std::time::Duration;
@@ -12,13 +12,13 @@ const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(100);
 /// The class of an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Trouble {
-    /// The device has no room (ENOSPC, EDQUOT). What it holds is sound. Only a sync must not end
-    /// so: then the device has lost data.
+    /// The device has no room (ENOSPC, EDQUOT). Its data is intact. The exception is a sync that
+    /// fails this way: then the device has lost data.
     Full,
-    /// The process or the system has no descriptor to give (EMFILE, ENFILE). Nothing was done, and
-    /// the same works later.
+    /// The process or the system is out of descriptors (EMFILE, ENFILE). Nothing was done, and a
+    /// later retry works.
     Descriptors,
-    /// Anything else: what the device holds is not known any more.
+    /// Anything else: the device's content is no longer known.
     Device,
 }
 
@@ -35,8 +35,8 @@ impl Trouble {
     }
 }
 
-/// Does `what` until the process has a descriptor for it. Not for housekeeping that gives
-/// descriptors back.
+/// Retries `what` until the process has a descriptor for it. Not for maintenance that frees
+/// descriptors.
 pub async fn patiently<E: Env, T>(env: &E, what: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match what().await {

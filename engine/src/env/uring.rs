@@ -75,18 +75,18 @@ struct Shard {
     probes: RefCell<BTreeMap<u64, Probe>>,
     /// Whether `/proc/self/fd` is there, so that an open file can be opened a second time.
     proc_fd: bool,
-    /// A descriptor from here on says that there are few left.
+    /// A descriptor number from here on means that few are left.
     scarce_from: RawFd,
-    /// Until then files have no second one: other files and connections need them.
+    /// Until then files get no second descriptor: other files and connections need them.
     scarce_until: Cell<Instant>,
     clock: Cell<Clock>,
 }
 
 impl UringEnv {
-    /// Makes the environment of the executor that runs on this thread.
+    /// Creates the environment of the executor that runs on this thread.
     fn new(seat: Seat, random: Random) -> UringEnv {
         let executor = glommio::executor();
-        // Shares are out of 1,000: what waits for a client goes first, what nobody waits for last.
+        // Shares are out of 1,000: work for clients goes first, background work last.
         let queue = |shares, name| {
             executor.create_task_queue(Shares::Static(shares), Latency::NotImportant, name)
         };
@@ -122,7 +122,7 @@ impl UringEnv {
         self.0.shards
     }
 
-    /// What this shard publishes for the watchdog.
+    /// The counters that this shard publishes for the watchdog.
     pub fn pulse(&self) -> &std::sync::Arc<Pulse> {
         &self.0.pulse
     }
@@ -178,7 +178,7 @@ impl Env for UringEnv {
         let (shard, now) = (&self.0, self.now());
         let run_time = glommio::executor().executor_stats().total_runtime();
         if run_time != shard.turn_seen.get() {
-            // The reactor had a turn since somebody last asked: the budget begins anew.
+            // The reactor had a turn since the last call, so the budget restarts.
             shard.turn_seen.set(run_time);
             shard.turn_since.set(now);
         } else if now.since(shard.turn_since.get()) >= TURN_BUDGET {
@@ -230,7 +230,7 @@ async fn on_path<T: Send + 'static>(
     calls::on_path::<Glommio, T>(path, call).await
 }
 
-/// Three quarters of what the process may open; everything, if that is not known.
+/// Three quarters of the process's descriptor limit; unlimited if that is unknown.
 fn scarce_from() -> RawFd {
     let most = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
     RawFd::try_from(most / 4 * 3).unwrap_or(RawFd::MAX)

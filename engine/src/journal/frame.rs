@@ -4,9 +4,9 @@
 //!  header │ part 0: frame frame frame … │ part 1: frame … │ part 2: …
 //!  frame = head · (row · name · bytes)…  · zeros to the next block
 //! ```
-//! A frame counts only as a whole, and only behind the one before it: its checksum covers all of it,
-//! its session is that of the header, and its number is the next. So what an earlier process left, or
-//! an earlier turn around the parts, ends a part like zeros do.
+//! A frame is valid only if it is complete and follows the previous one: its checksum covers all of
+//! it, its session is the header's, and its number is the next. So frames left by an earlier
+//! process, or by an earlier pass over the parts, end a part just as zeros do.
 
 use zerocopy::byteorder::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -56,7 +56,7 @@ impl Header {
         raw.as_bytes().to_vec()
     }
 
-    /// Reads it; `None` if it is none, or of another version.
+    /// Decodes a header; `None` if it is invalid or has another version.
     pub fn decode(bytes: &[u8]) -> Option<Header> {
         let (raw, _) = RawHeader::ref_from_prefix(bytes).ok()?;
         let header = Header { session: raw.session.get(), part_bytes: raw.part_bytes.get() };
@@ -68,10 +68,10 @@ impl Header {
 /// Bytes in front of a frame's entries.
 pub const HEAD_BYTES: usize = size_of::<RawHead>();
 
-/// What a frame says of itself.
+/// The head of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// That of the header.
+    /// The header's session.
     pub session: u64,
     /// Rises by one from frame to frame, from 1 on.
     pub number: u64,
@@ -96,7 +96,7 @@ struct RawHead {
 const COVERED_FROM: usize = 8;
 
 impl Head {
-    /// Completes a frame whose entries stand behind [`HEAD_BYTES`].
+    /// Completes a frame whose entries follow the first [`HEAD_BYTES`].
     pub fn seal(self, frame: &mut [u8]) {
         let raw = RawHead {
             magic: FRAME_MAGIC.into(),
@@ -136,7 +136,7 @@ impl Head {
     }
 }
 
-/// One event of a log; a journal repeats them in order.
+/// One event of a log; recovery replays them in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
     /// Batches were put into a segment.
@@ -150,8 +150,8 @@ pub enum Entry<'a> {
         /// Their bytes.
         bytes: &'a [u8],
     },
-    /// What was put before and ends at or below this offset counts no more: it is in the segments, or
-    /// they are about to be changed in another way.
+    /// Invalidates earlier puts that end at or below this offset. Their batches are in the
+    /// segments, or the segments are about to change in another way.
     Forget {
         /// Exclusive.
         below: Offset,
@@ -161,7 +161,7 @@ pub enum Entry<'a> {
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct Row {
-    /// Bytes behind the name; [`FORGET`]: none, and it forgets.
+    /// Bytes after the name; [`FORGET`] marks a forget entry, which has none.
     len: U32,
     name_len: U32,
     segment: U64,

@@ -1,8 +1,9 @@
-//! Putting into segments what a crash took from them.
+//! Restores the bytes that segments lost in a crash.
 //!
-//! Nothing is asked about how the process ended. After a kill the page cache still has everything,
-//! and all that is found is the same bytes again; after a power cut they are put there anew. Either
-//! way the volume is flushed once, before any log is opened and before the journals are used again.
+//! Recovery does not need to know how the process ended. After a kill the page cache still has
+//! everything, so recovery finds the same bytes again. After a power cut it writes them back.
+//! Either way the volume is flushed once, before any log is opened and before the journals are used
+//! again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +25,7 @@ pub struct Replayed {
     pub lacked_bytes: u64,
 }
 
-/// A frame that is whole, and where it stands.
+/// An intact frame and its position.
 struct Found {
     head: Head,
     pos: u64,
@@ -38,8 +39,8 @@ struct Piece<'a> {
     bytes: &'a [u8],
 }
 
-/// Brings every log in a data directory to where its journal says that it was, for good, and empties
-/// the journals. Before any log there is opened, and once for all shards.
+/// Durably restores every log in a data directory from its journal, and empties the journals. Call
+/// it once for all shards, before any log there is opened.
 ///
 /// [`io::ErrorKind::StorageFull`]: there is no room for what has to be put back.
 /// [`io::ErrorKind::InvalidData`]: the header of a journal is damaged, or of another version; nothing was
@@ -57,7 +58,7 @@ pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io
         let head = file.read_at(0, BLOCK_ALIGN).await?;
         let header = match Header::decode(&head) {
             Some(header) if header.is_sane(entry.len) => header,
-            // Its header is written last: it was being made when the process ended.
+            // The header is written last: the process ended while creating this journal.
             None if head.iter().all(|byte| *byte == 0) => {
                 env.remove(&path).await?;
                 continue;
@@ -90,8 +91,8 @@ pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io
     Ok(replayed)
 }
 
-/// A journal must not be given up for being unknown: after a power cut it may be the only place of
-/// records that were acknowledged.
+/// An unreadable journal must not be discarded: after a power cut it may hold the only copy of
+/// acknowledged records.
 fn unreadable(path: &Path) -> io::Error {
     let why = format!(
         "{} is damaged, or was written by a newer release. Remove it only if this machine has not lost \
@@ -124,7 +125,7 @@ async fn live_frames<E: Env>(
     parts.sort_by_key(|(first, _)| *first);
     let mut frames: Vec<Found> = Vec::new();
     for (_, part) in parts {
-        // What does not follow was overwritten in part.
+        // A gap means that the earlier frames were partly overwritten.
         if frames.last().is_some_and(|last| last.head.number + 1 != part[0].head.number) {
             frames.clear();
         }
@@ -165,7 +166,7 @@ async fn frames_of<E: Env>(
     Ok(frames)
 }
 
-/// Repeats what happened to the logs.
+/// Replays the entries into the logs.
 async fn replay<'a, E: Env>(
     env: &E,
     data: &Path,
@@ -190,7 +191,8 @@ async fn replay<'a, E: Env>(
                 let path = log_path(&dir, piece.segment);
                 open = match patiently(env, async || env.open_paged(&path, Open::Write)).await {
                     Ok(file) => Some((piece.segment, file)),
-                    // It was deleted; or its name was not durable, and nobody was told of what is in it.
+                    // The segment was deleted, or its name was not durable and its batches were
+                    // never reported as synced.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => None,
                     Err(error) => return Err(error),
                 };
@@ -237,7 +239,7 @@ mod tests {
                 let refused = recover(&env, data, None).await.unwrap_err();
                 assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{refused}");
             }
-            // One that was being made when the process ended has no header.
+            // A journal that was being created when the process ended has no header.
             let nothing = Rc::new(block_of(&env, &vec![0; BLOCK_ALIGN]));
             file.write_at(nothing, 0, Persist::Synced).await.unwrap();
             recover(&env, data, None).await.unwrap();

@@ -1,7 +1,7 @@
-//! When a log stores its [`Checkpoint`], and reading back what it stored about producers.
+//! Writing a log's [`Checkpoint`], and restoring producer state from it.
 //!
-//! A checkpoint speaks of synced data only: it is taken as a picture of the log as it stands, and
-//! written when all that it shows is synced. One at a time per log.
+//! A checkpoint covers only synced data. It is a snapshot of the log, written once everything in it
+//! is synced. Each log writes one at a time.
 
 use std::io;
 use std::rc::Rc;
@@ -12,7 +12,7 @@ use crate::env::{Env, Trouble};
 use crate::ids::Offset;
 use crate::producers::Producers;
 
-/// What a log knows of its checkpoints.
+/// The state of a log's checkpoints.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct CheckpointState {
     /// Number of the last one that was written.
@@ -21,11 +21,11 @@ pub(crate) struct CheckpointState {
     /// Where the log began and ended at the last one.
     pub start: Offset,
     pub end: Offset,
-    /// Bytes that had been put then; less than none where opening the log has scanned some.
+    /// Bytes that had been put then; negative if opening the log scanned some.
     pub put_bytes: i64,
 }
 
-/// Ends the turn of whoever writes a checkpoint, also when its future is dropped.
+/// Ends a checkpoint writer's turn, even if its future is dropped.
 pub(super) struct Turn<'a, E: Env>(&'a Inner<E>);
 
 impl<E: Env> Drop for Turn<'_, E> {
@@ -37,7 +37,7 @@ impl<E: Env> Drop for Turn<'_, E> {
     }
 }
 
-/// Writes a checkpoint; that it fails is only logged.
+/// Writes a checkpoint. A failure is only logged.
 pub(super) async fn write_soon<E: Env>(log: Rc<Inner<E>>) {
     if let Err(error) = log.write_checkpoint_next().await {
         tracing::warn!(dir = %log.dir.display(), %error, "no checkpoint was written");
@@ -45,15 +45,15 @@ pub(super) async fn write_soon<E: Env>(log: Rc<Inner<E>>) {
 }
 
 impl<E: Env> Inner<E> {
-    /// Whether one is due when so many bytes have been put.
+    /// Whether a checkpoint is due after this many bytes have been put.
     pub(super) fn checkpoint_due(&self, put_bytes: u64) -> bool {
         let checkpoint = self.checkpoint.get();
         let since = put_bytes as i64 - checkpoint.put_bytes;
         since >= self.shared.bounds.checkpoint_bytes as i64 && !checkpoint.running
     }
 
-    /// Writes what recovery may start from: everything that is appended now. Waits for its turn,
-    /// and until that is synced.
+    /// Writes a checkpoint of everything appended so far, for recovery to start from. Waits for its
+    /// turn, and until that data is synced.
     pub(super) async fn write_checkpoint_next(&self) -> io::Result<()> {
         let turn = self.checkpoint_turn().await;
         self.write_checkpoint(&turn).await
@@ -63,7 +63,7 @@ impl<E: Env> Inner<E> {
     pub(super) async fn store_start(&self, turn: &Turn<'_, E>, to: Offset) -> io::Result<()> {
         {
             let mut state = self.state.borrow_mut();
-            // The end may have been taken back since somebody chose the start.
+            // The log may have been truncated since the caller chose the start.
             state.start = state.start.max(to.min(state.end));
             let start = state.start;
             state.epochs.delete_before(start);
@@ -78,7 +78,7 @@ impl<E: Env> Inner<E> {
         self.write_checkpoint(turn).await
     }
 
-    /// Stores a picture of how the log is about to be, in both slots, so that damage to one brings
+    /// Stores a checkpoint of the log's coming state in both slots, so that damage to one brings
     /// nothing back.
     pub(super) async fn store_both(
         &self,
@@ -116,7 +116,7 @@ impl<E: Env> Inner<E> {
             (picture, state.synced.clone(), state.put_bytes)
         };
         if !self.shared.bounds.has(Mutant::CheckpointEarly) {
-            let gone = |_| io::Error::other("what the checkpoint was to speak of was taken back");
+            let gone = |_| io::Error::other("the log was truncated before its checkpoint");
             if self.state.borrow().reached.is_loose() {
                 self.start_sync();
             }
@@ -150,7 +150,7 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// What is to be stored of the log as it stands.
+    /// A checkpoint of the log's current state.
     pub(super) fn picture(&self, state: &State<E>, sequence: u64) -> Checkpoint {
         let active = state.active();
         let mut producers = state.producers.snapshot();
@@ -187,8 +187,8 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// The producers as everything below `end`, which is written, makes them: the last checkpoint
-    /// that does not know more, and what came after it.
+    /// Rebuilds the producer state at `end`, up to which the log is written: from the last
+    /// checkpoint that is not past it, plus the later batches.
     pub(super) async fn replay_producers(&self, end: Offset) -> Result<Producers, ReadError> {
         let read =
             async || Checkpoint::read_up_to(&self.env, &self.dir, self.identity, end.value()).await;

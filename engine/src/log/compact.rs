@@ -1,10 +1,10 @@
 //! Compacting a log: [`Log::compact`] carries out what [`crate::compaction`] decides.
 //!
-//! A round reads the dirty part, then writes groups of finished segments anew, oldest first, and
-//! swaps them in one by one; whatever ends it on the way leaves a log that is compacted in part. It
-//! works in slices, with a turn for everybody else after each batch, and looks through large batches
-//! on another thread. It holds nothing that appends or reads wait for. Before the first swap both
-//! checkpoints say that there are holes, and name no segment that is replaced.
+//! A round reads the dirty part, then rewrites groups of closed segments, oldest first, and swaps
+//! them in one by one. An interrupted round leaves a partly compacted log. A round yields to other
+//! tasks after each batch, and scans large batches on another thread. It holds nothing that appends
+//! or reads wait for. Before the first swap both checkpoints record that there are holes, and name
+//! no segment that is replaced.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,19 +36,19 @@ pub struct Cleaner {
 }
 
 impl Cleaner {
-    /// With a map of keys of at most `dedupe_bytes`, which is there only during a round and no
-    /// larger than that needs.
+    /// A cleaner whose key map takes at most `dedupe_bytes`. The map exists only during a round,
+    /// and is no larger than the round needs.
     pub fn new(dedupe_bytes: usize) -> Cleaner {
         Cleaner { dedupe_bytes, scratch: Scratch::new(IN_TURN_BYTES_MAX) }
     }
 }
 
-/// What a round did.
+/// The result of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Compacted {
     /// First dirty offset now.
     pub cleaned: Offset,
-    /// Bytes of batches that were read to be judged.
+    /// Bytes of batches that were read for filtering.
     pub read_bytes: u64,
     /// Bytes of batches that took their place.
     pub written_bytes: u64,
@@ -58,13 +58,13 @@ pub struct Compacted {
     pub keys: usize,
 }
 
-/// Why a round was not brought to its end. The log is as good as before.
+/// Why a round did not finish. The log is still intact.
 #[derive(Debug, thiserror::Error)]
 pub enum CompactError {
-    /// Stored data is damaged or cannot be looked into.
-    #[error("what is to be compacted cannot be read: {0}")]
+    /// Stored data is damaged or cannot be decoded.
+    #[error("the segments to compact cannot be read: {0}")]
     Unreadable(#[from] ReadError),
-    /// There is no room for the new segments; there will be when something else has gone.
+    /// There is no room for the new segments until other data is deleted.
     #[error("no space left on the device")]
     NoSpace,
     /// The log was truncated, deleted from or closed meanwhile.
@@ -96,10 +96,10 @@ struct Round<'a, E: Env> {
 }
 
 impl<E: Env> Log<E> {
-    /// Compacts the log if its settings say so and enough of it is dirty; `None` where not. Nothing
-    /// at or above `bound` is touched: the high watermark, or the last stable offset where that is
-    /// lower. For a background task, which calls it again and again; `None` also where another one
-    /// is at it.
+    /// Compacts the log if its settings say so and enough of it is dirty; otherwise returns `None`.
+    /// Nothing at or above `bound` is touched: the high watermark, or the last stable offset if
+    /// that is lower. A background task calls this repeatedly. Also `None` if another task is
+    /// compacting the log.
     pub async fn compact(
         &self,
         cleaner: &mut Cleaner,
@@ -178,7 +178,7 @@ impl<E: Env> Inner<E> {
         Ok(segment.first_timestamp.get())
     }
 
-    /// What an error of the device means for the round, and for the log.
+    /// Classifies a device error for the round and for the log.
     fn why(&self, error: io::Error) -> CompactError {
         match Trouble::of(&error) {
             Trouble::Full => return CompactError::NoSpace,
@@ -188,7 +188,7 @@ impl<E: Env> Inner<E> {
         CompactError::Device(error)
     }
 
-    /// What failed has been judged where it did; or what was to be stored was given up.
+    /// Either the error was already handled where it occurred, or the checkpoint was abandoned.
     fn why_no_checkpoint(&self, error: io::Error) -> CompactError {
         match error.kind() {
             _ if Trouble::of(&error) == Trouble::Full => CompactError::NoSpace,
@@ -199,7 +199,7 @@ impl<E: Env> Inner<E> {
 }
 
 impl<E: Env> Round<'_, E> {
-    /// What a plan needs to know of a segment.
+    /// Describes a segment for the plan.
     async fn extent(&self, segment: &Rc<Segment<E>>, end: Offset) -> Result<Extent, ReadError> {
         let (dirty, config) = (end > self.done.cleaned, &self.config);
         let lag = dirty && config.min_compaction_lag_ms > 0;
@@ -252,15 +252,14 @@ impl<E: Env> Round<'_, E> {
             return Err(CompactError::Interrupted);
         }
         self.log.state.borrow_mut().cleaned = map.known_to();
-        // If it is lost, the next round begins where this one did.
+        // If this checkpoint is lost, the next round begins where this one did.
         if let Err(error) = self.log.write_checkpoint_next().await {
             tracing::warn!(dir = %self.log.dir.display(), %error, "no checkpoint was written");
         }
         Ok(self.done)
     }
 
-    /// What the producers wrote last below `end`; `written` is the end of what they wrote in the
-    /// dirty part.
+    /// Each producer's last batch below `end`. `written` has their last offsets in the dirty part.
     fn producers(
         &self,
         end: Offset,
@@ -275,8 +274,8 @@ impl<E: Env> Round<'_, E> {
         known.collect()
     }
 
-    /// Reads the dirty part, until the map is full. Answers the last offset of each producer that
-    /// the log remembers, as far as the map knows everything.
+    /// Reads the dirty part until the map is full. Returns the last offset of each producer that
+    /// the log remembers, within the range that the map covers.
     async fn fill(
         &self,
         map: &mut KeyMap,
@@ -320,7 +319,7 @@ impl<E: Env> Round<'_, E> {
         Ok(written)
     }
 
-    /// Tells the map of a batch that takes longer than a turn.
+    /// Adds the keys of a batch that takes longer than a turn to the map.
     async fn learn_aside(
         &self,
         map: &mut KeyMap,
@@ -340,7 +339,7 @@ impl<E: Env> Round<'_, E> {
         learnt
     }
 
-    /// What becomes of a batch that takes longer than a turn.
+    /// Filters a batch that takes longer than a turn.
     async fn judge_aside(
         &self,
         filter: &mut Filter,
@@ -358,7 +357,7 @@ impl<E: Env> Round<'_, E> {
         fate
     }
 
-    /// Writes a group of segments anew, as one, and puts it in their place.
+    /// Rewrites a group of segments as one, and swaps it in.
     async fn rewrite(
         &mut self,
         group: Range<usize>,
@@ -373,7 +372,7 @@ impl<E: Env> Round<'_, E> {
         let changed = match self.copy(group.clone(), &mut output, filter, scratch).await {
             Ok(changed) => changed,
             Err(error) => {
-                // If it stays, opening the log removes it.
+                // If the file stays, opening the log removes it.
                 let _ = output.abandon().await;
                 return Err(error);
             }
@@ -400,7 +399,7 @@ impl<E: Env> Round<'_, E> {
         Ok(())
     }
 
-    /// Copies what stays of a group; says whether that is less than all.
+    /// Copies the records that a group keeps; returns whether any were removed.
     async fn copy(
         &mut self,
         group: Range<usize>,
@@ -436,7 +435,7 @@ impl<E: Env> Round<'_, E> {
         Ok(changed)
     }
 
-    /// Lets others work; ends the round if the log is not what it was.
+    /// Yields to other tasks; ends the round if the log has changed.
     async fn take_turn(&self) -> Result<(), CompactError> {
         self.log.env.turn().await;
         let state = self.log.state.borrow();
@@ -446,7 +445,7 @@ impl<E: Env> Round<'_, E> {
         }
     }
 
-    /// What cannot be read may just not be part of the log any more.
+    /// An unreadable segment may simply no longer be part of the log.
     fn judge(&self, error: ReadError) -> CompactError {
         match self.log.holds(&self.segments[self.behind..]) {
             true => CompactError::Unreadable(error),

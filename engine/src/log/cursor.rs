@@ -10,7 +10,7 @@ use crate::env::{Env, Paged, Slice};
 
 /// Largest piece that is read at once while walking, in bytes (one larger batch is read whole).
 const CHUNK_BYTES_MAX: usize = 1 << 20;
-/// Largest first piece, for whoever knows how much it wants.
+/// Largest first read, for callers that know how much they need.
 const FIRST_BYTES_MAX: usize = 4 << 20;
 
 /// A walk over one file.
@@ -22,13 +22,13 @@ pub(crate) struct Cursor<E: Env> {
     chunk_bytes: usize,
 }
 
-/// What stands at a position.
+/// The content at a position.
 pub(crate) enum Step {
     /// A whole batch with a true CRC.
     Batch(Found),
     /// The end that was given, or of the file.
     End,
-    /// No batch: what is there is no header, is cut short, or has a wrong CRC.
+    /// No batch: the bytes are not a header, are cut short, or have a wrong CRC.
     Bad(Fault),
 }
 
@@ -123,8 +123,8 @@ impl<E: Env> Cursor<E> {
         Ok(Step::Batch(found))
     }
 
-    /// Makes sure that at least `len` bytes from the present position are in the chunk, if the
-    /// file has them; answers where all that is there stands in the chunk.
+    /// Ensures that the chunk has at least `len` bytes from the current position, if the file has
+    /// them. Returns the range of the available bytes in the chunk.
     async fn need(&mut self, len: usize) -> io::Result<Range<usize>> {
         if let Some((at, read)) = &self.chunk {
             let from = (self.pos - at) as usize;

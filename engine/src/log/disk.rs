@@ -18,7 +18,7 @@ struct DiskState {
 }
 
 impl Disk {
-    /// What failed first, if something has.
+    /// The first failure, if any.
     pub fn failed(&self) -> Option<String> {
         self.0.failed.borrow().clone()
     }

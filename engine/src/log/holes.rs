@@ -1,6 +1,6 @@
-//! Offsets that no batch has: compaction leaves them out, in this log or in the one that it was
-//! copied from. Below a mark they are right, above it they are damage: the checksum of a batch does
-//! not cover its base offset, so that offsets which follow each other are what proves it.
+//! Offsets that no batch has: compaction removed them, in this log or in the one that it was copied
+//! from. Below a mark holes are legitimate; above it they are damage. A batch's checksum does not
+//! cover its base offset, so only contiguous offsets prove it right.
 
 use super::{Inner, Log, Mutant};
 use crate::env::Env;
@@ -20,7 +20,7 @@ pub(crate) struct Holes {
 impl Holes {
     /// Nowhere.
     pub const NONE: Holes = Holes { below: Offset::ZERO };
-    /// Anywhere: what is there is not known.
+    /// Anywhere: the log's history is unknown.
     pub const ANYWHERE: Holes = Holes { below: Offset::MAX };
 
     /// Whether a hole may begin at `offset`.
@@ -46,8 +46,8 @@ impl<E: Env> Log<E> {
 }
 
 impl<E: Env> Inner<E> {
-    /// Both checkpoints say that holes are right below `below`, and name no segment that was
-    /// finished before this was called.
+    /// Makes both checkpoints allow holes below `below`. They then name no segment that was closed
+    /// before this call.
     pub(super) async fn admit_holes_below(&self, below: Offset) -> std::io::Result<()> {
         let turn = self.checkpoint_turn().await;
         {

@@ -41,8 +41,8 @@ impl<E: Env> Inner<E> {
         Index::load(&bytes, segment.base, segment.size.get(), self.interval(), trust)
     }
 
-    /// Brings the index of a segment up to what the device has: loads the saved one, then walks
-    /// what it does not cover.
+    /// Brings a segment's index up to date: loads the saved one, then scans the rest of the
+    /// segment.
     pub(super) async fn ensure_index(&self, segment: &Rc<Segment<E>>) -> Result<(), ReadError> {
         segment.touched.set(true);
         if segment.index.borrow().is_some() && segment.indexed.get() >= segment.size.get() {
@@ -54,13 +54,14 @@ impl<E: Env> Inner<E> {
             None => self.load_index(segment).await,
         };
         match self.complete_index(segment, known).await {
-            // What was known may have led astray.
+            // The existing index may have been wrong.
             Err(ReadError::Damaged { .. }) => self.complete_index(segment, None).await,
             done => done,
         }
     }
 
-    /// Walks what an index does not cover. Where that is damaged, it covers what stands before.
+    /// Scans the part that an index does not cover. If that is damaged, the index ends at the
+    /// damage.
     async fn complete_index(
         &self,
         segment: &Rc<Segment<E>>,
@@ -70,7 +71,7 @@ impl<E: Env> Inner<E> {
         let (pos, mut at) = index.rewind().unwrap_or((0, segment.base));
         let mut pos = u64::from(pos);
         let mut done = Ok(());
-        // The writer goes on while this walks; what it adds meanwhile is walked, too.
+        // The writer continues during the scan; its new batches are scanned too.
         while pos < segment.size.get() && done.is_ok() {
             let mut walk = self.walk(segment, pos, at).await?;
             done = self.index_rest(&mut walk, &mut index).await;

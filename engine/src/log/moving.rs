@@ -1,13 +1,14 @@
-//! A log goes to another directory, and works nearly all the time (Kafka's AlterReplicaLogDirs, KIP-113).
+//! Moves a log to another directory while it stays available nearly all the time (Kafka's
+//! AlterReplicaLogDirs, KIP-113).
 //!
 //! ```text
 //!  it works        its segments are copied to `N.moving`, again and again, until little is left
 //!  it is closed    the rest is copied and flushed; `N.moving` gets a mark, and becomes `N`
 //!  it is opened    in its new place, when the old one is gone
 //! ```
-//! Whatever ends the process, one of the two places has all of it: the old one until there is a copy with
-//! the mark ([`has_mark`]), then that one. Saved indexes are not copied; they are made again when they are
-//! needed.
+//! After any crash, one of the two places has the whole log: the old one until there is a copy with
+//! the mark ([`has_mark`]), then the copy. Saved indexes are not copied; they are rebuilt on
+//! demand.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -21,16 +22,16 @@ use crate::env::{Env, File, Open, Paged, Persist, block_of};
 use crate::ids::Offset;
 use crate::segment::{Segment, log_path};
 
-/// Says that a copy has everything, and that no other counts.
+/// Marks a copy as complete, and as the only valid one.
 const MARK: &str = "moved";
-/// Ends the name of a directory that is not a copy yet.
+/// Name suffix of an unfinished copy.
 const MOVING: &str = "moving";
 /// So much is read at a time …
 const PART_BYTES: u64 = 1 << 20;
 /// … and flushed together.
 const FLUSH_BYTES: u64 = 32 << 20;
 
-/// The path of the copy that is being made of the log that is to stand in `to`.
+/// The path of the unfinished copy of a log that moves to `to`.
 pub fn unfinished(to: &Path) -> PathBuf {
     to.with_extension(MOVING)
 }
@@ -40,7 +41,7 @@ pub async fn has_mark<E: Env>(env: &E, dir: &Path) -> io::Result<bool> {
     Ok(env.list(dir).await?.iter().any(|entry| entry.name == MARK))
 }
 
-/// The old place is gone.
+/// Removes the mark, once the old place is gone.
 pub async fn remove_mark<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
     match env.remove(&dir.join(MARK)).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -51,14 +52,14 @@ pub async fn remove_mark<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
     }
 }
 
-/// How far a copy is; may be looked at while it is made.
+/// The progress of a copy; readable while it runs.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Bytes of batches that were copied.
     pub bytes: Cell<u64>,
-    /// Everything below this offset was.
+    /// Everything below this offset was copied.
     pub end: Cell<u64>,
-    /// It is not wanted any more: copying ends with [`io::ErrorKind::Interrupted`].
+    /// The move is cancelled: copying ends with [`io::ErrorKind::Interrupted`].
     pub is_cancelled: Cell<bool>,
 }
 
@@ -74,9 +75,9 @@ pub struct Moving<E: Env> {
 }
 
 impl<E: Env> Log<E> {
-    /// Begins a copy that is to stand in `to`. Nothing may be in the way there.
+    /// Starts a copy whose destination is `to`. That place must be free.
     pub async fn begin_moving(&self, to: &Path, progress: Rc<Progress>) -> io::Result<Moving<E>> {
-        // Two marks would tell nothing.
+        // Two marks would be ambiguous.
         remove_mark(&self.0.env, &self.0.dir).await?;
         let unfinished = unfinished(to);
         self.0.env.create_dir(&unfinished).await?;
@@ -86,7 +87,7 @@ impl<E: Env> Log<E> {
 }
 
 impl<E: Env> Moving<E> {
-    /// Copies what the log has and the copy has not; says how many bytes that were.
+    /// Copies the bytes that the copy lacks; returns how many.
     pub async fn catch_up(&mut self) -> io::Result<u64> {
         let inner = self.log.0.clone();
         let (segments, end): (Vec<_>, _) = {
@@ -97,7 +98,8 @@ impl<E: Env> Moving<E> {
             std::mem::replace(&mut self.truncations, inner.truncations()) != self.truncations;
         let known: Vec<Offset> = self.copied.keys().copied().collect();
         for base in known {
-            // Removed, compacted or cut: all of it is copied again, if there is still something.
+            // The segment was removed, compacted or truncated. If it still exists, it is copied
+            // again.
             let found = segments.binary_search_by_key(&base, |segment| segment.base);
             if is_cut || !found.is_ok_and(|at| Rc::ptr_eq(&segments[at], &self.copied[&base].0)) {
                 inner.env.remove(&log_path(&self.to, base)).await?;
@@ -124,7 +126,7 @@ impl<E: Env> Moving<E> {
         let from = segment.file(env, dir)?;
         let how = if known.is_some() { Open::Write } else { Open::Create };
         let into = env.open_paged(&log_path(&self.to, segment.base), how)?;
-        // Also of what is not finished, so that it is removed where it is of no use.
+        // Record unfinished files too, so that they are removed if they become useless.
         self.copied.insert(segment.base, (segment.clone(), begun));
         let (mut at, mut flushed) = (begun, begun);
         while at < end {
@@ -133,7 +135,7 @@ impl<E: Env> Moving<E> {
             }
             let part = from.read_at(at, (end - at).min(PART_BYTES) as usize).await?;
             if part.is_empty() {
-                // It was cut meanwhile, which the next round finds out.
+                // The segment was truncated meanwhile, which the next round detects.
                 break;
             }
             into.put(&part, at)?;
@@ -151,8 +153,8 @@ impl<E: Env> Moving<E> {
         Ok(at - begun)
     }
 
-    /// Copies the rest of the log, which was closed in good order, and puts the copy in its place `to`, where
-    /// logs share `shared`. Durable when it returns. After an error there may be a copy all the same.
+    /// Copies the rest of the cleanly closed log, and moves the copy to `to`, where logs share
+    /// `shared`. Durable when it returns. After an error the copy may still exist.
     pub async fn finish(mut self, to: &Path, shared: &Shared<E>) -> io::Result<()> {
         self.catch_up().await?;
         let (env, dir) = (&self.log.0.env, &self.log.0.dir);
@@ -164,7 +166,7 @@ impl<E: Env> Moving<E> {
         if let Some(journal) = shared.journal()
             && let Some(name) = journal.name_of(to)
         {
-            // It may have stood there before.
+            // The log may have been in this directory before.
             journal.forget(&name, Offset::MAX).await?;
         }
         env.rename(&self.to, to).await?;

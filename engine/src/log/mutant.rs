@@ -1,7 +1,7 @@
-//! Bugs on purpose. The crash test proves that it can see: each of these, switched on in
-//! [`super::Bounds::mutant`], must make it fail within a thousand seeds (`scripts/mutants`). They
-//! live here and not in a patch so that the proof runs with every test run, on the code as it is.
-//! None is looked at per batch; a broker has no way to set one.
+//! Mutants, which prove that the crash test detects bugs. Each of these, switched on in
+//! [`super::Bounds::mutant`], must make the test fail within a thousand seeds (`scripts/mutants`).
+//! They live here and not in a patch so that the proof runs with every test run, on the current
+//! code. None is checked per batch; a broker has no way to set one.
 
 /// One bug that storage engines have really had.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -14,9 +14,9 @@ pub enum Mutant {
     IgnoreFailedSync,
     /// Directories are never synced, so that new segments may vanish.
     ForgetDirSync,
-    /// The journal is not told what is taken back, and brings it back after a crash.
+    /// The journal keeps truncated batches, and restores them after a crash.
     ForgetNothing,
-    /// A part of the journal is written over before the segments have what is in it.
+    /// A part of the journal is overwritten before the segments have its batches.
     ReuseUnsettled,
     /// Each run of the journal has the same session, so that frames of an earlier run are replayed again.
     ReplayTwice,
@@ -24,15 +24,15 @@ pub enum Mutant {
     ReplayTorn,
     /// The journal of the first log directory is replayed in place of each other one's.
     ReplayOtherDevice,
-    /// A checkpoint speaks of data that is not synced yet.
+    /// A checkpoint covers data that is not synced yet.
     CheckpointEarly,
     /// Segments are removed before the new start of the log is durable.
     RemoveEarly,
-    /// Whatever cannot be read ends the log: damage in the middle is cut like a torn tail.
+    /// Any unreadable batch ends the log: damage in the middle is cut like a torn tail.
     CutDamage,
-    /// What lies behind a cut stays in the file.
+    /// The bytes after a cut stay in the file.
     KeepCutBytes,
-    /// What is left of a refused write stays in the file.
+    /// The remains of a refused write stay in the file.
     KeepRefused,
     /// A saved index is taken as it is, and its entries are not compared with the segment.
     TrustIndex,
@@ -42,21 +42,21 @@ pub enum Mutant {
     CutUnsynced,
     /// Truncation removes the oldest segments first.
     CutForwards,
-    /// The checkpoint still speaks of what was truncated.
+    /// The checkpoint still covers truncated batches.
     CheckpointBeyondCut,
-    /// The leader epochs of what was truncated stay.
+    /// The leader epochs of truncated batches stay.
     KeepCutEpochs,
-    /// The producers remember what was truncated.
+    /// The producer state keeps truncated batches.
     KeepCutProducers,
-    /// Opening relies on a truncation that it finds under way being durable.
+    /// Opening assumes that an interrupted truncation is durable.
     ForgetCut,
     /// A compacted segment takes its place before it is synced.
     SwapUnsynced,
-    /// It takes its place before the other segments that are in it are removed.
+    /// A compacted segment takes its place before the other segments that it merges are removed.
     SwapForwards,
-    /// Deletion marks go before their horizon.
+    /// Tombstones are removed before their horizon.
     RemoveMarksEarly,
-    /// Compaction goes beyond what its full map knows.
+    /// Compaction goes beyond the range that its full map covers.
     CleanUnknown,
     /// The active segment is compacted.
     CleanActive,
@@ -70,7 +70,7 @@ pub enum Mutant {
     ExpireOpen,
     /// A transaction stays ended when its marker is truncated.
     KeepCutMarkers,
-    /// A transaction whose marker stands behind what was read counts as committed.
+    /// A transaction whose marker comes after the batches read counts as committed.
     ForgetAborted,
     /// Compaction removes a marker before the records of its transaction.
     RemoveMarkersEarly,
@@ -79,7 +79,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// All that one log can show: [`Mutant::ReplayOtherDevice`] needs a broker.
+    /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker.
     pub const ALL: [Mutant; 34] = [
         Mutant::SkipSync,
         Mutant::AnswerEarly,

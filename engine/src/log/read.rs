@@ -12,14 +12,14 @@ use crate::env::{Env, Slice};
 use crate::ids::Offset;
 use crate::segment::Segment;
 
-/// What a read found: whole batches in offset order. The first may begin before the offset that
-/// was asked for (clients skip), none reaches the bound.
+/// The result of a read: whole batches in offset order. The first may begin before the requested
+/// offset (clients skip ahead). None reaches the bound.
 pub struct Chunk {
     /// The bytes, piece by piece.
     pub slices: Vec<Slice>,
     /// Sum of their lengths.
     pub bytes: usize,
-    /// Where to read on.
+    /// The offset for the next read.
     pub next: Offset,
 }
 
@@ -63,18 +63,18 @@ pub enum ReadError {
         /// Where it ends.
         end: Offset,
     },
-    /// The device gave back something else than what was written.
+    /// The device returned different bytes than were written.
     #[error("segment {segment} is damaged at byte {pos}: {why}")]
     Damaged {
         /// Base offset of the segment.
         segment: Offset,
         /// Position in its file.
         pos: u64,
-        /// What is wrong there.
+        /// The kind of damage.
         why: &'static str,
     },
     /// A record set inside the log cannot be decoded (compression).
-    #[error("a stored batch cannot be looked into: {0}")]
+    #[error("a stored batch cannot be decoded: {0}")]
     Undecodable(#[from] RecordFault),
     /// The device failed.
     #[error("reading failed: {0}")]
@@ -82,8 +82,8 @@ pub enum ReadError {
 }
 
 impl<E: Env> Log<E> {
-    /// Reads whole batches from the one that holds `from` on. What is in the page cache is there at the
-    /// first poll.
+    /// Reads whole batches, starting with the one that holds `from`. Cached batches are ready at
+    /// the first poll.
     pub async fn read(&self, from: Offset, limit: Limit) -> Result<Chunk, ReadError> {
         loop {
             let (start, end) = (self.start(), self.end());
@@ -96,11 +96,11 @@ impl<E: Env> Log<E> {
             let truncations = self.0.truncations();
             let read = self.0.read(from, limit).await;
             if self.0.truncations() != truncations {
-                // It may be of two logs.
+                // The result may mix batches from before and after the truncation.
                 continue;
             }
             return match read {
-                // It was deleted while it was being read.
+                // The segment was deleted during the read.
                 Err(_) if from < self.start() => Err(self.out_of_range(from)),
                 read => read,
             };
@@ -143,7 +143,7 @@ impl<E: Env> Inner<E> {
     async fn read(&self, from: Offset, limit: Limit) -> Result<Chunk, ReadError> {
         let mut chunk = Chunk::empty(from);
         let mut after = None;
-        // The one that holds `from`; where nothing of it is left, the next.
+        // The segment that holds `from`, or the next one if it has nothing left.
         while let Some(segment) = self.segment_after(after, from) {
             if self.read_segment(&segment, from, limit, &mut chunk).await? || chunk.bytes > 0 {
                 break;
@@ -179,15 +179,15 @@ impl<E: Env> Inner<E> {
         let want = limit.bytes_max.saturating_add(self.interval() as usize);
         let mut walk = self.enter(segment, from, want).await?;
         loop {
-            // More than half of what is wanted is an answer: another read for the rest would bring
-            // much that does not fit.
+            // More than half of the limit is enough: another read for the rest would fetch much
+            // that does not fit.
             if chunk.bytes > limit.bytes_max / 2 && !walk.has_next() {
                 return Ok(true);
             }
             let found = match self.step(&mut walk).await {
                 Ok(Some(found)) => found,
                 Ok(None) => return Ok(false),
-                // What stands before the damage is served.
+                // The batches before the damage are served.
                 Err(_) if chunk.bytes > 0 => return Ok(true),
                 Err(error) => return Err(error),
             };
@@ -223,7 +223,7 @@ impl<E: Env> Inner<E> {
             return self.walk_in_steps(segment, 0, segment.base, first_bytes).await;
         }
         match self.ensure_index(segment).await {
-            // It leads to everything that stands before the damage.
+            // The index covers everything before the damage.
             Ok(()) | Err(ReadError::Damaged { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -240,7 +240,7 @@ impl<E: Env> Inner<E> {
                 walk.ahead = Some(found);
                 Ok(walk)
             }
-            // It may be the batch that is wrong; then walking there will tell.
+            // The batch itself may be wrong; then the scan finds that.
             _ => {
                 tracing::warn!(dir = %self.dir.display(), segment = %segment.base, pos,
                     "an index entry is wrong; the index is rebuilt");

@@ -1,6 +1,6 @@
-//! Opening a log, after whatever happened.
+//! Opening a log, after a clean shutdown or a crash.
 //!
-//! The journal has put back what it knew by then ([`crate::journal::recover`]). Only what lies past the
+//! The journal has already been replayed ([`crate::journal::recover`]). Only the data after the
 //! last checkpoint is scanned. Three things can end the scan:
 //!
 //! * **The end** of the last segment.
@@ -42,14 +42,14 @@ use crate::wait::{Gate, Watch};
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Stored data is not what was stored. Nothing was changed; the partition is offline.
+    /// Stored data is damaged. Nothing was changed; the partition is offline.
     #[error("{} is damaged at byte {pos}: {why}; nothing was cut", path.display())]
     Damaged {
         /// The segment file.
         path: PathBuf,
         /// Where the first bad batch begins.
         pos: u64,
-        /// What is wrong there.
+        /// The kind of damage.
         why: &'static str,
     },
     /// A segment is missing between two others.
@@ -57,7 +57,7 @@ pub enum OpenError {
     Gap {
         /// The log's directory.
         dir: PathBuf,
-        /// End of what stands before the gap.
+        /// End offset of the data before the gap.
         from: Offset,
         /// Base offset of the next segment.
         to: Offset,
@@ -67,7 +67,7 @@ pub enum OpenError {
     Device(#[from] io::Error),
 }
 
-/// What opening found.
+/// The result of recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Recovered {
     /// Bytes that were scanned.
@@ -76,7 +76,7 @@ pub struct Recovered {
     pub batches: u64,
     /// Where a torn tail was cut: (base offset of the segment, position).
     pub cut: Option<(Offset, u64)>,
-    /// No log was there; an empty one was made.
+    /// No log was there; an empty one was created.
     pub created: bool,
 }
 
@@ -95,7 +95,7 @@ struct Scan<'a, E: Env> {
     /// The checkpoint that counts, and the number of the newest one.
     checkpoint: Option<&'a Checkpoint>,
     sequence: u64,
-    /// A first segment was made.
+    /// A first segment was created.
     begun: bool,
     /// First readable offset.
     start: Offset,
@@ -107,7 +107,7 @@ struct Scan<'a, E: Env> {
 }
 
 impl<E: Env> Log<E> {
-    /// Opens the log in `dir`, or makes an empty one there. Durable when it returns.
+    /// Opens the log in `dir`, or creates an empty one there. Durable when it returns.
     pub async fn open(
         env: &E,
         dir: &Path,
@@ -125,12 +125,12 @@ impl<E: Env> Log<E> {
             // Also when it exists: the crash may have come before its entry was durable.
             make_dir(env, dir, shared.bounds).await?;
         }
-        // Where no checkpoint is whole, another version wrote them, or they are damaged.
+        // If no checkpoint decodes, another version wrote them, or they are damaged.
         let facts = slots.facts.as_ref().filter(|_| checkpoint.is_none());
         let holes_below = checkpoint.as_ref().map(|c| c.holes_below);
         let holes = match holes_below.or(facts.map(|facts| facts.holes_below)) {
             Some(below) => Holes { below: Offset::new(below) },
-            // Without one there was no compaction yet, unless it was lost.
+            // No checkpoint means no compaction yet, unless the checkpoint was lost.
             None if slots.suspect => Holes::ANYWHERE,
             None => Holes::NONE,
         };
@@ -152,7 +152,7 @@ impl<E: Env> Log<E> {
         scan.sync_names(checkpoint.as_ref(), slots.suspect).await?;
         let name = shared.journal().and_then(|journal| journal.name_of(dir));
         if let (true, Some(journal), Some(name)) = (scan.begun, shared.journal(), &name) {
-            // Another log may have stood in its place.
+            // Another log may have used this directory.
             journal.forget(name, Offset::MAX).await?;
         }
         let (recovered, start, end) = (scan.recovered, scan.start, scan.end);
@@ -186,7 +186,7 @@ impl<E: Env> Log<E> {
     }
 }
 
-/// Makes a directory so that it survives power loss: each new level synced in its parent.
+/// Creates a directory that survives power loss: each new level is synced in its parent.
 async fn make_dir<E: Env>(env: &E, dir: &Path, bounds: Bounds) -> io::Result<()> {
     env.create_dir(dir).await?;
     // Topic directory and data directory; syncing one that existed costs little.
@@ -226,8 +226,8 @@ impl<'a, E: Env> Scan<'a, E> {
         }
     }
 
-    /// Ends what compaction began; finds the segment files among the `entries` of the directory;
-    /// removes those that a crash kept from being removed.
+    /// Finishes interrupted compaction swaps, finds the segment files among the directory's
+    /// `entries`, and completes removals that a crash interrupted.
     async fn find_segments(&mut self, entries: Vec<Entry>) -> Result<(), OpenError> {
         let entries = finish_swaps(self.env, self.dir, entries).await?;
         let mut found: Vec<(Offset, u64)> = entries
@@ -250,7 +250,7 @@ impl<'a, E: Env> Scan<'a, E> {
         let promised = Offset::new(checkpoint.map_or(0, |c| c.offset));
         let beyond = self.segments.front().is_some_and(|first| first.base > promised);
         if let Some(c) = checkpoint.filter(|_| beyond && self.start == promised) {
-            // Everything before it was deleted, and the name of the next one is lost.
+            // Everything before the checkpoint was deleted, and the next segment's name is lost.
             self.drop_from(0).await?;
             self.remember(c);
         }
@@ -275,8 +275,8 @@ impl<'a, E: Env> Scan<'a, E> {
         Ok(())
     }
 
-    /// The leader epochs as they were known, and those that were found behind them: compaction may
-    /// have removed the batches that began one.
+    /// Combines the known leader epochs with the later ones that the scan found. Compaction may
+    /// have removed the batches that began an epoch.
     fn remember_epochs(&mut self, known: &[(i32, u64)]) {
         let entries = known.iter().map(|&(epoch, start)| EpochStart {
             epoch: LeaderEpoch(epoch),
@@ -300,16 +300,16 @@ impl<'a, E: Env> Scan<'a, E> {
             remove_if_there(self.env, &index_path(self.dir, segment.base)).await?;
             self.env.remove(&log_path(self.dir, segment.base)).await?;
         }
-        // Its name is not to meet the old ones.
+        // The new segment's name must never coexist with the old ones.
         self.env.sync_dir(self.dir).await?;
         self.epochs = Epochs::default();
         self.producers = Producers::new(self.config.producer_limits(), self.start);
         self.begin(self.start, checkpoint).await
     }
 
-    /// The process that made a file may have been killed before it synced its name. Where the
-    /// checkpoint speaks of the last segment, that was synced before. And the process that cut the
-    /// log may have been killed before that was durable: what is missing must not come back.
+    /// The process that created a file may have been killed before it synced the name. If the
+    /// checkpoint names the last segment, that was already synced. The process that truncated the
+    /// log may also have been killed before that was durable, and removed data must not come back.
     async fn sync_names(
         &self,
         checkpoint: Option<&Checkpoint>,
@@ -329,8 +329,8 @@ impl<'a, E: Env> Scan<'a, E> {
         Ok(())
     }
 
-    /// Takes over what the checkpoint knows, as far as the segments have it; answers in which of
-    /// them the scan begins.
+    /// Loads the checkpoint's state, as far as the segments have its data. Returns the segment in
+    /// which the scan begins.
     fn position(&mut self, checkpoint: Option<&Checkpoint>) -> Result<usize, OpenError> {
         let first = self.segments[0].base;
         self.end = first;
@@ -350,7 +350,7 @@ impl<'a, E: Env> Scan<'a, E> {
                 self.segments[at].first_timestamp.set(first);
                 at
             }
-            // It ended where the checkpoint was taken, and all of it was deleted since.
+            // The segment ended at the checkpoint, and has since been deleted.
             (None, Some(at)) => at,
             (None, None) => return Ok(0),
         };
@@ -363,7 +363,7 @@ impl<'a, E: Env> Scan<'a, E> {
         }
     }
 
-    /// Takes over what the checkpoint knows of everything below its offset.
+    /// Loads the checkpoint's state for everything below its offset.
     fn remember(&mut self, c: &Checkpoint) {
         self.end = Offset::new(c.offset);
         let epochs = c.epochs.iter().map(|&(epoch, start)| EpochStart {
@@ -387,7 +387,7 @@ impl<'a, E: Env> Scan<'a, E> {
                 if at == first {
                     return Err(self.gap(self.end, segment.base));
                 }
-                // It was begun before the one before it was flushed, and the end of that is lost.
+                // This segment was created before its predecessor was flushed, whose end is lost.
                 return Ok(self.drop_from(at).await?);
             }
             self.scan_segment(&segment).await?;
@@ -415,7 +415,7 @@ impl<'a, E: Env> Scan<'a, E> {
         OpenError::Gap { dir: self.dir.to_owned(), from, to }
     }
 
-    /// No segment is there: makes the first one.
+    /// Creates the first segment of a log that has none.
     async fn begin(
         &mut self,
         base: Offset,
@@ -464,7 +464,7 @@ impl<'a, E: Env> Scan<'a, E> {
             self.on_fault(segment, &file, len, fault).await?;
         }
         if self.recovered.batches > before {
-            // They survived the process; before anything builds on them they survive the power.
+            // These batches survived the process. Sync them before anything builds on them.
             file.sync().await?;
         }
         Ok(())
@@ -505,7 +505,7 @@ impl<'a, E: Env> Scan<'a, E> {
         let judgement = suspect.judge().await?;
         let cuts = self.bounds.has(Mutant::CutDamage);
         match judgement {
-            // A length without what it was for.
+            // The file grew, but its data never arrived.
             Judgement::Unused => {
                 self.announce_cut().await?;
                 Ok(file.truncate(self.pos)?)
@@ -521,14 +521,14 @@ impl<'a, E: Env> Scan<'a, E> {
         }
     }
 
-    /// The next start is to know that what is cut off now may come back: this one may end before that is
-    /// durable.
+    /// Records for the next start that the data cut now may come back: this process may end before
+    /// the cut is durable.
     async fn announce_cut(&mut self) -> io::Result<()> {
         let Some(known) = self.checkpoint.filter(|_| !self.was_cut) else { return Ok(()) };
         self.sequence += 1;
         let told = Checkpoint { sequence: self.sequence, cut: true, ..known.clone() };
         match told.write(self.env, self.dir).await {
-            // A log opens on a full device, too, and what is cut is synced at once.
+            // A log must also open on a full device, and the cut is synced at once.
             Err(error) if Trouble::of(&error) == Trouble::Full => return Ok(()),
             told => told?,
         }

@@ -1,10 +1,10 @@
-//! Appending what a leader wrote elsewhere: batches that have their offsets and leader epochs
-//! already, and are taken as they are.
+//! Appending a leader's batches on a follower. They already have their offsets and leader epochs,
+//! and are stored unchanged.
 //!
-//! A follower decides nothing. Sequences are not judged: the leader has, and its log is the truth,
-//! so that producers are only told. What is checked is what can be wrong between two brokers: that
-//! the batches follow the end, with a hole only where one is expected, and that epochs do not fall
-//! (Kafka's `UnifiedLog.appendAsFollower`).
+//! A follower decides nothing. It does not validate sequences: the leader did, and its log is the
+//! truth, so the follower only updates its producer state. It checks what can go wrong between two
+//! brokers: batches must follow the log end, with a hole only where one is expected, and epochs
+//! must not fall (Kafka's `UnifiedLog.appendAsFollower`).
 
 use super::holes::Holes;
 use super::{AppendError, Log};
@@ -27,32 +27,32 @@ pub enum ReplicateError {
         /// Where it should begin.
         end: Offset,
     },
-    /// Offsets are left out between the end and the batch, as in a log that was compacted, and so
-    /// far none was in this one: [`Log::admit_holes`], then again.
+    /// Offsets are missing between the log end and the batch, as in a compacted log, but this log
+    /// has had no holes so far. Call [`Log::admit_holes`], then retry.
     #[error("a batch begins at {base}, and the log ends at {end} and has no holes")]
     Hole {
         /// Base offset of the batch.
         base: Offset,
-        /// What stands before it ends here.
+        /// End offset of the preceding data.
         end: Offset,
     },
-    /// A batch is of an older leader than the one before it.
+    /// A batch has an older leader epoch than the one before it.
     #[error("a batch of epoch {epoch} cannot follow one of epoch {latest}")]
     OldEpoch {
         /// Leader epoch of the batch.
         epoch: LeaderEpoch,
-        /// That of what stands before it.
+        /// Leader epoch of the preceding data.
         latest: LeaderEpoch,
     },
-    /// The log takes no batches now, whosever they are. Never [`AppendError::Producer`].
+    /// The log accepts no batches now, from any source. Never [`AppendError::Producer`].
     #[error(transparent)]
     Refused(#[from] AppendError),
 }
 
 impl<E: Env> Log<E> {
-    /// Appends batches of a leader as they are; answers the end of the log then. They were checked with
-    /// [`check_trusted`](crate::batch::check_trusted). Synchronous like [`Log::append`]. Where the
-    /// device refuses in the middle ([`ReplicateError::Refused`]), the first of them are in the log.
+    /// Appends a leader's batches unchanged, and returns the new log end. They were checked with
+    /// [`check_trusted`](crate::batch::check_trusted). Synchronous like [`Log::append`]. If the
+    /// device refuses midway ([`ReplicateError::Refused`]), the earlier batches are in the log.
     pub fn append_replicated(&self, batches: &[Checked<'_>]) -> Result<Offset, ReplicateError> {
         let mut guard = self.0.state.borrow_mut();
         let state = &mut *guard;
@@ -82,7 +82,7 @@ impl<E: Env> Log<E> {
     }
 }
 
-/// What the next batch must be like.
+/// The conditions that the next batch must meet.
 struct Expected {
     end: Offset,
     holes: Holes,
@@ -106,7 +106,7 @@ impl Expected {
                 return Err(ReplicateError::OldEpoch { epoch, latest });
             }
             Some(latest) if epoch == latest => return Ok(()),
-            // No epoch at all: of a log that is older than they are.
+            // No epoch at all: the log predates leader epochs.
             None if epoch.0 < 0 => return Ok(()),
             _ => {}
         }

@@ -1,6 +1,6 @@
-//! Which data may go, and letting it go: retention by time and size, DeleteRecords, and the other
-//! chores of an open log. The choice is a pure function; the work is done in bounded slices: one
-//! file at a time, with a turn for everybody else in between.
+//! Deleting old data: retention by time and size, DeleteRecords, and the other maintenance of an
+//! open log. The choice is a pure function. The work is done in bounded slices: one file at a time,
+//! yielding to other tasks in between.
 //!
 //! Order of removal: first the checkpoint says where the log starts now, then files are removed,
 //! oldest first. A crash in between leaves files below the start, which opening removes; nothing
@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 /// Most segments that are removed at once: a truncation or a checkpoint may wait for that.
 const REMOVED_AT_ONCE_MAX: usize = 16;
 
-/// Most idle producers that one round of chores forgets.
+/// Most idle producers that one round of maintenance expires.
 const EXPIRED_PER_ROUND_MAX: usize = 10_000;
 
 /// How many of the oldest segments go so that the rest is at least `retention.bytes` large. `sizes`
@@ -63,15 +63,15 @@ pub enum DeleteError {
 }
 
 impl<E: Env> Log<E> {
-    /// Makes `to` the first readable offset (DeleteRecords), if it is not already behind it; the
-    /// answer is the start then. Durable when this returns. `bound` is the high watermark.
+    /// Advances the log start to `to` (DeleteRecords), unless it is already past it, and returns
+    /// the resulting start. Durable when this returns. `bound` is the high watermark.
     pub async fn delete_before(&self, to: Offset, bound: Offset) -> Result<Offset, DeleteError> {
         if to > bound {
             return Err(DeleteError::OutOfRange { asked: to, bound });
         }
         let closed = io::Error::other("the log is closed");
         let _pass = self.0.gate.enter().ok_or(closed)?;
-        // What somebody else deletes at this moment is not durable yet.
+        // A concurrent deletion is not durable yet.
         if to > self.0.checkpoint.get().start {
             self.0.move_start(to).await?;
         }
@@ -86,7 +86,7 @@ impl<E: Env> Log<E> {
         while more && self.is_open() {
             let truncations = self.0.truncations();
             more = match self.0.retain(self.0.env.wall_for_ages(), bound).await {
-                // It looked at what is not part of the log any more; the next round looks again.
+                // The round read data that has since been truncated; the next round retries.
                 Err(_) if self.0.truncations() != truncations => false,
                 more => more?,
             };
@@ -95,8 +95,8 @@ impl<E: Env> Log<E> {
         Ok(())
     }
 
-    /// The chores of an open log: expiry of producers, and a checkpoint if data came in since the
-    /// last one.
+    /// Maintenance of an open log: expires producers, and writes a checkpoint if data came in since
+    /// the last one.
     pub async fn tend(&self) -> Result<(), ReadError> {
         let Some(_pass) = self.0.gate.enter().filter(|_| self.is_open()) else { return Ok(()) };
         let now = self.0.env.wall_for_ages();
@@ -110,8 +110,8 @@ impl<E: Env> Log<E> {
         Ok(())
     }
 
-    /// Closes files that nobody used since the last call. It waits for nothing: a descriptor may be
-    /// what all others wait for.
+    /// Closes files that were not used since the last call. Never waits, because all other tasks
+    /// may be waiting for a descriptor.
     pub fn rest(&self) {
         let idle: Vec<_> = {
             let state = self.0.state.borrow();
@@ -130,7 +130,7 @@ impl<E: Env> Inner<E> {
             (segments, state.end, state.config.clone())
         };
         if !config.deletes {
-            // Where there is only compaction, nothing goes for its age or size.
+            // A log that is only compacted deletes nothing by age or size.
             return Ok(false);
         }
         let sizes: Vec<u64> = segments.iter().map(|segment| segment.size.get()).collect();
@@ -150,7 +150,7 @@ impl<E: Env> Inner<E> {
         }
         let mut rolled = false;
         if goes == segments.len() {
-            // The active one goes in the next round, as one of the others.
+            // Roll the active segment, so that the next round can delete it.
             rolled = self.roll_if_quiet(end);
             goes -= 1;
         }
@@ -203,7 +203,7 @@ impl<E: Env> Inner<E> {
         match rolled {
             Ok(()) => self.maybe_sync(),
             Err(error) if Trouble::of(&error) == Trouble::Device => {
-                self.fail("making a segment in", &error);
+                self.fail("creating a segment in", &error);
             }
             // The next round tries again.
             Err(_) => {}

@@ -17,7 +17,7 @@ use crate::ids::Offset;
 pub struct Span {
     /// Their bytes.
     pub piece: Piece,
-    /// Where to read on.
+    /// The offset for the next read.
     pub next: Offset,
 }
 
@@ -75,8 +75,8 @@ impl<E: Env> Log<E> {
     }
 }
 
-/// Where in `bytes` the first batch stands that reaches `from`. `None` unless they begin with the batch
-/// `base`, and have the header of the other one.
+/// Position in `bytes` of the first batch that reaches `from`. `None` unless the bytes begin with
+/// the batch `base` and include the wanted batch's header.
 fn position_of(bytes: &[u8], base: Offset, from: Offset) -> Option<usize> {
     let mut header = Header::peek(bytes).ok().filter(|header| header.base_offset() == base)?;
     let mut pos = 0;

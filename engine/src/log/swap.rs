@@ -1,4 +1,4 @@
-//! A compacted segment takes the place of those that it was made of.
+//! A compacted segment replaces the segments that it was built from.
 //!
 //! ```text
 //!   A.log  B.log  C.log  A-D.cleaned      written, and synced as a whole
@@ -6,10 +6,10 @@
 //!   A.log                A-D.swap         B and C are removed, durably
 //!   A.log (the new one)                   renamed over A
 //! ```
-//! A crash before the first rename leaves a file that counts for nothing; after it, opening the log
-//! goes on from there, and what is done twice does no harm. At no time are there two files of which
-//! one knows that a record is gone and the other still has it, without the first one's name saying
-//! so. Saved indexes go before the first rename, because they are true of what is replaced.
+//! A crash before the first rename leaves a file that is ignored. After that rename, opening the
+//! log resumes the swap, and repeating a step does no harm. Whenever one file has dropped a record
+//! that another still has, the first file's name says so. Saved indexes are removed before the
+//! first rename, because they describe the replaced segments.
 //!
 //! Readers that hold a replaced segment go on in its file, which lives as long as its descriptor.
 //!
@@ -29,9 +29,9 @@ use crate::segment::{Anew, Segment, index_path, log_path, parse_log_name};
 use crate::wait::Watch;
 
 impl<E: Env> Inner<E> {
-    /// Puts `new`, whose file is `file`, whole and synced, in the place of `old`, which follow each
-    /// other. False, and nothing is done, where these are not part of the log as it is now. A task
-    /// of its own does it, so that a caller that goes away does not leave it half done.
+    /// Replaces the consecutive segments `old` with `new`, whose `file` is complete and synced.
+    /// Returns false and does nothing if they are no longer part of the log. Runs in its own task,
+    /// so that a cancelled caller does not leave it half done.
     pub(super) async fn swap(
         &self,
         old: Vec<Rc<Segment<E>>>,
@@ -58,12 +58,12 @@ impl<E: Env> Inner<E> {
         file: Anew,
     ) -> io::Result<bool> {
         let _turn = self.checkpoint_turn().await;
-        // They are on the device, and the journal would put back what they held.
+        // The old segments are on the device, and the journal would restore their old content.
         self.forget(file.end).await?;
         if !self.holds(old) {
             return Ok(false);
         }
-        // A reader goes on with the descriptors that they have.
+        // Readers continue with the old segments' open descriptors.
         old.iter().for_each(|segment| segment.replaced.set(true));
         if let Err(error) = self.commit(old, file).await {
             old.iter().for_each(|segment| segment.replaced.set(false));
@@ -82,8 +82,8 @@ impl<E: Env> Inner<E> {
         Ok(true)
     }
 
-    /// Whether these segments, one or more after each other, are part of the log, and nobody is
-    /// about to change that.
+    /// Whether these consecutive segments, one or more, are part of the log, and no task is about
+    /// to change that.
     pub(super) fn holds(&self, segments: &[Rc<Segment<E>>]) -> bool {
         let state = self.state.borrow();
         let is_first = |s: &Rc<Segment<E>>| Rc::ptr_eq(s, &segments[0]);
@@ -95,12 +95,12 @@ impl<E: Env> Inner<E> {
         same && state.status == Status::Open && !state.truncating
     }
 
-    /// From when this returns on, the new file counts.
+    /// Once this returns, the new file is the valid one.
     async fn commit(&self, old: &[Rc<Segment<E>>], file: Anew) -> io::Result<()> {
         for segment in old {
             self.patient_file(segment).await?;
         }
-        // One that stayed would speak of another file.
+        // A leftover index would describe another file.
         for segment in old {
             remove_if_there(&self.env, &index_path(&self.dir, segment.base)).await?;
         }
@@ -123,11 +123,11 @@ impl<E: Env> Inner<E> {
         self.env.sync_dir(&self.dir).await
     }
 
-    /// In memory, too.
+    /// Swaps the segments in memory.
     fn exchange(&self, old: &[Rc<Segment<E>>], new: Rc<Segment<E>>) {
         let mut state = self.state.borrow_mut();
         let first = state.segments.iter().position(|s| Rc::ptr_eq(s, &old[0]));
-        // What could have removed it waits for the turn.
+        // Any task that could remove the segment waits for the turn.
         let first = first.expect("segments stay while a checkpoint's turn is held");
         state.segments.drain(first + 1..first + old.len());
         state.segments[first] = new;
@@ -156,8 +156,8 @@ async fn take_place<E: Env>(
     patiently(env, async || env.sync_dir(dir).await).await
 }
 
-/// Ends, or forgets, what was under way when the process ended. `entries` are what is in the
-/// directory; returned is what is in it afterwards.
+/// Finishes or discards the swaps that were running when the process ended. Takes the directory's
+/// `entries`, and returns its entries afterwards.
 pub(super) async fn finish_swaps<E: Env>(
     env: &E,
     dir: &Path,
@@ -171,11 +171,11 @@ pub(super) async fn finish_swaps<E: Env>(
             continue;
         }
         tracing::info!(dir = %dir.display(), base = %file.base, end = %file.end,
-            "an interrupted swap of compacted segments is ended");
+            "finishing an interrupted swap of compacted segments");
         let bases = entries.iter().filter_map(|entry| parse_log_name(&entry.name));
         let others: Vec<_> = bases.filter(|&base| base > file.base && base < file.end).collect();
         take_place(env, dir, file, others.into_iter()).await?;
     }
-    // Nearly always there is none, and a directory of many is not read twice.
+    // There is rarely a swap, so a large directory is rarely read twice.
     if found { env.list(dir).await } else { Ok(entries) }
 }

@@ -1,6 +1,6 @@
-//! Appended batches become synced: through the journal, or by flushing the segments when `flush.messages`
-//! or `flush.ms` say so, when somebody waits for it, and when a segment has got a successor. At most
-//! one flush runs per log; it goes on as long as one is due.
+//! Syncs appended batches, through the journal or by flushing the segments. Segments are flushed
+//! when `flush.messages` or `flush.ms` say so, when a caller waits for it, and after a roll. At
+//! most one flush runs per log; it repeats as long as one is due.
 
 use std::io;
 use std::rc::Rc;
@@ -15,9 +15,9 @@ use crate::wait::Watch;
 /// How far a log has become durable, in which way. All are exclusive end offsets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reached {
-    /// In the segments for good.
+    /// Durable in the segments.
     flushed: u64,
-    /// In the journal for good, but for what lies below `loose`.
+    /// Durable in the journal, except for batches below `loose`.
     journaled: u64,
     /// The end of the last batch that the journal does not have.
     pub loose: u64,
@@ -37,21 +37,21 @@ impl Reached {
     }
 }
 
-/// How far a log had come at one moment.
+/// A log's position at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
-    /// Where it ended.
+    /// The log end.
     end: u64,
     /// Bytes that had been put.
     bytes: u64,
-    /// How often its end had been taken back.
+    /// Number of truncations.
     truncations: u64,
     /// The segment that was appended to.
     active: Offset,
 }
 
 impl<E: Env> State<E> {
-    /// As it will be when `len` more bytes are put that end at `end`.
+    /// The mark after putting `len` more bytes that end at `end`.
     pub(super) fn mark_after(&self, end: Offset, len: usize) -> Mark {
         Mark {
             end: end.value(),
@@ -119,7 +119,7 @@ impl<E: Env> Inner<E> {
         state.is_flush_due(self.flushed.value(), self.shared.bounds.unflushed_bytes_max)
     }
 
-    /// Sees to it that what was put until now is flushed.
+    /// Ensures that everything put so far gets flushed.
     pub(super) fn start_sync(&self) {
         let mut state = self.state.borrow_mut();
         let all = state.put_bytes <= self.flushed.value() && !state.has_rolled();
@@ -141,7 +141,7 @@ impl<E: Env> Inner<E> {
         (self.flushed.clone(), put)
     }
 
-    /// Waits until everything that was put is in the segments for good.
+    /// Waits until everything that was put is durable in the segments.
     pub(super) async fn flush_files(&self) -> io::Result<()> {
         let (flushed, put) = self.flush_soon();
         let failed = |_| io::Error::other(AppendError::DiskFailed);
@@ -149,18 +149,18 @@ impl<E: Env> Inner<E> {
         self.ensure_works()
     }
 
-    /// How far it has come now.
+    /// The log's current position.
     pub(crate) fn mark(&self) -> Mark {
         let state = self.state.borrow();
         state.mark_after(state.end, 0)
     }
 
-    /// Everything up to a mark is in the journal for good.
+    /// Everything up to a mark is durable in the journal.
     pub(crate) fn on_journaled(&self, mark: Mark) {
         self.on_reached(mark, |reached| reached.journaled = reached.journaled.max(mark.end));
     }
 
-    /// Everything up to a mark is in the segments for good, and so are their names.
+    /// Everything up to a mark is durable in the segments, and so are their names.
     pub(crate) fn on_flushed(&self, mark: Mark) {
         self.on_reached(mark, |reached| {
             reached.flushed = reached.flushed.max(mark.end);
@@ -180,8 +180,7 @@ impl<E: Env> Inner<E> {
         synced.raise(end);
     }
 
-    /// Flushes the segments that something was put into, then their names where one is new. Answers
-    /// which of them are finished.
+    /// Flushes the dirty segments, then their names if one is new. Returns those that are closed.
     async fn flush_segments(&self, mark: Mark) -> io::Result<Vec<Rc<Segment<E>>>> {
         let (segments, rolled) = {
             let state = self.state.borrow();
@@ -198,8 +197,8 @@ impl<E: Env> Inner<E> {
         Ok(segments.into_iter().filter(|segment| segment.base < mark.active).collect())
     }
 
-    /// These have a successor and are on the device: what is damaged in them from now on is known to
-    /// be damage, because a checkpoint says so.
+    /// These segments have a successor and are on the device. A checkpoint records that, so any
+    /// later fault in them is known to be damage.
     async fn finish(&self, segments: Vec<Rc<Segment<E>>>) {
         if segments.is_empty() {
             return;
@@ -250,6 +249,6 @@ async fn sync<E: Env>(log: Rc<Inner<E>>) {
             break;
         }
     }
-    // What was put meanwhile and is not due yet waits for its timer.
+    // Batches that were put meanwhile and are not due yet wait for their timer.
     log.maybe_sync();
 }

@@ -1,6 +1,5 @@
-//! Looking records up by their time (ListOffsets). The index says where to begin; what it says of a
-//! segment as a whole is used only where all of the segment lies between the log start and the
-//! bound.
+//! Looking records up by timestamp (ListOffsets). The index says where to begin. Its summary of a
+//! whole segment is used only if the segment lies entirely between the log start and the bound.
 
 use std::rc::Rc;
 
@@ -171,7 +170,7 @@ impl<E: Env> Inner<E> {
             if next <= bound {
                 return Ok(index.as_ref().and_then(Index::max_timestamp));
             }
-            // What stands before the last entry below the bound need not be walked.
+            // The batches before the last entry below the bound need no scan.
             if let Some((pos, at, before)) = index.as_ref().and_then(|i| i.max_before(bound)) {
                 (max, from) = (Some(before), (u64::from(pos), at));
             }
@@ -184,7 +183,7 @@ impl<E: Env> Inner<E> {
             }
             let whole = batch.base_offset() >= start && batch.last_offset() < bound;
             if batch.record_count() == 0 {
-                // Its time is that of records which are gone.
+                // The batch's timestamp belongs to removed records.
             } else if whole {
                 max = max.max(Some(batch.max_timestamp()));
             } else if batch.last_offset() >= start {
@@ -196,8 +195,8 @@ impl<E: Env> Inner<E> {
         Ok(max)
     }
 
-    /// Has `look` look into a batch, which may decompress to as many bytes as that is told: in this
-    /// turn if that is enough for it, else on another thread.
+    /// Calls `look` with a batch and a limit on its decompressed bytes: in this turn if the batch
+    /// is small enough, else on another thread.
     async fn look_into<T: Send + 'static>(
         &self,
         found: &Found,
@@ -210,7 +209,7 @@ impl<E: Env> Inner<E> {
                 looked => return looked,
             }
         }
-        // The turn comes first, so that there is one copy however many wait.
+        // Take the turn first, so that only one copy exists however many tasks wait.
         let _turn = self.shared.aside[Aside::Look as usize].take().await;
         let bytes = batch.bytes().to_vec();
         let look = move || look(&Batch::first(&bytes).expect("it was one"), STORED_BYTES_MAX);

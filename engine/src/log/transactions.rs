@@ -1,11 +1,11 @@
-//! What a log knows of transactions: the last stable offset, the markers that end them, and which
-//! of them were aborted.
+//! Transactions in a log: the last stable offset, the markers that end them, and which of them were
+//! aborted.
 //!
-//! Which are open, the producers' table says ([`crate::producers::transactions`]). How the others
-//! ended, their markers say: those in what was read, and behind it those that the indexes of the
-//! segments name ([`crate::segment::markers`]). So a reader is told of exactly what it got, even if
-//! compaction has removed that meanwhile, and memory does not grow with the log. A log that never
-//! had a transaction is not looked at.
+//! The producer table lists the open transactions ([`crate::producers::transactions`]). Markers
+//! show how the others ended: first the markers in the batches read, then later ones from the
+//! segments' indexes ([`crate::segment::markers`]). So the result matches exactly the batches that
+//! a reader got, even if compaction has since removed them, and memory does not grow with the log.
+//! A log that never had a transaction is not searched.
 //!
 //! Source: Kafka's `UnifiedLog.fetchLastStableOffsetMetadata` and `collectAbortedTransactions`,
 //! `TransactionIndex`.
@@ -20,19 +20,19 @@ use crate::ids::{LeaderEpoch, Offset, ProducerId};
 use crate::producers::transactions::{Ending, MarkerVerdict};
 use crate::segment::markers::Ended;
 
-/// A transaction that was aborted, as a read-committed consumer is told: it passes over the
-/// producer's records from `first` on, until it comes to a marker.
+/// An aborted transaction, as reported to a read-committed consumer. The consumer skips the
+/// producer's records from `first` on, until it reaches a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Aborted {
     /// Offset of the first of its batches that was read.
     pub first: Offset,
-    /// Whose.
+    /// Its producer.
     pub producer: ProducerId,
 }
 
 impl<E: Env> Log<E> {
-    /// Appends the control batch that ends a transaction, as leader of `epoch`, unless it is a
-    /// repetition: that changes nothing, and is as durable as what the log holds now.
+    /// Appends the control batch that ends a transaction, as leader of `epoch`. A repeated marker
+    /// changes nothing, and is as durable as the log's current content.
     pub fn append_marker(
         &self,
         marker: &Checked<'_>,
@@ -47,9 +47,9 @@ impl<E: Env> Log<E> {
         })
     }
 
-    /// Exclusive end of what read-committed consumers see, where everything below `high_watermark`
-    /// is committed: no transaction with a record below it is open, or has a marker that may be
-    /// lost yet.
+    /// The exclusive end for read-committed consumers, given that everything below `high_watermark`
+    /// is committed. No transaction with a record below it is open, or has a marker that may still
+    /// be lost.
     pub fn last_stable(&self, high_watermark: Offset) -> Offset {
         let mut state = self.0.state.borrow_mut();
         if state.producers.transactions_since().is_none() {
@@ -73,7 +73,7 @@ impl<E: Env> Log<E> {
         }
         let (mut aborted, open) = decide(chunk);
         if !open.is_empty() && !self.0.shared.bounds.has(Mutant::ForgetAborted) {
-            // A follower may know more to be committed than it has.
+            // A follower may know of a high watermark beyond its log end.
             let _ = self.written().reach(high_watermark.value()).await;
             let producers = open.keys().copied().collect();
             let ends = self.0.ends_of(producers, chunk.next).await?;
@@ -86,8 +86,8 @@ impl<E: Env> Log<E> {
     }
 }
 
-/// The transactions of which batches are in `chunk`: those that were aborted in it, and of those
-/// that go on behind it the first offset, by producer.
+/// The transactions with batches in `chunk`: those aborted within it, and, by producer, the first
+/// offset of those that continue after it.
 fn decide(chunk: &Chunk) -> (Vec<Aborted>, BTreeMap<ProducerId, Offset>) {
     let (mut aborted, mut open) = (Vec::new(), BTreeMap::new());
     for batch in chunk.slices.iter().flat_map(|slice| batches(slice)).map_while(Result::ok) {
@@ -125,8 +125,7 @@ impl<E: Env> Inner<E> {
         Ok(aborted)
     }
 
-    /// Tells of the markers that are written, from `from` on, in their order, until it is told to
-    /// stop.
+    /// Reports the written markers from `from` on, in order, until the callback says stop.
     async fn each_end(
         &self,
         from: Offset,
@@ -134,7 +133,7 @@ impl<E: Env> Inner<E> {
     ) -> Result<(), ReadError> {
         let mut at = from;
         loop {
-            // One after the other: meanwhile some may be replaced or come to be.
+            // One segment at a time: segments may be replaced or created meanwhile.
             let (segment, end) = {
                 let state = self.state.borrow();
                 let next = state.segments.partition_point(|segment| segment.base <= at).max(1);

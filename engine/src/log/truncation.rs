@@ -1,5 +1,5 @@
-//! Taking back the end of a log: [`Log::truncate_to`] when a leader's log went another way, and
-//! [`Log::restart_at`] when nothing of this one can be used.
+//! Truncating a log: [`Log::truncate_to`] when it diverges from the leader's, and
+//! [`Log::restart_at`] when none of it can be used.
 //!
 //! ```text
 //!   … | segment k ………┆cut ………| segment k+1 | segment k+2 |
@@ -9,10 +9,10 @@
 //!  4                                          3rd ◄── 2nd ◄──── files go, newest first, each
 //!  5    k is cut and synced                                     durably before the next
 //! ```
-//! Whatever the step at which the process or the power ends, the files are a prefix of the old log
-//! that is at least as long as the new one, and the checkpoints speak of nothing behind the cut.
-//! When a call returns, what it took back is gone for good. If the process ends before that, the
-//! checkpoint tells the next one that what it finds may not be durable yet (`Checkpoint::cut`).
+//! After a crash or power cut at any step, the files are a prefix of the old log that is at least
+//! as long as the new one, and the checkpoints cover nothing after the cut. When a call returns,
+//! the truncation is durable. If the process ends before that, the checkpoint warns the next
+//! process that the files' state may not be durable yet (`Checkpoint::cut`).
 //!
 //! Nothing is appended meanwhile. First everything is flushed and the journal forgets the log, so that
 //! there is one case only, a cut on the device. A truncation runs as a task of its own, so that a
@@ -53,8 +53,8 @@ pub enum TruncateError {
     /// The log is closed, retired or failed.
     #[error("the log has ended")]
     Ended,
-    /// Where to cut, or what producers had written before, cannot be found.
-    #[error("what is to stay cannot be read: {0}")]
+    /// The cut position, or the producer state before it, cannot be read.
+    #[error("the log before the truncation point cannot be read: {0}")]
     Unreadable(#[from] ReadError),
     /// The device refused.
     #[error("truncation failed: {0}")]
@@ -68,11 +68,11 @@ struct Cut<E: Env> {
     /// Position in it.
     pos: u64,
     end: Offset,
-    /// Of that segment, if anything of it stays.
+    /// The first timestamp of that segment, if any of it stays.
     first_timestamp: Option<Timestamp>,
 }
 
-/// The right to take something back: while it is held nothing is appended.
+/// The right to truncate: nothing is appended while it is held.
 struct Claim<E: Env>(Rc<Inner<E>>);
 
 impl<E: Env> Drop for Claim<E> {
@@ -84,14 +84,13 @@ impl<E: Env> Drop for Claim<E> {
 }
 
 impl<E: Env> Log<E> {
-    /// Makes the log end at `offset`: every batch whose last offset is not below it goes, whole.
-    /// Answers the new end, which is lower than `offset` where that lies inside a batch. Nothing
-    /// goes where the log ends there or before. Durable when it returns; appends are refused until
-    /// then ([`super::AppendError::Truncating`]), and [`Log::written`] and [`Log::synced`] are new
-    /// watches that stand at the new end.
+    /// Truncates the log at `offset`: removes every whole batch whose last offset is not below it.
+    /// Returns the new end, which is lower than `offset` if that lies inside a batch. Removes
+    /// nothing if the log ends there or before. Durable when it returns; appends are refused until
+    /// then ([`super::AppendError::Truncating`]). [`Log::written`] and [`Log::synced`] are then new
+    /// watches at the new end.
     ///
-    /// Where the batch that goes holds the log start, nothing is left: the log is empty and ends
-    /// where it starts.
+    /// If a removed batch holds the log start, the log becomes empty and ends where it starts.
     pub async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
         self.work(async move |log| log.truncate_to(offset).await).await
     }
@@ -104,7 +103,7 @@ impl<E: Env> Log<E> {
         self.work(async move |log| log.restart_at(offset).await).await
     }
 
-    /// Takes the claim, then works in a task that ends even if nobody waits for it.
+    /// Takes the claim, then works in a task that finishes even if the caller stops waiting.
     async fn work<T: 'static>(
         &self,
         work: impl AsyncFnOnce(&Inner<E>) -> Result<T, TruncateError> + 'static,
@@ -131,12 +130,12 @@ impl<E: Env> State<E> {
 }
 
 impl<E: Env> Inner<E> {
-    /// How often something was taken back.
+    /// Number of truncations so far.
     pub(super) fn truncations(&self) -> u64 {
         self.state.borrow().truncations
     }
 
-    /// Waits until nobody else takes anything back.
+    /// Waits until no other truncation is running.
     async fn claim(&self) -> Result<Claim<E>, TruncateError> {
         loop {
             let rests = {
@@ -154,8 +153,8 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// Waits until everything that was appended is in the segments for good, and in the journal no
-    /// more, and nobody works on it.
+    /// Waits until all appended batches are durable in the segments, the journal has forgotten
+    /// them, and no task works on them.
     async fn come_to_rest(&self) -> Result<(), TruncateError> {
         self.flush_files().await?;
         loop {
@@ -173,7 +172,7 @@ impl<E: Env> Inner<E> {
         Ok(self.forget(Offset::MAX).await?)
     }
 
-    /// Has the journal forget what it knows of the log below an offset. The segments have that.
+    /// Makes the journal forget the log's entries below an offset. The segments have those batches.
     pub(super) async fn forget(&self, below: Offset) -> io::Result<()> {
         let (Some(journal), Some(place)) = (self.shared.journal(), &self.place) else {
             return Ok(());
@@ -219,7 +218,7 @@ impl<E: Env> Inner<E> {
         self.empty(&turn, offset).await
     }
 
-    /// The first batch that reaches `offset`, which lies inside the log, and what stands before it.
+    /// Finds the cut before the first batch that reaches `offset`, which lies inside the log.
     async fn find_cut(&self, offset: Offset) -> Result<Cut<E>, ReadError> {
         let segment = self.segment_of(offset);
         self.patient_file(&segment).await?;
@@ -233,8 +232,7 @@ impl<E: Env> Inner<E> {
         Ok(Cut { segment, pos, end, first_timestamp })
     }
 
-    /// Where the last batch of a segment ends whose last offset is below `offset`: position and
-    /// offset.
+    /// End position and end offset of a segment's last batch that lies entirely below `offset`.
     async fn end_before(
         &self,
         segment: &Rc<Segment<E>>,
@@ -254,7 +252,7 @@ impl<E: Env> Inner<E> {
             if pos > begin || begin == 0 {
                 return Ok((pos, end));
             }
-            // There may be a hole before the first batch that goes: from further ahead.
+            // A hole may precede the first removed batch, so search again from an earlier offset.
             from = Offset::new(at.value() - 1);
         }
     }
@@ -290,7 +288,7 @@ impl<E: Env> Inner<E> {
             epochs.truncate_to(cut.end);
         }
         let (base, pos, end) = (cut.segment.base, cut.pos, cut.end);
-        // Opened before there is no way back: there may be no descriptor.
+        // Open the file before the point of no return: there may be no descriptor.
         let file = self.patient_file(&cut.segment).await?;
         let now = self.picture(&self.state.borrow(), 0);
         let then = Checkpoint {
@@ -335,7 +333,7 @@ impl<E: Env> Inner<E> {
         let limits = self.state.borrow().config.producer_limits();
         let now = self.picture(&self.state.borrow(), 0);
         let first = self.segment_of(Offset::new(now.log_start));
-        // Until all is gone: nothing of it is certain.
+        // Until all segments are gone, the checkpoint vouches for none of them.
         let emptying = Checkpoint {
             segment: first.base.value(),
             position: 0,
@@ -376,8 +374,8 @@ impl<E: Env> Inner<E> {
         self.or_fail(made.await)
     }
 
-    /// Puts the shorter log in force: the segments below `from`, then `active`. Answers those that
-    /// are not part of it any more, the old form of `active` among them, oldest first.
+    /// Installs the shorter log: the segments below `from`, then `active`. Returns the removed
+    /// segments, including the old form of `active`, oldest first.
     fn install(
         &self,
         from: Offset,
@@ -406,7 +404,7 @@ impl<E: Env> Inner<E> {
         Ok(gone)
     }
 
-    /// Saved indexes are hints that nobody compares with what is appended later.
+    /// Saved indexes are hints that are never compared with batches appended later.
     async fn remove_indexes(&self, gone: &[Rc<Segment<E>>]) -> io::Result<()> {
         for segment in gone {
             self.remove_if_there(&index_path(&self.dir, segment.base)).await?;
@@ -434,7 +432,7 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// In the middle of it there is no way back.
+    /// A truncation cannot be undone midway, so an error fails the log.
     fn or_fail(&self, result: io::Result<()>) -> Result<(), TruncateError> {
         if let Err(error) = &result {
             self.fail("truncating", error);

@@ -1,4 +1,4 @@
-//! Batches are put into segments here, and errors of the device are judged.
+//! Writes batches into segments, and classifies device errors.
 //!
 //! * A failed write or sync is final for the directory ([`super::Disk`]). Whatever completes after
 //!   it counts for nothing: a sync that succeeds after one that failed may have lost data.
@@ -46,8 +46,9 @@ impl From<io::Error> for PutError {
 }
 
 impl<E: Env> Inner<E> {
-    /// Puts batches at the end of the log: they follow each other, with holes only where those may
-    /// be. After an error the first of them may be there. Then [`Inner::on_put`], with nothing borrowed.
+    /// Puts consecutive batches at the end of the log, with holes only where those are allowed.
+    /// After an error the earlier batches may be in the log. Call [`Inner::on_put`] next, with
+    /// nothing borrowed.
     pub(super) fn put(
         &self,
         state: &mut State<E>,
@@ -105,7 +106,7 @@ impl<E: Env> Inner<E> {
         let put = file.put_gathered(&mut parts().map(IoSlice::new).collect::<Vec<_>>(), pos);
         if let Err(error) = put {
             if file.len()? > pos && !self.shared.bounds.has(Mutant::KeepRefused) {
-                // What is left of it must not stand behind the next one, nor come back.
+                // The remains of this write must not follow the next batch, nor come back.
                 file.truncate(pos)?;
                 segment.dirty.set(true);
                 state.put_bytes += 1;
@@ -135,7 +136,7 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
-    /// Tells whoever waits, and sees to it that what was put becomes as durable as it has to.
+    /// Wakes the waiters, and ensures that the new batches become as durable as required.
     pub(super) fn on_put(&self, put: Result<(), PutError>) -> Result<(), AppendError> {
         let (written, end, segment, bytes) = {
             let state = self.state.borrow();
@@ -188,7 +189,7 @@ impl<E: Env> Inner<E> {
         self.patiently(async || self.env.sync_dir(&self.dir).await).await
     }
 
-    /// Does `what` until there is a descriptor for it, or the log has ended.
+    /// Retries `what` until there is a descriptor for it, or the log has ended.
     pub(super) async fn patiently<T>(
         &self,
         what: impl AsyncFn() -> io::Result<T>,
@@ -204,8 +205,8 @@ impl<E: Env> Inner<E> {
         patiently(&self.env, once).await
     }
 
-    /// Makes the index of a segment that is being written to and has none, after a restart or a
-    /// rest: before there is much to walk.
+    /// Builds the missing index of a segment that is being written to, after a restart or an idle
+    /// time, before there is much to scan.
     fn complete_index_soon(&self, segment: &Rc<Segment<E>>) {
         if segment.indexed.get() == segment.size.get() || segment.indexing.replace(true) {
             return;
@@ -213,16 +214,16 @@ impl<E: Env> Inner<E> {
         let (log, segment) = (self.strong(), segment.clone());
         self.start(Queue::Background, async move {
             if let Err(error) = log.ensure_index(&segment).await {
-                tracing::warn!(dir = %log.dir.display(), %error, "no index was made");
+                tracing::warn!(dir = %log.dir.display(), %error, "the index was not built");
             }
             segment.indexing.set(false);
         });
     }
 
-    /// A write or sync failed: this log and its whole directory are done for.
+    /// A write or sync failed: fails this log and its whole directory.
     pub(crate) fn fail(&self, what: &str, error: &io::Error) {
         if !self.state.borrow().status.is_at_work() {
-            // Nobody waits for it; its files may be gone.
+            // The log has ended and has no waiters; its files may be gone.
             tracing::debug!(dir = %self.dir.display(), %error, "{what} failed after the end");
             return;
         }
@@ -235,7 +236,7 @@ impl<E: Env> Inner<E> {
     pub(super) fn stop(&self, status: Status) {
         let watches = {
             let mut state = self.state.borrow_mut();
-            // What failed stays failed.
+            // A failed log stays failed.
             if state.status != Status::Failed {
                 state.status = status;
             }
@@ -246,7 +247,8 @@ impl<E: Env> Inner<E> {
 }
 
 impl<E: Env> State<E> {
-    /// A batch stands at the end of the active segment now, under this header: notes all that follows.
+    /// Updates the state for a batch that was just put at the end of the active segment with this
+    /// header.
     fn note(&mut self, segment: &Segment<E>, header: &Header, batch: &Checked<'_>, now: Timestamp) {
         let (at, pos, len) = (header.base_offset(), segment.size.get(), header.size() as u64);
         assert!(self.holes.admit(self.end, at), "batches follow each other");

@@ -15,11 +15,11 @@ pub struct ProducersSnapshot {
     pub end: u64,
     /// By producer id, rising strictly.
     pub producers: Vec<ProducerSnapshot>,
-    /// Transactions that had ended, and perhaps not for good: offsets of marker and first record.
+    /// Ended transactions whose marker may not be committed: offsets of marker and first record.
     pub ended: Vec<(u64, u64)>,
-    /// Where the newest marker stands.
+    /// Offset of the newest marker.
     pub last_marker: Option<u64>,
-    /// Where the first transactional batch that the log ever had stood.
+    /// Offset of the first transactional batch that the log ever had.
     pub transactions_since: Option<u64>,
 }
 
@@ -38,9 +38,9 @@ pub struct ProducerSnapshot {
     pub window: Vec<WrittenSnapshot>,
     /// First offset of its open transaction.
     pub transaction: Option<u64>,
-    /// Term of the coordinator that wrote its last marker.
+    /// Epoch of the coordinator that wrote the producer's last marker.
     pub coordinator_epoch: Option<i32>,
-    /// Nothing is known of what it wrote before its first marker.
+    /// The producer's batches before its first marker are unknown.
     pub any_sequence: bool,
 }
 
@@ -57,7 +57,7 @@ pub struct WrittenSnapshot {
     pub timestamp: i64,
 }
 
-/// Why a snapshot is not believed. The log is replayed instead.
+/// Why a snapshot is rejected. The log is replayed instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// A number is out of its range.

@@ -12,14 +12,14 @@ use crate::batch::EndMarker;
 use crate::ids::{Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
 
-/// What a marker is to end, and who says so.
+/// The transaction that a marker ends, and the coordinator that sends it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ending {
-    /// Whose transaction.
+    /// The transaction's producer.
     pub producer: ProducerId,
     /// The epoch that the marker carries.
     pub epoch: ProducerEpoch,
-    /// Term of the transaction's coordinator.
+    /// Epoch of the transaction's coordinator.
     pub coordinator_epoch: i32,
     /// The epoch is one more than that of the transaction's records (KIP-890, transaction.version
     /// 2). So a marker with the epoch of an open transaction belongs to the one before.
@@ -39,7 +39,7 @@ pub enum MarkerVerdict {
 /// An open transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// Whose.
+    /// Its producer.
     pub producer: ProducerId,
     /// Offset of its first record here.
     pub first: Offset,
@@ -52,12 +52,12 @@ pub struct OpenTransaction {
 pub(super) struct Transactions {
     /// The open ones, by the offset of their first record.
     pub open: BTreeSet<(Offset, ProducerId)>,
-    /// Those that have ended, by the offset of their marker, with that of their first record; as
-    /// long as the marker may not be committed.
+    /// Ended transactions whose marker may not be committed yet: marker offset to first record
+    /// offset.
     pub ended: BTreeMap<Offset, Offset>,
-    /// Where the newest marker stands.
+    /// Offset of the newest marker.
     pub last_marker: Option<Offset>,
-    /// Where the first transactional batch that the log ever had stood.
+    /// Offset of the first transactional batch that the log ever had.
     pub since: Option<Offset>,
 }
 
@@ -80,8 +80,8 @@ impl Producers {
         }
     }
 
-    /// The term of the coordinator that ended the last transaction of `id` here (0: none has), if it
-    /// has an open one in which it writes with `epoch`.
+    /// If `id` has an open transaction with `epoch`: the epoch of the coordinator that ended its
+    /// last transaction here (0: none has).
     pub fn coordinator_of_open(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<i32> {
         let entry = self.entries.get(&id).filter(|_| self.is_in_transaction(id, epoch))?;
         Some(entry.coordinator_epoch.unwrap_or(0))
@@ -93,7 +93,7 @@ impl Producers {
         entry.is_some_and(|entry| entry.transaction.is_some() && entry.epoch == epoch)
     }
 
-    /// Exclusive end of what is decided, where everything below `high_watermark` is committed.
+    /// The last stable offset, given that everything below `high_watermark` is committed.
     pub fn last_stable(&self, high_watermark: Offset) -> Offset {
         let Transactions { open, ended, .. } = &self.transactions;
         if open.is_empty() && ended.is_empty() {
@@ -112,7 +112,7 @@ impl Producers {
         }
     }
 
-    /// Where the first transactional batch that the log ever had stood. None: it never had any.
+    /// Offset of the first transactional batch that the log ever had, if any.
     pub fn transactions_since(&self) -> Option<Offset> {
         self.transactions.since
     }
@@ -125,7 +125,7 @@ impl Producers {
         })
     }
 
-    /// For the test of the tests ([`Mutant`](crate::log::Mutant)): nothing is open any more.
+    /// For a [`Mutant`](crate::log::Mutant): forgets all open transactions.
     pub(crate) fn forget_open(&mut self) {
         for (_, id) in std::mem::take(&mut self.transactions.open) {
             let entry = self.entries.get_mut(&id).expect("an open transaction has a producer");
@@ -134,7 +134,7 @@ impl Producers {
         }
     }
 
-    /// A batch of a transaction stands in the log.
+    /// Records an appended transactional batch.
     pub(super) fn on_transactional(&mut self, id: ProducerId, at: Offset) {
         self.transactions.since.get_or_insert(at);
         let entry = self.entries.get_mut(&id).expect("it was made for this batch");
@@ -145,7 +145,7 @@ impl Producers {
         }
     }
 
-    /// A control batch stands in the log, from a producer that has an entry.
+    /// Records an appended control batch of a producer that has an entry.
     pub(super) fn on_control(&mut self, id: ProducerId, at: Offset, marker: Option<EndMarker>) {
         self.transactions.since.get_or_insert(at);
         self.transactions.last_marker = Some(at);

@@ -6,8 +6,8 @@
 //! the index from the segment if not. Kafka keeps two files (`OffsetIndex`, `TimeIndex`); one entry
 //! that carries both is enough, because the time lookup may scan an interval anyway.
 //!
-//! What is saved ends with an entry and covers what stands before that, which was synced by then:
-//! synced data never changes, so a saved index stays true, whatever is cut or appended later.
+//! A saved index ends with an entry and covers the data before it, which was synced by then. Synced
+//! data never changes, so a saved index stays valid, whatever is cut or appended later.
 
 use zerocopy::byteorder::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -107,7 +107,7 @@ impl Index {
         Some((entry.pos, entry.offset))
     }
 
-    /// Position and base offset of the last indexed batch that begins neither behind `pos` nor behind
+    /// Position and base offset of the last indexed batch that begins at or before both `pos` and
     /// `offset`.
     pub fn last_within(&self, pos: u64, offset: Offset) -> Option<(u32, Offset)> {
         let is_within = |entry: &Entry| u64::from(entry.pos) <= pos && entry.offset <= offset;
@@ -127,16 +127,16 @@ impl Index {
         self.max
     }
 
-    /// The last indexed batch that begins at or before `offset`, and the largest timestamp of what
-    /// stands before it.
+    /// The last indexed batch that begins at or before `offset`, and the largest timestamp before
+    /// it.
     pub fn max_before(&self, offset: Offset) -> Option<(u32, Offset, Timestamp)> {
         let after = self.entries.partition_point(|entry| entry.offset <= offset);
         let entry = self.entries.get(after.checked_sub(1)?)?;
         Some((entry.pos, entry.offset, entry.max_before))
     }
 
-    /// Goes back to the last entry, so that it covers what stands before that and nothing else;
-    /// says where that is. Without an entry it is empty then.
+    /// Rewinds to the last entry, so that the index covers only the data before it, and returns
+    /// that place. An index without entries becomes empty.
     pub fn rewind(&mut self) -> Option<(u32, Offset)> {
         let last = self.entries.last();
         let until = last.map_or(Offset::ZERO, |entry| entry.offset);

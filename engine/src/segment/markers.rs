@@ -14,12 +14,12 @@ pub struct Ended {
     pub at: Offset,
     /// Whose transaction it ends.
     pub producer: ProducerId,
-    /// How.
+    /// Commit or abort.
     pub marker: Marker,
 }
 
 impl Ended {
-    /// What a batch ends, if it holds a marker.
+    /// The marker in a batch, if it holds one.
     pub fn by(batch: &Batch<'_>) -> Option<Ended> {
         let (at, producer) = (batch.base_offset(), batch.producer()?.id);
         batch.end_marker().map(|end| Ended { at, producer, marker: end.marker })

@@ -1,4 +1,4 @@
-//! What an open file promises.
+//! The guarantees of an open file.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use futures_lite::future::{poll_once, zip};
 
 use crate::{filled, sleep};
 
-/// What the kernel says of a descriptor that is not open for writing.
+/// The kernel's error for a descriptor that is not open for writing.
 const EBADF: i32 = 9;
 
 async fn create<E: Env>(env: &E, dir: &std::path::Path) -> E::File {
@@ -26,7 +26,7 @@ fn pattern<E: Env>(env: &E, pos: u64, len: usize) -> Rc<BlockOf<E>> {
     Rc::new(block)
 }
 
-/// What [`pattern`] put at `pos..pos + len`.
+/// The bytes that [`pattern`] put at `pos..pos + len`.
 fn patterned(pos: u64, len: usize) -> Vec<u8> {
     (pos..pos + len as u64).map(|at| (at & !7).to_le_bytes()[(at & 7) as usize]).collect()
 }

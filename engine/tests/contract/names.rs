@@ -1,4 +1,4 @@
-//! What a directory tree promises.
+//! The guarantees of a directory tree.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use engine::env::{Entry, Env, File, Open, Persist};
 
 use crate::filled;
 
-/// The kind and the number of an error that must be.
+/// The kind and the number of an expected error.
 fn error<T>(result: io::Result<T>) -> (ErrorKind, Option<i32>) {
     match result {
         Ok(_) => panic!("it should have been refused"),

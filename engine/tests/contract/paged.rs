@@ -1,4 +1,4 @@
-//! What an open file in the page cache promises.
+//! The guarantees of an open file in the page cache.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;

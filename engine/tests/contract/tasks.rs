@@ -1,4 +1,4 @@
-//! What clocks, tasks and waiting promise.
+//! The guarantees of clocks, tasks and waiting.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! What happens in the life of a compacted log: rounds of compaction, some of them beside others,
-//! and readers that read on while segments are swapped.
+//! The workload of a compacted log: rounds of compaction, some of them concurrent, and readers that
+//! continue while segments are swapped.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ impl Life {
                 self.beside(async move { life.compact().await }).await
             }
             4 => {
-                // Time passes for deletion marks.
+                // Time passes, so that tombstones expire.
                 self.pause(self.random.below(30_000)).await;
                 self.compact().await
             }
@@ -58,7 +58,7 @@ impl Life {
         }
     }
 
-    /// Of what was compacted every key is read once.
+    /// Checks that each key appears once in the compacted part.
     async fn check_compacted(&self, cleaned: Offset) -> Kept {
         let Some((_, seen)) = self.read_up_to(Some(cleaned)).await? else { return Ok(()) };
         let mut keys = BTreeMap::new();
@@ -89,8 +89,8 @@ impl Life {
         Ok(())
     }
 
-    /// Reads from the start in small pieces, up to `bound` or to the end; answers where that was
-    /// and the records. `None`: some of it was deleted or truncated meanwhile.
+    /// Reads from the start in small pieces, up to `bound` or to the end; returns that offset and
+    /// the records. `None`: some of them were deleted or truncated meanwhile.
     async fn read_up_to(&self, bound: Option<Offset>) -> Kept<Option<(u64, Vec<Seen>)>> {
         let epoch = self.promise.borrow().epoch;
         let (mut at, mut seen) = (self.log.start().value(), Vec::new());

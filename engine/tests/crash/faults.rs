@@ -133,7 +133,7 @@ async fn each_batch(log: &Log<SimEnv>, promise: &Promise, hit: Option<(&Standing
                 let none = || format!("{} is missing", batch.end);
                 ensure(!bytes.is_empty(), Invariant::DamageIsReported, none)?;
             }
-            // What stands before a batch may have to be walked over to find it.
+            // Finding a batch may require scanning the batches before it.
             Err(ReadError::Damaged { .. }) if hit.is_some_and(|(at, _)| at.end <= batch.end) => {}
             Err(error) => {
                 let how = format!("batch {}: {error}", batch.end);
@@ -214,7 +214,7 @@ fn fail_in(seed: u64, world: World) -> Kept {
     lived.expect("nobody ends the node")?;
     world.note_durable();
     world.node.disk().heal();
-    // What a failed sync lost is seen after the machine has started anew, not before.
+    // Data that a failed sync lost shows as missing only after a reboot.
     world.after(End::PowerCut)
 }
 
@@ -239,7 +239,7 @@ fn fill_in(seed: u64, world: World) -> Kept {
                 _ => disk.fail(Fault::enospc(OpKind::Put).under(DIR).times(random.between(1, 4))),
             }
             for _ in 0..STEPS {
-                // What comes while it is full is refused.
+                // Appends are refused while the device is full.
                 for _ in 0..random.between(1, 3) {
                     let refused = life.append_one()?;
                     let right = matches!(refused, Ok(()) | Err(AppendError::NoSpace));
@@ -340,7 +340,7 @@ impl World {
         checked.expect("nobody ends the node")
     }
 
-    /// What is written can be read, whatever the device refuses.
+    /// Written batches stay readable, whatever the device refuses.
     async fn check_served(&self, life: &Life) -> Kept {
         let written = life.log.written().value();
         let promise = self.promise.take();

@@ -1,6 +1,5 @@
-//! The test of the crash test: every bug that is put in on purpose must be found, within
-//! `MUTANT_SEEDS` seeds; `MUTANT` names one. `scripts/mutants` shows which seed finds which bug by
-//! which promise.
+//! The test of the crash test: every mutant must be caught within `MUTANT_SEEDS` seeds; `MUTANT`
+//! names one. `scripts/mutants` shows which seed catches which mutant by which promise.
 
 use engine::log::Mutant;
 
@@ -9,10 +8,10 @@ use crate::seeds::{first_failure, number};
 use crate::workload::World;
 use crate::{crash_each, crash_everywhere, faults};
 
-/// Tries one seed with a bug.
+/// Runs one seed with a mutant.
 type Scenario = fn(u64, Option<Mutant>) -> Result<u64, String>;
 
-/// Where a bug is looked for.
+/// The scenario that should catch a mutant.
 fn scenario(mutant: Mutant) -> Scenario {
     fn fault(kept: Kept) -> Result<u64, String> {
         kept.map(|()| 1).map_err(|broken| broken.to_string())

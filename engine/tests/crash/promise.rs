@@ -1,4 +1,4 @@
-//! What a log promised, and whether a reopened one keeps it.
+//! The promises that a log made, and whether it keeps them after reopening.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,15 +23,15 @@ pub const DIR: &str = "/data/topic/0";
 pub enum Invariant {
     /// After a crash without damage the log opens.
     OpensAfterACrash,
-    /// What was reported durable is there after a crash that this durability survives.
+    /// A batch reported durable is there after any crash that its durability covers.
     AckedIsNeverLost,
     /// The log is a prefix of what was appended, bytes and offsets alike.
     LogIsAPrefix,
-    /// What was deleted does not come back.
+    /// Deleted records do not come back.
     DeletedStaysDeleted,
-    /// Nothing goes that nobody asked to delete.
+    /// Records disappear only if their deletion was requested.
     OnlyDeletedGoes,
-    /// What was truncated does not come back, not even beside what was appended instead.
+    /// Truncated batches do not come back, not even beside their replacements.
     TruncatedStaysAway,
     /// A truncation takes back the batches that reach its offset and no others, and does not
     /// refuse without a reason.
@@ -44,15 +44,15 @@ pub enum Invariant {
     TransactionsAreTheBatches,
     /// Damage is reported; it is neither served nor cut.
     DamageIsReported,
-    /// What is rebuildable is rebuilt, whatever becomes of it.
+    /// Rebuildable files are rebuilt, whatever happens to them.
     HintsAreRebuilt,
     /// After a failed write or sync nothing is reported durable.
     NoAckAfterAnError,
     /// A full disk costs what was not yet written and nothing else, and ends when there is room.
     FullDiskPasses,
-    /// Of each key of a compacted log the newest record is there.
+    /// A compacted log has the newest record of each key.
     NewestOfEachKeyStays,
-    /// A key that was deleted does not come back when its deletion mark has gone.
+    /// A deleted key does not come back when its tombstone is removed.
     NothingComesBack,
     /// Compaction moves nothing.
     OffsetsKept,
@@ -98,7 +98,7 @@ pub fn ensure(holds: bool, invariant: Invariant, how: impl FnOnce() -> String) -
     if holds { Ok(()) } else { broken(invariant, how()) }
 }
 
-/// A truncation that nobody has seen the end of.
+/// A truncation that was not seen to finish.
 #[derive(Clone, Copy, Debug)]
 pub enum TakingBack {
     /// Every batch that reaches this offset.
@@ -107,12 +107,12 @@ pub enum TakingBack {
     All { at: u64 },
 }
 
-/// What happened so far, as a client knows it.
+/// The history so far, as a client knows it.
 #[derive(Default)]
 pub struct Promise {
     /// Everything that was appended and not truncated, deleted or not.
     pub batches: Vec<Stored>,
-    /// Where the log ends without any.
+    /// The log end if there are no batches.
     pub origin: u64,
     /// Until it ends, anything from nothing to all of it may have been done.
     pub taking_back: Option<TakingBack>,
@@ -120,18 +120,18 @@ pub struct Promise {
     pub truncated: Vec<Stored>,
     /// By producer: positions of its batches in `batches`.
     pub producers: BTreeMap<i64, Vec<usize>>,
-    /// By producer: from which position on retries are recognised. What was truncated had pushed
-    /// earlier batches out of the window, and no client has more in flight than the window holds.
+    /// By producer: the position from which retries are recognised. Truncated batches had pushed
+    /// earlier ones out of the window, and no client has more in flight than the window holds.
     pub recognised: BTreeMap<i64, usize>,
     pub written: u64,
     pub synced: u64,
-    /// What is certainly deleted, and what at most may be.
+    /// The offsets below which records are certainly deleted, and possibly deleted.
     pub deleted: u64,
     pub delete_asked: u64,
     pub epoch: i32,
     /// Nothing at or above this offset was compacted; 0: nothing at all.
     pub compacted: u64,
-    /// The high watermark of that time. No leader lacks what it was decided by.
+    /// The high watermark at that compaction. Every leader has the records that it relied on.
     pub settled: u64,
     pub delete_retention_ms: u64,
     /// A new beginning was interrupted: a part is left of a log that was compacted as a whole.
@@ -161,12 +161,12 @@ impl Promise {
         self.note(stored);
     }
 
-    /// What was to be appended behind `end` was refused.
+    /// The batches after `end` were refused.
     pub fn on_refused(&mut self, end: u64) {
         drop(self.truncate_to(end));
     }
 
-    /// It stands at the end now.
+    /// Records a batch at the end of the log.
     pub fn note(&mut self, stored: Stored) {
         if let Some((id, _)) = stored.sent.producer {
             self.producers.entry(id).or_default().push(self.batches.len());
@@ -190,9 +190,8 @@ impl Promise {
         self.truncated.extend(gone);
     }
 
-    /// Producers were brought back to `end` of a log that starts at `start`: retries are
-    /// recognised as far as they were then, and where producers are read back, what was deleted
-    /// cannot be.
+    /// The producer state was rolled back to `end` in a log that starts at `start`. Retries are
+    /// recognised as far as they were then, but a replay cannot see deleted batches.
     fn forget_windows(&mut self, end: u64, start: u64) {
         let start = start.max(self.compacted);
         let readable = self.batches.partition_point(|batch| batch.base < start);
@@ -205,7 +204,7 @@ impl Promise {
         }
     }
 
-    /// What the log knew of its producers is read back from what is there.
+    /// The log rebuilds its producer state from the remaining batches.
     pub fn forget_producers(&mut self) {
         let start = self.delete_asked;
         self.forget_windows(u64::MAX, start);
@@ -219,17 +218,17 @@ impl Promise {
         self.recognised.clear();
         (self.origin, self.written, self.synced) = (at, at, at);
         (self.compacted, self.settled, self.partial) = (0, 0, false);
-        // Somebody may be about to delete.
+        // A deletion may be about to run.
         (self.deleted, self.delete_asked) = (at, at.max(self.delete_asked));
     }
 
-    /// What a log that still runs, or ran until just now, reports as durable.
+    /// Records the durable ends that a running, or just stopped, log reports.
     pub fn on_durable(&mut self, log: &Log<SimEnv>) {
         self.written = self.written.max(log.written().value());
         self.synced = self.synced.max(log.synced().value());
     }
 
-    /// The log ends at `end` now. Answers what goes.
+    /// The log now ends at `end`. Returns the removed batches.
     fn truncate_to(&mut self, end: u64) -> Vec<Stored> {
         let left = self.batches.partition_point(|batch| batch.end <= end);
         let gone = self.batches.split_off(left);
@@ -286,7 +285,7 @@ impl Promise {
         self.taking_back = None;
     }
 
-    /// Compares a log that was opened after a crash; from then on it is what counts.
+    /// Checks a log that was opened after a crash, then takes it as the new reference.
     pub async fn check(&mut self, log: &Log<SimEnv>, least_end: u64, now: i64) -> Kept {
         use Invariant::*;
         let (start, end) = (log.start().value(), log.end().value());
@@ -327,7 +326,7 @@ impl Promise {
     /// Everything is committed.
     async fn check_transactions(&self, log: &Log<SimEnv>) -> Kept {
         if self.partial {
-            // What ended a transaction may be gone.
+            // A transaction's marker may be gone.
             return Ok(());
         }
         let wrong = |how| Broken { invariant: Invariant::TransactionsAreTheBatches, how };
@@ -346,8 +345,8 @@ impl Promise {
         Ok(())
     }
 
-    /// Everything from the start to the written end is what was appended.
-    /// Answers the records of a compacted log.
+    /// Checks that the log matches the appended batches from its start to the written end. Returns
+    /// the records of a compacted log.
     pub async fn check_content(&self, log: &Log<SimEnv>, now: i64) -> Kept<Vec<Seen>> {
         let mut all = Vec::new();
         let (mut at, end) = (log.start(), Offset::new(log.written().value()));
@@ -373,7 +372,7 @@ impl Promise {
         Ok(Vec::new())
     }
 
-    /// What was appended, of which deletions may go that are old now.
+    /// The appended batches, whose tombstones may be removed if they are old by now.
     pub fn truth(&self, now: i64) -> Truth<'_> {
         let retention = i64::try_from(self.delete_retention_ms).expect("small");
         let (batches, compacted, partial) = (&self.batches, self.compacted, self.partial);
@@ -462,7 +461,8 @@ impl Promise {
             format!("{latest:?} has nothing in a log that ends at {}", log.end())
         })?;
         if self.partial {
-            // They were read back from what is left, and what has gone had begun them.
+            // The epochs were rebuilt from the remaining batches, and the batches that began them
+            // are gone.
             return Ok(());
         }
         for batch in self.batches.iter().filter(|batch| batch.base >= log.start().value()) {

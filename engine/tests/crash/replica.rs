@@ -1,5 +1,5 @@
-//! What a follower does to its log, in the life of a crash test: it takes what leaders wrote, takes
-//! back what another leader did not keep, and begins anew where a leader's log has moved on.
+//! A follower's operations in the crash test: it appends leaders' batches, truncates those that
+//! another leader did not keep, and restarts where a leader's log has moved on.
 
 use engine::batch::{Checked, check_trusted};
 use engine::ids::{LeaderEpoch, Offset};
@@ -110,7 +110,7 @@ impl Life {
 
     fn on_refused(&self, promise: &mut crate::promise::Promise, error: TruncateError) -> Kept {
         if self.log.is_open() {
-            // It is as it was; somebody may have deleted beyond the offset meanwhile.
+            // The log is unchanged; a deletion may have passed the offset meanwhile.
             promise.taking_back = None;
             let right = matches!(error, TruncateError::BelowStart { .. });
             return ensure(right, Invariant::TruncatesToTheBatch, || error.to_string());

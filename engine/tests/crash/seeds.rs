@@ -16,8 +16,8 @@ pub fn attempt<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> 
     })
 }
 
-/// The failure of the least seed that fails within `first..first + seeds`, or the sum of what the
-/// seeds answered.
+/// The failure of the lowest failing seed in `first..first + seeds`, or the sum of the seeds'
+/// results.
 pub fn first_failure(
     first: u64,
     seeds: u64,

@@ -1,5 +1,5 @@
-//! The same promises when another version of the program opens the log: what it does not
-//! understand it makes anew, and nothing that was deleted returns.
+//! The same promises when another version of the program opens the log. It rebuilds the state that
+//! it does not understand, and no deleted record returns.
 
 use std::path::Path;
 use std::rc::Rc;

@@ -34,11 +34,11 @@ pub struct World {
     pub promise: Shown,
     /// The log of the life that runs, or ran until just now.
     pub log: Rc<RefCell<Option<Log<SimEnv>>>>,
-    /// What a task that ran beside the others found broken.
+    /// A broken promise that a concurrent task found.
     found: Rc<RefCell<Option<Broken>>>,
 }
 
-/// What one life does; a handle that its tasks share.
+/// The workload of one process; a handle that its tasks share.
 #[derive(Clone)]
 pub struct Life {
     pub env: SimEnv,
@@ -123,7 +123,7 @@ impl World {
         world
     }
 
-    /// What the logs of a new process share, after what it does first.
+    /// The shared state for the logs of a new process, after its start-up work.
     pub async fn shared(&self, env: &SimEnv) -> Result<Shared<SimEnv>, OpenError> {
         let (data, shared) = (Path::new("/data"), Shared::new(self.bounds));
         if let Some(limits) = self.journal {
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// Runs the first life, as far as it comes. The answer is whether it came to its end.
+    /// Runs the first life as far as it gets. Returns whether it finished.
     pub fn live(&self, steps: u64) -> Kept<bool> {
         let env = self.node.env();
         let ended = self.node.run(async {
@@ -187,7 +187,7 @@ impl Life {
             return self.step_of_compaction().await;
         }
         match self.random.below(if self.follows { 22 } else { 16 }) {
-            // What it leads to is not known before it has ended.
+            // A truncation's result is unknown until it has finished.
             0..7 | 16..19 if self.promise.borrow().taking_back.is_some() => {
                 self.pause(500).await;
             }
@@ -268,7 +268,7 @@ impl Life {
         Sent::new(shape, random)
     }
 
-    /// Appends a few batches; answers the last one's end, or why the log refused.
+    /// Appends a few batches. Stops when the log refuses one.
     pub fn append(&self) -> Kept {
         for _ in 0..self.random.between(1, 3) {
             match self.append_one()? {
@@ -336,7 +336,7 @@ impl Life {
         if self.log.config().retention_bytes.is_some() {
             self.ask_to_delete(watermark);
         }
-        // What retention does is no promise to anyone.
+        // Retention makes no promise to check here.
         let _ = self.log.retain(Offset::new(watermark)).await;
         let _ = self.log.tend().await;
         self.log.rest();

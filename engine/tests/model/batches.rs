@@ -24,7 +24,7 @@ pub struct Sent {
     pub part: Part,
 }
 
-/// What a batch is to be like.
+/// The parameters of a test batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub records: u32,
@@ -104,7 +104,7 @@ impl Sent {
         check_trusted(&self.bytes).expect("well made")
     }
 
-    /// What the log should have stored.
+    /// The batch as the log should have stored it.
     pub fn stored(&self, base: Offset, epoch: LeaderEpoch) -> Stored {
         let checked = self.checked();
         let mut bytes = vec![0; self.bytes.len()];

@@ -1,4 +1,4 @@
-//! What a compacted log must hold, told record by record from what was appended.
+//! The content that a compacted log must have, derived record by record from the appends.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +10,26 @@ use crate::transactions::is_aborted;
 /// A promise about compacted logs, by name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rule {
-    /// What is there stands at its offset, as it was appended; batches keep their offsets, epochs
-    /// and sequences.
+    /// Remaining records are unchanged and at their offsets; batches keep their offsets, epochs and
+    /// sequences.
     OffsetsKept,
-    /// Of each key the newest record is there, or it was a deletion and is old; no record goes but
-    /// for a newer one of its key.
+    /// The newest record of each key is there, unless it is an old tombstone. A record is removed
+    /// only for a newer one with its key.
     NewestOfEachKeyStays,
-    /// Where a key's newest record, a deletion, is not there, no other record of it is.
+    /// If a key's newest record is a removed tombstone, the key has no other record either.
     NothingComesBack,
 }
 
 pub type Broken = (Rule, String);
 
-/// What was appended, and what may have become of it.
+/// The appended batches, and how compaction may have changed them.
 pub struct Truth<'a> {
     pub batches: &'a [Stored],
     /// Nothing at or above this offset was compacted.
     pub compacted: u64,
-    /// What was appended after this time is not old enough for its deletions to go.
+    /// Tombstones appended after this time are too young to be removed.
     pub old: i64,
-    /// What replaced records that are gone may be gone, too.
+    /// The replacements of removed records may be gone too.
     pub partial: bool,
 }
 
@@ -60,7 +60,7 @@ impl Truth<'_> {
         newest
     }
 
-    /// Batches that were read from `from` on, up to `to`: what they are, and what is left out.
+    /// Checks the batches read from `from` up to `to`: their content, and the missing records.
     pub fn check(&self, from: u64, to: u64, bytes: &[u8]) -> Result<Vec<Seen>, Broken> {
         let (mut seen, mut at) = (Vec::new(), from);
         let newest = self.newest(self.compacted);
@@ -156,7 +156,7 @@ impl Truth<'_> {
         Ok(seen)
     }
 
-    /// Of each key the newest record is among those seen, or nothing of it is.
+    /// Checks that each key has its newest record among those seen, or no record at all.
     pub fn check_newest(&self, start: u64, end: u64, seen: &[Seen]) -> Result<(), Broken> {
         for (key, (newest, may_go)) in self.newest(end) {
             let last = seen.iter().rfind(|seen| seen.key == Some(key)).map(|seen| seen.offset);

@@ -1,4 +1,4 @@
-//! Comparing what a log answers with the list of its batches.
+//! Compares a log's results with the list of its batches.
 
 use engine::env::Piece;
 use engine::ids::{LeaderEpoch, Offset};
@@ -56,7 +56,7 @@ impl World {
         assert!(matches!(read, Err(ReadError::OutOfRange { .. })), "offset {from}");
     }
 
-    /// Reads once, compares, and answers where to read on.
+    /// Reads once, compares, and returns the next offset.
     async fn read_one(&self, from: u64, limit: Limit) -> u64 {
         let written = self.log.written().value();
         let chunk = self.log.read(Offset::new(from), limit).await.unwrap();

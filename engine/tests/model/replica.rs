@@ -1,4 +1,4 @@
-//! What a follower does to its log: leaders' batches as they are, truncation, and a new beginning.
+//! A follower's operations on its log: appending leaders' batches, truncation, and restart.
 
 use std::path::Path;
 
@@ -131,7 +131,7 @@ impl World {
         if kept == self.batches.len() {
             return;
         }
-        // What was deleted may not be read back.
+        // A replay may not see deleted batches.
         let readable = self.start.max(self.compacted);
         let readable = self.batches.partition_point(|batch| batch.base < readable);
         for (&id, of) in &self.producers {
@@ -189,7 +189,7 @@ impl World {
         assert!(self.log.with_producers(|producers| producers.is_empty()));
     }
 
-    /// A reader that is at work while the end is taken back gets what stood there, or learns that it is gone.
+    /// A read during a truncation gets the old batches, or learns that they are gone.
     async fn read_beside(&self) {
         for _ in 0..self.random.below(6) {
             let from = self.random.between(self.start, self.end());

@@ -1,4 +1,4 @@
-//! What goes for its age or size, and when.
+//! Tests of retention by age and size.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a log must know of transactions, told from what was appended: by going through all of it.
+//! The transaction state that a log must have, derived by scanning all appended batches.
 
 use engine::batch::{Batch, batches};
 use engine::env::sim::{Random, SimEnv};
@@ -37,7 +37,7 @@ impl Stored {
     }
 }
 
-/// What a producer does next.
+/// A producer's next step.
 pub fn next_part(all: &[Stored], id: i64, random: &Random) -> Part {
     if id < TRANSACTIONAL {
         return Part::None;
@@ -50,7 +50,7 @@ pub fn next_part(all: &[Stored], id: i64, random: &Random) -> Part {
     }
 }
 
-/// How the transaction ended of which the batch that ends at `end` is part.
+/// The marker of the transaction that includes the batch ending at `end`.
 fn end_of(all: &[Stored], id: i64, end: u64) -> Option<&Stored> {
     let behind = all.partition_point(|batch| batch.base < end);
     all[behind..].iter().find(|batch| batch.ends().is_some_and(|(of, _)| of == id))

@@ -1,8 +1,8 @@
-//! Every API but Produce and Fetch: decoded, carried out and answered in one go, one after the
-//! other on each connection. One file for each group of APIs; what they share is here.
+//! Every API except Produce and Fetch. A connection decodes, runs and answers these requests one at
+//! a time. Each group of APIs has its own file; this file holds the shared parts.
 //!
-//! Deliberately absent, everywhere: throttling (`throttle_time_ms` is 0) and authorization
-//! (whoever asks may do everything, as in Kafka without an authorizer).
+//! Deliberately absent, everywhere: throttling (`throttle_time_ms` is 0) and authorization (every
+//! client may do everything, as in Kafka without an authorizer).
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -34,54 +34,55 @@ use crate::wire::{
     encode_response,
 };
 
-/// Longest body of any request but Produce, in bytes; who sends a longer one loses the connection. What
-/// is made of a request is larger than the request (many times, where it names what does not exist),
-/// and what Kafka's own tools send for 100,000 topics has a tenth of this.
+/// Longest body of any request except Produce, in bytes. A client that sends a longer one loses its
+/// connection. Handling a request takes more memory than its bytes (many times more if it names
+/// things that do not exist). Kafka's own tools send a tenth of this for 100,000 topics.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// Whether much more than the question may be gathered before there is an answer. What is told from the
-/// image of the cluster (Metadata, for example) is made in one go, and needs no room before.
+/// Whether the handler may gather much more data than the request holds before it responds. A
+/// response from the metadata image (Metadata, for example) is built in one step and needs no
+/// reserved memory.
 pub fn is_answered_at_length(key: i16) -> bool {
     matches!(key, 2 | 9 | 15 | 16 | 23 | 32 | 35 | 46 | 61 | 65 | 66 | 69)
 }
 
-/// Whether the answer depends on what other clients do: JoinGroup and SyncGroup.
+/// Whether the response depends on other clients: JoinGroup and SyncGroup.
 pub fn waits_for_others(key: i16) -> bool {
     matches!(key, 11 | 14)
 }
 
-/// What answering a request takes from its header, and from the connection that it came by.
+/// The details that a handler needs from the request's header and connection.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestContext<'c> {
-    /// In which version it asks, and is answered.
+    /// The version of the request and of its response.
     pub version: i16,
-    /// The client's number for it.
+    /// The client's number for the request.
     pub correlation_id: i32,
-    /// Name of the listener that the client is connected to: brokers are told as they are reached
-    /// by it.
+    /// Name of the listener that the client is connected to. Responses give the brokers' addresses
+    /// on this listener.
     pub listener: &'c str,
     /// The client's name for itself.
     pub client_id: Option<&'c str>,
-    /// Where the client is.
+    /// The client's address.
     pub peer: SocketAddr,
 }
 
 impl RequestContext<'_> {
-    /// Of a request that nobody sent, by the listener `here`.
+    /// The context of a test request on the listener `here`.
     #[cfg(test)]
     pub(super) fn of_test(version: i16) -> RequestContext<'static> {
         let peer = SocketAddr::from(([127, 0, 0, 1], 1));
         RequestContext { version, correlation_id: 0, listener: "here", client_id: None, peer }
     }
 
-    /// Encodes the answer.
+    /// Encodes the response.
     pub fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
         encode_response(response, self.version, self.correlation_id)
     }
 }
 
-/// Answers a request of any API but Produce and Fetch, which came by `listener`. Bytes behind the
-/// body are ignored, as Kafka does.
+/// Answers a request of any API except Produce and Fetch that arrived on `listener`. Ignores bytes
+/// after the body, as Kafka does.
 pub async fn answer<E: NetEnv>(
     shard: &Shard<E>,
     (listener, peer): (&str, SocketAddr),
@@ -157,7 +158,7 @@ pub(super) fn led<E: NetEnv>(
     Ok(TopicPartition { topic: topic.id, partition: index })
 }
 
-/// Looks at those partitions that there are; one answer for each, in the same order.
+/// Queries the partitions that are available. Returns one result for each entry, in the same order.
 pub(super) async fn survey<E: NetEnv>(
     shard: &Shard<E>,
     asks: Vec<Result<Query, Unavailable>>,
@@ -171,9 +172,8 @@ pub(super) async fn survey<E: NetEnv>(
     each.collect()
 }
 
-/// Has partitions do something. That is carried out to its end even when nobody waits for it any
-/// more: half a deletion, or a log that is half open, would be in everyone's way. `None`: the
-/// process is stopping.
+/// Runs operations on partitions. They run to completion even if the caller stops waiting, because
+/// a half-done deletion or a half-open log would block other work. `None`: the process is stopping.
 pub(super) async fn carry_out<E: NetEnv>(
     shard: &Shard<E>,
     asks: Vec<Query>,
@@ -189,23 +189,23 @@ pub(super) async fn carry_out<E: NetEnv>(
     told.take()
 }
 
-/// What a request costs that names topics again and again where it itself names them once.
+/// The memory cost of a controller request that repeats topic names which the client sent once.
 #[derive(Default)]
 pub(super) struct Cost(usize);
 
-/// Most bytes that are made of one request before the controller sees it.
+/// Most bytes that one request may expand to before the controller sees it.
 const COST_MAX: usize = 64 << 20;
 
 impl Cost {
-    /// Adds one thing of this name, with so many brokers in it. Whether the request may still have
-    /// it; who asks for more loses the connection.
+    /// Adds one entry with this name and number of brokers. Returns whether the request is still
+    /// within the limit. A client that exceeds it loses its connection.
     pub fn affords(&mut self, name: &str, brokers: usize) -> bool {
         self.0 = self.0.saturating_add(name.len() + brokers.saturating_mul(4) + 64);
         self.0 <= COST_MAX
     }
 }
 
-/// What was decided of one thing, as code and sentence.
+/// One decision as an error code and a message.
 pub(super) fn outcome(decided: Result<(), Refusal>) -> (ErrorCode, Option<Cow<'static, str>>) {
     match decided {
         Ok(()) => (ErrorCode::None, None),
@@ -218,23 +218,24 @@ pub(super) fn endpoint<'b>(broker: &'b Broker, listener: &str) -> Option<&'b End
     broker.endpoints.iter().find(|endpoint| endpoint.listener == listener)
 }
 
-/// Whether clients of `listener` reach a broker: it listens there, and is alive as far as is known.
+/// Whether clients of `listener` can reach a broker: it has that listener and is believed alive.
 pub(super) fn is_reached(broker: &Broker, listener: &str) -> bool {
     !broker.fenced && endpoint(broker, listener).is_some()
 }
 
-/// The broker that clients are told is the controller: requests for it are taken by any broker.
-/// One that they can reach by `listener`, the one with the active controller first, or -1.
+/// The broker that is reported to clients as the controller; any broker accepts controller
+/// requests. Picks one that is reachable on `listener`, preferably the active controller, or else
+/// -1.
 pub(super) fn controller_id(image: &Image, listener: &str) -> i32 {
     let reached = |broker: &&Arc<Broker>| is_reached(broker, listener);
     let active = image.controller().and_then(|id| image.broker(id)).filter(reached);
     active.or_else(|| image.brokers().find(reached)).map_or(-1, |broker| broker.id.0)
 }
 
-/// What anybody may do to a topic, as bits of Kafka's `AclOperation`: read, write, create, delete,
-/// alter, describe, describe and alter its configuration.
+/// The operations that any client may perform on a topic, as bits of Kafka's `AclOperation`: read,
+/// write, create, delete, alter, describe, describe and alter its configuration.
 pub(super) const TOPIC_OPERATIONS: i32 = 0x0df8;
 
-/// The same of the cluster: create, alter, describe, cluster action, describe and alter
+/// The same for the cluster: create, alter, describe, cluster action, describe and alter
 /// configurations, idempotent write.
 pub(super) const CLUSTER_OPERATIONS: i32 = 0x1fa0;

@@ -1,8 +1,8 @@
-//! AlterConfigs and IncrementalAlterConfigs: topics, groups and brokers change their settings.
-//! Kafka's `ConfigAdminManager.preprocess`, then its controller.
+//! AlterConfigs and IncrementalAlterConfigs change the settings of topics, groups and brokers.
+//! Follows Kafka's `ConfigAdminManager.preprocess`, then its controller.
 //!
-//! What a broker may be given while it runs is checked here, where that is known
-//! ([`crate::config::dynamic`]); the controller keeps it like the settings of a group.
+//! Dynamic broker settings are validated here, where they are known ([`crate::config::dynamic`]).
+//! The controller stores them like the settings of a group.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,23 +25,23 @@ use crate::wire::alter_configs::{
 use crate::wire::describe_configs::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
-/// How long an answer waits for the controller; these requests bring no time of their own.
+/// How long the handler waits for the controller. These requests have no timeout of their own.
 const DECISION_WAIT_MS: i32 = 30_000;
 
-/// Why a resource stays as it is.
+/// Why a change to a resource is refused.
 type Refused = (ErrorCode, String);
 
-/// A resource's type and name, and what became of it; `None`: the controller decides.
+/// A resource's type, name and outcome; `None`: the controller decides.
 type Decided<'a> = (i8, &'a str, Option<Result<(), Refused>>);
 
-/// What a request wants of one resource.
+/// The requested change to one resource.
 struct Wanted<'a> {
     resource_type: i8,
     resource_name: &'a str,
     change: Result<Change, Refused>,
 }
 
-/// Answers AlterConfigs: what is not named goes back to its default.
+/// Answers AlterConfigs. Settings that the request omits return to their defaults.
 pub async fn alter_configs<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -62,7 +62,7 @@ pub async fn alter_configs<E: NetEnv>(
     Ok(context.encode(&AlterConfigsResponse { responses, ..Default::default() }))
 }
 
-/// Answers IncrementalAlterConfigs: what is not named stays.
+/// Answers IncrementalAlterConfigs. Settings that the request omits keep their values.
 pub async fn incremental_alter_configs<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -144,7 +144,7 @@ async fn alter<'a, E: NetEnv>(
     each.collect()
 }
 
-/// One outcome for each of `count` changes that are asked for; their names are distinct.
+/// Returns one outcome for each of the `count` requested changes. Their names are distinct.
 async fn decide<E: NetEnv>(
     shard: &Shard<E>,
     count: usize,
@@ -166,7 +166,7 @@ async fn decide<E: NetEnv>(
     }
 }
 
-/// What the controller is to decide about a change of one resource.
+/// Converts a change of one resource into the form that the controller decides on.
 fn to_decide<E: NetEnv>(
     shard: &Shard<E>,
     kind: i8,
@@ -176,7 +176,7 @@ fn to_decide<E: NetEnv>(
     let invalid = |message| Err((ErrorCode::InvalidRequest, message));
     match kind {
         RESOURCE_GROUP if name.starts_with(NO_GROUP) => {
-            invalid("A group's name does not begin with a zero byte.".to_owned())
+            invalid("A group's name must not begin with a zero byte.".to_owned())
         }
         RESOURCE_TOPIC | RESOURCE_GROUP => Ok(ConfigChange { name: name.to_owned(), change }),
         RESOURCE_BROKER => {
@@ -188,19 +188,19 @@ fn to_decide<E: NetEnv>(
     }
 }
 
-/// The broker that is meant: this one, or with `None` all of them.
+/// The broker that `name` refers to: this one, or `None` for all brokers.
 fn broker_of(me: BrokerId, name: &str) -> Result<Option<BrokerId>, Refused> {
     let invalid = |message| Err((ErrorCode::InvalidRequest, message));
     match name.parse::<i32>() {
         _ if name.is_empty() => Ok(None),
-        // One way to write it: `01` would be another resource to whoever counts them.
+        // Accept one spelling only: `01` would be counted as a different resource.
         Ok(id) if id == me.0 && name == me.to_string() => Ok(Some(me)),
         Ok(_) => invalid(format!("Unexpected broker id, expected {me}, but received {name}")),
         Err(_) => invalid(format!("Node id must be an integer, but it is: {name}")),
     }
 }
 
-/// A change of a broker's settings, checked, and with whole values instead of parts of lists.
+/// Validates a change of a broker's settings, and turns list edits into whole values.
 fn of_broker<E: NetEnv>(
     shard: &Shard<E>,
     broker: Option<BrokerId>,
@@ -251,7 +251,7 @@ fn of_broker<E: NetEnv>(
 /// Longest part of a list that a request adds or takes away, in bytes.
 const LIST_BYTES_MAX: usize = 1024;
 
-/// An edit of a part of a list as one of the whole list.
+/// Turns an edit of part of a list into an edit of the whole list.
 fn whole<E: NetEnv>(
     shard: &Shard<E>,
     broker: Option<BrokerId>,
@@ -274,7 +274,8 @@ fn whole<E: NetEnv>(
     let shown = shard.options().settings.iter().find(|shown| shown.name == name);
     let started = || shown.and_then(|shown| shown.value.clone()).unwrap_or_default();
     let dynamic = shard.dynamic();
-    // One broker begins with what all have, all with what this one was started with.
+    // An edit for one broker starts from the cluster-wide value. A cluster-wide edit starts from
+    // this broker's static value.
     let given = if broker.is_some() { dynamic.text(name) } else { dynamic.of_all(name) };
     let present = given.map_or_else(started, str::to_owned);
     let mut list: Vec<&str> = present.split(',').filter(|item| !item.is_empty()).collect();

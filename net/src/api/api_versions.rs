@@ -15,7 +15,7 @@ use crate::wire::api_versions::{
 use crate::wire::apis::{API_VERSIONS, APIS};
 use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
-/// What is told: the table, as the message has it.
+/// The table of APIs, in the form of the response.
 static TOLD: LazyLock<Vec<ApiVersion>> = LazyLock::new(|| {
     let each = APIS.iter().map(|api| ApiVersion {
         api_key: api.key,
@@ -25,8 +25,8 @@ static TOLD: LazyLock<Vec<ApiVersion>> = LazyLock::new(|| {
     each.collect()
 });
 
-/// Answers ApiVersions. A version that is not known is answered in version 0, so that the client
-/// can read which ones are (KIP-511); its body is not read.
+/// Answers ApiVersions. A request of an unknown version gets a version 0 response, so that the
+/// client can read the supported versions (KIP-511). The body of such a request is not read.
 pub fn api_versions<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -50,8 +50,8 @@ pub fn api_versions<E: NetEnv>(
     }
 }
 
-/// Adds what this release can do and what the cluster has switched on (KIP-584); before version 3
-/// there is no room for it.
+/// Adds the features that this release supports and those that the cluster has finalized (KIP-584).
+/// Versions before 3 have no field for them.
 fn with_features<'i>(
     response: ApiVersionsResponse<'i>,
     version: i16,
@@ -87,7 +87,7 @@ fn response(error_code: ErrorCode) -> ApiVersionsResponse<'static> {
 /// The node id of a client that names none.
 const NO_NODE: i32 = -1;
 
-/// Where the client is.
+/// The cluster and the broker that the client has reached.
 #[derive(Clone, Copy)]
 struct Here<'h> {
     cluster_id: Option<&'h str>,
@@ -99,8 +99,8 @@ fn check(request: &ApiVersionsRequest<'_>, version: i16, here: Here<'_>) -> Erro
     if version >= 3 && !names.iter().all(|name| is_software_name(name)) {
         return ErrorCode::InvalidRequest;
     }
-    // A broker is named together with its cluster, or not at all (KIP-1242). Seen from outside, at
-    // Kafka 4.4.0-rc1: it answers INVALID_REQUEST, without keys (franz-go pull request 1449).
+    // A client names a broker together with its cluster, or not at all (KIP-1242). Kafka 4.4.0-rc1
+    // was observed to return INVALID_REQUEST, without keys (franz-go pull request 1449).
     if request.cluster_id.is_none() && request.node_id != NO_NODE {
         return ErrorCode::InvalidRequest;
     }
@@ -146,7 +146,7 @@ mod tests {
         for bad in ["", "-a", "a.", "a b", "ä", "a_b"] {
             assert_eq!(request(bad, None, -1), ErrorCode::InvalidRequest, "{bad}");
         }
-        // Before version 3 there are none.
+        // Versions before 3 have no software names.
         assert_eq!(check(&ApiVersionsRequest::default(), 2, HERE), ErrorCode::None);
     }
 

@@ -78,11 +78,11 @@ pub fn describe_acls(
     }))
 }
 
-/// How long an answer waits for the controller, where a request does not say.
+/// How long a handler waits for the controller if the request has no timeout.
 const DECISION_WAIT_MS: i32 = 60_000;
 
-/// Answers UnregisterBroker. A broker that is alive is struck off, too, as in Kafka; it comes back
-/// when it registers again.
+/// Answers UnregisterBroker. A live broker is unregistered too, as in Kafka. It comes back when it
+/// registers again.
 pub async fn unregister_broker<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -100,7 +100,7 @@ pub async fn unregister_broker<E: NetEnv>(
     Ok(context.encode(&response))
 }
 
-/// What is wrong with the kind of endpoints that is asked for: only brokers listen here.
+/// The error for the requested endpoint type, if any. Only brokers listen here.
 fn of_endpoint_type(endpoint_type: i8) -> Option<(ErrorCode, String)> {
     match endpoint_type {
         BROKERS => None,

@@ -1,5 +1,5 @@
 //! Groups of the consumer protocol (KIP-848): ConsumerGroupHeartbeat and ConsumerGroupDescribe.
-//! What they mean is decided by `coordinator::group`; here they are read and told.
+//! This file decodes requests and encodes responses; `coordinator::group` makes the decisions.
 
 use std::borrow::Cow;
 
@@ -38,11 +38,11 @@ fn is_on<E: NetEnv>(shard: &Shard<E>, image: &Image) -> bool {
         && image.cluster().features().any(|(name, level)| name == GROUP_VERSION && level >= 1)
 }
 
-/// Most topics that a member names; there are expressions for more.
+/// Most topics that a member may name. A regular expression can match more.
 const TOPICS_MAX: usize = 10_000;
 
-/// How often it is looked what a member's regular expression stands for until it is told to ask
-/// again: as long as topics come and go, what was found is old.
+/// Most attempts to resolve a member's regular expression before the member must retry. A result
+/// goes stale when topics are created or deleted.
 const SEARCHES_MAX: usize = 5;
 
 /// Answers ConsumerGroupHeartbeat.
@@ -72,7 +72,7 @@ pub async fn heartbeat<E: NetEnv>(
         return Ok(context.encode(&failed(ErrorCode::InvalidRequest, message)));
     }
     if request.subscribed_topic_names.iter().flat_map(|names| names.iter()).any(str::is_empty) {
-        let message = Some("A topic that is subscribed to has no name.".to_owned());
+        let message = Some("A subscribed topic name can't be empty.".to_owned());
         return Ok(context.encode(&failed(ErrorCode::InvalidRequest, message)));
     }
     let (mut topics, mut searches) = (view(shard), 0);

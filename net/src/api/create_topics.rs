@@ -18,7 +18,7 @@ use crate::wire::create_topics::{
 };
 use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
-/// Answers CreateTopics. When it says that a topic was created, every shard knows the topic.
+/// Answers CreateTopics. When the response reports a topic as created, every shard knows it.
 pub async fn create_topics<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -69,7 +69,7 @@ fn described<E: NetEnv>(
     context: RequestContext<'_>,
     topic: &Arc<Topic>,
 ) -> ResponseTopic<'static> {
-    // Before version 5 there is no room for it.
+    // Versions before 5 have no field for the configuration.
     let configs = if context.version < 5 { Vec::new() } else { configs(shard, topic) };
     ResponseTopic {
         name: Cow::Owned(topic.name.to_string()),

@@ -1,5 +1,5 @@
-//! DescribeConfigs: settings of topics, of groups and of this broker, each with its value, where the
-//! value comes from, what else it could be, and what it does.
+//! DescribeConfigs: settings of topics, groups and this broker, each with its value, source,
+//! synonyms and documentation.
 //!
 //! Topics and the broker have the same settings under different names: the engine's table knows
 //! both. Deliberately absent: resources without settings here (client metrics, loggers).
@@ -26,17 +26,17 @@ use crate::wire::describe_configs::{
 };
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
-/// About how many bytes of settings one answer holds at most. A resource that would be told beyond
-/// that is refused; 20,000 topics fit, without documentation.
+/// Approximate limit on the bytes of settings in one response. Resources beyond it are refused.
+/// Without documentation, 20,000 topics fit.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 
-/// Questions about more resources are answered one after the other.
+/// Requests for more resources than this are handled one at a time.
 const RESOURCES_BESIDE_MAX: usize = 50;
 
 /// A place that a value comes from, or could come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// What the setting is called there.
+    /// The setting's name there.
     pub name: &'static str,
     /// Its value there.
     pub value: Option<String>,
@@ -44,18 +44,18 @@ pub struct Origin {
     pub source: i8,
 }
 
-/// A setting as it is told.
+/// A setting as the response reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryResult {
     /// Its name.
     pub name: &'static str,
-    /// Its value; `None`: nothing.
+    /// Its value; `None`: unset.
     pub value: Option<String>,
     /// Where the value comes from, then where it would come from otherwise.
     pub origins: Vec<Origin>,
     /// Its type.
     pub kind: Kind,
-    /// What it does.
+    /// Its description.
     pub documentation: &'static str,
     /// Whether it is fixed while the broker runs.
     pub read_only: bool,
@@ -120,7 +120,7 @@ fn told(
     }
 }
 
-/// Where a broker's setting was given while the broker runs: to it, and to all.
+/// The dynamic values of a broker setting: for this broker, and for all brokers.
 fn given(dynamic: &Dynamic, name: &'static str) -> impl Iterator<Item = Origin> {
     let places = [
         (dynamic.own.get(name), SOURCE_DYNAMIC_BROKER),
@@ -132,8 +132,8 @@ fn given(dynamic: &Dynamic, name: &'static str) -> impl Iterator<Item = Origin> 
     places.map(origin).into_iter().flatten()
 }
 
-/// All settings of a group, which need not be there: as they were set, even if this broker's bounds
-/// are narrower by now (Kafka's `ConfigHelper.createGroupConfigEntry`).
+/// All settings of a group, which need not exist. Returns the values as they were set, even if this
+/// broker's bounds are narrower by now (Kafka's `ConfigHelper.createGroupConfigEntry`).
 pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<QueryResult> {
     let options = shard.options();
     let image = shard.image();
@@ -168,7 +168,7 @@ pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<QueryResult> {
     times::SETTINGS.iter().map(told).collect()
 }
 
-/// All settings of this broker, and what it was given beside them while it runs.
+/// All settings of this broker, including those that were only set dynamically.
 fn of_this_broker<E: NetEnv>(shard: &Shard<E>) -> Vec<QueryResult> {
     let (settings, dynamic) = (&shard.options().settings, shard.dynamic());
     let is_new = |name: &&String| !settings.iter().any(|shown| shown.name == **name);
@@ -178,7 +178,7 @@ fn of_this_broker<E: NetEnv>(shard: &Shard<E>) -> Vec<QueryResult> {
     settings.iter().map(|shown| of_broker(shown, &dynamic)).chain(more).collect()
 }
 
-/// A setting that only a running broker is given.
+/// A setting that can only be set dynamically.
 fn only_dynamic(dynamic: &Dynamic, name: &str) -> Option<QueryResult> {
     let row = dynamic::row(name)?;
     let origins: Vec<Origin> = given(dynamic, row.name).collect();
@@ -192,7 +192,7 @@ fn only_dynamic(dynamic: &Dynamic, name: &str) -> Option<QueryResult> {
     })
 }
 
-/// What all brokers were given while they run.
+/// The dynamic settings for all brokers.
 fn of_all_brokers<E: NetEnv>(shard: &Shard<E>) -> Vec<QueryResult> {
     let (settings, dynamic) = (&shard.options().settings, shard.dynamic());
     let all = Dynamic { own: Overrides::new(), ..Dynamic::clone(&dynamic) };
@@ -264,7 +264,7 @@ pub async fn describe_configs<E: NetEnv>(
             let bytes = entries.iter().map(bytes_of).sum();
             left = left.checked_sub(bytes).ok_or((
                 ErrorCode::InvalidRequest,
-                "The answer would be too large; ask for fewer resources at once.".to_owned(),
+                "The response would be too large; ask for fewer resources at once.".to_owned(),
             ))?;
             Ok(entries)
         });

@@ -1,4 +1,4 @@
-//! Groups from outside: DescribeGroups, ListGroups, DeleteGroups.
+//! Group administration: DescribeGroups, ListGroups, DeleteGroups.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,24 +19,25 @@ use crate::wire::describe_groups::{
 use crate::wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
-/// What anybody may do to a group, as bits of Kafka's `AclOperation`: read, delete, describe,
-/// describe and alter its configuration.
+/// The operations that any client may perform on a group, as bits of Kafka's `AclOperation`: read,
+/// delete, describe, describe and alter its configuration.
 const GROUP_OPERATIONS: i32 = 0x0d48;
-/// Most states, or types, that ListGroups filters by: far more than there are. A client that brings
-/// more loses the connection, because each group is compared with each of them.
+/// Most states, or types, in a ListGroups filter: far more than exist. A client that sends more
+/// loses its connection, because each group is compared with each entry.
 pub(super) const FILTERS_MAX: usize = 100;
 /// Operations that were not asked for.
 const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 
-/// About how many bytes one answer about groups has, those of all partitions together.
+/// Approximate limit on the bytes of one response about groups, across all partitions.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Most bytes of a list of all groups, or of all transactions, of a broker: half a million with usual names.
-/// The shard puts it together in one turn. A longer one is refused; filters make it shorter.
+/// Most bytes in a broker's list of all groups or all transactions: half a million entries with
+/// typical names. The shard builds the list in one turn. A longer list is refused; filters shorten
+/// it.
 pub(super) const LIST_BYTES_MAX: usize = 32 << 20;
 
-/// Sorts groups by the partition that keeps them, if this broker leads it; answers those, and the
-/// places of the others.
+/// Sorts groups by the partition that stores them, if this broker leads it. Returns those groups,
+/// and the indexes of the others.
 pub(super) fn by_home<E: NetEnv>(
     shard: &Shard<E>,
     groups: &[&str],
@@ -55,7 +56,7 @@ pub(super) fn named(groups: &[&str], places: &[usize]) -> Vec<String> {
     places.iter().map(|&at| groups[at].to_owned()).collect()
 }
 
-/// What is told of what a client may do to a group.
+/// The authorized operations to report for a group.
 pub(super) fn operations(are_asked_for: bool) -> i32 {
     if are_asked_for { GROUP_OPERATIONS } else { OPERATIONS_UNKNOWN }
 }
@@ -102,7 +103,7 @@ pub async fn describe<E: NetEnv>(
 }
 
 fn told_group(version: i16, group: Described, operations: i32) -> DescribedGroup<'static> {
-    // Before version 6 a group that is not there is one that is dead.
+    // Before version 6, a group that does not exist is reported as dead.
     let is_gone = |fault| matches!(fault, GroupFault::GroupIdNotFound | GroupFault::OtherType);
     let fault = group.fault.filter(|fault| version >= 6 || !is_gone(*fault));
     let message = fault.map(|fault| match fault {
@@ -164,7 +165,7 @@ pub async fn list<E: NetEnv>(
                 all.extend(some);
             }
             Ok(_) => unreachable!("a reply is of its request's kind"),
-            // Another broker tells of it by now.
+            // Another broker lists this partition's groups by now.
             Err(ErrorCode::NotCoordinator) => {}
             Err(error_code) => {
                 return Ok(context.encode(&ListGroupsResponse { error_code, ..Default::default() }));

@@ -1,5 +1,5 @@
 //! DescribeTopicPartitions: topics and their partitions in pages, for clusters whose Metadata would
-//! be too large for one answer. A page ends anywhere; the cursor says where the next one begins.
+//! be too large for one response. A page may end anywhere; the cursor marks the start of the next.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -90,7 +90,7 @@ struct Page<'i, 'c> {
 }
 
 impl<'i> Page<'i, '_> {
-    /// Adds a topic, or what fits of it. Whether the page takes another one.
+    /// Adds a topic, or the part that fits. Returns whether the page has room for another.
     fn push(&mut self, name: &'i str, topic: Option<&'i Topic>) -> bool {
         if self.left == 0 {
             self.next = Some((name, 0));
@@ -132,7 +132,7 @@ impl<'i> Page<'i, '_> {
         let each = topic.partitions().skip(first).take(count).map(|(index, partition)| {
             let placed = Placed::of(self.image, self.context, partition);
             ResponsePartition {
-                // Kafka names no reason here: that there is no leader says enough.
+                // Kafka returns no error here: the missing leader says enough.
                 error_code: ErrorCode::None,
                 partition_index: index.0,
                 leader_id: placed.leader_id,
@@ -140,7 +140,7 @@ impl<'i> Page<'i, '_> {
                 replica_nodes: placed.replicas.into(),
                 isr_nodes: placed.isr.into(),
                 eligible_leader_replicas: Some(partition.elr.iter().map(|id| id.0).collect()),
-                // Kafka, too, keeps only the last leader of them.
+                // Kafka also keeps only the last leader here.
                 last_known_elr: Some(partition.last_leader.iter().map(|id| id.0).collect()),
                 offline_replicas: placed.offline.into(),
             }
@@ -187,7 +187,7 @@ mod tests {
         });
         let told: Vec<_> = each.collect();
         assert_eq!(told, [(vec![3, 2], vec![]), (vec![3], vec![2])]);
-        // A broker that is away is a replica all the same, though version 0 of Metadata says otherwise.
+        // An offline broker is still a replica, although version 0 of Metadata omits it.
         let first = partitions.first().expect("two were asked for");
         let all = [first.replica_nodes, first.isr_nodes, first.offline_replicas];
         let all = all.map(|of| of.iter().collect::<Vec<_>>());

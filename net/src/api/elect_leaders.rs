@@ -1,4 +1,4 @@
-//! ElectLeaders: elections on demand, of preferred leaders or of anybody who is left.
+//! ElectLeaders: preferred or unclean leader elections on demand.
 
 use std::borrow::Cow;
 
@@ -16,11 +16,11 @@ use crate::wire::elect_leaders::{
 };
 use crate::wire::{Array, DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
-/// What became of the election of one partition.
+/// The outcome of one partition's election.
 type Elected = (String, PartitionIndex, Result<(), Refusal>);
 
-/// Answers ElectLeaders (Kafka's `ControllerApis.handleElectLeaders`). When it says that a leader
-/// was elected, every shard of this broker knows it.
+/// Answers ElectLeaders (Kafka's `ControllerApis.handleElectLeaders`). When the response reports a
+/// leader as elected, every shard of this broker knows it.
 pub async fn elect_leaders<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -68,7 +68,8 @@ fn named(topics: &Array<'_, TopicPartitions<'_>>) -> Option<Option<Vec<(String, 
     Some(Some(partitions))
 }
 
-/// The answer in which nothing was done; each partition says so, too: version 0 has no other place.
+/// The response to a refused request. Each partition repeats the error, because version 0 has no
+/// other field for it.
 fn refused<'a>(
     request: &ElectLeadersRequest<'a>,
     error_code: ErrorCode,
@@ -87,7 +88,7 @@ fn refused<'a>(
     ElectLeadersResponse { error_code, replica_election_results, ..Default::default() }
 }
 
-/// Neighbours of one topic together.
+/// Groups adjacent results of the same topic.
 fn by_topic(elected: Vec<Elected>) -> Vec<ReplicaElectionResult<'static>> {
     let mut topics: Vec<(String, Vec<PartitionResult<'static>>)> = Vec::new();
     for (topic, partition, elected) in elected {

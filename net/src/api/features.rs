@@ -1,4 +1,4 @@
-//! UpdateFeatures: what all nodes of the cluster switch on, or off, together.
+//! UpdateFeatures: enables or disables features on all nodes of the cluster together.
 
 use std::borrow::Cow;
 
@@ -15,8 +15,8 @@ use crate::wire::update_features::{
 };
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
-/// Answers UpdateFeatures (Kafka's `QuorumController.updateFeatures`): all changes are made, or
-/// none, and the error tells of the first that cannot be.
+/// Answers UpdateFeatures (Kafka's `QuorumController.updateFeatures`). Either all changes apply or
+/// none does. The error names the first change that fails.
 pub async fn update_features<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -62,7 +62,7 @@ pub async fn update_features<E: NetEnv>(
     Ok(context.encode(&response))
 }
 
-/// How the level may change; `None` for a way that nobody knows.
+/// How the level may change; `None` for an unknown upgrade type.
 fn kind(update: &update_features::FeatureUpdate<'_>, version: i16) -> Option<UpgradeKind> {
     if version == 0 && update.allow_downgrade {
         return Some(UpgradeKind::SafeDowngrade);

@@ -1,10 +1,10 @@
-//! Fetch: batches out. The request names partitions (or a session that remembers them); they are
-//! read on the shards that own them, hot ones without waiting; the answer is sent from where the
-//! bytes are. With too little to answer, it waits on the watermarks until `max_wait_ms` is over:
-//! nobody polls.
+//! Fetch returns batches. The request names partitions, or a session that remembers them. The
+//! owning shards read the partitions, hot ones without waiting. The response is sent from where the
+//! bytes are. With too little data, the request waits on the watermarks until `max_wait_ms` is
+//! over. Nothing polls.
 //!
-//! Deliberately absent: replicas (a client that claims to be one is refused: they have a listener
-//! of their own), reads from followers.
+//! Deliberately absent: reads from followers, and replica fetches. Replicas have their own
+//! listener, so a client that claims to be one is refused.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -38,19 +38,19 @@ use crate::wire::fetch::{
 };
 use crate::wire::{Encoded, ErrorCode, Message, Outgoing, Records, encode_response};
 
-/// First version in which a reader is told who leads instead (KIP-951).
+/// First version whose response names the current leader (KIP-951).
 const LEADERS_VERSION_MIN: i16 = 16;
 
-/// A Fetch takes this part of the memory that is left for all connections, at most: so its client
-/// gets less at once while memory is short, and others get some, too.
+/// A Fetch takes at most this fraction of the memory that is left for all connections. When memory
+/// is short, its client gets less at a time, and other clients get some too.
 const SHARE_OF_ROOM: usize = 4;
-/// It waits while its part would be smaller, in bytes.
+/// A Fetch waits while its share is smaller than this, in bytes.
 const ROOM_BYTES_MIN: usize = 64 << 10;
-/// What was read and is too little is read again when there is more. The next look is put off by so
-/// much for each MiB, so that a client that wants very much at once does not keep the shard reading.
+/// A Fetch that has read too little reads it all again when more arrives. It pauses this long per
+/// MiB first, so that a client that wants very much at once does not keep the shard reading.
 const LOOK_PAUSE_PER_MIB: Duration = Duration::from_millis(10);
 
-/// A Fetch on its way.
+/// A Fetch in progress.
 pub struct Fetch {
     version: i16,
     correlation_id: i32,
@@ -74,8 +74,8 @@ struct Part {
     aborted: Vec<Aborted>,
 }
 
-/// Has the session that a request names on this shard, if there is one on any: its client may have
-/// begun it over a connection of another.
+/// Brings the request's session to this shard, if any shard has it. The client may have created the
+/// session over a connection of another shard.
 pub async fn find_session<E: NetEnv>(shard: &Shard<E>, request: &FetchRequest<'_>) {
     let id = request.session_id;
     if id == 0 || shard.0.sessions.borrow().has(id) {
@@ -88,7 +88,7 @@ pub async fn find_session<E: NetEnv>(shard: &Shard<E>, request: &FetchRequest<'_
     }
 }
 
-/// Takes the request in; synchronous.
+/// Starts the request; synchronous.
 pub fn start<E: NetEnv>(
     shard: &Shard<E>,
     request: &FetchRequest<'_>,
@@ -121,7 +121,7 @@ fn plan<E: NetEnv>(
     if longest > Some(TOPIC_NAME_BYTES_MAX) {
         return Err((ErrorCode::InvalidTopic, "a topic name is too long".into()));
     }
-    // Names of topics that exist are shared, not kept again.
+    // Names of existing topics are shared, not copied.
     let image = shard.image();
     let key = |name: &str, id| match version {
         13.. => TopicKey::Id(id),
@@ -168,8 +168,8 @@ impl Fetch {
         self.plan.as_ref().map_or(0, |plan| plan.wants.len() * size_of::<(Key, Want)>())
     }
 
-    /// Reads, waits if there is too little, and answers. `account` is what the connection holds;
-    /// when `left` is raised to 1, the client does not wait any more.
+    /// Reads, waits if there is too little data, and responds. `account` counts the connection's
+    /// memory. `left` is raised to 1 when the client stops waiting.
     pub async fn finish<E: NetEnv>(
         mut self,
         shard: &Shard<E>,
@@ -190,8 +190,8 @@ impl Fetch {
             let (targets, parts) = self.read(shard, &plan, room).await;
             drop(held);
             let bytes: usize = parts.iter().map(|part| part.bytes).sum();
-            // Where memory is short, the client may never get as much as it waits for. Batches are
-            // whole, so that the room is rarely filled to its end.
+            // When memory is short, the client may never get as much as it waits for. Batches are
+            // whole, so they rarely fill the reserved memory exactly.
             let most = if room < self.bytes_max { room / 2 } else { usize::MAX };
             // A read that stops short of the end counts as a full one: waiting would not make it longer.
             // Kafka's `DelayedFetch` likewise counts what is there, up to each partition's limit.
@@ -216,7 +216,7 @@ impl Fetch {
                 .zip(&parts)
                 .filter_map(|(id, part)| Some((id?, Offset::from_wire(part.end(self.isolation))?)))
                 .collect();
-            // What was read is let go while waiting: it is read again, hot, with what came.
+            // Free the data while waiting. It is read again, hot, together with the new data.
             drop(parts);
             let growth = async {
                 wait_for_growth(shard, self.isolation, seen, deadline.since(now)).await;
@@ -233,8 +233,7 @@ impl Fetch {
         }
     }
 
-    /// Sets memory aside for what will be read: as much as the client wants, or less while memory
-    /// is short.
+    /// Reserves memory for the read: as much as the client wants, or less while memory is short.
     async fn room<E: NetEnv>(
         &self,
         shard: &Shard<E>,
@@ -255,7 +254,7 @@ impl Fetch {
         }
     }
 
-    /// One round over all partitions: where each is, and what was found.
+    /// Reads all partitions once. Returns the location and the result of each.
     async fn read<E: NetEnv>(
         &self,
         shard: &Shard<E>,
@@ -374,8 +373,8 @@ fn find<E: NetEnv>(
     })
 }
 
-/// Several shards each kept to the limit; together they may not have. In request order, what does
-/// not fit any more is left for the next request; the first batches always fit.
+/// Each shard kept to the limit, but together they may exceed it. Keeps data in request order and
+/// leaves the excess for the next request. The first batches always fit.
 fn keep_within(parts: &mut [Part], bytes_max: usize) {
     let mut total = 0;
     for part in parts {

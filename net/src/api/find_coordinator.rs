@@ -1,4 +1,4 @@
-//! FindCoordinator: which broker keeps a group or a transactional id.
+//! FindCoordinator: finds the broker that coordinates a group or a transactional id.
 
 use std::borrow::Cow;
 
@@ -19,11 +19,11 @@ use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 /// Most keys that one request may ask for.
 const KEYS_MAX: usize = 100_000;
 
-/// Why there is no coordinator, as code and sentence.
+/// Why there is no coordinator, as an error code and a message.
 type Nobody = (ErrorCode, &'static str);
 
-/// Answers FindCoordinator (Kafka's `KafkaApis.handleFindCoordinatorRequest`). The first key
-/// of a kind makes the topic that remembers its kind.
+/// Answers FindCoordinator (Kafka's `KafkaApis.handleFindCoordinatorRequest`). The first key of
+/// each type creates the internal topic for that type.
 pub async fn find_coordinator<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -34,7 +34,7 @@ pub async fn find_coordinator<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let missing =
-        || (ErrorCode::CoordinatorNotAvailable, "the topic that remembers it is not there yet");
+        || (ErrorCode::CoordinatorNotAvailable, "the coordinator's topic does not exist yet");
     let topic = match request.key_type {
         GROUP => hosted::topic::<E, Groups>(shard).await.ok_or_else(missing),
         TRANSACTION => hosted::topic::<E, Transactions>(shard).await.ok_or_else(missing),
@@ -59,7 +59,7 @@ pub async fn find_coordinator<E: NetEnv>(
     let Coordinator { node_id, host, port, error_code, error_message, .. } = told(one(request.key));
     Ok(context.encode(&FindCoordinatorResponse {
         error_code,
-        // Kafka says NONE where nothing is wrong.
+        // Kafka returns the message NONE on success.
         error_message: error_message.or(Some(Cow::Borrowed("NONE"))),
         node_id,
         host,
@@ -68,7 +68,7 @@ pub async fn find_coordinator<E: NetEnv>(
     }))
 }
 
-/// The broker that keeps `key`, if it can be reached.
+/// The coordinator of `key`, if it is reachable.
 fn found<'i>(
     image: &'i Image,
     topic: &Topic,
@@ -79,10 +79,10 @@ fn found<'i>(
     let broker = leader.and_then(|leader| image.broker(leader)).filter(|broker| !broker.fenced);
     let broker = broker.ok_or((
         ErrorCode::CoordinatorNotAvailable,
-        "the partition that remembers it has no leader now",
+        "the coordinator's partition has no leader right now",
     ))?;
     let endpoint = admin::endpoint(broker, listener)
-        .ok_or((ErrorCode::CoordinatorNotAvailable, "the coordinator does not listen there"))?;
+        .ok_or((ErrorCode::CoordinatorNotAvailable, "the coordinator lacks this listener"))?;
     Ok((broker.id.0, &endpoint.host, endpoint.port))
 }
 

@@ -1,4 +1,4 @@
-//! What groups have committed: OffsetCommit, OffsetFetch, OffsetDelete.
+//! Committed offsets of groups: OffsetCommit, OffsetFetch, OffsetDelete.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ pub(super) struct Named<'a> {
 }
 
 impl<'a> Named<'a> {
-    /// The topic, if it is there.
+    /// The topic, if it exists.
     pub(super) fn known(&self, image: &'a Image, by_id: bool) -> Result<&'a Topic, ErrorCode> {
         let topic = match by_id {
             true => image.topic_by_id(self.id).ok_or(ErrorCode::UnknownTopicId),
@@ -50,8 +50,8 @@ impl<'a> Named<'a> {
     }
 }
 
-/// Refuses a partition that the topic does not have. Tools ask for the end of every partition of
-/// which an offset is kept, and would wait for this one for ever.
+/// Refuses a partition that the topic does not have. Tools ask for the end of every partition with
+/// a committed offset, and would wait for this one forever.
 pub(super) fn check_partition(
     topic: Result<&Topic, ErrorCode>,
     index: i32,
@@ -62,7 +62,7 @@ pub(super) fn check_partition(
     }
 }
 
-/// What became of each partition of which the group was asked, in that order.
+/// The outcome of each partition that was passed to the group, in that order.
 pub(super) fn codes(outcomes: Vec<Outcomes>) -> impl Iterator<Item = ErrorCode> {
     let each = outcomes.into_iter().flat_map(|(_, all)| all);
     each.map(|(_, fault)| fault.map_or(ErrorCode::None, of_group))
@@ -118,7 +118,7 @@ pub async fn commit<E: NetEnv>(
         true => Ok(Vec::new()),
         false => match ask(shard, request.group_id, Request::CommitOffsets(commit)).await {
             Ok(Reply::OffsetsCommitted(outcomes)) => outcomes.map_err(|fault| {
-                // Kafka's answer to who cannot understand another.
+                // Kafka returns this code to clients that are too old to know the other one.
                 match fault {
                     GroupFault::GroupIdNotFound if context.version < MEMBER_EPOCHS => {
                         ErrorCode::IllegalGeneration
@@ -150,7 +150,7 @@ pub async fn commit<E: NetEnv>(
     Ok(context.encode(&OffsetCommitResponse { topics: topics.collect(), ..Default::default() }))
 }
 
-/// One group's question, as both forms of the request have it.
+/// The query for one group, common to both forms of the request.
 struct Question<'a> {
     group: &'a str,
     member: Option<(String, i32)>,
@@ -158,12 +158,12 @@ struct Question<'a> {
     topics: Option<Vec<(Named<'a>, Vec<i32>)>>,
 }
 
-/// What a question about one group has named. Names are compared once for each topic, not for each
-/// partition: they may be long.
+/// The partitions that one group's query has named. Names may be long, so they are compared once
+/// per topic, not per partition.
 type Seen<'a> = BTreeMap<(&'a str, TopicId), BTreeSet<i32>>;
 
-/// The partitions that a question about one group has not named yet. Each is told once: what was
-/// committed for it may be thousands of times as long as its number.
+/// The partitions that one group's query has not named yet. Each is returned once, because its
+/// committed data may be thousands of times as long as its number.
 fn once<'a>(
     seen: &mut Seen<'a>,
     topic: &Named<'a>,
@@ -233,7 +233,7 @@ pub async fn fetch<E: NetEnv>(
         member: question.member.clone(),
         topics: question.topics.as_ref().map(|topics| {
             let known = topics.iter().filter_map(|(topic, partitions)| {
-                // By name, whatever was committed is told, also of a topic that is gone.
+                // A query by name returns every committed offset, even for a deleted topic.
                 let name = if by_id { &*topic.known(&image, true).ok()?.name } else { topic.name };
                 Some((name.to_owned(), partitions.clone()))
             });
@@ -262,10 +262,10 @@ pub async fn fetch<E: NetEnv>(
     Ok(context.encode(&OffsetFetchResponse { groups: groups.collect(), ..Default::default() }))
 }
 
-/// What was committed, by topic.
+/// Committed offsets, by topic.
 type Committed = Vec<(String, Vec<FetchedOffset>)>;
 
-/// Asks for several groups, one message for each partition that keeps some of them.
+/// Queries several groups, with one message for each partition that stores some of them.
 async fn fetch_all<E: NetEnv>(
     shard: &Shard<E>,
     fetches: Vec<FetchOffsets>,
@@ -319,7 +319,7 @@ fn told(offset: FetchedOffset) -> OffsetFetchResponsePartition<'static> {
     }
 }
 
-/// No offset, and no error either unless it is said.
+/// An entry without an offset, with the given error code if any.
 fn nothing(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePartition<'static> {
     OffsetFetchResponsePartition {
         partition_index,
@@ -330,9 +330,10 @@ fn nothing(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePa
     }
 }
 
-/// The answer before there were several groups in one. Before version 2 there is no error for the
-/// whole, and each partition has it. Here they have it in versions 2 and 3 as well: aiokafka 0.14 reads only
-/// theirs, takes an empty list for "nothing is committed", and consumes everything again.
+/// The response of the versions that carry a single group. Before version 2 there is no top-level
+/// error, so each partition carries it. Here partitions carry it in versions 2 and 3 as well:
+/// aiokafka 0.14 reads only their errors, takes an empty list for "nothing is committed", and
+/// consumes everything again.
 fn of_one<'a>(
     question: &Question<'a>,
     version: i16,
@@ -360,7 +361,7 @@ fn of_one<'a>(
     }
 }
 
-/// The topics of one group in the answer: in the order asked, or all of them.
+/// One group's topics in the response: the requested ones in order, or all of them.
 fn topics_of<'a>(
     image: &Image,
     question: &Question<'a>,

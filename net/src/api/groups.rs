@@ -1,5 +1,5 @@
-//! The life of a classic group's member: JoinGroup, SyncGroup, Heartbeat, LeaveGroup. What they
-//! mean is decided by `coordinator::group`; here they are read and told.
+//! The lifecycle of a classic group's member: JoinGroup, SyncGroup, Heartbeat, LeaveGroup. This
+//! file decodes requests and encodes responses; `coordinator::group` makes the decisions.
 
 use std::borrow::Cow;
 
@@ -19,7 +19,8 @@ use crate::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResp
 use crate::wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
-/// Most protocols, assignments or members in one request; who brings more loses the connection.
+/// Most protocols, assignments or members in one request. A client that sends more loses its
+/// connection.
 pub(super) const ENTRIES_MAX: usize = 100_000;
 
 /// Answers JoinGroup.
@@ -40,7 +41,7 @@ pub async fn join<E: NetEnv>(
         client_id: context.client_id.unwrap_or_default().to_owned(),
         client_host: host(&context),
         session_ms,
-        // Version 0 knows one timeout for both.
+        // Version 0 has one timeout for both.
         rebalance_ms: if context.version == 0 { session_ms } else { request.rebalance_timeout_ms },
         protocol_type: request.protocol_type.to_owned(),
         protocols: request
@@ -67,7 +68,7 @@ pub(super) fn view<E: NetEnv>(shard: &Shard<E>) -> View {
     View::new(shard.image())
 }
 
-/// Where a client is, as Kafka writes it (`InetAddress.toString`).
+/// A client's address in Kafka's format (`InetAddress.toString`).
 pub(super) fn host(context: &RequestContext<'_>) -> String {
     format!("/{}", context.peer.ip())
 }

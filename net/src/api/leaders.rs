@@ -1,5 +1,5 @@
-//! The leader to go to: what Produce and Fetch tell a client that asked the wrong broker (KIP-951),
-//! so that it needs no Metadata before it goes on. Kafka's `KafkaApis.getCurrentLeader`.
+//! The current leader, which Produce and Fetch return to a client that asked the wrong broker
+//! (KIP-951). The client can then retry without Metadata. Kafka's `KafkaApis.getCurrentLeader`.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::admin;
 use crate::wire::ErrorCode;
 use crate::wire::produce::{LeaderIdAndEpoch, NodeEndpoint};
 
-/// Leaders that an answer names, with where they are.
+/// The leaders that a response names, with their endpoints.
 pub struct Leaders<'i> {
     image: &'i Image,
     /// The client's listener.
@@ -19,13 +19,13 @@ pub struct Leaders<'i> {
 }
 
 impl<'i> Leaders<'i> {
-    /// For a client that came by `listener`.
+    /// An empty set for a client of `listener`.
     pub fn new(image: &'i Image, listener: &'i str) -> Leaders<'i> {
         Leaders { image, listener, named: BTreeSet::new() }
     }
 
-    /// The leader of a partition that was refused with `error`, and in which term: nobody where the
-    /// error is not about that.
+    /// The leader and leader epoch of a partition that was refused with `error`. Names no leader if
+    /// the error is not about leadership.
     pub fn of(&mut self, error: ErrorCode, id: Option<TopicPartition>) -> LeaderIdAndEpoch {
         if !matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
             return LeaderIdAndEpoch::default();
@@ -38,7 +38,7 @@ impl<'i> Leaders<'i> {
         LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: known.leader_epoch.0 }
     }
 
-    /// Where those are that were named, as far as clients of the listener can reach them.
+    /// The endpoints of the named leaders that clients of the listener can reach.
     pub fn endpoints(&self) -> Vec<NodeEndpoint<'i>> {
         let endpoint = |id: &BrokerId| {
             let broker = self.image.broker(*id).filter(|broker| !broker.fenced)?;

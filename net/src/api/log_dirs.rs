@@ -1,5 +1,5 @@
-//! DescribeLogDirs: how large partitions are, and how much room there is. AlterReplicaLogDirs: another
-//! directory for them.
+//! DescribeLogDirs reports partition sizes and free space. AlterReplicaLogDirs moves partitions to
+//! another directory.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,8 +111,9 @@ pub async fn describe_log_dirs<E: NetEnv>(
     Ok(context.encode(&DescribeLogDirsResponse { results, ..Default::default() }))
 }
 
-/// Answers AlterReplicaLogDirs (Kafka's `ReplicaManager.alterReplicaLogDirs`): partitions begin to move, and
-/// DescribeLogDirs tells how far they are. One that is not here yet will be made in the directory.
+/// Answers AlterReplicaLogDirs (Kafka's `ReplicaManager.alterReplicaLogDirs`). The partitions begin
+/// to move, and DescribeLogDirs reports their progress. A partition that is not on this broker yet
+/// will be created in the directory.
 pub async fn alter_replica_log_dirs<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -181,7 +182,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
         .encode(&AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }))
 }
 
-/// Those wanted of a topic's partitions of which this broker has a replica.
+/// The requested partitions of a topic that have a replica on this broker.
 fn here<E: NetEnv>(
     shard: &Shard<E>,
     topic: &Topic,

@@ -1,9 +1,8 @@
-//! Metadata: the cluster as the image has it, and topics that come to be because somebody asked
-//! for them.
+//! Metadata: describes the cluster from the metadata image, and auto-creates requested topics.
 //!
-//! A topic that is created here is described in the same answer: when the controller has answered,
-//! every shard knows the topic. (Kafka answers `UNKNOWN_TOPIC_OR_PARTITION` at first and lets the
-//! client ask again, which every client does; it then finds what this one is told at once.)
+//! An auto-created topic is described in the same response: once the controller has replied, every
+//! shard knows the topic. (Kafka first returns `UNKNOWN_TOPIC_OR_PARTITION`. Every client then
+//! retries and gets the result that this broker returns at once.)
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,17 +21,17 @@ use crate::wire::metadata::{
 };
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
-/// How long an answer waits for topics to be created before it says that there are none.
+/// How long the handler waits for topics to be created before it reports them as missing.
 const CREATION_WAIT_MS: i32 = 5_000;
 
-/// Which topics a client wants to know about; no two the same.
+/// The topics that a client asks about, without duplicates.
 enum Wanted<'a> {
     All,
     Names(Vec<&'a str>),
     Ids(Vec<TopicId>),
 }
 
-/// Why topics are not there that were to be created, by name.
+/// Why topics could not be created, by name.
 type Refused<'a> = BTreeMap<&'a str, ErrorCode>;
 
 /// Answers Metadata.
@@ -96,7 +95,7 @@ pub async fn metadata<E: NetEnv>(
     Ok(context.encode(&response))
 }
 
-/// What the request is about; `None` if it contradicts its version.
+/// The requested topics; `None` if the request is invalid for its version.
 fn wanted<'a>(request: &MetadataRequest<'a>, version: i16) -> Option<Wanted<'a>> {
     let Some(topics) = &request.topics else { return Some(Wanted::All) };
     if version == 0 && topics.is_empty() {
@@ -117,7 +116,7 @@ fn wanted<'a>(request: &MetadataRequest<'a>, version: i16) -> Option<Wanted<'a>>
             _ => return None,
         }
     }
-    // As in Kafka: one id among them, and names do not count.
+    // As in Kafka, names are ignored if the request has any id.
     Some(if ids.is_empty() { Wanted::Names(names) } else { Wanted::Ids(ids) })
 }
 
@@ -133,10 +132,10 @@ fn refused<'a>(request: &MetadataRequest<'a>) -> MetadataResponse<'a> {
     MetadataResponse { topics: topics.collect(), error_code, ..Default::default() }
 }
 
-/// Creates those of the topics that are not there and may be.
+/// Creates the missing topics that may be auto-created.
 async fn create_missing<'a, E: NetEnv>(shard: &Shard<E>, names: &[&'a str]) -> Refused<'a> {
     let image = shard.image();
-    // Kafka's own topics are created by those who write them.
+    // Internal topics are created by the coordinators that write them.
     let creatable = |name: &str| !admin::is_internal(name) && check_topic_name(name).is_ok();
     let missing: Vec<&'a str> = names
         .iter()
@@ -159,7 +158,7 @@ async fn create_missing<'a, E: NetEnv>(shard: &Shard<E>, names: &[&'a str]) -> R
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(_) => return Refused::new(),
     };
-    // There is one for each: the names are distinct.
+    // Each name has one result, because the names are distinct.
     let each = missing.into_iter().zip(created);
     let refused: Vec<_> = each.filter_map(|(name, (_, made))| Some((name, made.err()?))).collect();
     if let Some((topic, refusal)) = refused.first() {
@@ -168,8 +167,8 @@ async fn create_missing<'a, E: NetEnv>(shard: &Shard<E>, names: &[&'a str]) -> R
     refused.into_iter().map(|(name, refusal)| (name, of_creation(&refusal))).collect()
 }
 
-/// What a client is told of a topic that could not be created: to give up where only another name
-/// would help, to come again otherwise, which is all that Kafka ever says here.
+/// The error for a topic that could not be created. It is fatal if only another name would help.
+/// Otherwise it is retriable, the only kind that Kafka returns here.
 fn of_creation(refusal: &Refusal) -> ErrorCode {
     match refusal.why {
         Why::TopicNameInvalid => ErrorCode::InvalidTopic,
@@ -203,7 +202,7 @@ fn of_creation(refusal: &Refusal) -> ErrorCode {
     }
 }
 
-/// How topics are described in one answer.
+/// Describes the topics of one response.
 struct Describe<'i, 'c> {
     image: &'i Image,
     context: RequestContext<'c>,
@@ -292,15 +291,15 @@ pub(super) fn of_absence(name: &str) -> ErrorCode {
 
 /// Where a partition is, as clients of one listener see it.
 pub(super) struct Placed {
-    /// -1 where nobody leads it whom the client could reach.
+    /// -1 if there is no leader that the client can reach.
     pub leader_id: i32,
-    /// Why it cannot be used, if so.
+    /// Why the partition cannot be used, if so.
     pub error_code: ErrorCode,
-    /// All who keep it.
+    /// All replicas.
     pub replicas: Vec<i32>,
-    /// Those in sync.
+    /// The in-sync replicas.
     pub isr: Vec<i32>,
-    /// Those that are dead, or that the client cannot reach.
+    /// The replicas that are dead or that the client cannot reach.
     pub offline: Vec<i32>,
 }
 
@@ -329,8 +328,9 @@ impl Placed {
         }
     }
 
-    /// For version 0 of Metadata, which has no field for brokers that are away: they are left out,
-    /// and that is said. Only there: who takes this for all replicas reassigns the others away.
+    /// Omits offline brokers and reports that, for version 0 of Metadata, which has no field for
+    /// them. Only that version does so: a tool that takes the list as complete reassigns the others
+    /// away.
     fn without_offline(mut self) -> Placed {
         let all = self.replicas.len();
         self.replicas.retain(|id| !self.offline.contains(id));
@@ -382,7 +382,7 @@ mod tests {
         ids.iter().copied().map(BrokerId).collect()
     }
 
-    /// Leader, error and offline replicas that a client of version 9 is told.
+    /// The leader, error and offline replicas that a client of version 9 gets.
     fn placed(leader: Option<i32>, ids: &[i32]) -> (i32, ErrorCode, Vec<i32>) {
         let leader = leader.map(BrokerId);
         let partition = Partition { leader, ..Partition::new(replicas(ids)) };
@@ -422,7 +422,7 @@ mod tests {
         let describe = Describe { image: &image, context, operations: 0 };
         let told: Vec<i32> = describe.brokers().map(|broker| broker.node_id).collect();
         assert_eq!(told, [1, 2]);
-        // The one with the active controller is fenced, and any other takes its requests.
+        // The broker with the active controller is fenced, and any other takes its requests.
         assert_eq!(admin::controller_id(&image, "here"), 1);
         assert_eq!(admin::controller_id(&image, "there"), 4);
         assert_eq!(admin::controller_id(&image, "nowhere"), -1);

@@ -1,9 +1,9 @@
-//! Offsets by other things than themselves: ListOffsets (by time), OffsetForLeaderEpoch (by term),
-//! and DeleteRecords, which moves the first one.
+//! Offset lookups: ListOffsets (by time) and OffsetForLeaderEpoch (by leader epoch). Also
+//! DeleteRecords, which moves the log start offset.
 //!
-//! Each asks the owners of the partitions, one message per shard. Deliberately absent: replicas (a
-//! request that claims to come from one is answered like a consumer's: up to what is committed),
-//! tiered storage (there is never an offset in it or on its way there).
+//! Each handler queries the owners of the partitions, one message per shard. Deliberately absent:
+//! replicas (a request that claims to come from one sees only committed data, like a consumer's)
+//! and tiered storage (no offset is ever tiered or pending upload).
 
 use std::borrow::Cow;
 
@@ -24,19 +24,19 @@ use crate::wire::offset_for_leader_epoch::{
 };
 use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Field, Reader};
 
-/// What a client calls an epoch; -1 for none.
+/// Converts a client's leader epoch; -1 means none.
 fn epoch_of(number: i32) -> Option<LeaderEpoch> {
     (number >= 0).then_some(LeaderEpoch(number))
 }
 
-/// What a timestamp of ListOffsets stands for.
+/// The meaning of a ListOffsets timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Wanted {
     /// A point of the log.
     Point(Point),
     /// An offset that only tiered storage has.
     Tiered,
-    /// Nothing, in this version.
+    /// No meaning in this version.
     Unknown,
 }
 
@@ -48,7 +48,7 @@ impl Wanted {
             list_offsets::LATEST => Wanted::Point(Point::Latest),
             list_offsets::EARLIEST => Wanted::Point(Point::Earliest),
             list_offsets::MAX_TIMESTAMP if version >= 7 => Wanted::Point(Point::MaxTimestamp),
-            // All that there is, is local.
+            // All data is local.
             list_offsets::EARLIEST_LOCAL if version >= 8 => Wanted::Point(Point::Earliest),
             list_offsets::LATEST_TIERED if version >= 9 => Wanted::Tiered,
             list_offsets::EARLIEST_PENDING_UPLOAD if version >= 11 => Wanted::Tiered,
@@ -57,8 +57,8 @@ impl Wanted {
     }
 }
 
-/// The partitions that a request names more than once: each time would cost a search, or a deletion.
-/// Kafka refuses them in ListOffsets, too; its clients name each once.
+/// The partitions that a request names more than once. Each repeat would cost a search or a
+/// deletion. Kafka refuses them in ListOffsets too, and its clients name each partition once.
 fn named_twice<'r, P: Field<'r> + Clone + 'r>(
     image: &Image,
     named: impl Iterator<Item = (&'r str, Array<'r, P>)>,
@@ -82,7 +82,7 @@ pub async fn list_offsets<E: NetEnv>(
     let request = ListOffsetsRequest::decode(&mut body, context.version)?;
     let image = shard.image();
     let isolation = crate::broker::read::isolation(request.isolation_level);
-    // Without an answer: the owner is asked.
+    // `None`: the owning shard is queried.
     let mut answers: Vec<Option<Result<Option<Found>, ErrorCode>>> = Vec::new();
     let mut asks = Vec::new();
     let twice = named_twice(
@@ -133,8 +133,8 @@ pub async fn list_offsets<E: NetEnv>(
     Ok(context.encode(&ListOffsetsResponse { topics, ..Default::default() }))
 }
 
-/// `OFFSET_NOT_AVAILABLE` is understood from version 5 on; until then clients are told to look for
-/// a leader again, which makes them come back as well.
+/// Clients understand `OFFSET_NOT_AVAILABLE` from version 5 on. Older ones get an error that makes
+/// them look up the leader again, so they retry as well.
 fn of_fault(fault: &Fault, version: i16) -> ErrorCode {
     match errors::of_fetch(fault) {
         ErrorCode::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
@@ -203,7 +203,7 @@ pub async fn offset_for_leader_epoch<E: NetEnv>(
 }
 
 /// Answers DeleteRecords (Kafka's `ReplicaManager.deleteRecords`). The client's timeout is for
-/// followers, and nobody waits for those here: they delete when they hear of it.
+/// followers, but this broker does not wait for them. They delete when they learn the new offset.
 pub async fn delete_records<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -216,7 +216,7 @@ pub async fn delete_records<E: NetEnv>(
         request.topics.iter().map(|topic| (topic.name, topic.partitions)),
         |partition| partition.partition_index,
     );
-    // Without an answer: the owner is asked.
+    // `None`: the owning shard is queried.
     let mut answers = Vec::new();
     let mut asks = Vec::new();
     for topic in request.topics.iter() {

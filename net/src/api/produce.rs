@@ -1,10 +1,10 @@
-//! Produce: batches in, offsets out, each at the durability that its acks ask for.
+//! Produce appends batches and returns their offsets, at the durability that the acks ask for.
 //!
-//! In two steps. [`start`] finds each partition's owner, sends what is not this shard's on, one
-//! message per shard, and checks and appends the rest ([`crate::broker::append`]). The next request is looked
-//! at when it has ended. So batches of one connection reach a partition in the order in which they
-//! were sent, also while earlier ones still wait for the device. [`Produce::finish`] then waits for
-//! the tickets, at most `timeout_ms`, and encodes the answer.
+//! There are two steps. [`start`] finds each partition's owner and forwards the batches of other
+//! shards, one message per shard. It validates and appends the rest ([`crate::broker::append`]).
+//! The next request starts only after that. So the batches of one connection reach a partition in
+//! the order sent, even while earlier ones wait for the device. [`Produce::finish`] then waits for
+//! the tickets, at most `timeout_ms`, and encodes the response.
 //!
 //! A batch that begins a transaction comes with a guard ([`crate::hosted::verification`]).
 //!
@@ -38,20 +38,20 @@ use crate::wire::produce::{
 };
 use crate::wire::{Encoded, ErrorCode, encode_response};
 
-/// A Produce on its way.
+/// A Produce in progress.
 pub struct Produce<E: NetEnv> {
     version: i16,
     correlation_id: i32,
     acks: Acks,
     timeout: Duration,
     topics: Vec<Topic>,
-    /// Of this shard: places in `topics`, and what was appended.
+    /// This shard's part: positions in `topics`, and the appended batches.
     own: Option<(Vec<(usize, usize)>, Appended)>,
-    /// Of other shards.
+    /// The calls to other shards.
     calls: Vec<Sent<E>>,
 }
 
-/// A call to another shard: where its outcomes belong, and the answer on its way.
+/// A call to another shard: the positions of its outcomes, and the pending reply.
 type Sent<E> = (Vec<(usize, usize)>, Awaited<E, Vec<Outcome>>);
 
 struct Topic {
@@ -63,7 +63,7 @@ struct Topic {
 /// One shard's part of a request: where its outcomes belong, and what to append.
 type Share = (Vec<(usize, usize)>, Vec<Part>);
 
-/// Which partitions of this shard the request is for: those must be open before `start`.
+/// The request's partitions on this shard. They must be open before `start`.
 pub fn own_partitions<E: NetEnv>(
     shard: &Shard<E>,
     request: &ProduceRequest<'_>,
@@ -83,8 +83,8 @@ pub fn own_partitions<E: NetEnv>(
     own
 }
 
-/// Sends on what is for other shards, and appends what is this shard's. `connection` is the number of
-/// the one that the request came by.
+/// Forwards the batches of other shards and appends those of this shard. `connection` is the number
+/// of the request's connection.
 pub async fn start<E: NetEnv>(
     shard: &Shard<E>,
     connection: u64,
@@ -125,7 +125,7 @@ pub async fn start<E: NetEnv>(
     produce
 }
 
-const UNVERIFIED: &str = "the partition could not be made part of the transaction";
+const UNVERIFIED: &str = "the partition could not be added to the transaction";
 
 /// The partitions that a request names more than once.
 fn named_twice(image: &Image, request: &ProduceRequest<'_>) -> Vec<(TopicId, i32)> {
@@ -143,7 +143,7 @@ fn named_twice(image: &Image, request: &ProduceRequest<'_>) -> Vec<(TopicId, i32
 }
 
 impl<E: NetEnv> Produce<E> {
-    /// Whether the client waits for an answer.
+    /// Whether the client expects a response.
     pub fn is_answered(&self) -> bool {
         self.acks != Acks::None
     }
@@ -192,13 +192,13 @@ impl<E: NetEnv> Produce<E> {
                         let why = "the request names the partition more than once";
                         Failure::Request(ErrorCode::InvalidRequest, why)
                     }
-                    // What machines keep there is theirs alone (Kafka lets no client write it
-                    // either).
+                    // Only the coordinators write to internal topics (Kafka refuses clients too).
                     (None, Some(_), _) if found.is_some_and(|t| admin::is_internal(&t.name)) => {
-                        Failure::Request(ErrorCode::InvalidTopic, "the topic is the broker's own")
+                        Failure::Request(ErrorCode::InvalidTopic, "the topic is an internal one")
                     }
-                    // A follower's owner refuses, so that the partition knows whom (it may lead
-                    // before the producer's next batch, which is on its way already, comes).
+                    // On a follower the owning shard refuses, so that the partition knows which
+                    // producer it refused. It may become leader before that producer's next batch,
+                    // already in flight, arrives.
                     (None, Some((_, known)), _)
                         if known.leader != Some(me) && !known.replicas.contains(&me) =>
                     {
@@ -229,9 +229,9 @@ impl<E: NetEnv> Produce<E> {
         }
     }
 
-    /// Waits until everything is as durable as asked, or the time is up, and encodes the answer.
-    /// `None`: `acks = 0`, nothing to answer; an error then closes the connection, as in Kafka,
-    /// because the client has no other way to hear of it.
+    /// Waits until everything is as durable as requested or the timeout expires, and encodes the
+    /// response. Returns `None` for `acks = 0`, which has no response. An error then closes the
+    /// connection, as in Kafka, because the client has no other way to learn of it.
     pub async fn finish(
         mut self,
         shard: &Shard<E>,

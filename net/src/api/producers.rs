@@ -1,11 +1,11 @@
-//! Producers: InitProducerId gives an idempotent producer its identity, DescribeProducers tells
-//! which ones partitions remember.
+//! Producers: InitProducerId gives an idempotent producer its identity. DescribeProducers lists the
+//! producers that partitions remember.
 //!
 //! Ids come from the controller in blocks, one block for each shard at a time (KIP-730), so that a
 //! new producer costs a message to the controller only once in a thousand times. Ids of a block
 //! that are left when the process ends are never given out.
 //!
-//! A transactional id gets its producer from the machine that remembers it
+//! A transactional id gets its producer from its transaction coordinator
 //! ([`crate::hosted::transactions`]).
 
 use std::borrow::Cow;
@@ -35,12 +35,12 @@ use crate::wire::describe_producers::{
 use crate::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
-/// How often one request waits for a new block of ids before it is told to come again: others may
-/// take all of a block first.
+/// How many times one request waits for a new block of ids before the client must retry. Other
+/// requests may use up a block first.
 const BLOCKS_AWAITED_MAX: usize = 3;
 
-/// About how many producers one DescribeProducers tells at most: the partition with which the limit
-/// is reached is told whole, those behind it are refused.
+/// Approximate limit on the producers in one DescribeProducers response. The partition that reaches
+/// the limit is reported in full, and later ones are refused.
 const PRODUCERS_TOLD_MAX: usize = 100_000;
 
 /// The producer ids that a shard may give out.
@@ -62,7 +62,7 @@ impl ProducerIds {
     }
 }
 
-/// An id that nobody has; `None` when the controller gives none now.
+/// An unused id; `None` if the controller gives none now.
 async fn next_id<E: NetEnv>(shard: &Shard<E>) -> Option<ProducerId> {
     let ids = shard.state::<ProducerIds>();
     for _ in 0..BLOCKS_AWAITED_MAX {
@@ -76,7 +76,7 @@ async fn next_id<E: NetEnv>(shard: &Shard<E>) -> Option<ProducerId> {
     ids.take()
 }
 
-/// Asks the controller, in a task of its own: whoever needs the ids may leave meanwhile.
+/// Asks the controller in a separate task, because the client that needs the ids may disconnect.
 fn ask_for_block<E: NetEnv>(shard: &Shard<E>) -> Watch {
     let answered = Watch::new(0);
     *shard.state::<ProducerIds>().asked.borrow_mut() = Some(answered.clone());
@@ -106,7 +106,7 @@ async fn allocate<E: NetEnv>(shard: &Shard<E>) -> Option<ProducerIdBlock> {
     }
 }
 
-/// Asks a machine that may need a producer id that nobody has: the second time it gets one.
+/// Calls a state machine that may need an unused producer id. If so, calls it again with one.
 pub(super) async fn with_new_id<E: NetEnv, T>(
     shard: &Shard<E>,
     ask: impl AsyncFn(Option<ProducerId>) -> Result<Result<T, Fault>, ErrorCode>,
@@ -160,7 +160,7 @@ pub async fn init_producer_id<E: NetEnv>(
     let given = match request.transactional_id {
         _ if (id == -1) != (epoch == -1) => Err(ErrorCode::InvalidRequest),
         Some(id) => transactional(shard, id, &request, context.version).await,
-        // What Kafka answers while a block is on its way; clients ask again.
+        // Kafka returns this error while it waits for a block; clients retry.
         None => match next_id(shard).await {
             Some(id) => Ok(Producer { id, epoch: ProducerEpoch(0) }),
             None => Err(ErrorCode::CoordinatorLoadInProgress),
@@ -202,7 +202,7 @@ pub async fn describe_producers<E: NetEnv>(
             let found = named.clone().and_then(|()| {
                 let id = admin::led(shard, &image, topic.name, index).map_err(unavailable)?;
                 if left == 0 || !seen.insert(id) {
-                    let message = "Query for fewer partitions, and for each of them once.";
+                    let message = "Ask for fewer partitions, and for each of them once.";
                     return Err((ErrorCode::InvalidRequest, message.to_owned()));
                 }
                 Ok(id)

@@ -1,8 +1,8 @@
-//! DescribeQuorum: who agrees on the metadata, and how far everybody is.
+//! DescribeQuorum: the members of the metadata quorum and their progress.
 //!
-//! The node that leads the quorum knows all of it. Another voter tells whom it knows and what it
-//! knows of itself; the ends of others' logs are -1. A broker without a vote names the leader and
-//! says that another is to be asked.
+//! The quorum's leader knows everything. Another voter reports the members that it knows and its
+//! own progress, with -1 for the others' log ends. A broker without a vote names the leader and
+//! makes the client ask another node.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -20,14 +20,14 @@ use crate::wire::describe_quorum::{
 };
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
-/// Kafka's name of the log of the metadata; its only partition is 0.
+/// Kafka's name for the metadata log. Its only partition is 0.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Name of the listener by which voters are reached, as Kafka's documentation has it.
 const VOTER_LISTENER: &str = "CONTROLLER";
-/// Most partitions that one request may ask for, of which there is one; who asks for more loses the
-/// connection.
+/// Most partitions that one request may name, although only one exists. A client that names more
+/// loses its connection.
 const PARTITIONS_MAX: usize = 10_000;
-/// What is not known.
+/// Stands for an unknown value.
 const UNKNOWN: i64 = -1;
 
 /// Answers DescribeQuorum (Kafka's `KafkaRaftClient.handleDescribeQuorumRequest`).
@@ -51,7 +51,7 @@ pub async fn describe_quorum<E: NetEnv>(
     Ok(context.encode(&of_metadata(elsewhere(shard.image().controller()), Vec::new())))
 }
 
-/// What a coordinator says of the quorum at `now`.
+/// A controller's description of the quorum at `now`.
 pub(crate) fn describe<'a>(
     request: &DescribeQuorumRequest<'a>,
     status: &Status,
@@ -101,7 +101,7 @@ fn unknown<'a>(request: &DescribeQuorumRequest<'a>) -> DescribeQuorumResponse<'a
     DescribeQuorumResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// What a node without a vote can say. The code makes clients ask another one.
+/// The response of a node without a vote. The error code makes clients ask another node.
 fn elsewhere(leader: Option<BrokerId>) -> ResponsePartition<'static> {
     ResponsePartition {
         error_code: ErrorCode::NotLeaderOrFollower,
@@ -118,7 +118,7 @@ fn described(status: &Status, now: Timestamp) -> ResponsePartition<'static> {
     let mut observers: Vec<ReplicaState> = status.learners.iter().map(state).collect();
     let known = |id| status.voters.iter().chain(&status.learners).any(|one| one.id == id);
     if !known(status.me) {
-        // It waits to be let in: who does that asks for its directory here.
+        // This node waits to become a voter. The tool that adds it reads its directory here.
         let me = Progress {
             id: status.me,
             directory: Some(status.directory),
@@ -140,12 +140,12 @@ fn described(status: &Status, now: Timestamp) -> ResponsePartition<'static> {
     }
 }
 
-/// How far one member is, seen from the node that says so at `now`.
+/// One member's progress, as the responding node sees it at `now`.
 fn replica_state(status: &Status, progress: &Progress, now: Timestamp) -> ReplicaState {
     let is_me = progress.id == status.me;
     let end = if is_me { Some(status.end) } else { progress.end };
     let leads = status.leader == Some(status.me);
-    // The leader has what it has, now.
+    // The leader is always caught up with itself.
     let heard = if is_me && leads { Some(Duration::ZERO) } else { progress.heard };
     let ago = |passed: Duration| {
         now.0.saturating_sub(i64::try_from(passed.as_millis()).unwrap_or(i64::MAX))
@@ -162,7 +162,7 @@ fn replica_state(status: &Status, progress: &Progress, now: Timestamp) -> Replic
     }
 }
 
-/// Where the voters listen. One that is alone does not.
+/// The voters' listeners. A standalone node has none.
 fn nodes(status: &Status) -> Vec<Node<'static>> {
     let each = status.voters.iter().map(|voter| {
         let listeners: Vec<_> = listener(&voter.endpoint).into_iter().collect();

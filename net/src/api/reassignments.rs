@@ -23,11 +23,11 @@ use crate::wire::list_partition_reassignments::{
 };
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, Reader};
 
-/// What became of the wish to move one partition.
+/// The outcome of the request to move one partition.
 type Altered = (String, PartitionIndex, Result<(), Refusal>);
 
-/// Answers AlterPartitionReassignments. What it says has begun has only begun: replicas fetch what
-/// they lack first.
+/// Answers AlterPartitionReassignments. Success means only that a move has begun: the replicas must
+/// catch up first.
 pub async fn alter<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -59,7 +59,7 @@ pub async fn alter<E: NetEnv>(
     Ok(context.encode(&response))
 }
 
-/// What is asked of the controller; `None` if that is too much.
+/// The reassignments to send to the controller; `None` if they are too large.
 fn reassignments(request: &AlterPartitionReassignmentsRequest<'_>) -> Option<Vec<Reassignment>> {
     let mut cost = admin::Cost::default();
     let mut wanted = Vec::new();
@@ -79,7 +79,7 @@ fn reassignments(request: &AlterPartitionReassignmentsRequest<'_>) -> Option<Vec
     Some(wanted)
 }
 
-/// In the order of the request, which is that of what was answered.
+/// Groups the outcomes by topic. They are in request order.
 fn by_topic<'a>(
     request: &AlterPartitionReassignmentsRequest<'a>,
     altered: Vec<Altered>,
@@ -98,7 +98,7 @@ fn by_topic<'a>(
     topics.collect()
 }
 
-/// Answers ListPartitionReassignments. Topics and partitions that there are not do not move.
+/// Answers ListPartitionReassignments. Unknown topics and partitions count as not moving.
 pub async fn list<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -115,7 +115,7 @@ pub async fn list<E: NetEnv>(
             }
         }
         Some(asked) => {
-            // Each once, however often it is named.
+            // Report each partition once, however often the request names it.
             let mut named: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
             for topic in asked.iter() {
                 named.entry(topic.name).or_default().extend(topic.partition_indexes.iter());

@@ -1,4 +1,4 @@
-//! Batches that a producer had sent behind one that it is told to send again.
+//! Handles the batches that a producer has in flight behind a batch that it must retry.
 //!
 //! A producer has up to five requests in flight. The first may be refused for a reason that has passed when
 //! the second comes. The second must not be called out of order then: librdkafka would begin a new epoch for
@@ -14,9 +14,10 @@ use crate::broker::append::{Failure, Outcome};
 use crate::broker::errors;
 use crate::wire::ErrorCode;
 
-/// Batches behind a refused one that share its error. A client that sends more has given the first one up.
+/// Most batches behind a refused one that share its error. A client that sends more has given up on
+/// the first.
 const BEHIND_MAX: u8 = 4;
-/// Partitions that one connection remembers. With one more it forgets them all.
+/// Most partitions that one connection remembers. One more makes it forget them all.
 const PARTITIONS_MAX: usize = 2_000;
 
 /// By partition, the last error of one connection, and how many more batches may share it.
@@ -29,7 +30,7 @@ impl Refusals {
         self.0.is_empty()
     }
 
-    /// Notes the next outcome for a partition, and changes it if it stands behind a refusal.
+    /// Records the next outcome for a partition, and changes it if it follows a refusal.
     pub fn on_outcome(&mut self, id: TopicPartition, outcome: &mut Outcome) {
         match (outcome.as_ref().map_err(errors::of_produce), self.0.remove(&id)) {
             (Err(ErrorCode::OutOfOrderSequenceNumber), Some((code, left @ 1..))) => {

@@ -1,4 +1,4 @@
-//! What else is done to topics as a whole: DeleteTopics, CreatePartitions.
+//! Other operations on whole topics: DeleteTopics, CreatePartitions.
 
 use std::borrow::Cow;
 
@@ -14,8 +14,8 @@ use crate::wire::create_partitions::{self, CreatePartitionsRequest, CreatePartit
 use crate::wire::delete_topics::{self, DeleteTopicsRequest, DeleteTopicsResponse};
 use crate::wire::{DecodeError, Encoded, Reader};
 
-/// Answers DeleteTopics. When it says that a topic was deleted, no shard serves it any more; its
-/// files go afterwards.
+/// Answers DeleteTopics. When the response reports a topic as deleted, no shard serves it any more.
+/// Its files are removed afterwards.
 pub async fn delete_topics<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,

@@ -1,5 +1,5 @@
-//! Transactions: AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, and what their
-//! operators ask: DescribeTransactions, ListTransactions. InitProducerId is in [`super::producers`],
+//! Transactions: AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, and for operators
+//! DescribeTransactions and ListTransactions. InitProducerId is in [`super::producers`],
 //! TxnOffsetCommit in [`super::group_offsets`].
 
 use std::borrow::Cow;
@@ -110,9 +110,9 @@ pub async fn add_partitions<E: NetEnv>(
     Ok(context.encode(&response))
 }
 
-/// What became of one transaction's partitions.
+/// The outcome of adding one transaction's partitions.
 enum Added {
-    /// All are in it, but for these.
+    /// All partitions except these are in the transaction.
     But(Missing),
     /// None was added for this reason.
     Refused(ErrorCode),
@@ -120,8 +120,8 @@ enum Added {
     Unknown,
 }
 
-/// Whether there is such a partition for transactions. The log of their own coordinator is none: only its
-/// machine may write there.
+/// Whether the partition exists and may join a transaction. The transaction coordinator's own log
+/// may not: only its state machine writes there.
 fn exists(image: &Image, topic: &str, index: i32) -> bool {
     topic != TRANSACTIONS_TOPIC
         && image.topic(topic).is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some())
@@ -188,7 +188,7 @@ fn topic_results<'a>(
     each.collect()
 }
 
-/// Answers AddOffsetsToTxn: the group's partition of `__consumer_offsets` is in the transaction.
+/// Answers AddOffsetsToTxn: adds the group's partition of `__consumer_offsets` to the transaction.
 pub async fn add_offsets<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -222,8 +222,7 @@ pub async fn add_offsets<E: NetEnv>(
     Ok(context.encode(&AddOffsetsToTxnResponse { error_code, ..Default::default() }))
 }
 
-/// Answers EndTxn. The answer comes when the decision is committed; partitions hear of it after
-/// that.
+/// Answers EndTxn once the decision is committed. The partitions get their markers afterwards.
 pub async fn end<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -324,7 +323,7 @@ pub async fn describe<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let (mut states, mut left) = (Vec::new(), ANSWER_BYTES_MAX);
-    // Each once, as Kafka's clients ask.
+    // Describe each id once. Kafka's clients send no duplicates.
     let ids: BTreeSet<&str> = request.transactional_ids.iter().collect();
     for id in ids {
         if left == 0 {
@@ -443,7 +442,7 @@ async fn list_all<E: NetEnv>(shard: &Shard<E>, wanted: &List) -> Result<Vec<List
                 all.extend(some);
             }
             Ok(_) => unreachable!("a reply is of its request's kind"),
-            // Another broker tells of it by now.
+            // Another broker lists this partition's transactions by now.
             Err(ErrorCode::NotCoordinator) => {}
             Err(code) => return Err(code),
         }

@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: offsets of a group that count when a transaction is committed.
+//! TxnOffsetCommit: group offsets that take effect when a transaction commits.
 
 use std::borrow::Cow;
 
@@ -66,7 +66,7 @@ pub async fn commit<E: NetEnv>(
         member: request.member_id.to_owned(),
         instance: request.group_instance_id.map(str::to_owned),
         generation: request.generation_id_or_member_epoch,
-        // Members of the consumer protocol say their epoch in every version.
+        // Members of the consumer protocol send their epoch in every version.
         is_old: false,
         retention: None,
         topics: topics.collect(),
@@ -107,7 +107,8 @@ pub async fn commit<E: NetEnv>(
     Ok(context.encode(&TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }))
 }
 
-/// What clients of a version know (Kafka's `KafkaApis.handleTxnOffsetCommitRequest` and
+/// Maps an error to a code that clients of this version know (Kafka's
+/// `KafkaApis.handleTxnOffsetCommitRequest` and
 /// `OffsetMetadataManager.validateTransactionalOffsetCommit`).
 fn code_for(code: ErrorCode, version: i16) -> ErrorCode {
     match code {

@@ -1,9 +1,9 @@
-//! Batches on their way into the logs of this shard: looked through once, compressed anew where the
-//! topic asks for it, appended.
+//! The path of batches into this shard's logs: validated once, recompressed if the topic asks for
+//! it, and appended.
 //!
-//! Mostly that is one turn of the shard. A batch that takes longer, because it holds much behind its
-//! codec or is to be compressed anew, is looked through on another thread. Behind it waits what the
-//! same connection has sent since, so that batches keep their order; nobody else does ([`Lines`]).
+//! This usually takes one turn of the shard. A batch that takes longer, because it inflates to many
+//! bytes or needs recompression, is validated on another thread. Later batches of the same
+//! connection wait behind it, which keeps their order. Other connections do not wait ([`Lines`]).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -27,23 +27,23 @@ use crate::transport::frame::Frame;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{ErrorCode, Message};
 
-/// How many bytes all compressed batches of one request may inflate to for each byte of it, beyond
-/// what a single batch may. Text that is written by machines has a tenth of this.
+/// How many bytes the compressed batches of a request may inflate to per request byte, on top of
+/// the limit for a single batch. Machine-written text reaches a tenth of this.
 const INFLATED_PER_BYTE_MAX: u64 = 64;
 
-/// Most bytes of records that are compressed anew in one turn: some milliseconds, where the codec
-/// tries as hard as it may.
+/// Most bytes of records to recompress in one turn: a few milliseconds at the codec's highest
+/// level.
 const RECOMPRESSED_IN_TURN_BYTES_MAX: u64 = 16 << 10;
 
-/// Most bytes of records that are compressed anew without waiting for larger ones: what producers send at
-/// most, as they come (`max.request.size`), twice.
+/// Most bytes of records to recompress without waiting for larger batches: twice the producers'
+/// default `max.request.size`.
 const RECOMPRESSED_SOON_BYTES_MAX: u64 = 2 << 20;
 
 /// First version that may carry zstd.
 const ZSTD_VERSION_MIN: i16 = 7;
 const NO_ZSTD: &str = "a produce request needs version 7 to carry zstd";
 
-/// What became of one partition's batch.
+/// The outcome for one partition's batch.
 pub type Outcome = Result<Done, Failure>;
 
 /// A batch that is as durable as its acks ask.
@@ -63,7 +63,7 @@ pub enum Failure {
     /// The partition cannot be used.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The batch is not what a client may append.
+    /// The batch is invalid for a client to append.
     #[error(transparent)]
     Batch(#[from] BatchError),
     /// The partition refuses it.
@@ -72,25 +72,25 @@ pub enum Failure {
     /// The device failed or was full after it was appended.
     #[error(transparent)]
     Lost(#[from] replication::partition::Lost),
-    /// It was not durable in time. It may become so yet.
+    /// The batch was not durable in time. It may still become durable.
     #[error("the batch was not durable within the timeout")]
     TimedOut,
-    /// The request was wrong for it.
+    /// The request is invalid for this batch.
     #[error("{1}")]
     Request(ErrorCode, &'static str),
 }
 
 /// Batches for partitions of one shard.
 pub struct ProduceCall {
-    /// The connection that the request came by: its shard, and its number there.
+    /// The connection of the request: its shard, and its number on that shard.
     pub connection: (usize, u64),
-    /// The request that they stand in.
+    /// The request that contains the batches.
     pub frame: Frame,
     /// Version of that request.
     pub version: i16,
     /// How many replicas must have them.
     pub acks: Acks,
-    /// Which, in request order.
+    /// The batches, in request order.
     pub parts: Vec<Part>,
 }
 
@@ -111,7 +111,7 @@ pub async fn open_all<E: NetEnv>(
 ) {
     for id in partitions {
         if shard.0.partitions.opened(id).is_none() {
-            // An error is found again, and told, when the batch is to be appended.
+            // The append finds the error again and reports it.
             let _ = shard.0.partitions.get(shard, id).await;
         }
     }
@@ -122,7 +122,7 @@ pub struct Appending {
     call: ProduceCall,
     /// How many bytes the rest of them may inflate to.
     inflatable: u64,
-    /// What became of the first ones.
+    /// Results of the batches handled so far.
     appended: Vec<Result<Ticket, Failure>>,
     /// The next one takes longer than a turn.
     is_held_up: bool,
@@ -140,7 +140,7 @@ impl Appending {
         Appending { call, inflatable, appended, is_held_up: false }
     }
 
-    /// Appends them up to the first that takes longer than a turn. Whether those were all.
+    /// Appends batches up to the first that takes longer than a turn. Returns whether all are done.
     async fn begin<E: NetEnv>(&mut self, shard: &Shard<E>) -> bool {
         while let Some(part) = self.call.parts.get(self.appended.len()) {
             let Some(done) = in_turn(shard, &self.call, part, &mut self.inflatable) else {
@@ -167,11 +167,11 @@ impl Appending {
     }
 }
 
-/// What has to be known before a batch is looked through.
+/// The inputs for validating a batch.
 struct Terms<E: NetEnv> {
     partition: Partition<E>,
     rules: Rules,
-    /// How its records are to be compressed, if otherwise than they are.
+    /// The target compression, if it differs from the batch's.
     how: Option<Compression>,
 }
 
@@ -203,7 +203,7 @@ fn terms<E: NetEnv>(
     Ok(Terms { partition, rules, how })
 }
 
-/// Looks a batch through and appends it; `None` if that takes longer than a turn.
+/// Validates and appends a batch; `None` if that takes longer than a turn.
 fn in_turn<E: NetEnv>(
     shard: &Shard<E>,
     call: &ProduceCall,
@@ -315,8 +315,8 @@ pub(crate) async fn done(ticket: Result<Ticket, Failure>) -> Outcome {
 type Called<E> = (ProduceCall, Reply<E, Vec<Outcome>>);
 type Line<E> = VecDeque<Called<E>>;
 
-/// What other shards have sent on and is not looked at yet, because something before it on the same
-/// connection takes longer than a turn. By connection: a line is there as long as it does.
+/// Calls from other shards that wait because an earlier batch of the same connection takes longer
+/// than a turn. A connection's line exists for as long as that batch takes.
 pub struct Lines<E: NetEnv>(RefCell<BTreeMap<(usize, u64), Line<E>>>);
 
 impl<E: NetEnv> Default for Lines<E> {
@@ -325,7 +325,7 @@ impl<E: NetEnv> Default for Lines<E> {
     }
 }
 
-/// Appends what another shard has sent on. Returns when the next call of that shard may be served.
+/// Appends batches that another shard forwarded. Returns when that shard's next call may be served.
 pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<E, Vec<Outcome>>) {
     let connection = call.connection;
     if let Some(line) = shard.0.lines.0.borrow_mut().get_mut(&connection) {
@@ -354,7 +354,7 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
     });
 }
 
-/// Answers when all is as durable as asked.
+/// Replies when all batches are as durable as requested.
 fn answer<E: NetEnv>(shard: &Shard<E>, appended: Appended, reply: Reply<E, Vec<Outcome>>) {
     shard.env().spawn(Queue::Request, async move {
         reply.send(appended.done().await);

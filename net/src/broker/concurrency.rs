@@ -6,8 +6,8 @@ use std::rc::Rc;
 use engine::env::{Env, Queue};
 use engine::wait::Watch;
 
-/// Runs all of `tasks` in `queue`, at most `at_once` of them side by side, and returns when the
-/// last one has ended. If nobody waits any more, those not yet begun are left out.
+/// Runs all `tasks` in `queue`, at most `at_once` at a time, and returns when the last has ended.
+/// If the caller stops waiting, tasks that have not started are skipped.
 pub(crate) async fn bounded<E: Env, F: Future<Output = ()> + 'static>(
     env: &E,
     queue: Queue,

@@ -1,4 +1,4 @@
-//! The time that a client gives its request, and waits that keep to it.
+//! The timeout of a client's request, and waits that respect it.
 
 use std::time::Duration;
 
@@ -9,26 +9,25 @@ use futures_lite::future;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
-/// Longest time that a client's request waits for anything, whatever it says. An answer that comes
-/// earlier than the client allows is one that it understands; it asks again.
+/// Longest wait for a client's request, regardless of its timeout. Clients understand a response
+/// that comes before their timeout, and retry.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// Least time that a request has, whatever the client says. A client that gives none would be told
-/// "timed out" of what is done a moment later.
+/// Shortest timeout of a request. Without it, a client that allows no time would get "timed out"
+/// for work that completes a moment later.
 const WAIT_MIN: Duration = Duration::from_secs(1);
 
-/// The end of the time that a client gave.
+/// The deadline for a client's timeout.
 pub(crate) fn after<E: NetEnv>(shard: &Shard<E>, timeout_ms: i32) -> Instant {
     shard.env().now().after(wait(timeout_ms))
 }
 
-/// How long a client that gave so much time waits for what is done at its wish: [`WAIT_MIN`] at
-/// least.
+/// How long a client with this timeout waits for the work it requested: at least [`WAIT_MIN`].
 pub(crate) fn wait(timeout_ms: i32) -> Duration {
     patience(timeout_ms).max(WAIT_MIN)
 }
 
-/// How long a client that gave so much time waits: [`WAIT_MAX`] at most.
+/// How long a client with this timeout waits: at most [`WAIT_MAX`].
 pub(crate) fn patience(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(WAIT_MAX)
 }
@@ -41,7 +40,7 @@ pub(crate) async fn in_time<E: NetEnv, T>(
 ) -> Option<T> {
     let Some(deadline) = deadline else { return Some(what.await) };
     let mut what = std::pin::pin!(what);
-    // What is ready needs no timer.
+    // A ready future needs no timer.
     if let Some(ready) = future::poll_once(&mut what).await {
         return Some(ready);
     }
@@ -55,7 +54,7 @@ pub(crate) async fn in_time<E: NetEnv, T>(
 /// Why the controller gave no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoReply {
-    /// Not within the time that the client gave. What it asked for may happen yet.
+    /// The client's timeout expired. The request may still take effect.
     #[error("the request timed out")]
     TimedOut,
     /// The process is stopping.
@@ -63,8 +62,8 @@ pub enum NoReply {
     Stopping,
 }
 
-/// Asks the controller, and waits for at most `timeout_ms`. When it has answered, every shard
-/// knows what it decided.
+/// Sends a request to the controller and waits for at most `timeout_ms`. When the reply returns,
+/// every shard knows the decision.
 pub(crate) async fn decide<E: NetEnv>(
     shard: &Shard<E>,
     request: Request,

@@ -1,5 +1,5 @@
-//! The one place where what went wrong becomes a Kafka error code. Every match is exhaustive: a
-//! new variant does not compile until its meaning to clients is decided.
+//! The one place that maps failures to Kafka error codes. Every match is exhaustive: a new variant
+//! does not compile until its meaning to clients is decided.
 
 use coordinator::controller::Why;
 use coordinator::group::consumer;
@@ -19,7 +19,7 @@ use crate::broker::query::NotDeleted;
 use crate::broker::read;
 use crate::wire::ErrorCode;
 
-/// Of a partition that cannot be used.
+/// The code for an unavailable partition.
 pub fn of_unavailable(error: &Unavailable) -> ErrorCode {
     match error {
         Unavailable::Unknown => ErrorCode::UnknownTopicOrPartition,
@@ -28,7 +28,7 @@ pub fn of_unavailable(error: &Unavailable) -> ErrorCode {
     }
 }
 
-/// Of a batch (Kafka's `LogValidator`, `UnifiedLog.analyzeAndValidateRecords`).
+/// The code for an invalid batch (Kafka's `LogValidator`, `UnifiedLog.analyzeAndValidateRecords`).
 pub fn of_batch(error: &BatchError) -> ErrorCode {
     match error {
         BatchError::Length(_) | BatchError::UnknownMagic(_) | BatchError::Crc { .. } => {
@@ -56,21 +56,21 @@ pub fn of_batch(error: &BatchError) -> ErrorCode {
     }
 }
 
-/// Of a Produce for one partition.
+/// The code for one partition of a Produce.
 pub fn of_produce(error: &Failure) -> ErrorCode {
     match error {
         Failure::Unavailable(error) => of_unavailable(error),
         Failure::Batch(error) => of_batch(error),
         Failure::Refused(refused) => of_refused(refused),
         Failure::Lost(Lost::GivenUp) => ErrorCode::KafkaStorageError,
-        // Nobody knows whether the next leader has it: a client must not take this for "no".
+        // The next leader may have the batch: a client must not take this for "no".
         Failure::Lost(Lost::NotLeader) => ErrorCode::NotLeaderOrFollower,
         Failure::TimedOut => ErrorCode::RequestTimedOut,
         Failure::Request(code, _) => *code,
     }
 }
 
-/// Of a batch that the partition refuses.
+/// The code for a batch that the partition refuses.
 pub fn of_refused(refused: &Refused) -> ErrorCode {
     match refused {
         Refused::NotLeader => ErrorCode::NotLeaderOrFollower,
@@ -82,20 +82,20 @@ pub fn of_refused(refused: &Refused) -> ErrorCode {
 
 fn of_append(error: &AppendError) -> ErrorCode {
     match error {
-        // Clients try again after each of them.
+        // Clients retry after each of these.
         AppendError::DiskFailed
         | AppendError::NoSpace
         | AppendError::NoDescriptor
         | AppendError::TooManyProducers => ErrorCode::KafkaStorageError,
-        // The log ends because the topic is deleted or the broker stops: look again.
-        // Or it follows another leader already.
+        // The log is closing because the topic is deleted or the broker stops, or it already
+        // follows another leader. The client must look for the leader again.
         AppendError::Closed | AppendError::Truncating => ErrorCode::NotLeaderOrFollower,
         AppendError::Producer(error) => of_producer(error),
         AppendError::Epochs(_) => ErrorCode::KafkaStorageError,
     }
 }
 
-/// Of another leadership than the one in force.
+/// The code for a leader epoch that is not the current one.
 pub fn of_epoch(error: &EpochMismatch) -> ErrorCode {
     match error {
         EpochMismatch::Fenced { .. } => ErrorCode::FencedLeaderEpoch,
@@ -103,7 +103,7 @@ pub fn of_epoch(error: &EpochMismatch) -> ErrorCode {
     }
 }
 
-/// Of a log that cannot be read.
+/// The code for a log that cannot be read.
 pub fn of_read(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
@@ -112,7 +112,7 @@ pub fn of_read(error: &ReadError) -> ErrorCode {
     }
 }
 
-/// Of a Fetch of one partition.
+/// The code for one partition of a Fetch.
 pub fn of_fetch(error: &read::Fault) -> ErrorCode {
     match error {
         read::Fault::Unavailable(error) => of_unavailable(error),
@@ -122,7 +122,7 @@ pub fn of_fetch(error: &read::Fault) -> ErrorCode {
     }
 }
 
-/// Of records that were not deleted.
+/// The code for a failed deletion of records.
 pub fn of_not_deleted(error: &NotDeleted) -> ErrorCode {
     match error {
         NotDeleted::Unavailable(error) => of_unavailable(error),
@@ -131,7 +131,7 @@ pub fn of_not_deleted(error: &NotDeleted) -> ErrorCode {
     }
 }
 
-/// Of a controller that did not answer.
+/// The code for a controller that did not reply.
 pub fn of_no_reply(why: NoReply) -> ErrorCode {
     match why {
         NoReply::TimedOut => ErrorCode::RequestTimedOut,
@@ -140,7 +140,7 @@ pub fn of_no_reply(why: NoReply) -> ErrorCode {
     }
 }
 
-/// Of a refusal by the controller.
+/// The code for a refusal by the controller.
 pub fn of_refusal(why: Why) -> ErrorCode {
     match why {
         Why::TopicExists => ErrorCode::TopicAlreadyExists,
@@ -172,7 +172,7 @@ pub fn of_refusal(why: Why) -> ErrorCode {
     }
 }
 
-/// Why a group did not do what it was asked.
+/// The code for a request that a group refused.
 pub fn of_group(fault: GroupFault) -> ErrorCode {
     match fault {
         GroupFault::InvalidGroupId => ErrorCode::InvalidGroupId,
@@ -198,7 +198,7 @@ pub fn of_group(fault: GroupFault) -> ErrorCode {
     }
 }
 
-/// Why a transaction's coordinator did not do what it was asked.
+/// The code for a request that the transaction coordinator refused.
 pub fn of_transaction(fault: Fault) -> ErrorCode {
     match fault {
         Fault::InvalidRequest => ErrorCode::InvalidRequest,
@@ -209,12 +209,12 @@ pub fn of_transaction(fault: Fault) -> ErrorCode {
         Fault::InvalidTxnState => ErrorCode::InvalidTxnState,
         Fault::TransactionalIdNotFound => ErrorCode::TransactionalIdNotFound,
         Fault::TooLarge => ErrorCode::UnknownServerError,
-        // No producer id was to be had; clients ask again.
+        // No producer id was available; clients retry.
         Fault::NeedsProducerId => ErrorCode::CoordinatorLoadInProgress,
     }
 }
 
-/// Why a consumer group did not do what a member asked.
+/// The code for a member's request that a consumer group refused.
 pub fn of_consumer(fault: &consumer::Fault) -> ErrorCode {
     use consumer::Fault;
     match fault {
@@ -240,7 +240,7 @@ pub fn of_consumer(fault: &consumer::Fault) -> ErrorCode {
     }
 }
 
-/// Of a batch or marker that does not follow what its producer has written.
+/// The code for a batch or marker that does not follow its producer's earlier writes.
 pub fn of_producer(error: &ProducerError) -> ErrorCode {
     match error {
         ProducerError::OldEpoch { .. } => ErrorCode::InvalidProducerEpoch,

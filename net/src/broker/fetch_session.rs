@@ -1,9 +1,9 @@
-//! Incremental fetch sessions (KIP-227), pure: the broker remembers what a client reads, so that a
-//! request names only what changed and an answer holds only what is new. Kafka's `FetchSession`.
+//! Incremental fetch sessions (KIP-227), pure. The broker remembers which partitions a client
+//! reads, so requests and responses carry only changes. Kafka's `FetchSession`.
 //!
-//! One table per shard. A session moves to the shard on which its client goes on
-//! ([`Sessions::take`], [`Sessions::put`]). One that is not found is answered as unknown, and the
-//! client begins a new one: sessions are a saving, never a promise.
+//! Each shard has one table. A session moves to the shard on which its client continues
+//! ([`Sessions::take`], [`Sessions::put`]). A missing session is reported as unknown, and the
+//! client starts a new one: sessions are an optimization, never a promise.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub const SESSION_PARTITIONS_MAX: usize = 100_000;
 /// Memory that all sessions of a shard may take together, in bytes: a million partitions of a client
 /// that names topics by id.
 pub const SESSIONS_BYTES_MAX: usize = 96_000_000;
-/// What a partition takes in a session, in bytes, the name of its topic excluded.
+/// Memory for one partition in a session, in bytes, without the topic name.
 const PARTITION_BYTES: usize = 96;
 /// A session that was not used for so long makes room for a new one
 /// (`min.incremental.fetch.session.eviction.ms`).
@@ -35,8 +35,8 @@ pub enum TopicKey {
 /// A partition as the client names it.
 pub type Key = (TopicKey, i32);
 
-/// What a partition takes in a session, in bytes. The name counts for each partition, although those
-/// of one topic share it: a client may name a million topics that do not exist.
+/// Memory for one partition in a session, in bytes. The name counts for each partition, although
+/// the partitions of a topic share it: a client may name a million topics that do not exist.
 fn bytes_of(key: &Key) -> usize {
     let name = match &key.0 {
         TopicKey::Name(name) => name.len(),
@@ -45,20 +45,20 @@ fn bytes_of(key: &Key) -> usize {
     PARTITION_BYTES + name
 }
 
-/// What a client wants of one partition.
+/// A client's fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Want {
     /// First offset to read; negative ones are refused later.
     pub offset: i64,
     /// About how many bytes at most.
     pub bytes_max: i32,
-    /// The epoch that the client believes in.
+    /// The client's current leader epoch.
     pub leader_epoch: Option<LeaderEpoch>,
     /// The epoch of the last record that it has.
     pub last_fetched_epoch: Option<LeaderEpoch>,
 }
 
-/// What was last told about one partition; a difference is news.
+/// The offsets last reported for one partition. A change must be reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     /// The high watermark.
@@ -67,15 +67,15 @@ pub struct Seen {
     pub log_start: i64,
 }
 
-/// What the broker remembers of one client.
+/// The broker's state for one client.
 pub struct Session {
-    /// What the next request has to carry.
+    /// The epoch that the next request must carry.
     epoch: i32,
     partitions: BTreeMap<Key, (Want, Option<Seen>)>,
-    /// What they take.
+    /// Memory that the partitions take.
     bytes: usize,
     used: Instant,
-    /// Where the next answer begins, so that a byte limit starves nobody.
+    /// Where the next response begins, so that a byte limit starves no partition.
     rotation: usize,
 }
 
@@ -83,7 +83,7 @@ pub struct Session {
 pub struct Sessions {
     sessions: BTreeMap<i32, Session>,
     sessions_max: usize,
-    /// What all of them take.
+    /// Memory that all sessions take.
     bytes: usize,
 }
 
@@ -101,23 +101,23 @@ pub enum SessionError {
         /// The epoch that it should have.
         expected: i32,
     },
-    /// It names topics the other way than the session was begun.
+    /// The request names topics by id and the session by name, or the reverse.
     #[error("the session names topics by id, the request by name, or the other way round")]
     TopicIds,
 }
 
-/// What one request reads.
+/// The partitions that one request reads.
 #[derive(Debug)]
 pub struct Plan {
-    /// The session that the answer names; 0 for none.
+    /// The session id for the response; 0 for none.
     pub session: i32,
-    /// Whether only news is answered.
+    /// Whether the response holds only changes.
     pub incremental: bool,
     /// The partitions, in the order in which the byte limit is spent.
     pub wants: Vec<(Key, Want)>,
 }
 
-/// Partitions of one request among which some may be named twice without harm.
+/// Up to this many partitions in a request, duplicates do no harm.
 const FEW: usize = 100;
 
 /// Each partition once, as it was named last (Kafka's `FetchRequest.fetchData` is a map).
@@ -163,7 +163,7 @@ impl Sessions {
         Some(session)
     }
 
-    /// A session of another shard goes on here. Without room it ends, and its client begins another.
+    /// Adopts a session from another shard. Without room it ends, and its client starts another.
     pub fn put(&mut self, id: i32, session: Session) {
         self.take(id);
         if !self.has_room(session.bytes) {
@@ -173,7 +173,7 @@ impl Sessions {
         self.sessions.insert(id, session);
     }
 
-    /// What a request reads: `id` and `epoch` are its session fields, `random` a fresh number.
+    /// Plans a request's reads: `id` and `epoch` are its session fields, `random` a fresh number.
     pub fn plan(
         &mut self,
         now: Instant,
@@ -229,7 +229,7 @@ impl Sessions {
         Ok(Plan { session: id, incremental: true, wants })
     }
 
-    /// Notes what is about to be told of a partition; answers whether that is news.
+    /// Records the offsets about to be reported for a partition. Returns whether they changed.
     pub fn is_news(&mut self, session: i32, key: &Key, seen: Seen) -> bool {
         let Some(session) = self.sessions.get_mut(&session) else { return true };
         match session.partitions.get_mut(key) {
@@ -238,7 +238,7 @@ impl Sessions {
         }
     }
 
-    /// Whether telling this would be news, without noting it.
+    /// Whether these offsets differ from the last reported ones. Records nothing.
     pub fn would_be_news(&self, session: i32, key: &Key, seen: Seen) -> bool {
         let known = self.sessions.get(&session).and_then(|session| session.partitions.get(key));
         known.is_none_or(|(_, known)| *known != Some(seen))
@@ -262,7 +262,7 @@ impl Sessions {
             }
             self.take(idlest);
         }
-        // Never 0; taken ones are stepped over.
+        // Never 0; ids in use are skipped.
         let mut id = ((random as i32) & i32::MAX).max(1);
         while self.sessions.contains_key(&id) {
             id = if id == i32::MAX { 1 } else { id + 1 };
@@ -351,7 +351,7 @@ mod tests {
         let full = sessions.plan(at(0), (ids[0], 1), more, [].into_iter(), 0);
         assert_eq!(full.unwrap_err(), SessionError::Unknown(ids[0]));
         assert_eq!(sessions.bytes, SESSIONS_BYTES_MAX / 10 * 9);
-        // Names that nobody has made a topic of count, too.
+        // Names of topics that do not exist count, too.
         let named = |at: usize| (TopicKey::Name(format!("{at:0249}").into()), 0);
         let long = (0..SESSION_PARTITIONS_MAX).map(|at| (named(at), want(0))).collect();
         assert_eq!(sessions.plan(at(0), (0, 0), long, [].into_iter(), 7).unwrap().session, 0);

@@ -10,8 +10,8 @@ pub(crate) fn discarded(dir: &Path) -> PathBuf {
     dir.with_extension("discarded")
 }
 
-/// Removes the files of a partition that may come back. Whatever a crash leaves of them has another
-/// name: a log without its oldest segments would be taken for one whose records were deleted.
+/// Removes the files of a partition that may come back. Files left by a crash are under another
+/// name: a log without its oldest segments would look like one whose records were deleted.
 pub(crate) async fn discard<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
     let discarded = discarded(dir);
     remove_files(env, &discarded).await?;
@@ -25,7 +25,7 @@ pub(crate) async fn discard<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
     remove_files(env, &discarded).await
 }
 
-/// Removes a directory of files (one level deep); that it is not there is fine.
+/// Removes a directory of files (one level deep). A missing directory is not an error.
 pub(crate) async fn remove_files<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
     let entries = match env.list(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

@@ -1,11 +1,11 @@
-//! On which of the broker's log directories (`log.dirs`) a partition is stored.
+//! Tracks which of the broker's log directories (`log.dirs`) stores each partition.
 //!
-//! Each is a device of its own, with a journal for each shard. The first also holds what the broker knows
-//! of itself and of the cluster: when that fails, the process ends. When another one fails, its
-//! partitions are offline; in a cluster they are made anew in the other directories, from replicas that
-//! have everything (Kafka leaves them offline until the next start, KIP-112).
+//! Each directory is a separate device, with a journal for each shard. The first also holds the
+//! state of the broker and of the cluster, so the process ends when it fails. When another one
+//! fails, its partitions go offline. In a cluster they are rebuilt in the other directories from
+//! complete replicas (Kafka leaves them offline until the next start, KIP-112).
 //!
-//! A new partition goes where fewest are, as Kafka's `LogManager.nextLogDirs` has it.
+//! A new partition goes to the directory with the fewest, as in Kafka's `LogManager.nextLogDirs`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -28,15 +28,15 @@ use crate::broker::files::remove_files;
 pub struct LogDir {
     /// Where it is.
     pub path: PathBuf,
-    /// It was missing before: partitions that stand elsewhere, too, were made anew meanwhile.
+    /// The directory was missing before. Partitions that also exist elsewhere were rebuilt since.
     pub returns: bool,
-    /// How many are stored there, while there are several directories.
+    /// How many partitions it stores. Counted only with several directories.
     partitions: AtomicUsize,
     failed: AtomicBool,
 }
 
 impl LogDir {
-    /// One that is empty as far as is known; `has_failed`: nothing can be read from it or written to it.
+    /// A directory with no known partitions. `has_failed`: it can be neither read nor written.
     pub fn new(path: &Path, has_failed: bool) -> LogDir {
         let (path, partitions) = (path.to_owned(), AtomicUsize::new(0));
         LogDir { path, returns: false, partitions, failed: AtomicBool::new(has_failed) }
@@ -53,22 +53,22 @@ impl LogDir {
 pub struct LogDirs {
     /// Never empty.
     pub all: Vec<LogDir>,
-    /// One that had partitions is not among them.
+    /// A directory that held partitions is missing.
     pub lacks: bool,
-    /// Partitions whose copy is gone with its directory, and that were not made anew.
+    /// Partitions whose copy was lost with its directory and is not rebuilt yet.
     missed: AtomicUsize,
     /// Shards that have looked at all of their partitions.
     looked: AtomicUsize,
 }
 
 impl LogDirs {
-    /// All that the broker ever had.
+    /// `all` lists every directory that the broker ever had.
     pub fn new(all: Vec<LogDir>) -> LogDirs {
         LogDirs { all, lacks: false, missed: AtomicUsize::new(0), looked: AtomicUsize::new(0) }
     }
 
-    /// Whether all of `shards` have looked at their partitions, and none of these is missed. A broker that
-    /// is stopped earlier does not know.
+    /// Whether all `shards` have checked their partitions and none is missing. A broker that stops
+    /// earlier does not know.
     pub fn is_whole(&self, shards: usize) -> bool {
         self.looked.load(Ordering::Acquire) == shards && self.missed.load(Ordering::Acquire) == 0
     }
@@ -92,11 +92,11 @@ pub(crate) struct Stores<E: Env> {
     places: RefCell<BTreeMap<TopicPartition, usize>>,
     /// The first image of the cluster, if a directory is missing.
     first: RefCell<Option<Arc<Image>>>,
-    /// Partitions that are missed, and those that were.
+    /// Partitions that are or were missing.
     missed: RefCell<BTreeMap<TopicPartition, bool>>,
     /// Whether the shard has looked at all of its partitions.
     has_looked: Cell<bool>,
-    /// Where partitions are to be made that are not here yet.
+    /// The preferred directories of partitions that are not here yet.
     preferred: RefCell<BTreeMap<TopicPartition, usize>>,
 }
 
@@ -125,7 +125,7 @@ impl<E: Env> Stores<E> {
         all.map(|(dir, shared)| (&*dir.path, shared))
     }
 
-    /// Waits until no journal has too much before it.
+    /// Waits until no journal has too large a backlog.
     pub async fn room(&self) {
         for journal in self.shared.iter().filter_map(Shared::journal) {
             journal.room().await;
@@ -137,7 +137,7 @@ impl<E: Env> Stores<E> {
         self.usable().filter_map(|(_, shared)| shared.journal())
     }
 
-    /// A directory has failed, of which another shard may know already. Says whether that is news.
+    /// Marks a directory as failed. Returns whether no shard had marked it before.
     pub fn fail(&self, at: usize, why: &str) -> bool {
         self.shared[at].disk.fail(why);
         !self.dirs.all[at].failed.swap(true, Ordering::AcqRel)
@@ -153,7 +153,7 @@ impl<E: Env> Stores<E> {
         if self.is_one() {
             return Ok(twice);
         }
-        // Those that return come last.
+        // Directories that were missing come last.
         let mut order: Vec<usize> = (0..self.dirs.all.len()).collect();
         order.sort_by_key(|&at| self.dirs.all[at].returns);
         for at in order {
@@ -171,9 +171,9 @@ impl<E: Env> Stores<E> {
             for (id, is_whole) in found.into_iter().filter(|(id, _)| owns(*id)) {
                 let here = partition_dir(&dir.path, id);
                 if !is_whole {
-                    // It was on its way here when the process ended.
+                    // The partition was moving here when the process ended.
                     if let Err(error) = remove_files(env, &unfinished(&here)).await {
-                        tracing::warn!(%id, %error, "half a copy of a partition stays");
+                        tracing::warn!(%id, %error, "cannot remove a partial partition copy");
                     }
                     continue;
                 }
@@ -210,7 +210,7 @@ impl<E: Env> Stores<E> {
         }
     }
 
-    /// The directory of a partition, and what its log shares there. A new one gets a directory now.
+    /// The directory of a partition, and the state its logs share. Assigns one to a new partition.
     pub fn of(&self, id: TopicPartition) -> (PathBuf, &Shared<E>) {
         let at = self.place(id).unwrap_or_else(|| {
             let usable = (0..self.dirs.all.len()).filter(|&at| !self.dirs.all[at].has_failed());
@@ -230,7 +230,7 @@ impl<E: Env> Stores<E> {
         self.dirs.all[at].partitions.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A partition is in another directory from now on.
+    /// Records that a partition is now in another directory.
     pub fn relocate(&self, id: TopicPartition, to: usize) {
         if let Some(from) = self.places.borrow_mut().remove(&id) {
             self.dirs.all[from].partitions.fetch_sub(1, Ordering::Relaxed);
@@ -238,14 +238,15 @@ impl<E: Env> Stores<E> {
         self.put(id, to);
     }
 
-    /// A partition that is not here yet is to be made in this directory (so that a reassignment can name one).
+    /// Chooses the directory for a partition that is not here yet, so that a reassignment can name
+    /// one.
     pub fn prefer(&self, id: TopicPartition, to: usize) {
         if self.place(id).is_none() {
             self.preferred.borrow_mut().insert(id, to);
         }
     }
 
-    /// A partition is stored nowhere any more.
+    /// Records that a partition is no longer stored.
     pub fn leave(&self, id: TopicPartition) {
         if let Some(at) = self.places.borrow_mut().remove(&id) {
             self.dirs.all[at].partitions.fetch_sub(1, Ordering::Relaxed);
@@ -255,7 +256,7 @@ impl<E: Env> Stores<E> {
         }
     }
 
-    /// Whatever is left of a topic that was deleted.
+    /// Forgets the remains of a deleted topic.
     pub fn forget(&self, topic: TopicId) {
         let (first, last) = range_of(topic);
         let mut all: Vec<_> = self.places.borrow().range(first..=last).map(|(id, _)| *id).collect();
@@ -272,8 +273,8 @@ impl<E: Env> Stores<E> {
         }
     }
 
-    /// Whether the copy of `me` is gone with its directory, as far as can be told: the partition was there
-    /// before this start, and is in none of the others.
+    /// Whether the copy of `me` seems lost with its directory: the partition existed before this
+    /// start and is in none of the other directories.
     pub fn is_missed(&self, id: TopicPartition, me: BrokerId) -> bool {
         if let Some(missed) = self.missed.borrow().get(&id) {
             return *missed;
@@ -358,7 +359,7 @@ mod tests {
 
     use super::*;
 
-    /// The place that counts of a partition that stands in /a and, with the mark of a move, in /b.
+    /// Which copy wins when a partition is in /a and, with the mark of a move, in /b.
     fn place_of_two(b_returns: bool) -> (Option<usize>, PathBuf, bool) {
         let node = Sim::new(1).node();
         let env = node.env();
@@ -382,7 +383,7 @@ mod tests {
     fn a_mark_counts_unless_its_directory_was_away() {
         let (place, other, is_spent) = place_of_two(false);
         assert!(place == Some(1) && other.starts_with("/a") && is_spent);
-        // The partition was made anew in /a meanwhile.
+        // The partition was rebuilt in /a meanwhile.
         let (place, other, is_spent) = place_of_two(true);
         assert!(place == Some(0) && other.starts_with("/b") && is_spent);
     }

@@ -20,14 +20,14 @@ use crate::broker::log_dirs::topic_dir;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
-/// Partitions that a shard opens at the same time when it starts: they wait for the device, and
-/// what they sync is in the same commits of the file system's journal.
+/// Partitions that a shard opens concurrently at start-up. They wait for the device, and their
+/// syncs share commits of the file system's journal.
 const OPENING_MAX: usize = 32;
-/// After so long a partition that found its device full is opened again.
+/// Delay before reopening a partition that found its device full.
 const OPEN_AGAIN: Duration = Duration::from_secs(1);
 
-/// Opens what the shard owns, in the background: whoever asks for a partition before gets it opened
-/// at once. New topics follow as the image changes.
+/// Opens the shard's partitions in the background. A request for an unopened partition opens it at
+/// once. New topics follow as the image changes.
 pub(crate) async fn open_own<E: NetEnv>(shard: Shard<E>) {
     let unopened = &shard.0.unopened;
     loop {
@@ -56,7 +56,7 @@ pub(crate) async fn open_own<E: NetEnv>(shard: Shard<E>) {
     }
 }
 
-/// Opens one of them. A failure is logged where it is found, and told to whoever asks.
+/// Opens one partition. A failure is logged where it occurs, and returned to later requests.
 async fn open_one<E: NetEnv>(shard: Shard<E>, id: TopicPartition) {
     let _ = shard.0.partitions.get(&shard, id).await;
     // Not if it found the device full.
@@ -87,7 +87,7 @@ async fn look_after<E: NetEnv>(
             }
             if let Err(error) = chore(&partition).await {
                 shard.0.partitions.on_error(&shard, id, &error);
-                tracing::warn!(%id, %error, "the chores of a log were not done");
+                tracing::warn!(%id, %error, "maintenance of a log failed");
             }
             shard.env().turn().await;
         }
@@ -105,7 +105,7 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     env.spawn(Queue::Background, tend);
     let retain = look_after(shard.clone(), options.retain_every, async |log| log.retain().await);
     env.spawn(Queue::Background, retain);
-    // By itself: the others may wait for a descriptor that this gives back.
+    // A separate task: the others may wait for a descriptor that this one releases.
     let rest = look_after(shard.clone(), options.maintain_every, async |partition| {
         partition.log().rest();
         Ok(())
@@ -114,7 +114,7 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     env.spawn(Queue::Background, compact(shard.clone()));
 }
 
-/// The least time between two looks for something to compact.
+/// The least time between two searches for a log to compact.
 const COMPACT_EVERY_MIN: Duration = Duration::from_millis(10);
 
 /// How long a shard waits before it asks again whether another one still compacts.
@@ -194,8 +194,8 @@ async fn compact<E: NetEnv>(shard: Shard<E>) {
     }
 }
 
-/// Removes what is left of deleted topics, on all shards, and tells the controller. Runs on shard
-/// 0, whenever the image has topics to purge.
+/// Removes the remains of deleted topics on all shards, and reports that to the controller. Runs on
+/// shard 0, whenever the image has topics to purge.
 pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
     loop {
         let image = shard.image();
@@ -247,6 +247,6 @@ async fn remove_topic<E: NetEnv>(shard: &Shard<E>, data: &Path, topic: TopicId) 
         shard.env().sync_dir(data).await
     };
     if let Err(error) = removed.await {
-        tracing::warn!(dir = %dir.display(), %error, "the directory of a deleted topic stays");
+        tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted topic's directory");
     }
 }

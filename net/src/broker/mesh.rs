@@ -1,13 +1,13 @@
-//! Calls between the shards of a process: one message there, one back, grouped by shard by whoever
-//! calls. Each ordered pair has two bounded FIFO lanes, one for calls and one for answers, so a
-//! call that takes its time never holds back an answer.
+//! Calls between the shards of a process: one message there, one back. The caller groups its work
+//! by shard. Each ordered pair has two bounded FIFO lanes, one for calls and one for answers, so a
+//! slow call never holds back an answer.
 //!
-//! A call that nobody waits for any more is forgotten on the other side, too: what only waits there
-//! ends at once ([`Answering::forgotten`]).
+//! When the caller stops waiting, the other shard forgets the call too. A call that only waits
+//! there ends at once ([`Answering::forgotten`]).
 //!
-//! A full lane makes nobody wait while holding something: what does not fit stays in the sender's
-//! outbox, which a pump empties. An outbox is bounded by what the shard has admitted: a connection
-//! has a bounded number of requests in flight, and each makes one call per shard.
+//! A full lane never blocks a task that holds a resource. Messages that do not fit stay in the
+//! sender's outbox, which a pump empties. Admission bounds the outbox: a connection has a bounded
+//! number of requests in flight, and each makes one call per shard.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -23,7 +23,7 @@ use crate::env::{LaneReceive, LaneSend, NetEnv, Refused};
 /// Crosses a lane: a call or an answer, with the number under which the answer is awaited.
 pub struct Numbered<T> {
     number: u64,
-    /// `None`: nobody waits for the answer any more.
+    /// `None`: the caller no longer waits for the answer.
     value: Option<T>,
 }
 
@@ -73,9 +73,9 @@ pub struct Awaited<E: NetEnv, C: Send + 'static, A: Send + 'static> {
 }
 
 impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
-    /// Takes over the ends of one shard. `serve` is called with each call in the order in which
-    /// its sender made it: what it does before it waits is done in that order. The next call of
-    /// the same sender is served when the future it returns is ready.
+    /// Takes over the ends of one shard. `serve` gets each sender's calls in the order sent, so its
+    /// work up to the first wait happens in that order. The sender's next call is served when the
+    /// returned future is ready.
     pub fn start<F>(
         env: &E,
         ends: Ends<E, C, A>,
@@ -145,7 +145,7 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
     }
 
     fn on_answer(&self, number: u64, answer: A) {
-        // Nobody waits any more where the connection has gone meanwhile.
+        // No caller waits if the connection has closed meanwhile.
         let Some(slot) = self.0.waiting.borrow_mut().remove(&number) else { return };
         *slot.answer.borrow_mut() = Some(answer);
         if let Some(waker) = slot.waker.take() {
@@ -159,8 +159,8 @@ impl<E: NetEnv, T: Send + 'static> Outbox<E, T> {
         Outbox { lane, waiting: RefCell::new(VecDeque::new()), pumping: Cell::new(false) }
     }
 
-    /// Says that nobody waits for an answer any more. Where the lane is full this is left out: then
-    /// the other side waits as long as it was asked to.
+    /// Signals that the caller no longer waits. If the lane is full, the signal is dropped and the
+    /// other shard waits for the full requested time.
     fn forget(&self, number: u64) {
         let numbered = Numbered { number, value: None };
         if self.pumping.get() {
@@ -170,7 +170,7 @@ impl<E: NetEnv, T: Send + 'static> Outbox<E, T> {
         }
     }
 
-    /// Puts `value` into the lane, or behind what waits for room in it. Never waits.
+    /// Puts `value` into the lane, or behind the messages that wait for room. Never waits.
     fn send<I: 'static>(
         env: &E,
         outboxes: &[Option<Outbox<E, T>>],
@@ -217,8 +217,8 @@ pub struct Answering<E: NetEnv, C: Send + 'static, A: Send + 'static> {
 }
 
 impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Answering<E, C, A> {
-    /// Raised to 1 when nobody waits for the answer any more. To be asked for before the next call
-    /// of the same sender is served.
+    /// Raised to 1 when the caller stops waiting. Must be called before the same sender's next call
+    /// is served.
     pub fn forgotten(&self) -> Watch {
         let mut forgettable = self.mesh.0.forgettable.borrow_mut();
         forgettable.entry((self.to, self.number)).or_default().clone()

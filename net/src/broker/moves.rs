@@ -1,8 +1,8 @@
 //! Partitions on their way to another log directory of this broker (AlterReplicaLogDirs, KIP-113).
 //!
-//! The log is copied while it works ([`engine::log::moving`]), one at a time on each shard. It is closed only
-//! for the last megabytes; requests for it wait as long. A leader begins a new term after that, so that
-//! whoever knows the partition begins anew with it.
+//! Each shard copies one log at a time, while the log stays in use ([`engine::log::moving`]). The
+//! log is closed only for the last megabytes, and its requests wait meanwhile. A leader then begins
+//! a new leader epoch, so that all users of the partition start over with it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -21,9 +21,9 @@ use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
-/// Bytes that are copied while the partition is closed, about: some 100 ms.
+/// Roughly how many bytes are copied while the partition is closed: some 100 ms.
 const CLOSED_BYTES_MAX: u64 = 8 << 20;
-/// Until the controller is asked again for a new term.
+/// Pause before asking the controller again for a new leader epoch.
 const TERM_PAUSE: Duration = Duration::from_millis(500);
 
 /// The moves of one shard.
@@ -51,7 +51,7 @@ enum Stays {
     Unavailable(#[from] Unavailable),
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("the controller began no new term")]
+    #[error("the controller began no new leader epoch")]
     Term,
     #[error("no other replica that is in sync can lead meanwhile")]
     Alone,
@@ -63,7 +63,7 @@ impl Moves {
         self.all.borrow().get(&id).cloned()
     }
 
-    /// It goes nowhere any more.
+    /// Cancels a partition's move.
     fn cancel(&self, id: TopicPartition) {
         if let Some(under_way) = self.all.borrow_mut().remove(&id) {
             under_way.progress.is_cancelled.set(true);
@@ -71,8 +71,7 @@ impl Moves {
     }
 }
 
-/// Has a partition of this shard go to a directory, beside everything else. What was asked before counts no
-/// more.
+/// Moves a partition of this shard to a directory in the background. Replaces any earlier move.
 pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, to: usize) {
     let moves = &shard.0.moves;
     if moves.of(id).is_some_and(|under_way| under_way.to == to) {
@@ -103,7 +102,7 @@ async fn work<E: NetEnv>(shard: Shard<E>) {
         }
         let copy = unfinished(&partition_dir(&dirs[begun.to].path, id));
         if let Err(error) = remove_files(shard.env(), &copy).await {
-            tracing::warn!(copy = %copy.display(), %error, "what was copied of a partition stays");
+            tracing::warn!(copy = %copy.display(), %error, "cannot remove a partial copy of a log");
         }
         let mut all = moves.all.borrow_mut();
         if all.get(&id).is_some_and(|one| Rc::ptr_eq(&one.progress, &begun.progress)) {
@@ -146,11 +145,11 @@ async fn carry_out<E: NetEnv>(
             Ok(()) => remove_mark(env, &to).await?,
             // The next start finds the mark.
             Err(error) => {
-                tracing::warn!(dir = %from.display(), %error, "files of a partition stay")
+                tracing::warn!(dir = %from.display(), %error, "cannot remove old files")
             }
         }
     } else if let Err(error) = discard(env, &to).await {
-        // There must not be a second one that counts.
+        // There must not be a second valid copy.
         closed.fail(&format!("a copy in {} could not be removed: {error}", to.display()));
         return Ok(moved?);
     }
@@ -168,8 +167,8 @@ fn is_led<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> bool {
     known.is_some_and(|known| known.leader == Some(shard.options().me))
 }
 
-/// Has the controller begin a new term of a partition that this broker leads. The images of this broker show
-/// it when it returns.
+/// Asks the controller for a new leader epoch of a partition that this broker leads. On return,
+/// this broker's images show the epoch.
 async fn begin_term<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> Result<(), Stays> {
     let (image, broker) = (shard.image(), shard.options().me);
     let Some(known) = image.partition(id.topic, id.partition) else { return Ok(()) };

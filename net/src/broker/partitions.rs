@@ -24,12 +24,10 @@ use crate::broker::roles;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
-/// Partitions that are closed at the same time: what they sync is in the same commits of the file
-/// system's journal.
+/// Partitions that are closed concurrently. Their syncs share commits of the file system's journal.
 const CLOSING_MAX: usize = 32;
 
-/// After so long it is asked again whether a damaged copy can be made anew: until then nobody else
-/// had everything.
+/// Pause before trying again to rebuild a damaged copy, when no other replica was complete.
 const RENEW_PAUSE: Duration = Duration::from_secs(5);
 
 /// Why a partition cannot be used here.
@@ -57,12 +55,12 @@ enum Place<E: NetEnv> {
     Opening(Watch),
     Open(Partition<E>),
     Offline(Arc<str>),
-    /// It could not be opened for want of something that may be there again later.
+    /// Opening failed for lack of a resource that may be available later.
     Short(Arc<str>),
 }
 
-/// An opening under way, or a removal. Its task may be dropped in the middle of it (its connection ends): then
-/// the place is free again, and who waits for it opens it instead.
+/// An opening or removal in progress. Its task may be dropped midway, when its connection ends. The
+/// place is then free again, and a waiting task opens the partition instead.
 pub(crate) struct Opening<'p, E: NetEnv> {
     places: &'p RefCell<BTreeMap<TopicPartition, Place<E>>>,
     id: TopicPartition,
@@ -79,13 +77,13 @@ impl<'p, E: NetEnv> Opening<'p, E> {
         Opening { places, id, over }
     }
 
-    /// It cannot be opened before the next start.
+    /// Takes the partition offline until the next start.
     pub(crate) fn fail(self, why: &str) {
         tracing::error!(id = %self.id, why, "the partition is offline");
         self.end(Place::Offline(why.into()));
     }
 
-    /// It has come to its end.
+    /// Completes the opening.
     fn end(self, place: Place<E>) {
         // Not there any more: the topic was deleted meanwhile.
         if let Some(slot) = self.places.borrow_mut().get_mut(&self.id) {
@@ -114,7 +112,7 @@ fn is_short(error: &io::Error) -> bool {
 /// The table.
 pub struct Partitions<E: NetEnv> {
     places: RefCell<BTreeMap<TopicPartition, Place<E>>>,
-    /// Those whose copy here is damaged: it is to be made anew from another replica's.
+    /// Partitions whose local copy is damaged and must be rebuilt from another replica.
     damaged: RefCell<BTreeSet<TopicPartition>>,
 }
 
@@ -139,7 +137,7 @@ impl<E: NetEnv> Partitions<E> {
         match self.places.borrow().get(&id) {
             Some(Place::Offline(why)) => Unavailable::Offline(why.clone()),
             Some(Place::Short(why)) => Unavailable::Full(why.clone()),
-            // Somebody else opens it just now, or it is not kept here.
+            // Another task is opening the partition, or this broker does not host it.
             _ if shard.image().partition(id.topic, id.partition).is_some() => {
                 Unavailable::NotLeader
             }
@@ -157,7 +155,7 @@ impl<E: NetEnv> Partitions<E> {
         open.collect()
     }
 
-    /// Looks at all that are open. `look` must not come back here.
+    /// Visits all open partitions. `look` must not re-enter this table.
     pub(crate) fn for_each(&self, mut look: impl FnMut(TopicPartition, &Partition<E>)) {
         for (id, place) in &*self.places.borrow() {
             if let Place::Open(partition) = place {
@@ -245,15 +243,15 @@ impl<E: NetEnv> Partitions<E> {
                 if recovered.created
                     && let Err(error) = remove_files(env, &discarded(&dir)).await
                 {
-                    tracing::warn!(%id, %error, "what is left of an earlier copy stays");
+                    tracing::warn!(%id, %error, "cannot remove an earlier copy");
                 }
                 Ok(Partition::open(env, log, me, replication, &shard.0.notices))
             }
             Err(error) => {
                 tracing::error!(topic = %topic.name, partition = %id.partition, %error,
                     "the partition is offline");
-                // A device that cannot be read is no better than one that cannot be written:
-                // what this broker leads must go to others.
+                // A read failure counts like a write failure: this broker's leaderships must go to
+                // other brokers.
                 if let OpenError::Device(device) = &error {
                     let why = format!("opening {}: {device}", dir.display());
                     shared.disk.fail(&why);
@@ -263,14 +261,14 @@ impl<E: NetEnv> Partitions<E> {
         };
         match opened {
             Ok(partition) => {
-                // Before anybody may use it.
+                // Before any request may use the partition.
                 roles::settle(shard, id, &partition).await;
                 opening.end(Place::Open(partition.clone()));
-                // Settings that changed meanwhile went past it, too.
+                // The partition also missed changes of settings while it was opening.
                 if let Some(topic) = shard.image().topic_by_id(id.topic) {
                     partition.configure(Rc::new(shard.log_config(topic)));
                 }
-                // What the images said meanwhile went past it.
+                // The partition missed the images that arrived meanwhile.
                 roles::settle(shard, id, &partition).await;
             }
             Err(why) => opening.end(Place::Offline(why)),
@@ -281,8 +279,8 @@ impl<E: NetEnv> Partitions<E> {
         Ok(())
     }
 
-    /// What was stored of a partition cannot be read any more. As a leader this broker goes on with
-    /// the rest of it until another one can lead.
+    /// Handles stored data that can no longer be read. As leader, this broker keeps serving the
+    /// rest of the partition until another broker can lead.
     pub(crate) fn on_error(&self, shard: &Shard<E>, id: TopicPartition, error: &ReadError) {
         if matches!(error, ReadError::Damaged { .. }) && !self.is_damaged(id) {
             tracing::error!(%id, %error, "the copy of a partition is damaged");
@@ -290,13 +288,13 @@ impl<E: NetEnv> Partitions<E> {
         }
     }
 
-    /// Whether the copy here is damaged: it must not follow a leader, which would take it for whole.
+    /// Whether the local copy is damaged. It must not follow: a leader would take it for complete.
     pub(crate) fn is_damaged(&self, id: TopicPartition) -> bool {
         self.damaged.borrow().contains(&id)
     }
 
-    /// Has a damaged copy made anew, beside everything else, as soon as another replica has all of
-    /// it. In a cluster of one broker there is none.
+    /// Rebuilds a damaged copy in the background, as soon as another replica is complete. A cluster
+    /// of one broker has no such replica.
     pub(crate) fn renew_soon(&self, shard: &Shard<E>, id: TopicPartition) {
         if shard.options().quorum.is_none() || !self.damaged.borrow_mut().insert(id) {
             return;
@@ -322,13 +320,13 @@ impl<E: NetEnv> Partitions<E> {
                 return;
             };
             if known.leader != Some(broker) {
-                self.set_offline(id, "its copy is damaged and is to be made anew").await;
+                self.set_offline(id, "its copy is damaged and will be rebuilt").await;
             }
             let epoch = image.broker(broker).map_or(BrokerEpoch(-1), |broker| broker.epoch);
             let request = Request::LostReplicas { broker, epoch, partitions: vec![id] };
             match shard.control(request).await {
                 Some(Reply::LostReplicas(Ok(replaced))) if replaced.contains(&id) => {
-                    tracing::warn!(%id, "a damaged copy is removed, and made anew from another replica");
+                    tracing::warn!(%id, "a damaged copy is removed, and rebuilt from another replica");
                     return self.remove(shard, id).await;
                 }
                 Some(Reply::LostReplicas(Ok(_))) if !std::mem::replace(&mut is_told, true) => {
@@ -347,8 +345,8 @@ impl<E: NetEnv> Partitions<E> {
         }
     }
 
-    /// Closes a partition in good order. Nobody opens it again while the answer lives. `None`: it is another
-    /// one by now.
+    /// Closes a partition cleanly. It cannot be reopened while the returned guard lives. `None`:
+    /// the partition has been replaced.
     pub(crate) async fn hold(
         &self,
         id: TopicPartition,
@@ -391,7 +389,7 @@ impl<E: NetEnv> Partitions<E> {
         open.collect()
     }
 
-    /// This broker does not keep the partition any more: its files go, beside everything else.
+    /// This broker no longer hosts the partition: removes its files in the background.
     pub(crate) fn give_up(&self, shard: &Shard<E>, id: TopicPartition) {
         if let Some(partition) = self.opened(id) {
             partition.retire();
@@ -404,7 +402,7 @@ impl<E: NetEnv> Partitions<E> {
                 let known = image.partition(id.topic, id.partition);
                 known.is_some_and(|known| known.replicas.contains(&me))
             };
-            // It may be given back meanwhile, and open anew before this has its turn.
+            // The partition may be assigned back and reopened before this task runs.
             let is_new =
                 || partitions.opened(id).is_some_and(|partition| partition.log().is_open());
             partitions.remove_unless(&shard, id, || is_wanted() && is_new()).await;
@@ -414,8 +412,8 @@ impl<E: NetEnv> Partitions<E> {
         });
     }
 
-    /// The topic is gone from the image: nobody new may reach its partitions. Their files are
-    /// removed by `purge`.
+    /// The topic is gone from the image: no new request may reach its partitions. `purge` removes
+    /// their files.
     pub(crate) fn forget(&self, topic: TopicId) {
         for (_, partition) in self.of(topic) {
             partition.retire();
@@ -435,13 +433,13 @@ impl<E: NetEnv> Partitions<E> {
             }
             let (dir, _) = shard.0.stores.of(id);
             if let Err(error) = remove_files(shard.env(), &dir).await {
-                tracing::warn!(dir = %dir.display(), %error, "files of a deleted topic stay");
+                tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted topic");
             }
         }
         shard.0.stores.forget(topic);
     }
 
-    /// Closes a partition and removes its files. It may come back, with others.
+    /// Closes a partition and removes its files. It may come back with new files.
     async fn remove(&self, shard: &Shard<E>, id: TopicPartition) {
         self.remove_unless(shard, id, || false).await;
     }
@@ -452,14 +450,14 @@ impl<E: NetEnv> Partitions<E> {
         if shard.0.stores.place(id).is_some() {
             let (dir, _) = shard.0.stores.of(id);
             if let Err(error) = discard(shard.env(), &dir).await {
-                tracing::warn!(dir = %dir.display(), %error, "files of a partition stay");
+                tracing::warn!(dir = %dir.display(), %error, "cannot remove partition files");
             }
         }
         shard.0.stores.leave(id);
     }
 
-    /// Closes a partition, unless it is to be kept. Nobody opens it again while the answer lives: its files
-    /// may be removed.
+    /// Closes a partition, unless it is to be kept. It cannot be reopened while the returned guard
+    /// lives, so its files may be removed.
     async fn take_out(
         &self,
         id: TopicPartition,
@@ -486,7 +484,7 @@ impl<E: NetEnv> Partitions<E> {
         Some(taken)
     }
 
-    /// A log directory has failed: its partitions are offline, and made anew where replicas have them.
+    /// Takes a failed log directory's partitions offline, and rebuilds those that have replicas.
     pub(crate) fn lose(&self, shard: &Shard<E>, lost: Vec<TopicPartition>) {
         for id in lost {
             if shard.options().quorum.is_some() {
@@ -500,8 +498,8 @@ impl<E: NetEnv> Partitions<E> {
         }
     }
 
-    /// Decides on a partition that stands in two log directories. The copy that was made anew while the other one was missing
-    /// is the newer one; nobody can tell otherwise.
+    /// Resolves a partition that is in two log directories. A copy that was rebuilt while the other
+    /// was missing is the newer one. Otherwise the broker cannot tell which is newer.
     pub(crate) async fn settle_twice(&self, shard: &Shard<E>, twice: Twice) {
         let Twice { id, other, is_spent } = twice;
         let (newer, _) = shard.0.stores.of(id);
@@ -514,7 +512,7 @@ impl<E: NetEnv> Partitions<E> {
                 failed => failed,
             };
             if let Err(error) = removed {
-                tracing::warn!(%copy, %error, "files of a partition stay");
+                tracing::warn!(%copy, %error, "cannot remove partition files");
             }
             return;
         }
@@ -524,11 +522,11 @@ impl<E: NetEnv> Partitions<E> {
         self.places.borrow_mut().insert(id, Place::Offline(why.into()));
     }
 
-    /// Syncs and closes everything; answers how many failed.
+    /// Syncs and closes all partitions. Returns how many failed.
     pub(crate) async fn close(&self, shard: &Shard<E>) -> usize {
         let failed = Rc::new(Cell::new(0));
         let (count, stores) = (failed.clone(), shard.clone());
-        // That of a directory that has failed is known.
+        // Skips failed directories: their failure is already known.
         let is_usable = move |id| {
             let (place, stores) = (stores.0.stores.place(id), &stores.0.stores);
             place.is_some_and(|at| !stores.dirs.all[at].has_failed())

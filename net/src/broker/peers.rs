@@ -1,5 +1,5 @@
-//! Requests from one broker to another, beside replication: each on a connection of its own for the
-//! time that it takes; a few idle ones are kept for the next.
+//! Requests between brokers, other than replication. Each request has a connection to itself while
+//! it runs. A few idle connections are kept for reuse.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -25,8 +25,8 @@ impl<E: NetEnv> Default for Peers<E> {
 }
 
 impl<E: NetEnv> Peers<E> {
-    /// Asks the broker `to` by its listener for brokers, and waits for at most `within`.
-    /// [`LinkError::Closed`] also where the broker is not known to be up.
+    /// Sends a request to the inter-broker listener of `to`, and waits for at most `within`. Also
+    /// returns [`LinkError::Closed`] if the broker is not known to be up.
     pub async fn call<'q, R: Request<'q>>(
         &self,
         shard: &Shard<E>,
@@ -51,7 +51,7 @@ impl<E: NetEnv> Peers<E> {
         Ok(answer)
     }
 
-    /// A connection that still stands.
+    /// An idle connection that is still open.
     async fn idle(&self, to: BrokerId) -> Option<Link<E>> {
         loop {
             let link = self.0.borrow_mut().get_mut(&to)?.pop()?;

@@ -1,5 +1,5 @@
-//! Small questions about partitions, as data that crosses lanes: what the admin APIs need to know
-//! from the shard that owns a partition.
+//! Small partition queries, as data that crosses lanes. The admin APIs send them to the shard that
+//! owns the partition.
 
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::log::retention::DeleteError;
@@ -13,7 +13,7 @@ use crate::broker::read::Fault;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
-/// A question about one partition, or a small thing to do to it.
+/// A query about one partition, or a small operation on it.
 #[derive(Clone, Debug)]
 pub enum Query {
     /// How large it is and what it holds.
@@ -24,9 +24,9 @@ pub enum Query {
         id: TopicPartition,
         /// Which point.
         point: Point,
-        /// The epoch that the client believes in.
+        /// The client's current leader epoch.
         leader_epoch: Option<LeaderEpoch>,
-        /// What the client wants to see of transactions.
+        /// The client's isolation level.
         isolation: Isolation,
     },
     /// Delete the records below an offset.
@@ -40,14 +40,14 @@ pub enum Query {
     EndOfEpoch {
         /// The partition.
         id: TopicPartition,
-        /// The epoch that the client believes in.
+        /// The client's current leader epoch.
         leader_epoch: Option<LeaderEpoch>,
         /// The epoch whose end it wants.
         epoch: LeaderEpoch,
     },
     /// Which producers it remembers.
     Producers(TopicPartition),
-    /// Let it go to another log directory.
+    /// Move the partition to another log directory.
     Move {
         /// The partition.
         id: TopicPartition,
@@ -69,20 +69,20 @@ pub enum Point {
     Time(Timestamp),
 }
 
-/// What was told.
+/// The result of a query.
 #[derive(Debug)]
 pub enum QueryResult {
-    /// To `Size`.
+    /// For `Size`.
     Size(Result<Size, Unavailable>),
-    /// To `FindOffset`; nothing where no record is there.
+    /// For `FindOffset`; empty if no record matches.
     FoundOffset(Result<Option<Found>, Fault>),
-    /// To `DeleteBefore`: the first readable offset.
+    /// For `DeleteBefore`: the first readable offset.
     DeletedBefore(Result<Offset, NotDeleted>),
-    /// To `EndOfEpoch`: the largest epoch not above the one asked for, and its exclusive end.
+    /// For `EndOfEpoch`: the largest epoch not above the requested one, and its exclusive end.
     EndOfEpoch(Result<Option<(LeaderEpoch, Offset)>, Fault>),
-    /// To `Producers`, by id.
+    /// For `Producers`, by id.
     Producers(Result<Vec<ActiveProducer>, Unavailable>),
-    /// To `Move`: it is on its way.
+    /// For `Move`: the move has begun.
     Moving(Result<(), Unavailable>),
 }
 
@@ -97,7 +97,7 @@ pub struct Size {
     pub end: Offset,
     /// In which log directory it is: its place in [`crate::broker::log_dirs::LogDirs::all`].
     pub dir: usize,
-    /// The copy that is being made in another one: which, its bytes, and how many offsets it lacks.
+    /// The future copy in another directory: the directory, its bytes, and its lag in offsets.
     pub future: Option<(usize, u64, u64)>,
 }
 
@@ -118,7 +118,7 @@ pub enum NotDeleted {
     /// The partition cannot be used.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The log does not do it.
+    /// The log refuses the deletion.
     #[error(transparent)]
     Log(#[from] DeleteError),
 }
@@ -137,7 +137,7 @@ impl Query {
     }
 }
 
-/// Answers, on the owner.
+/// Runs a query on the shard that owns the partition.
 pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Query) -> QueryResult {
     let partition = shard.0.partitions.get(shard, ask.partition()).await;
     match ask {
@@ -180,10 +180,10 @@ pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Query) -> QueryResult {
 
 /// Kafka's `Partition.fetchOffsetForTimestamp`, `UnifiedLog.fetchOffsetByTimestamp`.
 ///
-/// A new leader may have to wait before it knows how far its predecessor had committed. Until then
-/// its high watermark may lie below what clients have seen, so whatever depends on that (the end,
-/// the largest timestamp, that nothing younger is there) is not told (KIP-207). What is found below
-/// the high watermark is.
+/// A new leader may not know at once how far its predecessor had committed. Until it does, its high
+/// watermark may be below offsets that clients have seen. So it returns no result that depends on
+/// the high watermark: the end, the largest timestamp, or the absence of newer records (KIP-207).
+/// It does return records found below the high watermark.
 async fn find<E: NetEnv>(
     partition: &Partition<E>,
     point: Point,
@@ -262,7 +262,7 @@ mod tests {
         machine.end(End::Kill);
         let env = machine.env();
         machine.run(async {
-            // What the other one has is not known yet.
+            // The other replica's log end is not known yet.
             let partition = lead(&env, 4, &[ME, OTHER]).await;
             let find = async |point| {
                 let found = find(&partition, point, None, Isolation::Uncommitted).await;

@@ -1,5 +1,5 @@
-//! Reading partitions for Fetch, on the shard that owns them: what is hot without waiting, the
-//! rest from the device, and the wait for growth without polling.
+//! Reads partitions for Fetch on the shard that owns them: hot data without waiting, the rest from
+//! the device. Waits for growth without polling.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
-/// What to read of one partition.
+/// The parameters for reading one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadSpec {
     /// The partition.
@@ -24,23 +24,23 @@ pub struct ReadSpec {
     pub from: Offset,
     /// About how many bytes at most.
     pub bytes_max: usize,
-    /// The epoch that the client believes in.
+    /// The client's current leader epoch.
     pub leader_epoch: Option<LeaderEpoch>,
     /// The epoch of the last record that the client has.
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// What the client wants to see of transactions.
+    /// The client's isolation level.
     pub isolation: Isolation,
 }
 
-/// What `isolation.level` stands for; Kafka takes every number but 1 for 0.
+/// Decodes `isolation.level`. Kafka treats every number except 1 as 0.
 pub fn isolation(level: i8) -> Isolation {
     if level == 1 { Isolation::Committed } else { Isolation::Uncommitted }
 }
 
-/// What was found in one partition.
+/// The result of reading one partition.
 #[derive(Debug)]
 pub struct ReadPart {
-    /// Exclusive end of what is committed; 0 where the partition is unavailable.
+    /// Exclusive end of the committed records; 0 if the partition is unavailable.
     pub high_watermark: Offset,
     /// Exclusive end of what no open transaction can change any more.
     pub last_stable: Offset,
@@ -59,9 +59,9 @@ pub struct Found {
     pub bytes: usize,
     /// The offset behind them, if there are any.
     pub next: Option<Offset>,
-    /// Where the client's log parts from this one, if it does: the epoch and its end.
+    /// Where the client's log diverges from this one, if it does: the epoch and its end.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// The aborted transactions of which batches are among them, where the client passes over those.
+    /// The aborted transactions among these batches, if the client skips aborted records.
     pub aborted: Vec<Aborted>,
 }
 
@@ -71,11 +71,11 @@ pub enum Fault {
     /// The partition cannot be used.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The client believes in another leadership.
+    /// The client has another leader epoch.
     #[error(transparent)]
     Epoch(#[from] EpochMismatch),
-    /// The leader is a new one and does not know yet how far is committed (KIP-207).
-    #[error("the leader does not know yet how far is committed")]
+    /// The leader is new and does not know the high watermark yet (KIP-207).
+    #[error("the leader does not know the high watermark yet")]
     Unsettled,
     /// The log cannot be read there.
     #[error(transparent)]

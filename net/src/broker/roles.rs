@@ -1,5 +1,5 @@
-//! What the cluster's image asks of this shard's partitions, and what they want from the
-//! controller: roles in, changes of the in-sync sets out.
+//! Applies roles from the metadata image to this shard's partitions, and sends their ISR changes to
+//! the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,15 +18,15 @@ use replication::role::{self, Assignment};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
-/// How often leaders are looked at for replicas that have fallen behind.
+/// How often leaders are checked for lagging replicas.
 const TICK: Duration = Duration::from_millis(100);
 /// Partitions of one request to the controller.
 const CHANGES_MAX: usize = 10_000;
-/// Requests to the controller that may be on their way. Meanwhile wishes gather for the next one:
-/// a broker that comes back is let in by all its leaders, partition by partition, as it catches up.
+/// Most requests in flight to the controller. Further changes collect for the next request: leaders
+/// add a returning broker to the ISR partition by partition, as it catches up.
 const PROPOSING_MAX: u64 = 4;
 
-/// What the image says of one partition, for its replicas.
+/// A partition's assignment in the image, in the form that replicas use.
 pub fn assignment(partition: &cluster::Partition) -> Assignment {
     Assignment {
         leader: partition.leader,
@@ -58,7 +58,7 @@ pub(crate) async fn settle<E: NetEnv>(
     }
 }
 
-/// Gives a partition that may be open its new role, beside everything else.
+/// Gives a partition its new role in the background, if it is open.
 pub(crate) fn apply_soon<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) {
     let Some(partition) = shard.0.partitions.opened(id) else { return };
     let shard = shard.clone();
@@ -73,12 +73,12 @@ struct Sent {
     attempt: u64,
 }
 
-/// Carries the wishes of this shard's leaders to the controller until the shard stops. `noted`
-/// are partitions that may have one; every other leader is looked at once per tick.
+/// Sends the ISR changes of this shard's leaders to the controller until the shard stops. `noted`
+/// are partitions that may have a change; every other leader is checked once per tick.
 pub(crate) async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
     let (mut begun, ended) = (0, Watch::new(0));
-    // Kept until it has come: a broker with something to do has notices all the time, and a tick that
-    // began anew with each of them would never come.
+    // Kept until it is due. A busy broker gets notices all the time, so a tick that restarted with
+    // each notice would never fire.
     let mut next = shard.env().now().after(TICK);
     loop {
         if begun - ended.value() >= PROPOSING_MAX {
@@ -140,7 +140,7 @@ fn chunks<E: Env>(wishes: Vec<Wish<E>>) -> Vec<Vec<Wish<E>>> {
     chunks
 }
 
-/// Asks the controller for new in-sync sets, and tells the leaders what became of it.
+/// Asks the controller for new in-sync sets, and reports the outcome to the leaders.
 async fn propose<E: NetEnv>(shard: &Shard<E>, wishes: Vec<Wish<E>>) {
     let image = shard.image();
     let me = shard.options().me;
@@ -162,7 +162,7 @@ async fn propose<E: NetEnv>(shard: &Shard<E>, wishes: Vec<Wish<E>>) {
         _ => Vec::new(),
     };
     for (id, answer) in answers {
-        // The images of this broker show it by now, so that roles know it, too.
+        // This broker's images already show the change, so the roles know it too.
         if let Some((partition, wish)) = sent.remove(&id) {
             partition.on_isr_answer(wish.epoch, wish.attempt, &isr_answer(id, answer));
         }

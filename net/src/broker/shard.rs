@@ -1,5 +1,5 @@
-//! A shard: a whole broker for the partitions that it owns. One pinned core, no locks; what it
-//! shares with the others is the immutable [`Image`] and the mesh.
+//! A shard: a whole broker for the partitions that it owns. It runs on one pinned core, without
+//! locks. It shares only the immutable [`Image`] and the mesh with other shards.
 //!
 //! Any shard takes any connection. A request for a partition of another shard costs one message
 //! there and one back, grouped by shard; its own partitions are function calls.
@@ -47,8 +47,8 @@ use crate::env::NetEnv;
 use crate::metrics::{Metrics, ShardMetrics, Stage};
 use crate::transport::budget::Budget;
 
-/// What shards go by: what the operator chose, and what follows from it for each of them. The same
-/// for the life of the process.
+/// The operator's settings, and the per-shard values derived from them. Constant for the life of
+/// the process.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// This broker.
@@ -57,13 +57,13 @@ pub struct Options {
     pub data: PathBuf,
     /// All of them.
     pub dirs: Arc<LogDirs>,
-    /// What topics are told that say nothing themselves.
+    /// Defaults for settings that a topic does not override.
     pub log: LogOverrides,
-    /// What bounds the engine of each shard.
+    /// Limits of each shard's engine.
     pub limits: EngineLimits,
-    /// What bounds each log.
+    /// Limits of each log.
     pub bounds: Bounds,
-    /// Requests of one connection that may wait for their answers.
+    /// Requests of one connection that may wait for their responses.
     pub requests_in_flight_max: usize,
     /// Most connections of one shard.
     pub connections_max: usize,
@@ -71,23 +71,23 @@ pub struct Options {
     pub fetch_sessions_max: usize,
     /// Limits of each shard's journal.
     pub journal: journal::Limits,
-    /// How often the logs are looked after.
+    /// How often log maintenance runs.
     pub maintain_every: Duration,
-    /// How often retention looks at them.
+    /// How often retention runs.
     pub retain_every: Duration,
-    /// How often a log is looked for that is worth compacting.
+    /// How often a shard looks for a log that is worth compacting.
     pub compact_every: Duration,
-    /// Whether one of the shards compacts: they take turns, and each has all the memory for keys then.
+    /// Whether a shard is compacting. Shards take turns, so each gets all the memory for keys.
     pub compacting: Arc<AtomicBool>,
     /// The cluster that the data directory belongs to.
     pub cluster: ClusterId,
-    /// Its place in a cluster of several nodes; `None`: it is all of it.
+    /// This node's place in a cluster of several nodes; `None`: it is the only node.
     pub quorum: Option<QuorumOptions>,
     /// How much the throttled replicas of this broker's leaders have been sent, on all shards.
     pub throttle: Arc<Throttle>,
-    /// What the shards count.
+    /// The shards' metrics.
     pub metrics: Arc<Metrics>,
-    /// All of what the operator chose.
+    /// All of the operator's settings.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
     pub settings: Vec<Shown>,
@@ -96,8 +96,8 @@ pub struct Options {
 /// This node's place in a cluster of several nodes.
 #[derive(Clone, Debug)]
 pub struct QuorumOptions {
-    /// The coordinators, this node among them if it votes: who, and `host:port` of the listener on
-    /// which they answer other nodes (`controller.quorum.voters`).
+    /// The controllers, including this node if it votes: the id, and `host:port` of the controller
+    /// listener (`controller.quorum.voters`).
     pub voters: Vec<(BrokerId, String)>,
     /// Whether this node is one of them.
     pub votes: bool,
@@ -106,7 +106,7 @@ pub struct QuorumOptions {
     pub peer_listener: String,
     /// Which data directory this is, for life.
     pub directory: DirectoryId,
-    /// What the last end of this broker may have lost.
+    /// The data that this broker may have lost when its last run ended.
     pub lost: Loss,
     /// This run of its process.
     pub run: Incarnation,
@@ -114,15 +114,14 @@ pub struct QuorumOptions {
     pub previous: Option<Vec<Incarnation>>,
     /// Whether those runs used this very directory and are over.
     pub succeeds: bool,
-    /// How often the controller is told that this broker is there
-    /// (`broker.heartbeat.interval.ms`).
+    /// How often this broker sends the controller a heartbeat (`broker.heartbeat.interval.ms`).
     pub heartbeat: Duration,
-    /// Numbers of replication.
+    /// Replication settings.
     pub replication: ReplicationConfig,
 }
 
 impl Options {
-    /// What follows from the settings for each of `shards`.
+    /// Derives the options for each of `shards` from the settings.
     pub fn new(resolved: Resolved, cluster: ClusterId, shards: usize) -> Options {
         let settings = resolved.shown().collect();
         let broker = resolved.config;
@@ -151,7 +150,7 @@ impl Options {
     }
 }
 
-/// Requests of one connection that may wait for their answers. Clients send at most a handful
+/// Requests of one connection that may wait for their responses. Clients send at most a handful
 /// (librdkafka up to 1,000 with acks, which then wait in the socket).
 const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 /// Most connections of one shard; each costs a descriptor and about 20 KiB.
@@ -164,12 +163,12 @@ fn connections_max(shards: usize) -> usize {
     share.clamp(1, CONNECTIONS_MAX)
 }
 
-/// What asks the controller; lives on shard 0.
+/// Sends a request to the controller; lives on shard 0.
 pub type Control = Box<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Option<Reply>>>>>;
-/// What tells how the quorum is; lives on shard 0.
+/// Returns the status of the quorum; lives on shard 0.
 pub type QuorumStatus = Box<dyn Fn() -> Status>;
 
-/// Types of state that the rooms above may keep in a shard.
+/// Most types of state that higher modules may keep in a shard.
 const STATES_MAX: usize = 16;
 
 /// A shard. Cloning shares it; it never leaves its thread.
@@ -188,9 +187,9 @@ pub(crate) struct Phase {
     pub prepared: Watch,
     /// Raised to 1 when the shard begins to stop.
     pub stopping: Watch,
-    /// Counts who is inside: connections and calls. Closed by `stop`.
+    /// Counts active connections and calls. Closed by `stop`.
     pub gate: Gate,
-    /// Raised to 1 when this shard may stop: others lead what this broker led.
+    /// Raised to 1 when this shard may stop: other brokers have taken over its leaderships.
     pub released: Watch,
     /// How many other shards have answered all their connections.
     pub drained: Watch,
@@ -230,14 +229,14 @@ pub(crate) struct Inner<E: NetEnv> {
     pub isr: IsrChanges,
     pub partitions: Partitions<E>,
     pub moves: Moves,
-    /// What the image says this shard should have and that has not been opened yet, unless
-    /// somebody asked for it.
+    /// Partitions that the image assigns to this shard and that are not open yet, unless a request
+    /// opened them.
     pub unopened: RefCell<BTreeSet<TopicPartition>>,
     /// Where they are stored.
     pub stores: Stores<E>,
     pub sessions: RefCell<Sessions>,
-    /// Long answers to DescribeConfigs are made one after the other: each takes much memory until it
-    /// is encoded.
+    /// Long DescribeConfigs responses are built one at a time: each takes much memory until it is
+    /// encoded.
     pub describing: Turns,
     /// Batches that wait for others to be appended.
     pub lines: Lines<E>,
@@ -247,9 +246,9 @@ pub(crate) struct Inner<E: NetEnv> {
     pub notices: Notices,
     /// Replicas that are served no faster than an operator says.
     pub throttled: Throttled,
-    /// What they make this shard hold.
+    /// The memory that connections hold on this shard.
     pub budget: Budget,
-    /// The state of the rooms above this one: [`Shard::state`].
+    /// The state of higher modules: [`Shard::state`].
     states: [OnceCell<Box<dyn Any>>; STATES_MAX],
     on_image: fn(&Shard<E>, &Delta),
 }
@@ -312,25 +311,25 @@ impl<E: NetEnv> Shard<E> {
         &self.0.env
     }
 
-    /// The one `T` of this shard, made at its first use. The rooms above keep their state so, and the shard
-    /// need not know them.
+    /// The one `T` of this shard, created at first use. Higher modules keep their state this way,
+    /// so the shard need not know them.
     pub(crate) fn state<T: Default + 'static>(&self) -> &T {
         let mut states =
             self.0.states.iter().map(|state| state.get_or_init(|| Box::<T>::default()));
         states.find_map(|state| state.downcast_ref()).expect("STATES_MAX counts all types")
     }
 
-    /// What the operator chose.
+    /// The operator's settings.
     pub fn options(&self) -> &Options {
         &self.0.options
     }
 
-    /// What this shard counts.
+    /// This shard's metrics.
     pub fn metrics(&self) -> &ShardMetrics {
         &self.0.options.metrics.shards[self.0.index]
     }
 
-    /// Notes that a stage of a request of this API has lasted from `since` until now, which it returns.
+    /// Records that a request stage of this API lasted from `since` until now. Returns now.
     pub fn took(&self, api: i16, stage: Stage, since: Instant) -> Instant {
         let now = self.env().now();
         self.metrics().took(api, stage, now.since(since));
@@ -343,13 +342,13 @@ impl<E: NetEnv> Shard<E> {
         self.0.env.clock() != Clock::Unsure
     }
 
-    /// What the logs of a topic are told.
+    /// The effective configuration of a topic's logs.
     pub fn log_config(&self, topic: &Topic) -> LogConfig {
         let dynamic = self.0.metadata.dynamic.borrow();
         topic_config::effective(topic, &dynamic.log, &dynamic.limits)
     }
 
-    /// Settings that may change while the broker runs, as they are.
+    /// The current values of the dynamic settings.
     pub fn dynamic(&self) -> Rc<Dynamic> {
         self.0.metadata.dynamic.borrow().clone()
     }
@@ -404,7 +403,7 @@ impl<E: NetEnv> Shard<E> {
         if self.0.index == 0 { look(self) } else { self.call_now(0, look).answer().await }
     }
 
-    /// Looks at partitions of any shard, one message per shard; answers in the order asked.
+    /// Queries partitions of any shard, one message per shard. Results are in query order.
     pub async fn ask(&self, asks: Vec<Query>) -> Vec<QueryResult> {
         let tell = async |shard: &Shard<E>, asks: Vec<Query>| {
             let mut told = Vec::with_capacity(asks.len());
@@ -417,8 +416,8 @@ impl<E: NetEnv> Shard<E> {
         self.scatter(asks, |ask| ask.partition(), tell).await
     }
 
-    /// What has failed first on the device of the first log directory, as far as any shard has noticed:
-    /// each finds out by itself, from its own writes.
+    /// The first failure that any shard has noticed on the device of the first log directory. Each
+    /// shard finds out from its own writes.
     pub async fn disk_failure(&self) -> Option<String> {
         let look = |shard: &Shard<E>| shard.0.stores.shared(0).disk.failed();
         let mut failure = look(self);
@@ -428,11 +427,11 @@ impl<E: NetEnv> Shard<E> {
         failure
     }
 
-    /// Takes over a newer image, and does what it asks of this shard's partitions.
+    /// Adopts a newer image and applies it to this shard's partitions.
     pub fn take_image(&self, image: Arc<Image>) {
         let before = self.0.metadata.image.replace(image.clone());
         if image.offset() <= before.offset() && image.offset().value() > 0 {
-            // An older one overtook it on another lane.
+            // A newer image overtook this one on another lane.
             if image.offset() < before.offset() {
                 *self.0.metadata.image.borrow_mut() = before;
                 return;
@@ -470,7 +469,7 @@ impl<E: NetEnv> Shard<E> {
         self.0.metadata.image_offset.raise(image.offset().value());
     }
 
-    /// Puts in force what brokers were given while they run.
+    /// Applies the dynamic broker settings.
     fn take_settings(&self, image: &Image) {
         let given = |broker| image.broker_overrides(broker).cloned().unwrap_or_default();
         let (own, all) = (given(Some(self.options().me)), given(None));
@@ -487,8 +486,8 @@ impl<E: NetEnv> Shard<E> {
         }
     }
 
-    /// Gives every shard the image, and returns when all of them have taken it: whoever is told
-    /// that a topic exists can use it on any connection.
+    /// Gives every shard the image, and returns when all have taken it. A client that learns that a
+    /// topic exists can then use it on any connection.
     pub async fn publish(&self, image: Arc<Image>) {
         self.take_image(image.clone());
         for call in self.call_others(|shard| shard.take_image(image)) {

@@ -1,10 +1,10 @@
-//! Replication throttles (KIP-73): replicas that are being made anew are served no faster than an
-//! operator says, so that clients keep the network.
+//! Replication throttles (KIP-73). The operator limits the rate for replicas that are being
+//! rebuilt, which leaves the network to clients.
 //!
 //! A topic names the throttled replicas (`leader.replication.throttled.replicas` and `follower.…`),
-//! the brokers have the rates. As in Kafka a replica that is in sync is never throttled. Different
-//! from Kafka the leader keeps both rates, so that a stream which also carries partitions in sync
-//! never waits: those who lead what a follower has yet to copy share its rate evenly.
+//! and the brokers have the rates. As in Kafka, an in-sync replica is never throttled. Unlike in
+//! Kafka, the leader enforces both rates, so a stream that also carries in-sync partitions never
+//! waits. The leaders that a follower still has to copy from share its rate evenly.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,20 +22,20 @@ use crate::broker::shard::Shard;
 use crate::config::dynamic::{FOLLOWER_RATE, LEADER_RATE};
 use crate::env::NetEnv;
 
-/// Followers that have an account of their own; beyond, they share.
+/// Followers that have their own account. Further followers share accounts.
 const FOLLOWERS: usize = 64;
-/// How long a throttled replica waits at the most before its limits are looked at again: a rate may
-/// have been raised meanwhile.
+/// Longest wait of a throttled replica before its limits are checked again: a rate may have been
+/// raised meanwhile.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
-/// What was sent is forgotten after so long, nearly as in Kafka (11 samples of a second): neither one
-/// batch that is far larger than the rate nor a rate that was far too low holds a replica up longer.
+/// Sent bytes are forgotten after this time, much as in Kafka (11 samples of a second). Neither a
+/// batch far larger than the rate nor a far too low rate delays a replica for longer.
 const REMEMBERED: Duration = Duration::from_secs(10);
 
 const OF_LEADERS: &str = "leader.replication.throttled.replicas";
 const OF_FOLLOWERS: &str = "follower.replication.throttled.replicas";
 
-/// Until when what was sent is paid for, in nanoseconds of the monotonic clock: an account for the
-/// broker as a leader, and one for each follower. All shards use them.
+/// The time at which the sent bytes are paid off, in nanoseconds of the monotonic clock. There is
+/// one account for the broker as leader and one for each follower. All shards use them.
 #[derive(Debug)]
 pub struct Throttle {
     leader: AtomicU64,
@@ -48,15 +48,14 @@ impl Default for Throttle {
     }
 }
 
-/// What a shard knows of throttled replicas.
+/// A shard's state for throttled replicas.
 #[derive(Default)]
 pub struct Throttled {
     /// Rises when they may be sent something again.
     refilled: Watch,
-    /// Whether a timer sees to that.
+    /// Whether a timer will raise the watch.
     has_timer: Cell<bool>,
-    /// How many brokers lead what a follower has yet to copy, as far as it was asked, in the image
-    /// of that offset.
+    /// Caches how many leaders each follower still has to copy from, for the image at that offset.
     leaders: RefCell<(Offset, BTreeMap<BrokerId, u64>)>,
 }
 
@@ -184,7 +183,7 @@ pub fn wait<E: NetEnv>(
     Some(throttled.refilled.clone())
 }
 
-/// `replica` is sent so many bytes of a partition.
+/// Charges `replica` for the bytes of a partition that it is sent.
 pub fn spend<E: NetEnv>(
     shard: &Shard<E>,
     partition: &Partition<E>,

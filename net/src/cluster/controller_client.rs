@@ -1,5 +1,5 @@
-//! Asking the coordinators from a broker: for a decision, wherever the active controller is, and
-//! for what has been decided.
+//! A broker's client for the controllers. It sends requests to the active controller and fetches
+//! committed metadata.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -18,46 +18,46 @@ use crate::wire::describe_quorum::{
 };
 use crate::wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
 
-/// How long a coordinator may take to accept a connection …
+/// How long a controller may take to accept a connection …
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// … and to decide.
 const DECIDE_MAX: Duration = Duration::from_secs(5);
-/// How long a request goes from one coordinator to the next before it is given up.
+/// How long a request tries one controller after another before it fails.
 const SEARCH_MAX: Duration = Duration::from_secs(15);
-/// Pause when nobody leads.
+/// Pause when no controller leads.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How long a coordinator waits for news before it says that there are none.
+/// How long a controller waits for new metadata before it reports none.
 const NEWS_WAIT: Duration = Duration::from_secs(5);
-/// About how many bytes of news come at once.
+/// Roughly how many bytes of metadata come at once.
 const NEWS_BYTES_MAX: i32 = 4 << 20;
 /// Idle connections that are kept.
 const IDLE_LINKS_MAX: usize = 8;
 
-/// The coordinators, from outside.
+/// The client for the controllers.
 pub struct Controllers<E: NetEnv> {
     env: E,
     me: BrokerId,
-    /// Their ids, and where they answer: first those that the settings name, then whom those
-    /// name. It only grows; one that has moved is found at its new place.
+    /// Ids and addresses: first the configured controllers, then those that they name. The list
+    /// only grows. A controller that has moved is found at its new address.
     voters: RefCell<Vec<(BrokerId, String)>>,
     /// Index of the one that led last, or that is tried next.
     leader: Cell<usize>,
     idle: RefCell<Vec<(usize, Link<E>)>>,
 }
 
-/// Why nothing is known to be decided.
+/// Why a request has no known result.
 #[derive(Debug, thiserror::Error)]
 pub enum Undecided {
-    /// No coordinator leads, or none is reached. Nothing was done.
+    /// No controller leads, or none is reachable. Nothing was done.
     #[error("no active controller was found within {SEARCH_MAX:?}")]
     NoController,
-    /// The controller was asked and did not answer: it may have been done.
+    /// The controller did not respond. The request may have taken effect.
     #[error("the controller did not answer: {0}")]
     Unknown(String),
 }
 
 impl<E: NetEnv> Controllers<E> {
-    /// Of a broker that asks these voters.
+    /// The client of a broker that uses these voters.
     pub fn new(env: &E, me: BrokerId, voters: Vec<(BrokerId, String)>) -> Controllers<E> {
         assert!(!voters.is_empty(), "a cluster has coordinators");
         let (env, voters) = (env.clone(), RefCell::new(voters));
@@ -76,7 +76,7 @@ impl<E: NetEnv> Controllers<E> {
         (at + 1) % self.voters.borrow().len()
     }
 
-    /// Asks a coordinator who votes: the log says it, the settings may be older.
+    /// Asks a controller for the voters. The log defines them; the settings may be outdated.
     async fn learn(&self, link: &mut Link<E>) -> Result<(), LinkError> {
         let partitions = [RequestPartition { partition_index: 0 }];
         let topics =
@@ -99,14 +99,14 @@ impl<E: NetEnv> Controllers<E> {
         Ok(())
     }
 
-    /// Somebody says who leads.
+    /// Takes a hint about the current leader.
     pub fn hint(&self, leader: Option<BrokerId>) {
         if let Some(at) = leader.and_then(|leader| self.position(leader)) {
             self.leader.set(at);
         }
     }
 
-    /// Has the active controller decide, wherever it is.
+    /// Sends a request to the active controller, wherever it is.
     pub async fn request(&self, request: &Request) -> Result<Answer<Reply>, Undecided> {
         let bytes = request.encode();
         let until = self.env.now().after(SEARCH_MAX);
@@ -127,7 +127,7 @@ impl<E: NetEnv> Controllers<E> {
         Err(Undecided::NoController)
     }
 
-    /// Asks one of them; `None`: it does not lead.
+    /// Asks one controller; `None`: it does not lead.
     async fn ask(
         &self,
         at: usize,
@@ -149,7 +149,7 @@ impl<E: NetEnv> Controllers<E> {
             Reply::decode(&response.answer).map(|reply| Answer { reply, at })
         });
         if found.is_none() && leader.0 >= 0 && self.position(leader).is_none() {
-            // One that answers nothing more is asked again later, or another is.
+            // If the controller stops responding, it or another is tried later.
             if self.learn(&mut link).await.is_err() {
                 self.try_next(at).await;
                 return Ok(None);
@@ -182,8 +182,8 @@ impl<E: NetEnv> Controllers<E> {
             found.map(|found| idle.swap_remove(found).1)
         };
         match idle {
-            // One that died while it was idle says so when it is used; nothing is known then of
-            // what it was to decide. So it is looked at before.
+            // A connection that died while idle fails on use, which leaves the request's outcome
+            // unknown. So it is checked first.
             Some(link) if link.is_quiet().await => Ok(link),
             _ => Link::connect(&self.env, &self.address(at), CONNECT_MAX).await,
         }
@@ -196,9 +196,9 @@ impl<E: NetEnv> Controllers<E> {
         }
     }
 
-    /// What was committed since `from`: waits for some seconds for news. Asks voter number
-    /// `nth % voters`, on a connection of its own that is kept in `link`, and on a new one first who
-    /// votes.
+    /// Fetches the metadata committed since `from`, waiting a few seconds for some. Asks voter
+    /// number `nth % voters` on a dedicated connection, kept in `link`. On a new connection it
+    /// first asks for the voters.
     pub async fn since(
         &self,
         nth: usize,

@@ -1,8 +1,8 @@
-//! A coordinator among the nodes: answers other nodes on the coordinators' listener, and delivers
-//! what the quorum has to say to the other coordinators.
+//! A controller's network side: serves other nodes on the controller listener, and delivers the
+//! quorum's messages to the other controllers.
 //!
-//! Each connection is a conversation: one request, one answer. A node that wants to ask while it
-//! waits for something else opens another.
+//! Each connection is a conversation: one request, one response. A node opens another connection
+//! for a concurrent request.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -39,18 +39,18 @@ use crate::wire::{Encoded, ErrorCode, Message, Reader, RequestHeader, encode_res
 
 /// Longest request of another node, in bytes: a piece of a snapshot with its envelope.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
-/// How long a message to another coordinator may take.
+/// How long a message to another controller may take.
 const DELIVERY_MAX: Duration = Duration::from_secs(5);
-/// Idle connections to one coordinator that are kept.
+/// Most idle connections kept to one controller.
 const IDLE_LINKS_MAX: usize = 4;
 /// Connections of other nodes at the same time.
 const CONVERSATIONS_MAX: u64 = 4_096;
 /// Pause after an accept that failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Longest wait for news.
+/// Longest wait for new metadata.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// What the conversations share.
+/// The state that the conversations share.
 struct Voter<E: NetEnv> {
     env: E,
     metadata: Metadata<E>,
@@ -58,7 +58,7 @@ struct Voter<E: NetEnv> {
     gate: Gate,
 }
 
-/// Accepts other nodes until `stopping` is raised to 1, then waits for the answers that are due.
+/// Accepts other nodes until `stopping` is raised to 1, then waits for pending responses.
 pub async fn serve<E: NetEnv>(
     env: E,
     listener: E::Listener,
@@ -160,7 +160,7 @@ impl<E: NetEnv> Voter<E> {
                 Ok(encode_response(&answer, version, number))
             }
             API_VERSIONS => Ok(api_versions(&header)),
-            _ => Err(format!("{} is not for coordinators", header.api.name)),
+            _ => Err(format!("{} is not for controllers", header.api.name)),
         }
     }
 
@@ -168,7 +168,7 @@ impl<E: NetEnv> Voter<E> {
         let request = match Request::decode(request) {
             Ok(request) => request,
             Err(error) => {
-                tracing::warn!(%error, "a node asked for something that cannot be read");
+                tracing::warn!(%error, "a node's request cannot be decoded");
                 let error_code = ErrorCode::InvalidRequest;
                 return ControlResponse { error_code, ..Default::default() };
             }
@@ -192,7 +192,7 @@ impl<E: NetEnv> Voter<E> {
         }
     }
 
-    /// Lets others vote, if this coordinator leads.
+    /// Changes the voters, if this controller leads.
     async fn change(&self, request: &QuorumChangeRequest<'_>) -> QuorumChangeResponse<'static> {
         let add: Vec<(BrokerId, types::Voter)> = request
             .add
@@ -268,14 +268,14 @@ impl<E: NetEnv> Voter<E> {
                 MetadataFetchResponse { error_code: ErrorCode::None, since }
             }
             Err(why) => {
-                tracing::debug!(%why, "nothing can be told to a node");
+                tracing::debug!(%why, "cannot send metadata to a node");
                 error(ErrorCode::CoordinatorNotAvailable)
             }
         }
     }
 }
 
-/// What clients may ask a coordinator: who agrees on the metadata.
+/// Lists the APIs that a controller serves to clients: they may describe the quorum.
 fn api_versions(header: &RequestHeader<'_>) -> Encoded {
     let known = header.api.accepts(header.version);
     let served = [API_VERSIONS, DescribeQuorumRequest::KEY].map(|key| {
@@ -298,10 +298,10 @@ fn api_versions(header: &RequestHeader<'_>) -> Encoded {
     encode_response(&answer, if known { header.version } else { 0 }, header.correlation_id)
 }
 
-/// Connections to the other coordinators that nobody uses at the moment, by `host:port`.
+/// Idle connections to the other controllers, by `host:port`.
 type Idle<E> = RefCell<BTreeMap<String, Vec<Link<E>>>>;
 
-/// Delivers what the quorum has to say, until it has ended. Messages do not wait for each other.
+/// Delivers the quorum's messages until it has ended. Messages do not wait for each other.
 pub async fn deliver_all<E: NetEnv>(env: E, metadata: Metadata<E>) {
     let idle: Rc<Idle<E>> = Rc::default();
     let outbox = metadata.outbox();
@@ -310,7 +310,7 @@ pub async fn deliver_all<E: NetEnv>(env: E, metadata: Metadata<E>) {
         env.clone().spawn(Queue::Replication, async move {
             let to = outbound.to;
             if let Err(error) = deliver(&env, &idle, outbound).await {
-                tracing::debug!(%to, %error, "a coordinator was not reached");
+                tracing::debug!(%to, %error, "a controller is unreachable");
             }
         });
     }
@@ -327,7 +327,7 @@ async fn deliver<E: NetEnv>(env: &E, idle: &Idle<E>, outbound: Outbound) -> Resu
     let answer = match link.call(&request, 0, DELIVERY_MAX).await {
         Ok(answer) => answer,
         Err(error) => {
-            // The others of the same time are most likely as dead.
+            // The other idle connections are most likely dead too.
             idle.borrow_mut().remove(&endpoint);
             return Err(error);
         }

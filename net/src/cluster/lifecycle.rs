@@ -1,5 +1,4 @@
-//! This broker as a member of its cluster: it registers, tells the controller that it is there, and
-//! takes its leave.
+//! The broker lifecycle: registration, heartbeats to the controller, and controlled shutdown.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -20,14 +19,14 @@ use crate::broker::shard::Shard;
 use crate::cluster::metadata::{ControllerAccess, StartError};
 use crate::env::NetEnv;
 
-/// How long a broker that cannot reach the controller at its start tries again.
+/// Pause between attempts of a starting broker that cannot reach the controller.
 const REGISTER_PAUSE: Duration = Duration::from_millis(200);
-/// How long a broker waits at its start until the nodes agree on the time: the sessions of those that
-/// are gone have ended by then.
+/// How long a starting broker waits for the nodes to agree on the time. The sessions of dead nodes
+/// have expired by then.
 const TIME_MAX: Duration = Duration::from_secs(5);
-/// How long the others may take to lead in this broker's place when it stops.
+/// How long other brokers may take to assume this broker's leaderships when it stops.
 const LEAVE_MAX: Duration = Duration::from_secs(20);
-/// Heartbeats that may wait for their answers: each is held until what it led to is committed.
+/// Most heartbeats in flight. Each response is held until the heartbeat's effects are committed.
 const PULSES_MAX: usize = 16;
 
 /// A registered broker. Cloning shares it.
@@ -52,15 +51,15 @@ struct Inner<E: NetEnv> {
     free: Watch,
     /// Raised to 1 when it is unfenced for the first time.
     active: Watch,
-    /// Why this process is the broker no more, if another one has taken its place …
+    /// The reason, if another process has replaced this one as the broker …
     successor: RefCell<String>,
     /// … and raised to 1 by that.
     succeeded: Watch,
 }
 
 impl<E: NetEnv> Lifecycle<E> {
-    /// Registers this broker, and goes on trying while no controller is reached. Answers the
-    /// offset at which images show the registration.
+    /// Registers this broker, and retries while no controller is reachable. Returns the offset at
+    /// which images show the registration.
     pub async fn register(
         shard: &Shard<E>,
         access: &ControllerAccess<E>,
@@ -99,7 +98,8 @@ impl<E: NetEnv> Lifecycle<E> {
         let mut until = None;
         loop {
             match membership.register_once().await {
-                // Logs are opened and judged by the time: a clock that is wrong must not come first.
+                // Opening and checking logs uses the time, so a wrong clock must be corrected
+                // first.
                 Some(Ok((_, at))) => {
                     let until = *until.get_or_insert(env.now().after(TIME_MAX));
                     if shard.knows_time() {
@@ -113,7 +113,7 @@ impl<E: NetEnv> Lifecycle<E> {
                         return Ok((membership, at));
                     }
                 }
-                // The session of whoever had this id may still be valid.
+                // The session of this id's previous holder may still be valid.
                 Some(Err(refusal)) if refusal.why != Why::DuplicateBroker => {
                     return Err(StartError::Refused(refusal.message));
                 }
@@ -139,7 +139,7 @@ impl<E: NetEnv> Lifecycle<E> {
         match answer.reply {
             Reply::Registered(Ok(registered)) => {
                 inner.epoch.set(registered.epoch);
-                // Told, and so over: what may have been lost is lost once.
+                // The controller now knows of the possible loss, which is reported only once.
                 inner.registration.borrow_mut().lost = Loss::Nothing;
                 self.on_clock(registered.clock);
                 tracing::info!(epoch = %registered.epoch, cluster = %registered.cluster,
@@ -156,8 +156,8 @@ impl<E: NetEnv> Lifecycle<E> {
         self.0.epoch.get()
     }
 
-    /// Tells the controller once that it is there, and waits for the answer: this broker has seen
-    /// its registration, so that it may lead from now on.
+    /// Sends one heartbeat and waits for the response. The heartbeat says that this broker has seen
+    /// its registration, so it may lead from now on.
     pub async fn appear(&self) {
         self.pulse().await;
     }
@@ -167,7 +167,7 @@ impl<E: NetEnv> Lifecycle<E> {
         let _ = self.0.active.reach(1).await;
     }
 
-    /// Tells the controller that it is there, at a fixed rate, until the shard has stopped.
+    /// Sends heartbeats at a fixed rate until the shard has stopped.
     pub fn begin(&self) {
         let membership = self.clone();
         self.0.shard.env().spawn(Queue::Replication, async move { membership.beat().await });
@@ -191,8 +191,8 @@ impl<E: NetEnv> Lifecycle<E> {
         }
     }
 
-    /// A broker that is the whole cluster has no session that could end. It beats when somebody has
-    /// struck it off, until it is a member again.
+    /// A broker that is the whole cluster has no session that could expire. It sends heartbeats
+    /// only after it was unregistered, until it is a member again.
     async fn stay(&self) {
         let Inner { shard, free, .. } = &*self.0;
         let published = &shard.0.metadata.published;
@@ -235,8 +235,8 @@ impl<E: NetEnv> Lifecycle<E> {
         }
     }
 
-    /// What the controller is told about the time. A broker that is alone has nobody to compare with,
-    /// and goes by its clock however that jumps.
+    /// The time to report to the controller. A standalone broker has no clock to compare with, and
+    /// follows its own even if it jumps.
     fn own_clock(&self) -> Option<Timestamp> {
         let shard = &self.0.shard;
         shard.options().quorum.as_ref().map(|_| shard.env().own_wall())
@@ -253,7 +253,7 @@ impl<E: NetEnv> Lifecycle<E> {
         if inner.is_apart.replace(is_apart) != is_apart {
             let ahead_secs = (env.own_wall().0.saturating_sub(wall.0)) / 1_000;
             match is_apart {
-                // Also after a process that stood still for a while; then it is right again soon.
+                // Also happens after the process was paused; the clock is then soon right again.
                 true => tracing::warn!(
                     ahead_secs,
                     "the clock of this machine is wrong: this \
@@ -288,13 +288,13 @@ impl<E: NetEnv> Lifecycle<E> {
         }
     }
 
-    /// Waits until another process is this broker; answers how the controller says it.
+    /// Waits until another process has become this broker. Returns the controller's message.
     pub async fn successor(&self) -> String {
         let _ = self.0.succeeded.reach(1).await;
         self.0.successor.borrow().clone()
     }
 
-    /// Has others lead what this broker leads, before it stops; gives up after a while.
+    /// Hands this broker's leaderships to others before it stops. Gives up after a while.
     pub async fn leave(&self) {
         let inner = &self.0;
         if inner.shard.options().quorum.is_some() {

@@ -1,9 +1,9 @@
-//! The cluster's metadata in this process. Shard 0 keeps it, gives every shard the images of it,
-//! and knows how to have something decided: by the coordinator in this process where there is one
-//! ([`coordinator::metadata`]), otherwise by the others ([`crate::cluster::controller_client`]).
+//! The cluster's metadata in this process. Shard 0 keeps it and gives every shard its images. It
+//! sends requests to the controller in this process if there is one ([`coordinator::metadata`]),
+//! otherwise to the other controllers ([`crate::cluster::controller_client`]).
 //!
-//! A reply of the controller is told only when every shard has an image that shows what it did:
-//! whoever is told that a topic exists can use it on any connection.
+//! A controller's reply is returned only when every shard has an image that shows its effect. So a
+//! client that learns that a topic exists can use it on any connection.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -30,12 +30,12 @@ use crate::cluster::controller_server;
 use crate::cluster::upgrade;
 use crate::env::NetEnv;
 
-/// Pause after a coordinator that could not tell the news.
+/// Pause after a failed metadata fetch from a controller.
 const NEWS_PAUSE: Duration = Duration::from_millis(100);
-/// How often a broker looks whether the coordinator in its process is still told what is decided.
+/// How often a broker checks that the controller in its process still receives committed metadata.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Why the metadata is not to be had.
+/// Why the metadata is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// It cannot be opened.
@@ -51,7 +51,7 @@ pub fn metadata_dir(data: &Path) -> PathBuf {
     data.join("metadata")
 }
 
-/// What this node knows of the cluster, and by whom it has things decided. Cloning shares it.
+/// This node's view of the cluster, and its way to the controller. Cloning shares it.
 pub struct ControllerAccess<E: NetEnv>(Rc<Inner<E>>);
 
 impl<E: NetEnv> Clone for ControllerAccess<E> {
@@ -62,18 +62,17 @@ impl<E: NetEnv> Clone for ControllerAccess<E> {
 
 struct Inner<E: NetEnv> {
     env: E,
-    /// Where this node holds a vote.
+    /// Present if this node holds a vote.
     voter: Option<Metadata<E>>,
-    /// The coordinators of a cluster of several nodes.
+    /// The controllers of a cluster of several nodes.
     others: Option<Controllers<E>>,
-    /// What a node was told whose own coordinator, if it has one, does not belong to the quorum.
+    /// The fetched image, for a node that has no controller of its own in the quorum.
     seen: RefCell<Arc<Image>>,
     seen_offset: Watch,
 }
 
 impl<E: NetEnv> ControllerAccess<E> {
-    /// Opens what this node has of the metadata, and begins to follow what is decided. `stopping`
-    /// ends that.
+    /// Opens this node's metadata and follows committed changes until `stopping`.
     pub async fn open(env: &E, options: &Options, stopping: Watch) -> Result<Self, StartError> {
         let quorum = options.quorum.as_ref();
         let voter = match quorum {
@@ -103,12 +102,12 @@ impl<E: NetEnv> ControllerAccess<E> {
         Ok(access)
     }
 
-    /// The coordinator in this process.
+    /// The controller in this process.
     pub fn voter(&self) -> Option<&Metadata<E>> {
         self.0.voter.as_ref()
     }
 
-    /// Has the controller decide, wherever it is; `None`: nobody knows whether it did.
+    /// Sends a request to the controller, wherever it is. `None`: the outcome is unknown.
     pub async fn request(&self, request: Request) -> Option<Answer<Reply>> {
         if let Some(metadata) = &self.0.voter {
             let decided = upgrade::decide(&self.0.env, metadata, request.clone()).await;
@@ -149,7 +148,7 @@ impl<E: NetEnv> ControllerAccess<E> {
         Ok(self.image())
     }
 
-    /// Ends it in good order.
+    /// Closes the metadata cleanly.
     pub async fn close(&self) -> std::io::Result<()> {
         self.0.seen_offset.close();
         match &self.0.voter {
@@ -159,12 +158,12 @@ impl<E: NetEnv> ControllerAccess<E> {
     }
 }
 
-/// Opens the coordinator in this process.
+/// Opens the controller in this process.
 pub(crate) async fn join<E: Env>(env: &E, options: &Options) -> Result<Metadata<E>, StartError> {
     let dir = metadata_dir(&options.data);
     let mut config = options.broker.topics.clone();
     let snapshot_bytes = config.snapshot_bytes;
-    // What topics are told that say nothing themselves, as far as the controller must know.
+    // The topic defaults that the controller needs.
     let number = |name| options.log.text(name).and_then(|text| text.parse().ok());
     config.min_insync_replicas =
         number("min.insync.replicas").map_or(config.min_insync_replicas, |n: u64| n as u32);
@@ -176,8 +175,8 @@ pub(crate) async fn join<E: Env>(env: &E, options: &Options) -> Result<Metadata<
     let quorum = match &options.quorum {
         Some(quorum) => voter_options(options, quorum, snapshot_bytes),
         None => {
-            // This node is the whole cluster: nobody could take over from it, and there is no
-            // other leader to prefer.
+            // This node is the whole cluster: no node could take over, and there is no other leader
+            // to prefer.
             (config.session_timeout, config.leader_rebalance) = (None, None);
             quorum::Options { snapshot_bytes, ..quorum::Options::alone(options.me) }
         }
@@ -204,8 +203,8 @@ fn voter_options(
     }
 }
 
-/// Follows what is decided, by asking one coordinator after the other for news. Rests while the
-/// coordinator in this process is told it.
+/// Fetches committed metadata from one controller after another. Pauses while the controller in
+/// this process receives it.
 async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
     let inner = &access.0;
     let others = inner.others.as_ref().expect("without a vote, there are others");
@@ -230,7 +229,7 @@ async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
                 others.hint(since.leader);
                 observer.on_since(&since).map_err(|error| {
                     if unreadable.replace(observer.offset()) != Some(observer.offset()) {
-                        tracing::error!(%error, "what the cluster agreed on cannot be read here");
+                        tracing::error!(%error, "this node cannot read the committed metadata");
                     }
                     error.to_string()
                 })
@@ -245,7 +244,7 @@ async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
                 inner.seen_offset.raise(offset);
             }
             Err(error) => {
-                tracing::debug!(error, "no news from a coordinator");
+                tracing::debug!(error, "no metadata from a controller");
                 (link, nth) = (None, nth.wrapping_add(1));
                 inner.env.sleep_until(inner.env.now().after(NEWS_PAUSE)).await;
             }
@@ -273,7 +272,7 @@ pub async fn start<E: NetEnv>(shard: &Shard<E>) -> Result<ControllerAccess<E>, S
     Ok(access)
 }
 
-/// Has the controller decide, and waits until every shard has an image that shows it.
+/// Sends a request to the controller, and waits until every shard's image shows the result.
 async fn decide<E: NetEnv>(
     shard: &Shard<E>,
     access: &ControllerAccess<E>,
@@ -286,9 +285,9 @@ async fn decide<E: NetEnv>(
 
 /// Gives every shard each image from `from` on; those that are overtaken meanwhile are left out.
 ///
-/// `from` is where this broker's registration stands, never what was known before: registering
-/// raises the epoch of every leader, and a partition that was opened in the old one would refuse
-/// clients that have heard of the new one, or write in a term that is over.
+/// `from` is the offset of this broker's registration, never an earlier one. Registering raises
+/// every leader epoch. A partition opened in the old epoch would refuse clients that know the new
+/// one, or write in an epoch that is over.
 pub(crate) async fn publish_all<E: NetEnv>(
     shard: Shard<E>,
     access: ControllerAccess<E>,
@@ -303,7 +302,7 @@ pub(crate) async fn publish_all<E: NetEnv>(
     }
 }
 
-/// Begins what shard 0 does when this broker is registered.
+/// Starts the tasks that shard 0 runs once this broker is registered.
 pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>, access: &ControllerAccess<E>, from: Offset) {
     let env = shard.env();
     env.spawn(Queue::Request, publish_all(shard.clone(), access.clone(), from));

@@ -1,5 +1,5 @@
-//! Before the cluster switches a feature on, every coordinator is asked whether it can do it: what
-//! the metadata log holds from then on, all of them must read. Brokers say so when they register.
+//! Before the cluster enables a feature, it asks every controller whether it supports it, because
+//! all of them must read the metadata log. Brokers report their features when they register.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
 use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 
-/// How long a coordinator may take to answer.
+/// How long a controller may take to respond.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// The version of ApiVersions in which coordinators are asked: the first that tells all features.
+/// The ApiVersions version sent to controllers: the first that reports all features.
 const VERSION: i16 = 4;
 
-/// Has the controller of this node decide, if all coordinators can do what is asked for.
+/// Passes a request to this node's controller, if all controllers support it.
 pub async fn decide<E: NetEnv>(
     env: &E,
     metadata: &Metadata<E>,
@@ -35,7 +35,7 @@ pub async fn decide<E: NetEnv>(
     metadata.request(request).await
 }
 
-/// What a coordinator can do that does not say it.
+/// The range assumed for a controller that does not report the feature.
 fn silent(name: &str) -> FeatureRange {
     let known = SILENT.iter().find(|(known, _)| *known == name);
     known.map_or(FeatureRange::OFF, |(_, range)| *range)
@@ -45,7 +45,7 @@ fn can(range: &FeatureRange, update: &FeatureUpdate) -> bool {
     range.contains(update.level)
 }
 
-/// Why the update cannot be, if one of the other coordinators cannot do it, or does not say.
+/// The reason to refuse the update, if another controller does not support it or does not respond.
 async fn ask_all<E: NetEnv>(
     env: &E,
     metadata: &Metadata<E>,
@@ -57,13 +57,13 @@ async fn ask_all<E: NetEnv>(
         let id = voter.id;
         let range = ask(env, &voter.endpoint, name).await.map_err(|error| {
             format!(
-                "Invalid update version {level} for feature {name}. Coordinator {id} cannot be \
+                "Invalid update version {level} for feature {name}. Controller {id} cannot be \
                  asked whether it supports it: {error}"
             )
         })?;
         if !can(&range, update) {
             return Err(format!(
-                "Invalid update version {level} for feature {name}. Coordinator {id} only supports \
+                "Invalid update version {level} for feature {name}. Controller {id} only supports \
                  versions {range}"
             ));
         }

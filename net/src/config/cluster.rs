@@ -1,7 +1,7 @@
-//! A node's place in its cluster: `process.roles`, `controller.quorum.voters`, `cluster.id` and the listeners
-//! on which nodes talk to each other, in Kafka's names. Without voters, or with this node as the
-//! only one, the node is the whole cluster and nothing of this is needed. Such a node lets others in
-//! when `cluster.id` and `controller.listener.names` are given, too.
+//! A node's place in its cluster, under Kafka's names: `process.roles`, `controller.quorum.voters`,
+//! `cluster.id` and the listeners between nodes. Without voters, or as the only voter, the node is
+//! the whole cluster and needs none of these. Other nodes can join it if `cluster.id` and
+//! `controller.listener.names` are also set.
 
 use engine::ids::BrokerId;
 
@@ -15,32 +15,32 @@ const CLUSTER_ID_BYTES_MAX: usize = 64;
 pub struct ClusterConfig {
     /// The cluster's name, the same on every node.
     pub id: String,
-    /// Whether this node is a coordinator. One that is not among the voters waits until it is let
-    /// in (`ringbolt quorum add`).
+    /// Whether this node is a controller. A controller that is not among the voters waits until it
+    /// is added (`ringbolt quorum add`).
     pub votes: bool,
     /// Whether this node is a broker.
     pub serves: bool,
-    /// The coordinators: who, and `host:port`.
+    /// The controllers: node id and `host:port`.
     pub voters: Vec<(BrokerId, String)>,
-    /// Where this node answers other nodes as a coordinator; set where it votes.
+    /// The listener on which this node serves other nodes as a controller; set if it votes.
     pub control: Option<Listener>,
     /// The listener by which brokers fetch from each other.
     pub peer_listener: String,
 }
 
-/// What the settings say, each as it was given.
+/// The settings as they were given.
 pub(super) struct Given<'a> {
     pub me: BrokerId,
     pub roles: &'a str,
     pub voters: &'a str,
     pub id: &'a str,
     pub peer_listener: &'a str,
-    /// Listeners for clients and brokers, and those for coordinators.
+    /// Listeners for clients and brokers, and those for controllers.
     pub bound: &'a [Listener],
     pub control: &'a [Listener],
 }
 
-/// What is wrong, and with which setting.
+/// A setting's name and its error.
 type Wrong = (&'static str, String);
 
 /// Puts the settings together; `None`: this node is the whole cluster.
@@ -53,11 +53,11 @@ pub(super) fn resolve(given: &Given<'_>) -> Result<Option<ClusterConfig>, Wrong>
     if voters.is_empty() || alone && !lets_others_in {
         return match serves {
             true => Ok(None),
-            false => Err(("controller.quorum.voters", "a coordinator alone needs voters".into())),
+            false => Err(("controller.quorum.voters", "a controller alone needs voters".into())),
         };
     }
     if me && !votes {
-        let why = format!("node {} is among them and lacks the role controller", given.me);
+        let why = format!("node {} is a voter but lacks the role controller", given.me);
         return Err(("controller.quorum.voters", why));
     }
     if voters.len().is_multiple_of(2) {
@@ -77,7 +77,7 @@ pub(super) fn resolve(given: &Given<'_>) -> Result<Option<ClusterConfig>, Wrong>
     }
     let control = given.control.first().cloned();
     if votes && control.is_none() {
-        let why = "a coordinator needs one of `listeners` to be named here";
+        let why = "a controller needs one of `listeners` to be named here";
         return Err(("controller.listener.names", why.into()));
     }
     let peer_listener = given.peer_listener.trim().to_ascii_uppercase();

@@ -1,11 +1,10 @@
-//! Settings that change while a broker runs (KIP-226, Kafka's `DynamicBrokerConfig`): which, what they
-//! may be, and what is in force.
+//! Settings that change while a broker runs (KIP-226, Kafka's `DynamicBrokerConfig`): their names,
+//! allowed values and effective values.
 //!
-//! They are set for one broker or for all of them, and stand in the metadata log. In force is what
-//! this broker was given while it runs, else what all were given, else what it was started with.
+//! They are set for one broker or for all, and are stored in the metadata log. This broker's
+//! dynamic value wins, then the cluster-wide dynamic value, then the value from start-up.
 //!
-//! Kafka's settings that are per broker there (listeners and what belongs to TLS) are fixed here, as
-//! they mostly are with KRaft.
+//! Kafka's per-broker settings (listeners and TLS) are static here, as they mostly are with KRaft.
 
 use coordinator::cluster::Overrides;
 use engine::config::{EngineLimits, Kind, LogOverrides};
@@ -22,7 +21,7 @@ pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const OF_THE_TABLE: [&str; 3] =
     ["log.cleaner.backoff.ms", "log.cleaner.dedupe.buffer.size", "producer.id.expiration.ms"];
 
-/// What the controller goes by must be the same on all brokers.
+/// The controller uses these settings, so they must be the same on all brokers.
 const SAME_ON_ALL: [&str; 3] =
     ["log.flush.interval.messages", "min.insync.replicas", "unclean.leader.election.enable"];
 
@@ -43,12 +42,12 @@ const fn only_here(
     Setting { name, alias: None, values, default, unit, sentence, apply }
 }
 
-/// A setting of Kafka's that is taken, and changes nothing.
+/// A Kafka setting that is accepted but has no effect.
 const fn unused(name: &'static str, values: Values) -> Setting {
     only_here(name, values, "", "", "Has no effect here.")
 }
 
-/// Settings that can only be given to a broker that runs, and those of Kafka's that mean nothing.
+/// Settings that can only be set dynamically, and Kafka settings that have no effect.
 static ONLY_HERE: &[Setting] = &[
     unused("background.threads", Values::Number(1, INT_MAX)),
     only_here(
@@ -63,7 +62,7 @@ static ONLY_HERE: &[Setting] = &[
         Values::Number(0, i64::MAX),
         "9223372036854775807",
         "bytes per second",
-        "How fast this broker sends to throttled replicas of what it leads.",
+        "How fast this broker sends to throttled replicas of the partitions that it leads.",
     ),
     unused("log.cleaner.io.buffer.load.factor", Values::Text),
     unused("log.cleaner.io.buffer.size", Values::Number(0, INT_MAX)),
@@ -82,8 +81,7 @@ static ONLY_HERE: &[Setting] = &[
     unused("transaction.partition.verification.enable", Values::Flag),
 ];
 
-/// The row of a setting that changes while a broker runs; those of topics have theirs in
-/// [`super::log`].
+/// The row of a dynamic setting. Topic settings have their rows in [`super::log`].
 pub fn row(name: &str) -> Option<&'static Setting> {
     let of_the_table = || settings::find(name).filter(|_| OF_THE_TABLE.contains(&name));
     ONLY_HERE.iter().find(|row| row.name == name).or_else(of_the_table)
@@ -102,7 +100,7 @@ pub fn is_same_on_all(name: &str) -> bool {
     SAME_ON_ALL.contains(&name)
 }
 
-/// Whether such a setting may be `text`.
+/// Validates `text` as the value of a dynamic setting.
 pub fn check(name: &str, text: &str) -> Result<(), String> {
     match row(name) {
         Some(row) => row.apply(&mut BrokerConfig::default(), text),
@@ -110,12 +108,12 @@ pub fn check(name: &str, text: &str) -> Result<(), String> {
     }
 }
 
-/// What is in force on a broker that runs.
+/// The effective settings of a running broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dynamic {
-    /// What this broker was given while it runs.
+    /// The dynamic values for this broker.
     pub own: Overrides,
-    /// What all brokers were given.
+    /// The dynamic values for all brokers.
     pub all: Overrides,
     /// Broker-wide values of topic settings.
     pub log: LogOverrides,
@@ -124,7 +122,7 @@ pub struct Dynamic {
 }
 
 impl Dynamic {
-    /// Of a broker that was started with `log` and `limits`.
+    /// The effective settings of a broker that was started with `log` and `limits`.
     pub fn new(log: &LogOverrides, limits: &EngineLimits, own: Overrides, all: Overrides) -> Self {
         let mut config = BrokerConfig { engine: *limits, ..BrokerConfig::default() };
         let mut log = log.clone();
@@ -134,18 +132,18 @@ impl Dynamic {
                 None => log.apply_broker(name, text).map_err(|error| error.to_string()),
             };
             if let Err(error) = applied {
-                tracing::warn!(name, error, "a setting of the running cluster is passed over");
+                tracing::warn!(name, error, "a dynamic setting of the cluster is ignored");
             }
         }
         Dynamic { own, all, log, limits: config.engine }
     }
 
-    /// What a setting was given while the broker runs, if it was.
+    /// A setting's dynamic value, if any.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.own.get(name).map(String::as_str).or_else(|| self.of_all(name))
     }
 
-    /// What all brokers were given while they run, if they were.
+    /// A setting's dynamic value for all brokers, if any.
     pub fn of_all(&self, name: &str) -> Option<&str> {
         self.all.get(name).map(String::as_str)
     }

@@ -1,4 +1,4 @@
-//! Settings of the internal topics and of their machines.
+//! Settings of the internal topics and of their state machines.
 
 use std::time::Duration;
 
@@ -34,9 +34,9 @@ impl Default for InternalTopic {
 /// Settings of transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionOptions {
-    /// Of `__transaction_state`.
+    /// Settings of `__transaction_state`.
     pub topic: InternalTopic,
-    /// Of its machines.
+    /// Settings of its state machines.
     pub machine: TransactionConfig,
 }
 

@@ -1,5 +1,5 @@
-//! Where a broker listens and how it says that it is reached: `listeners`, `advertised.listeners`
-//! and the listener names around them, in Kafka's syntax (`NAME://host:port, …`).
+//! The addresses that a broker binds and advertises: `listeners`, `advertised.listeners` and the
+//! related listener names, in Kafka's syntax (`NAME://host:port, …`).
 
 use coordinator::cluster::Endpoint;
 
@@ -27,7 +27,7 @@ impl Listener {
     }
 }
 
-/// Whether a host stands for every interface, and so cannot be told to clients.
+/// Whether a host stands for every interface, and so cannot be advertised to clients.
 pub fn is_wildcard(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0")
 }
@@ -83,7 +83,7 @@ fn parse_one(item: &str) -> Result<Address, String> {
     Ok(Address { name, host: host.to_string(), port })
 }
 
-/// What the settings say about listeners, each with the text as it was given.
+/// The listener settings, as the text that was given.
 #[derive(Default)]
 pub(super) struct Given<'a> {
     pub listeners: &'a str,
@@ -92,17 +92,17 @@ pub(super) struct Given<'a> {
     pub protocol_map: &'a str,
 }
 
-/// What they mean.
+/// The resolved listeners.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Listeners {
     pub bound: Vec<Listener>,
-    /// Those for coordinators.
+    /// The listeners for controllers.
     pub control: Vec<Listener>,
     pub advertised: Vec<Endpoint>,
     pub warnings: Vec<String>,
 }
 
-/// What is wrong, and with which setting.
+/// A setting's name and its error.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Wrong {
     pub setting: &'static str,
@@ -113,8 +113,8 @@ fn wrong(setting: &'static str) -> impl Fn(String) -> Wrong {
     move |reason| Wrong { setting, reason }
 }
 
-/// Puts the settings together. `hostname` is asked only where a listener on every interface has
-/// no advertised address.
+/// Combines the settings. `hostname` is used only if a listener on every interface has no
+/// advertised address.
 pub(super) fn resolve(given: &Given<'_>, hostname: &str) -> Result<Listeners, Wrong> {
     let mut warnings = Vec::new();
     let (bound, control) = bound(given)?;
@@ -139,7 +139,7 @@ pub(super) fn resolve(given: &Given<'_>, hostname: &str) -> Result<Listeners, Wr
     Ok(Listeners { bound, control, advertised, warnings })
 }
 
-/// The listeners for clients and brokers, and those for coordinators.
+/// The listeners for clients and brokers, and those for controllers.
 fn bound(given: &Given<'_>) -> Result<(Vec<Listener>, Vec<Listener>), Wrong> {
     let wrong = wrong("listeners");
     let controllers: Vec<String> = names(given.controller_names);

@@ -1,6 +1,6 @@
-//! Broker-wide values of what a topic may override: the properties that `engine::config`'s table
-//! names for each topic setting. Where several concern one setting (`log.retention.ms`,
-//! `.minutes`, `.hours`), one counts: of the last layer that gave any, the most exact.
+//! Broker-wide defaults of topic settings: the properties that `engine::config`'s table names for
+//! each topic setting. Several properties may concern one setting (`log.retention.ms`, `.minutes`,
+//! `.hours`). Then the last layer that gave any of them wins, with its most precise one.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct Property {
     pub synonym: &'static Synonym,
 }
 
-/// All of them.
+/// All such properties.
 pub fn properties() -> impl Iterator<Item = Property> {
     let of = |setting: &'static Setting| {
         setting.synonyms.iter().map(move |synonym| Property { setting, synonym })
@@ -25,12 +25,12 @@ pub fn properties() -> impl Iterator<Item = Property> {
     SETTINGS.iter().flat_map(of)
 }
 
-/// The one with this name.
+/// The property with this name.
 pub fn find(name: &str) -> Option<Property> {
     properties().find(|property| property.synonym.name == name)
 }
 
-/// The typed values of what was given, by property name. Each problem names its own place.
+/// Parses the given values, by property name. Each problem names its own source.
 pub(super) fn resolve(
     given: &BTreeMap<&'static str, Given>,
     problems: &mut Vec<Problem>,

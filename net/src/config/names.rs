@@ -5,16 +5,16 @@
 //! those that 4.4 adds to it; without the ones that have a row in [`super::settings`] or
 //! in `engine::config`.
 
-/// Why a name of Kafka's means nothing here.
+/// Why a Kafka setting is ignored here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ignored {
-    /// Kafka has it, this broker has nothing that it could set.
+    /// Kafka has the setting, but this broker has no equivalent.
     Meaningless,
-    /// Kafka 4 has it no longer.
+    /// Kafka 4 removed the setting.
     Removed,
 }
 
-/// Whether `name` is one of Kafka's that means nothing here.
+/// Whether `name` is a Kafka setting that is ignored here.
 pub fn ignored(name: &str) -> Option<Ignored> {
     let is = |names: &str| names.split_ascii_whitespace().any(|known| known == name);
     if is(MEANINGLESS) || PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
@@ -26,15 +26,15 @@ pub fn ignored(name: &str) -> Option<Ignored> {
     }
 }
 
-/// All of them, for suggestions and for the names of environment variables.
+/// All ignored names, for suggestions and for the names of environment variables.
 pub fn all_ignored() -> impl Iterator<Item = &'static str> {
     MEANINGLESS.split_ascii_whitespace().chain(REMOVED.split_ascii_whitespace())
 }
 
-/// Beginnings of names that belong to one listener or to a plug-in.
+/// Prefixes of names that belong to one listener or to a plug-in.
 const PREFIXES: [&str; 4] = ["listener.name.", "rsm.config.", "rlmm.config.", "config.providers."];
 
-/// Kafka 4.4 has them.
+/// Settings that Kafka 4.4 has.
 const MEANINGLESS: &str = "
     add.partitions.to.txn.retry.backoff.max.ms add.partitions.to.txn.retry.backoff.ms
     allow.everyone.if.no.acl.found alter.config.policy.class.name
@@ -171,7 +171,7 @@ const MEANINGLESS: &str = "
     unstable.api.versions.enable unstable.feature.versions.enable
 ";
 
-/// Kafka had them before 4.0.
+/// Settings that Kafka had before 4.0.
 const REMOVED: &str = "
     advertised.host.name advertised.port broker.id.generation.enable
     control.plane.listener.name controlled.shutdown.max.retries

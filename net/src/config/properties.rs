@@ -22,7 +22,7 @@ pub struct Entry {
 pub struct Malformed {
     /// Line on which the entry begins, from 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// Why the line is malformed.
     pub reason: String,
 }
 
@@ -106,7 +106,7 @@ fn unescape(text: &str) -> Result<String, String> {
     }
 }
 
-/// A value such that [`parse`] reads it back.
+/// Escapes a value so that [`parse`] reads it back.
 pub fn escape(value: &str) -> String {
     let mut escaped = String::with_capacity(value.len());
     for (at, c) in value.chars().enumerate() {

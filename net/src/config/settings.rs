@@ -1,7 +1,7 @@
-//! The table of broker settings: for each its Kafka name, what it may be, its default, its unit,
-//! one sentence, and the field that it fills. The same rows read files, answer DescribeConfigs for
-//! the broker, and print `ringbolt config --docs`. What a topic may override is not here but in
-//! [`super::log`].
+//! The table of broker settings. Each row has the Kafka name, allowed values, default, unit, a
+//! one-sentence description, and the field that it fills. The same rows read files, answer
+//! DescribeConfigs for the broker, and print `ringbolt config --docs`. Settings that a topic may
+//! override are in [`super::log`].
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -16,17 +16,17 @@ use super::{BrokerConfig, IoRuntime};
 
 /// One setting of the broker.
 pub struct Setting {
-    /// Its name in files and answers: Kafka's, where Kafka has it.
+    /// Its name in files and responses: Kafka's, if Kafka has the setting.
     pub name: &'static str,
     /// An older name for the same thing, also accepted.
     pub alias: Option<&'static str>,
-    /// What it may be.
+    /// Its allowed values.
     pub values: Values,
-    /// What it is when nobody says; empty: nothing.
+    /// Its default; empty for none.
     pub default: &'static str,
-    /// What its number counts; empty for none.
+    /// Its unit; empty for none.
     pub unit: &'static str,
-    /// What it does, in one sentence.
+    /// Its description, in one sentence.
     pub sentence: &'static str,
     /// Fills the field.
     pub(super) apply: Apply,
@@ -44,7 +44,7 @@ pub(super) enum Apply {
     Together,
 }
 
-/// What a setting may be.
+/// The allowed values of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Values {
     /// `true` or `false`.
@@ -69,7 +69,7 @@ impl Values {
         }
     }
 
-    /// In words, for people.
+    /// Describes the allowed values in words.
     pub fn describe(&self) -> String {
         match self {
             Values::Flag => "true or false".into(),
@@ -140,14 +140,14 @@ impl Setting {
     }
 }
 
-/// All of them, in the order in which documentation shows them.
+/// All settings, in the order of the documentation.
 pub static SETTINGS: &[Setting] = &[
     row(
         "node.id",
         Values::Number(0, I32_MAX),
         "1",
         "",
-        "Number of this broker, unique in its cluster; a data directory belongs to one number.",
+        "Id of this broker, unique in its cluster; a data directory belongs to one id.",
         Apply::Number(|config, n| config.node_id = BrokerId(n as i32)),
     )
     .or("broker.id"),
@@ -156,7 +156,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Text,
         "",
         "",
-        "HOST:PORT at which HTTP clients find /metrics, /healthz and /readyz; empty: nowhere.",
+        "HOST:PORT at which HTTP clients find /metrics, /healthz and /readyz; empty: disabled.",
         Apply::Text(|config, text| {
             let port = |(_, port): (&str, &str)| port.parse::<u16>().is_ok();
             if !text.is_empty() && !text.rsplit_once(':').is_some_and(port) {
@@ -171,7 +171,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Text,
         "",
         "",
-        "Where this broker stands; replicas of a partition are spread over racks.",
+        "The rack of this broker; replicas of a partition are spread over racks.",
         Apply::Text(|config, text| {
             config.rack = (!text.is_empty()).then(|| text.to_string());
             Ok(())
@@ -190,7 +190,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::List,
         "",
         "",
-        "Addresses that clients are told to connect to, by listener; default: the listeners' own.",
+        "Addresses advertised to clients, by listener; default: the listeners' own.",
         Apply::Together,
     ),
     row(
@@ -206,7 +206,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::List,
         "",
         "",
-        "Listeners on which a coordinator answers other nodes; a node alone opens none.",
+        "Listeners on which a controller serves other nodes; a standalone node opens none.",
         Apply::Together,
     ),
     row(
@@ -214,7 +214,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::List,
         "",
         "",
-        "What this node is: broker, controller (it holds a vote), or both.",
+        "Roles of this node: broker, controller (it holds a vote), or both.",
         Apply::Together,
     ),
     row(
@@ -222,7 +222,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::List,
         "",
         "",
-        "The coordinators, each ID@HOST:PORT: 1, 3, 5 or 7; none: this node is the whole cluster.",
+        "The controllers, each ID@HOST:PORT: 1, 3, 5 or 7; none: this node is the whole cluster.",
         Apply::Together,
     ),
     row(
@@ -230,7 +230,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Text,
         "",
         "",
-        "Name of the cluster, the same on every node; a node alone makes one up.",
+        "Name of the cluster, the same on every node; a standalone node generates one.",
         Apply::Together,
     ),
     row(
@@ -238,7 +238,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Text,
         "",
         "",
-        "The listener by which brokers of a cluster fetch from each other, apart from clients.",
+        "The listener on which brokers fetch from each other, separate from client listeners.",
         Apply::Together,
     ),
     row(
@@ -246,7 +246,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(10, I32_MAX),
         "300",
         "milliseconds",
-        "How often a broker tells the controller that it is there.",
+        "How often a broker sends a heartbeat to the controller.",
         Apply::Number(|config, n| config.heartbeat = Duration::from_millis(n as u64)),
     ),
     row(
@@ -254,7 +254,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(100, I32_MAX),
         "1500",
         "milliseconds",
-        "How long a broker may be silent before others lead in its place.",
+        "How long a broker may be silent before other brokers take over its partitions.",
         Apply::Number(|config, n| {
             config.topics.session_timeout = Some(Duration::from_millis(n as u64));
         }),
@@ -272,7 +272,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(50, I32_MAX),
         "300",
         "milliseconds",
-        "How long the leading coordinator may be silent before another is elected.",
+        "How long the active controller may be silent before another is elected.",
         Apply::Number(|config, n| config.election_timeout = Duration::from_millis(n as u64)),
     ),
     row(
@@ -307,7 +307,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Text,
         "epoll",
         "",
-        "What a shard waits with: `epoll`, which every machine has, or `uring` (io_uring).",
+        "Event loop of the shards: `epoll`, which every machine has, or `uring` (io_uring).",
         Apply::Text(runtime),
     ),
     row(
@@ -315,7 +315,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, 10_000),
         "1",
         "partitions",
-        "Partitions of a topic whose creator names no number.",
+        "Default number of partitions for a new topic.",
         Apply::Number(|config, n| config.topics.num_partitions = n as i32),
     ),
     row(
@@ -323,7 +323,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "6000",
         "ms",
-        "Shortest session that a member of a group may ask for.",
+        "Shortest session timeout that a member of a group may ask for.",
         Apply::Number(|config, n| config.groups.session_min = Duration::from_millis(n as u64)),
     ),
     row(
@@ -331,7 +331,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "1800000",
         "ms",
-        "Longest session that a member of a group may ask for.",
+        "Longest session timeout that a member of a group may ask for.",
         Apply::Number(|config, n| config.groups.session_max = Duration::from_millis(n as u64)),
     ),
     row(
@@ -360,7 +360,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::List,
         "classic,consumer",
         "protocols",
-        "Protocols that groups may speak; `classic` is one of them.",
+        "Protocols that groups may use; must include `classic`.",
         Apply::Text(protocols),
     ),
     row(
@@ -376,7 +376,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "45000",
         "ms",
-        "Shortest such time, for the broker and for a group that has its own.",
+        "Shortest consumer session timeout that the broker or a group may set.",
         Apply::Number(|config, n| config.groups.consumer.times.min.session = millis(n)),
     ),
     row(
@@ -384,7 +384,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "60000",
         "ms",
-        "Longest such time, for the broker and for a group that has its own.",
+        "Longest consumer session timeout that the broker or a group may set.",
         Apply::Number(|config, n| config.groups.consumer.times.max.session = millis(n)),
     ),
     row(
@@ -392,7 +392,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "5000",
         "ms",
-        "How often a member of a group of the consumer protocol is to send a heartbeat.",
+        "How often a member of a group of the consumer protocol must send a heartbeat.",
         Apply::Number(|config, n| {
             config.groups.consumer.times.usual.heartbeat_interval = millis(n);
         }),
@@ -402,7 +402,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "5000",
         "ms",
-        "Shortest such interval, for the broker and for a group that has its own.",
+        "Shortest consumer heartbeat interval that the broker or a group may set.",
         Apply::Number(|config, n| config.groups.consumer.times.min.heartbeat_interval = millis(n)),
     ),
     row(
@@ -410,7 +410,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "15000",
         "ms",
-        "Longest such interval, for the broker and for a group that has its own.",
+        "Longest consumer heartbeat interval that the broker or a group may set.",
         Apply::Number(|config, n| config.groups.consumer.times.max.heartbeat_interval = millis(n)),
     ),
     row(
@@ -418,7 +418,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(0, I32_MAX),
         "1000",
         "ms",
-        "How long such a group's target assignment stands before another is made.",
+        "How long a consumer group keeps its target assignment before a new one is computed.",
         Apply::Number(|config, n| {
             config.groups.consumer.times.usual.assignment_interval = millis(n);
         }),
@@ -428,7 +428,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(0, I32_MAX),
         "0",
         "ms",
-        "Shortest such time, for the broker and for a group that has its own.",
+        "Shortest assignment interval that the broker or a group may set.",
         Apply::Number(|config, n| config.groups.consumer.times.min.assignment_interval = millis(n)),
     ),
     row(
@@ -436,7 +436,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(0, I32_MAX),
         "15000",
         "ms",
-        "Longest such time, for the broker and for a group that has its own.",
+        "Longest assignment interval that the broker or a group may set.",
         Apply::Number(|config, n| config.groups.consumer.times.max.assignment_interval = millis(n)),
     ),
     row(
@@ -452,7 +452,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::List,
         "uniform,range",
         "assignors",
-        "Assignors that members may choose; the first is used where nobody chooses another.",
+        "Assignors that members may choose; the first is the default.",
         Apply::Text(assignors),
     ),
     row(
@@ -460,7 +460,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Text,
         "bidirectional",
         "bidirectional, upgrade, downgrade or disabled",
-        "Which ways a group may go between the classic and the consumer protocol while it lives.",
+        "Directions in which a live group may migrate between the classic and consumer protocols.",
         Apply::Text(migration),
     ),
     row(
@@ -468,7 +468,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(0, I32_MAX),
         "4096",
         "bytes",
-        "Longest text that a group may remember with an offset.",
+        "Longest metadata that a group may commit with an offset.",
         Apply::Number(|config, n| config.groups.offset_metadata_max = n as usize),
     ),
     row(
@@ -476,7 +476,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "10080",
         "minutes",
-        "How long offsets are kept that no member of their group uses.",
+        "How long offsets are kept once no member of their group uses them.",
         Apply::Number(|config, n| {
             config.groups.offsets_retention = Duration::from_secs(n as u64 * 60)
         }),
@@ -486,7 +486,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, i64::MAX),
         "600000",
         "ms",
-        "How often it is looked for such offsets.",
+        "Time between two checks for expired offsets.",
         Apply::Number(|config, n| {
             config.groups.offsets_retention_check = Duration::from_millis(n as u64)
         }),
@@ -496,7 +496,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "5000",
         "ms",
-        "How long a request to a group may wait for what it writes to be on all replicas in sync.",
+        "How long a group request may wait for its writes to reach all in-sync replicas.",
         Apply::Number(|config, n| config.offsets_topic.commit_max = millis(n)),
     ),
     row(
@@ -504,7 +504,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, 10_000),
         "50",
         "partitions",
-        "Partitions of __consumer_offsets, over which groups are spread; fixed when it is made.",
+        "Partitions of __consumer_offsets, over which groups are spread; fixed at creation.",
         Apply::Number(|config, n| config.offsets_topic.partitions = n as i32),
     ),
     row(
@@ -512,7 +512,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, i16::MAX as i64),
         "3",
         "replicas",
-        "Replicas of __consumer_offsets. A cluster creates it when so many brokers have registered.",
+        "Replicas of __consumer_offsets. A cluster creates it once this many brokers register.",
         Apply::Number(|config, n| config.offsets_topic.replicas = n as i16),
     ),
     row(
@@ -536,7 +536,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "3600000",
         "ms",
-        "How often transactional ids are looked for that have expired.",
+        "Time between two checks for expired transactional ids.",
         Apply::Number(|config, n| config.transactions.machine.id_expiration_check = millis(n)),
     ),
     row(
@@ -552,7 +552,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, 10_000),
         "50",
         "partitions",
-        "Partitions of __transaction_state, over which transactional ids are spread; fixed when it is made.",
+        "Partitions of __transaction_state, over which transactional ids are spread; fixed at creation.",
         Apply::Number(|config, n| config.transactions.topic.partitions = n as i32),
     ),
     row(
@@ -576,7 +576,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "604800000",
         "ms",
-        "How long a transactional id is remembered that begins no transaction.",
+        "How long a transactional id is remembered if it begins no transaction.",
         Apply::Number(|config, n| config.transactions.machine.id_expiration = millis(n)),
     ),
     row(
@@ -584,7 +584,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, i16::MAX as i64),
         "1",
         "replicas",
-        "Replicas of a partition whose topic's creator names no number.",
+        "Default replication factor for a new topic.",
         Apply::Number(|config, n| config.topics.default_replication_factor = n as i16),
     ),
     row(
@@ -642,7 +642,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(64 * 1024, 1 << 40),
         "16777216",
         "bytes",
-        "Requests and responses of one connection in memory beyond which its socket is not read.",
+        "Memory for one connection's requests and responses; beyond it, the socket is not read.",
         Apply::Number(|config, n| config.connection_queued_bytes_max = n as usize),
     ),
     row(
@@ -650,7 +650,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1024 * 1024, 1 << 40),
         "268435456",
         "bytes",
-        "Requests and responses of one shard in memory beyond which large ones wait.",
+        "Memory for one shard's requests and responses; beyond it, large ones wait.",
         Apply::Number(|config, n| config.shard_queued_bytes_max = n as usize),
     ),
     row(
@@ -674,7 +674,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, I32_MAX),
         "2000",
         "partitions",
-        "Most partitions in one answer to DescribeTopicPartitions.",
+        "Most partitions in one DescribeTopicPartitions response.",
         Apply::Number(|config, n| config.describe_partitions_max = n as usize),
     ),
     row(
@@ -698,7 +698,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, i64::MAX),
         "300000",
         "milliseconds",
-        "Time between two looks for segments that retention may delete.",
+        "Time between two checks for segments that retention may delete.",
         Apply::Number(|config, n| config.engine.retention_check_ms = n as u64),
     ),
     row(
@@ -714,7 +714,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(0, i64::MAX),
         "15000",
         "milliseconds",
-        "Time between two looks for logs that are worth compacting.",
+        "Time between two checks for logs that are worth compacting.",
         Apply::Number(|config, n| config.engine.compaction_check_ms = n as u64),
     ),
 ];
@@ -779,7 +779,7 @@ fn assignors(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
     let mut assignors = Vec::new();
     for found in found {
         let assignor = found?;
-        // Named twice it is no other, as in Kafka.
+        // A repeated name counts once, as in Kafka.
         if !assignors.contains(&assignor) {
             assignors.push(assignor);
         }
@@ -790,7 +790,7 @@ fn assignors(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
 
 fn protocols(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
     let names: Vec<&str> = text.split(',').map(str::trim).collect();
-    // Those that Kafka has; nobody speaks the last two here.
+    // Kafka's protocols. This broker does not support the last two.
     let known = ["classic", "consumer", "share", "streams"];
     if let Some(other) = names.iter().find(|name| !known.contains(name)) {
         return Err(format!("`{other}` is none of {}", known.join(", ")));

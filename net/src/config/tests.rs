@@ -35,7 +35,7 @@ fn nothing_said_is_the_default_without_a_word() {
 
 #[test]
 fn a_file_for_kafka_is_taken_as_it_is_with_one_warning() {
-    // The settings that the file shipped with Kafka 4 makes.
+    // The settings of the file that ships with Kafka 4.
     let text = "\
 process.roles=broker,controller
 node.id=4

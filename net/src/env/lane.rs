@@ -1,10 +1,10 @@
 //! A lane: one direction between two shards, bounded, in order. Two threads, a lock-free ring, and
 //! wakers; it knows no runtime.
 //!
-//! Each side that must wait leaves its waker in a slot of one, looks again, and sleeps; the other
-//! side, after each value put or taken, wakes whoever is in the slot. Slots and ring are the same
-//! lock-free queue, whose sequentially consistent fences make "leave the waker, look again" and
-//! "put the value, look into the slot" unable to miss each other.
+//! A side that must wait leaves its waker in a one-element slot, checks again, and sleeps. After
+//! each put or take, the other side wakes the task in the slot. Slots and ring use the same
+//! lock-free queue. Its sequentially consistent fences ensure that "leave the waker, check again"
+//! and "put the value, check the slot" cannot miss each other.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,7 +17,7 @@ use crossbeam_queue::ArrayQueue;
 
 use super::{LaneReceive, LaneSend, Refused};
 
-/// Makes a lane that holds at most `len_max` values (at least 1). Both ends may go to any thread.
+/// Creates a lane of at most `len_max` values (at least 1). Both ends may go to any thread.
 pub fn lane<T: Send + 'static>(len_max: usize) -> (LaneTx<T>, LaneRx<T>) {
     let shared = Arc::new(Shared {
         values: ArrayQueue::new(len_max),
@@ -69,7 +69,7 @@ impl<T> LaneTx<T> {
         Ok(())
     }
 
-    /// Tells the first of those who wait to try (again).
+    /// Wakes the first waiting sender.
     fn wake_first(&self) {
         let first = self.waiting.borrow().front().map(|(_, waker)| waker.clone());
         if let Some(waker) = first {
@@ -146,7 +146,7 @@ impl<T> Sending<'_, T> {
         if let Some(own) = self.ticket.take() {
             self.tx.waiting.borrow_mut().retain(|(ticket, _)| *ticket != own);
         }
-        // The first one now has never been told, or was told through a waker that is gone.
+        // The new first sender was never woken, or only through a waker that is gone.
         self.tx.wake_first();
     }
 }
@@ -190,7 +190,7 @@ impl<T: Send + 'static> LaneReceive<T> for LaneRx<T> {
                 return Poll::Ready(Some(value));
             }
             drop(self.shared.receiver.force_push(cx.waker().clone()));
-            // Before the last look, so that what was sent before the end is not missed.
+            // Read before the last check, so that values sent before the end are not missed.
             let gone = self.shared.tx_gone.load(Ordering::SeqCst);
             match self.pop() {
                 Some(value) => Poll::Ready(Some(value)),
@@ -204,7 +204,7 @@ impl<T: Send + 'static> LaneReceive<T> for LaneRx<T> {
 impl<T> Drop for LaneRx<T> {
     fn drop(&mut self) {
         self.shared.rx_gone.store(true, Ordering::SeqCst);
-        // What nobody will receive is dropped now: it may hold buffers or descriptors.
+        // Drop the unreceived values now: they may hold buffers or descriptors.
         while self.shared.values.pop().is_some() {}
         wake(&self.shared.sender);
     }

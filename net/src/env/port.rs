@@ -22,7 +22,7 @@ use super::{LANE_LEN_MAX, LaneReceive, LaneSend, Listener, Refused, Stream};
 
 /// The part of a shard's environment that a port needs.
 pub trait Sockets: Env {
-    /// What a connection becomes there.
+    /// The stream type of this environment.
     type Stream: Stream;
 
     /// Waits until a connection can be accepted, or something is wrong with the port. The wait needs a
@@ -39,7 +39,7 @@ const BACKLOG: i32 = 1_024;
 /// How long no connection is accepted after the process ran out of descriptors or memory.
 const STARVED_PAUSE: Duration = Duration::from_millis(100);
 
-/// One shard's part of a bound port. Made by [`bind`] on any thread, before the shards start.
+/// One shard's part of a bound port. Created by [`bind`] on any thread, before the shards start.
 pub struct Door {
     local: SocketAddr,
     dealt: LaneRx<Accepted>,
@@ -50,8 +50,8 @@ pub struct Door {
 /// A connection that no shard serves yet, and its other side.
 pub type Accepted = (TcpStream, SocketAddr);
 
-/// Binds a port for `shards` shards (at least 1) and begins to listen; connections wait in the
-/// kernel until shard 0 opens its door. `AddrInUse` if anyone has the port.
+/// Binds a port for `shards` shards (at least 1) and begins to listen. Connections wait in the
+/// kernel until shard 0 opens its listener. `AddrInUse` if the port is taken.
 pub fn bind(address: SocketAddr, shards: usize) -> io::Result<Vec<Door>> {
     assert!(shards > 0, "somebody must accept");
     let port = TcpListener::bind(address)?;
@@ -73,7 +73,7 @@ impl Door {
     }
 }
 
-/// One shard's open door. When shard 0 drops its own, the port is closed.
+/// One shard's listener. When shard 0 drops its own, the port is closed.
 pub struct PortListener<E: Sockets> {
     env: E,
     local: SocketAddr,
@@ -127,14 +127,14 @@ struct Dealer {
     local: SocketAddr,
     port: TcpListener,
     to: Vec<LaneTx<Accepted>>,
-    /// Whose turn it is.
+    /// The shard that gets the next connection.
     next: usize,
-    /// Whether the last attempt found no descriptor; it is said once.
+    /// Whether the last attempt found no descriptor; this is logged once.
     starved: bool,
 }
 
 impl Dealer {
-    /// Until the port fails; then every shard's `accept` does.
+    /// Runs until the port fails; then every shard's `accept` fails.
     async fn run<E: Sockets>(mut self, env: E) {
         loop {
             env.turn().await;
@@ -155,8 +155,8 @@ impl Dealer {
         }
     }
 
-    /// Gives it to the next shard that has room. If none has (each holds [`LANE_LEN_MAX`] that it
-    /// has not looked at) the connection is closed again.
+    /// Gives a connection to the next shard that has room. If every shard has [`LANE_LEN_MAX`]
+    /// pending, the connection is closed.
     fn deal(&mut self, mut accepted: Accepted) {
         for _ in 0..self.to.len() {
             let shard = self.next;
@@ -169,7 +169,7 @@ impl Dealer {
         tracing::warn!(port = %self.local, peer = %accepted.1, "no shard takes connections");
     }
 
-    /// Waits for what `accept` lacked. An error that will not pass is given back.
+    /// Waits until `accept` can be retried. Returns the error if it is permanent.
     async fn recover<E: Sockets>(&mut self, env: &E, error: io::Error) -> io::Result<()> {
         match error.raw_os_error().map(Errno::from_raw) {
             Some(Errno::EAGAIN) => match E::acceptable(&self.port).await {

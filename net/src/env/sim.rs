@@ -1,10 +1,10 @@
 //! The simulated network: one per simulation, found through its executor, decided by its seed.
 //!
-//! What it promises is what TCP promises, and no more. Bytes of a connection arrive in order, in
-//! pieces of any size, or not at all. A link that is blocked holds everything back, as lost packets
-//! do: it arrives, late, after the link is open again, or the connection times out. A process that
-//! is killed closes its connections (its kernel lives on); a machine that loses its power says
-//! nothing, and its peers wait until it runs again and answers that it knows of no connection.
+//! The network gives TCP's guarantees and no more. A connection's bytes arrive in order, in pieces
+//! of any size, or not at all. A blocked link holds everything back, as packet loss does: data
+//! arrives after the link reopens, or the connection times out. A killed process closes its
+//! connections (its kernel lives on). A machine that loses power sends nothing, and its peers wait
+//! until it runs again and resets the connection.
 //!
 //! Every [`Node`] has one address. Programs reach the network through [`NetEnv`]; tests through
 //! [`SimNet`]: ports, latencies, partitions, resets.
@@ -63,7 +63,7 @@ impl Link {
 
 struct Network {
     executor: Executor,
-    /// Whose events are packets: no node's end takes them off the wire.
+    /// The group for packet events: they stay on the wire when a node ends.
     wire: Group,
     random: Random,
     /// By numbers of the nodes, from and to; those not listed are usual.
@@ -93,21 +93,21 @@ impl SimNet {
         Ipv4Addr::new(10, high, middle, low).into()
     }
 
-    /// Takes a port of a node (0: any that is free) for that many shards; one door for each.
-    /// `AddrInUse` if it is taken.
+    /// Binds a port of a node (0: any free one), with one part for each shard. `AddrInUse` if the
+    /// port is taken.
     pub fn bind(&self, node: &Node, port: u16, shards: usize) -> io::Result<Vec<Door>> {
         let ip = SimNet::address(node);
         let port = if port == 0 { self.0.free_port(ip) } else { port };
         Door::make(&self.0, SocketAddr::new(ip, port), shards)
     }
 
-    /// Blocks one direction: what is on this way waits until it is open again.
+    /// Blocks one direction: packets wait until it reopens.
     pub fn block(&self, from: &Node, to: &Node) {
         self.0.change(from, to, |link| link.blocked = true);
     }
 
-    /// Opens one direction again. What waited goes on at its sender's next attempt, which comes
-    /// the later the longer it waited.
+    /// Reopens one direction. Waiting packets continue at their sender's next retry, which backs
+    /// off over time.
     pub fn unblock(&self, from: &Node, to: &Node) {
         self.0.change(from, to, |link| link.blocked = false);
     }

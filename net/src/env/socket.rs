@@ -17,7 +17,7 @@ const PARTS_PER_SEND: usize = 64;
 /// Most bytes of one `sendfile`: about one turn of a shard.
 const REGION_BYTES_PER_SEND: u64 = 1 << 20;
 
-/// Makes a connection that was accepted one of a broker's.
+/// Sets the broker's socket options on an accepted connection.
 pub(super) fn prepare(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
     socket.set_nonblocking(true)?;

@@ -1,19 +1,19 @@
-//! How long partitions went without an acknowledgement around what was done to a cluster.
+//! How long partitions went without an acknowledgement around injected faults.
 
 use super::{Event, History, Op};
 
-/// What was done to a cluster, and when. It lasts until the next one, whatever that is.
+/// A fault injected into a cluster, and its time. It lasts until the next fault of any kind.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fault {
     /// When, in nanoseconds on the clock of the history.
     pub time_ns: i64,
-    /// What, in a word.
+    /// The kind of fault, in a word.
     pub kind: String,
     /// The partitions that are looked at, as `topic/partition`: those that the node led.
     pub partitions: Vec<String>,
 }
 
-/// Why a line is no fault.
+/// Why a line is not a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a fault is a time in nanoseconds, a word, and partitions as topic/partition")]
 pub struct FaultError;
@@ -35,7 +35,7 @@ impl Fault {
 /// The longest time without an acknowledgement of one partition while one fault lasted.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Gap {
-    /// What was done.
+    /// The kind of fault.
     pub kind: String,
     /// How long, in nanoseconds: from one acknowledgement to the next, of whatever client.
     pub length_ns: i64,
@@ -57,12 +57,12 @@ impl History {
         }
     }
 
-    /// For each fault and each of its partitions the longest gap, sorted by kind and then by
-    /// length. A gap that was there when the fault began counts whole (so that a partition at a
-    /// rate of R has one of about 1/R without any fault); one that is there when the next fault
-    /// begins ends there for this one; one after which there is no acknowledgement any more ends
-    /// with what was sent last. `faults` must be in order of time. A partition that the history
-    /// does not have is left out, and so is one to which nothing was sent while the fault lasted.
+    /// The longest gap for each fault and each of its partitions, sorted by kind and then by
+    /// length. A gap that is open when the fault begins counts in full, so a partition at rate R
+    /// has one of about 1/R without any fault. A gap that is open when the next fault begins ends
+    /// there for this fault. A gap with no later acknowledgement ends at the last send. `faults`
+    /// must be in time order. A partition is skipped if the history lacks it, or if nothing was
+    /// sent to it during the fault.
     pub fn gaps(&self, faults: &[Fault]) -> Vec<Gap> {
         let mut gaps = Vec::new();
         for (at, fault) in faults.iter().enumerate() {
@@ -98,7 +98,7 @@ impl History {
             last = *time;
         }
         let next = acked.get(acked.partition_point(|time| *time < to));
-        // What is open ends with the fault if it went on behind it, else with the load.
+        // An open gap ends with the fault if it outlasted the fault, otherwise with the load.
         let open = if next.is_some() { to } else { last_sent };
         Some(longest.max(open - last))
     }

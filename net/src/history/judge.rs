@@ -1,4 +1,4 @@
-//! Looks for what must never be; the definitions are at [`Anomaly`].
+//! The checker: finds anomalies. The definitions are at [`Anomaly`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,21 +22,21 @@ struct Index {
     last: u32,
 }
 
-/// What follows from the operations, by number of the value.
+/// The log derived from the operations, indexed by value number.
 struct Log {
     /// Sorted, each once.
     places: Vec<Place>,
     /// The offsets that have a value, with their partitions: sorted, each once.
     offsets: Vec<(u32, i64)>,
     index: Vec<Index>,
-    /// Whether anybody read it.
+    /// Whether any reader read the value.
     read: Vec<bool>,
     /// Whether a reader that got to the end read it.
     read_to_end: Vec<bool>,
 }
 
 impl History {
-    /// Looks for everything that must never be.
+    /// Checks the history for all anomalies.
     pub fn judge(mut self) -> Report {
         self.join_values();
         let log = Log::of(&self);
@@ -51,8 +51,7 @@ impl History {
         report
     }
 
-    /// Values that were read in a file before the one in which they are sent, without saying where,
-    /// become one with what was sent.
+    /// Merges a value that was sent without a partition with its reads from an earlier file.
     fn join_values(&mut self) {
         let mut joined = BTreeMap::new();
         for key in &self.keys {
@@ -153,7 +152,7 @@ impl History {
 
     /// lost-write, unseen, vanished-read, not-read-to-the-end.
     fn judge_losses(&self, log: &Log, report: &mut Report) {
-        // By partition: highest index that somebody read.
+        // By partition: the highest index that was read.
         let mut bounds = vec![None; self.keys.len()];
         for (value, known) in self.values.iter().enumerate() {
             let Index { first, .. } = log.index[value];

@@ -7,7 +7,7 @@ use super::{HistoryError, TEXT_BYTES_MAX};
 
 macro_rules! ops {
     ($($(#[$meta:meta])* $name:ident = $text:literal;)*) => {
-        /// What happened.
+        /// The kind of an operation.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Op {
             $($(#[$meta])* $name,)*
@@ -33,7 +33,7 @@ ops! {
     Ack = "ack";
     /// A write was refused for certain.
     Fail = "fail";
-    /// Nobody knows what became of a write.
+    /// The outcome of a write is unknown.
     Info = "info";
     /// A reader got a record.
     Poll = "poll";
@@ -41,18 +41,18 @@ ops! {
     Assign = "assign";
     /// A reader has read everything, from the beginning.
     End = "end";
-    /// A reader was told a high watermark.
+    /// A reader received a high watermark.
     Watermark = "watermark";
     /// A group's offset was stored.
     Commit = "commit";
-    /// A group's offset was told.
+    /// A group's offset was fetched.
     Committed = "committed";
 }
 
-/// What one client did once; what a field means is said in [`super`].
+/// One operation of one client. [`super`] explains the fields.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event<'a> {
-    /// What.
+    /// The kind of operation.
     pub op: Op,
     /// The member; may be empty for the group's operations.
     pub client: Cow<'a, str>,
@@ -73,7 +73,7 @@ pub struct Event<'a> {
 }
 
 impl<'a> Event<'a> {
-    /// One of which nothing but `op` is known.
+    /// An event with only `op` set.
     pub const fn new(op: Op) -> Event<'a> {
         let empty = Cow::Borrowed("");
         let (client, topic, value, group) =
@@ -110,7 +110,7 @@ impl<'a> Event<'a> {
         Ok(event)
     }
 
-    /// Whether it says what its kind must say.
+    /// Checks that the event has the fields that its kind requires.
     pub(super) fn complete(&self) -> Result<(), HistoryError> {
         let texts = [&self.client, &self.topic, &self.value, &self.group];
         if texts.iter().any(|text| text.len() > TEXT_BYTES_MAX) {

@@ -1,4 +1,4 @@
-//! What a history showed.
+//! The result of checking a history.
 
 use std::fmt;
 
@@ -7,11 +7,11 @@ pub const EXAMPLES_MAX: usize = 5;
 
 macro_rules! anomalies {
     ($($(#[$meta:meta])* $name:ident = $text:literal;)*) => {
-        /// What a broker that keeps its promises cannot cause.
+        /// An observation that a correct broker cannot cause.
         ///
-        /// The *log* of a partition is what all reads and all acknowledgements say: values at
-        /// offsets. Offsets without a value are legal; what is next to each other without them has
-        /// indexes one apart.
+        /// The *log* of a partition consists of the values at offsets that reads and
+        /// acknowledgements report. Offsets without a value are legal. Indexes skip them, so
+        /// neighbouring values have indexes one apart.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Anomaly {
             $($(#[$meta])* $name,)*
@@ -36,17 +36,17 @@ anomalies! {
     Duplicate = "duplicate";
     /// A read of a value whose write had failed for certain.
     AbortedRead = "G1a";
-    /// A read of a value that nobody sent (to a topic that somebody sends to).
+    /// A read of a value that no producer sent, in a topic that has producers.
     Unwritten = "unwritten-read";
-    /// An acknowledged value that nobody read although somebody read behind it. The reader must
-    /// have come from the beginning.
+    /// An acknowledged value that was never read, although a reader read past it. The reader must
+    /// have started at the beginning.
     LostWrite = "lost-write";
     /// An acknowledged value that no reader which read to the end got.
     Unseen = "unseen";
-    /// A value that somebody read, and no reader which read to the end.
+    /// A value that was read, but not by any reader that read to the end.
     Vanished = "vanished-read";
-    /// A partition with an acknowledged value that nobody read to the end: what was not looked
-    /// for is not there.
+    /// A partition with an acknowledged value that no reader read to the end. Unchecked data counts
+    /// as missing.
     Unread = "not-read-to-the-end";
     /// A reader left out a value between two calls.
     PollSkip = "poll-skip";
@@ -60,12 +60,11 @@ anomalies! {
     NonmonotonicSend = "nonmonotonic-send";
     /// Two values of one producer are in the other order than sent, by the same call.
     IntNonmonotonicSend = "int-nonmonotonic-send";
-    /// A reader was told a lower high watermark than before.
+    /// A reader received a lower high watermark than before.
     WatermarkFell = "nonmonotonic-watermark";
-    /// A group's stored offset is below an earlier one: somebody who no longer belonged to the
-    /// group was let in.
+    /// A group's stored offset is below an earlier one: a former member's commit was accepted.
     CommitFell = "nonmonotonic-commit";
-    /// A group was told another offset than the last that was stored, a lower one.
+    /// A group received a lower offset than the last one stored.
     CommitLost = "lost-commit";
 }
 
@@ -87,7 +86,7 @@ impl Found {
     }
 }
 
-/// How much a history has of what.
+/// The totals of a history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
     /// Partitions.
@@ -104,16 +103,16 @@ pub struct Counts {
     pub read: u64,
     /// Records that one reader got again without having moved.
     pub read_again: u64,
-    /// Partitions that somebody read to the end.
+    /// Partitions that were read to the end.
     pub read_to_end: u64,
     /// Last lines that their writers did not finish.
     pub torn: u64,
 }
 
-/// What a history showed.
+/// The result of checking a history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
-    /// How much there was.
+    /// The totals.
     pub counts: Counts,
     /// By anomaly, in the order of [`Anomaly::ALL`].
     found: Vec<Found>,

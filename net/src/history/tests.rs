@@ -103,7 +103,7 @@ fn two_values_at_one_offset() {
     let reads = |second: &str| anomalies(&format!("poll a p=0 x >3 \n poll b p=0 {second} >3"));
     assert_eq!(reads("y"), [("inconsistent-offsets", 1)]);
     assert_eq!(reads("x"), []);
-    // What was acknowledged there counts as well as what was read.
+    // An acknowledgement at that offset counts as much as a read.
     let text = "send a p=0 x\n ack a p=0 x >3\n send a p=0 y\n poll b p=0 y >3";
     let found = anomalies(text);
     assert!(found.contains(&("inconsistent-offsets", 1)), "{found:?}");
@@ -137,7 +137,7 @@ fn a_refused_write_that_is_read() {
 #[test]
 fn a_value_that_nobody_sent() {
     assert_eq!(anomalies("send a p=0 x\n poll b p=1 y >0"), [("unwritten-read", 1)]);
-    // Where nobody is known to send, nothing can be said.
+    // Without a known producer, the checker cannot tell.
     assert_eq!(anomalies("poll b p=1 y >0"), []);
 }
 
@@ -153,7 +153,7 @@ fn an_acknowledged_value_before_one_that_was_read() {
     assert_eq!(text("ack a p=0 x >3", ""), [("lost-write", 1), unread]);
     assert_eq!(text("ack a p=0 x >3", "poll b p=0 x >3"), [unread]);
     assert_eq!(text("info a p=0 x", ""), [unread]);
-    // Behind what was read, it may still come.
+    // A value after the last read offset may still come.
     assert_eq!(text("ack a p=0 x >5", ""), [unread, ("nonmonotonic-send", 1)]);
 }
 
@@ -186,7 +186,7 @@ fn an_acknowledged_value_that_the_last_reader_does_not_get() {
     assert_eq!(text("ack a p=0 x >3", "poll b p=0 x >3"), []);
     assert_eq!(text("info a p=0 x", ""), []);
     assert_eq!(text("fail a p=0 x", ""), []);
-    // An acknowledgement that tells no offset is one.
+    // An acknowledgement without an offset still counts.
     assert_eq!(text("ack a p=0 x", ""), [("unseen", 1)]);
     // Another reader had got it.
     let found = text("ack a p=0 x >3", "poll c p=0 x >3");
@@ -257,7 +257,7 @@ fn values_in_another_order_than_sent() {
     assert_eq!(text("send a p=0 y\n send c p=0 x\n send a p=0 z"), []);
     let with = "send a p=0 x\n send a p=0 v\n send a p=0 y\n send a p=0 w\n fail a p=0 w";
     assert_eq!(text(&format!("{with}\n send a p=0 z")), []);
-    // What should not be there at all has no order.
+    // A value that should not exist has no order.
     let refused = "send a p=0 x\n send a p=0 w\n fail a p=0 w\n poll b p=0 w >0\n poll b p=0 x >1";
     assert_eq!(anomalies(refused), [("G1a", 1)]);
     // Sent without saying where: the order is that of the partition where it came to be.
@@ -431,10 +431,10 @@ fn a_gap_is_the_longest_one_while_the_fault_lasts() {
     assert_eq!(longest(&history, &["25 kill t/0", "48 end"]), [("kill".to_owned(), 24)]);
     // Before it, and behind it, are other matters.
     assert_eq!(longest(&history, &["5 kill t/0", "20 end"]), [("kill".to_owned(), 10)]);
-    // What goes on behind the next fault counts up to there, and whole for that one.
+    // A gap that outlasts the next fault's start counts up to there, and in full for that fault.
     let both = longest(&history, &["22 a t/0", "30 b t/0"]);
     assert_eq!(both, [("a".to_owned(), 9), ("b".to_owned(), 24)]);
-    // Partitions that are not there, or that nobody writes to, tell nothing.
+    // Missing partitions, and those without writes, have no gaps.
     assert!(longest(&history, &["22 a t/1 u/0", "90 b t/0"]).is_empty());
 }
 

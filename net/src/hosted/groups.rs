@@ -24,7 +24,7 @@ impl<E: NetEnv> Shard<E> {
     }
 }
 
-/// Name of the topic that remembers groups (Kafka's `Topic.GROUP_METADATA_TOPIC_NAME`).
+/// Name of the topic that stores groups (Kafka's `Topic.GROUP_METADATA_TOPIC_NAME`).
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 impl<E: NetEnv> Hosted<E> for Groups {
@@ -41,7 +41,7 @@ impl<E: NetEnv> Hosted<E> for Groups {
     fn begin(shard: &Shard<E>, _: TopicPartition, journal: Journal<E>) -> Runtime<E, Groups> {
         let config = shard.options().broker.groups.clone();
         let runtime = Runtime::lead(shard.env(), journal, config);
-        // Until it knows the groups' own settings it cannot tell who was silent for too long.
+        // The machine needs the groups' own settings to tell which members have timed out.
         let (shard, loading) = (shard.clone(), runtime.clone());
         shard.env().clone().spawn(Queue::Request, async move {
             loading.loaded().await;
@@ -57,7 +57,7 @@ impl<E: NetEnv> Hosted<E> for Groups {
 }
 
 impl<E: NetEnv> Host<E, Groups> {
-    /// Topics are deleted, and what groups committed of them with them.
+    /// Removes the committed offsets of deleted topics.
     pub fn forget_topics(&self, shard: &Shard<E>, topics: Vec<String>) {
         if topics.is_empty() {
             return;
@@ -162,8 +162,8 @@ pub(crate) async fn commit_here<E: NetEnv>(
     }
 }
 
-/// What a member is told where the transaction's own coordinator does not confirm. It tries again
-/// after COORDINATOR_LOAD_IN_PROGRESS, and stays with this broker: the group's coordinator is here.
+/// The error for a member when the transaction coordinator does not confirm. After
+/// COORDINATOR_LOAD_IN_PROGRESS the member retries on this broker, which is its group coordinator.
 fn unconfirmed(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::ConcurrentTransactions

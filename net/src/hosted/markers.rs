@@ -1,8 +1,8 @@
-//! The end of a transaction, brought to its partitions: the coordinator's side, which tries until
-//! every partition has its marker, and the side of the brokers that lead them.
+//! Writes the end of a transaction to its partitions. This is both the coordinator's side, which
+//! retries until every partition has its marker, and the partition leaders' side.
 //!
-//! Kafka has a queue for each broker and one sender for all (`TransactionMarkerChannelManager`);
-//! here each decision has a task of its own, which lives as long as the coordinator's term.
+//! Kafka has a queue for each broker and one sender for all (`TransactionMarkerChannelManager`).
+//! Here each decision has its own task, which lives as long as the coordinator's leader epoch.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ use crate::wire::write_txn_markers::{
 
 /// How long a broker may take to write markers, and to have them committed.
 const WRITE_MAX: Duration = Duration::from_secs(5);
-/// How long its answer is awaited: longer, so that none is tried again that may still be written.
+/// The response timeout. It is longer, so that no marker is retried while it may still be written.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Markers that a shard writes at once.
 const AT_ONCE_MAX: usize = 128;
@@ -42,7 +42,7 @@ const AT_ONCE_MAX: usize = 128;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// … up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The version in which brokers ask each other: the first that tells the transaction version.
+/// The version used between brokers: the first that carries the transaction version.
 const VERSION: i16 = 2;
 /// Transaction version from which each transaction has an epoch of its own (KIP-890).
 pub const BUMPS_VERSION: i8 = 2;
@@ -52,14 +52,14 @@ type Left = Vec<(String, i32)>;
 
 /// The decisions of this shard's machines that are on their way.
 ///
-/// A machine may state one again in the same term. Two senders of one decision would do harm: the
-/// slower one could bring its marker when a client that keeps its epoch has begun the next
-/// transaction, and end that.
+/// A machine may repeat a decision in the same leader epoch. Two senders of one decision would do
+/// harm: if the client keeps its epoch, the slower sender's marker could end the client's next
+/// transaction.
 #[derive(Default)]
 pub struct Sending(RefCell<BTreeSet<(LeaderEpoch, Decision)>>);
 
-/// Brings a decision to all partitions of its transaction, and then tells the machine of `home`,
-/// which is of the term `epoch`. Ends with the term.
+/// Sends a decision to all partitions of its transaction, then notifies the machine of `home`,
+/// which runs in leader epoch `epoch`. Ends with that epoch.
 pub(super) async fn send<E: NetEnv>(
     shard: Shard<E>,
     home: TopicPartition,
@@ -149,7 +149,7 @@ fn is_done(topic: &str, index: i32, marker: &Marker, code: ErrorCode) -> bool {
     match code {
         ErrorCode::None => true,
         // The producer has begun another transaction there since, or another coordinator has ended
-        // this one: either way the partition has been told.
+        // this one. Either way the partition has its marker.
         ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => {
             let producer = marker.producer;
             tracing::info!(topic, index, %producer, ?code, "a partition needs no marker any more");
@@ -261,12 +261,12 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
     let image = shard.image();
     let name = image.topic_by_id(id.topic).map(|topic| &*topic.name);
     if name == Some(TRANSACTIONS_TOPIC) {
-        // An older release let transactions name it. They wrote nothing there, and a marker would make
-        // its machine load anew.
+        // An older release let transactions add this topic. They wrote nothing there, and a marker
+        // would make its machine reload.
         return ErrorCode::None;
     }
     if name == Some(OFFSETS_TOPIC) {
-        // What groups commit with the transaction counts when their machine has seen the marker.
+        // Offsets committed in the transaction take effect when the group machine sees the marker.
         let ended = match machine::<E, Groups>(shard, id).await {
             Ok(groups) => groups.end_transaction(marker).await.map_err(|error| code_of(&error)),
             Err(code) => Err(code),
@@ -286,7 +286,7 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
     }
 }
 
-/// A coordinator expects what any partition may answer, and tries again (Kafka's
+/// A coordinator expects the errors of an ordinary partition, and retries (Kafka's
 /// `KafkaApis.handleWriteTxnMarkersRequest`).
 fn of_partition(code: ErrorCode) -> ErrorCode {
     match code {
@@ -297,11 +297,11 @@ fn of_partition(code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// Stands for the term of the coordinator in an operator's marker: whichever the partition knows.
+/// The coordinator epoch in an operator's marker. It stands for the one that the partition knows.
 const OPERATOR: i32 = -1;
 
-/// The marker that somebody names who is no broker: to end a transaction that hangs (KIP-664). It
-/// counts only if it aborts, and only where that transaction is open.
+/// The marker of a client that is not a broker, to end a hanging transaction (KIP-664). It counts
+/// only if it aborts, and only where that transaction is open.
 pub(crate) fn of_operator(written: &WritableTxnMarker<'_>) -> Marker {
     Marker { coordinator_epoch: OPERATOR, ..of_request(written) }
 }

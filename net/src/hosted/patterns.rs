@@ -1,8 +1,8 @@
-//! Which names regular expressions stand for, mostly those of topics for consumer groups.
+//! Matches regular expressions against names, mostly topic names for consumer groups.
 //!
-//! Names are compared on another thread, some at a time: the worst expression takes milliseconds for
-//! each. A member that brings a new one waits for that, and nobody else does. When topics come, every
-//! expression that groups of the shard use is looked for once.
+//! Names are matched on another thread, a few at a time: the worst expression takes milliseconds
+//! per name. Only the member that brings a new expression waits. When topics are created, each
+//! expression that the shard's groups use is evaluated once.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -28,29 +28,29 @@ impl<E: NetEnv> Shard<E> {
 /// How long it may take to compile one expression and compare the names of all topics with it.
 const SEARCH_MAX: Duration = Duration::from_secs(1);
 
-/// What a shard knows of its searches.
+/// The state of a shard's searches.
 #[derive(Default)]
 pub struct Searches {
     /// The right to compare names.
     steps: Turns,
     /// The right to make a list of names for a search. No budget counts it, so requests wait without one.
     pub(crate) lists: Turns,
-    /// The right to look for all expressions.
+    /// The right to re-evaluate all expressions.
     looks: Turns,
-    /// Somebody waits to do that.
+    /// Whether a task is waiting to do that.
     is_due: Cell<bool>,
     /// When it was done last.
     last: Cell<Option<Instant>>,
 }
 
-/// Searches for the topics that an expression stands for.
+/// Finds the topics that match an expression.
 pub async fn search<E: NetEnv>(shard: &Shard<E>, text: &str) -> Found {
     let image = shard.image();
     let version = image.version();
     Found { version, topics: among(shard, text, image, |image| image.names()).await }
 }
 
-/// Which of these names an expression stands for; or in words why it is none.
+/// The names that match an expression, or a message that says why it is invalid.
 pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
     shard: &Shard<E>,
     text: &str,
@@ -89,7 +89,7 @@ async fn apart<E: NetEnv, T: Send + 'static>(
     (done, env.now().since(begun))
 }
 
-/// Topics have come, or groups: soon, but not too often, it is looked what expressions stand for.
+/// Re-evaluates the expressions soon, but not too often, after topics or groups have appeared.
 pub fn look_soon<E: NetEnv>(shard: &Shard<E>) {
     if shard.groups().all().is_empty() || shard.searches().is_due.replace(true) {
         return;
@@ -111,7 +111,7 @@ async fn look<E: NetEnv>(shard: &Shard<E>) {
     let (machines, view) = (shard.groups().all(), View::new(shard.image()));
     let mut used = BTreeSet::new();
     for (_, machine) in &machines {
-        // One that is not loaded yet has it looked again.
+        // A machine that is still loading triggers another round later.
         if let Ok(answer) = machine.request(Request::Patterns(view.clone())).await
             && let Reply::Patterns(patterns) = answer.reply
         {

@@ -1,6 +1,6 @@
-//! Transactions on this broker: machines on the partitions of `__transaction_state`, and the way to
-//! a transaction's coordinator for the leaders of partitions, which let nobody begin a transaction
-//! that its coordinator does not know of (KIP-890).
+//! Transactions on this broker: machines on the partitions of `__transaction_state`, and the
+//! requests of partition leaders to a transaction's coordinator. A leader lets no producer begin a
+//! transaction that the coordinator does not know (KIP-890).
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl<E: NetEnv> Shard<E> {
     }
 }
 
-/// Name of the topic that remembers transactions (Kafka's `Topic.TRANSACTION_STATE_TOPIC_NAME`).
+/// Name of the topic that stores transactions (Kafka's `Topic.TRANSACTION_STATE_TOPIC_NAME`).
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// How long the leader of a partition waits for the coordinator of a transaction.
@@ -63,8 +63,7 @@ impl<E: NetEnv> Hosted<E> for Transactions {
     }
 }
 
-/// What the leader of partitions asks the coordinator of a transaction before the first batch of it
-/// is appended.
+/// A partition leader's request to the coordinator, before it appends a transaction's first batch.
 #[derive(Clone, Debug)]
 pub struct Confirm {
     /// The transactional id.
@@ -73,13 +72,13 @@ pub struct Confirm {
     pub producer: Producer,
     /// The partitions, by topic.
     pub partitions: Vec<(String, Vec<i32>)>,
-    /// The client speaks `transaction.version` 2: the partitions are added. Otherwise it has added
-    /// them itself, and the coordinator only tells whether it did.
+    /// The client speaks `transaction.version` 2, so the coordinator adds the partitions. Otherwise
+    /// the client adds them, and the coordinator only verifies that it did.
     pub adds: bool,
 }
 
-/// Asks the coordinator of a transaction, wherever it is. The partitions that are not in the
-/// transaction, or why nothing is known.
+/// Asks a transaction's coordinator, wherever it is. Returns the partitions that are not in the
+/// transaction, or an error.
 pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missing, ErrorCode> {
     let home = locate::<E, Transactions>(shard, &ask.transactional_id);
     let home = home.ok_or(ErrorCode::CoordinatorNotAvailable)?;

@@ -1,6 +1,6 @@
-//! Before the first batch of a transaction is appended to a partition, the leader makes sure that
-//! the transaction's coordinator knows of the partition (KIP-890): otherwise nobody would ever end
-//! the transaction there, and no reader of committed data would get past it.
+//! Before a leader appends a transaction's first batch to a partition, it verifies that the
+//! transaction coordinator knows of the partition (KIP-890). Otherwise the transaction would never
+//! end there, and no reader of committed data would get past it.
 //!
 //! This happens before [`crate::api::produce::start`], in the turn of the request on its connection, so
 //! that batches which a producer has sent one after the other keep their order.
@@ -33,7 +33,7 @@ const AGAIN: Duration = Duration::from_millis(5);
 /// … for so long; then the client tries again (`add.partitions.to.txn.retry.backoff.max.ms`).
 const AGAIN_MAX: Duration = Duration::from_millis(100);
 
-/// What the leader of a partition has to know of a transactional batch.
+/// The facts that a partition leader needs about a transactional batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Begin {
     /// The partition.
@@ -48,8 +48,8 @@ pub struct Begin {
 /// where it is open already are left out.
 pub type Verified = BTreeMap<TopicPartition, Result<Guard, ErrorCode>>;
 
-/// Verifies the batches of a request with a transactional id. What is wrong with a batch itself is
-/// found when it is appended.
+/// Verifies the batches of a request with a transactional id. Errors in a batch itself are found
+/// when it is appended.
 pub async fn verify<E: NetEnv>(
     shard: &Shard<E>,
     request: &ProduceRequest<'_>,
@@ -85,7 +85,7 @@ pub async fn verify<E: NetEnv>(
         missing.iter().map(|(name, index)| (&**name, *index)).collect();
     for (id, producer, guard) in needed {
         let outcome = match &confirmed {
-            // One request is of one producer (Kafka's `ReplicaManager.handleProduceAppend`).
+            // A request belongs to one producer (Kafka's `ReplicaManager.handleProduceAppend`).
             _ if (producer.id, producer.epoch) != (by.id, by.epoch) => {
                 Err(ErrorCode::InvalidProducerIdMapping)
             }
@@ -100,7 +100,7 @@ pub async fn verify<E: NetEnv>(
     verified
 }
 
-/// Asks the coordinator, again for a short time while it is busy with the transaction before.
+/// Asks the coordinator, and retries briefly while it completes the previous transaction.
 pub(crate) async fn confirm_patiently<E: NetEnv>(
     shard: &Shard<E>,
     ask: &Confirm,
@@ -116,9 +116,9 @@ pub(crate) async fn confirm_patiently<E: NetEnv>(
     }
 }
 
-/// What the producer is told (Kafka's `ReplicaManager.handleProduceAppend` and
-/// `AddPartitionsToTxnManager`). Clients retry NOT_ENOUGH_REPLICAS, and do not look for another
-/// leader because of it.
+/// The error code for the producer (Kafka's `ReplicaManager.handleProduceAppend` and
+/// `AddPartitionsToTxnManager`). Clients retry NOT_ENOUGH_REPLICAS without looking for another
+/// leader.
 fn code_for(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::CoordinatorLoadInProgress
@@ -168,7 +168,7 @@ fn begins<E: NetEnv>(
 
 type Found = Result<Verification, ErrorCode>;
 
-/// Looks whether the transactions are open, on the shards that own the partitions.
+/// Checks whether the transactions are open, on the shards that own the partitions.
 async fn look_all<E: NetEnv>(shard: &Shard<E>, begins: Vec<Begin>) -> Vec<(Begin, Found)> {
     let look = async |shard: &Shard<E>, begins: Vec<Begin>| {
         let found = look(shard, &begins).await;
@@ -177,7 +177,7 @@ async fn look_all<E: NetEnv>(shard: &Shard<E>, begins: Vec<Begin>) -> Vec<(Begin
     shard.scatter(begins, |begin| begin.id, look).await
 }
 
-/// Looks whether the transactions are open in partitions of this shard.
+/// Checks whether the transactions are open in partitions of this shard.
 pub(crate) async fn look<E: NetEnv>(shard: &Shard<E>, begins: &[Begin]) -> Vec<Found> {
     let mut found = Vec::with_capacity(begins.len());
     for begin in begins {

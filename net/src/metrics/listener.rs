@@ -1,5 +1,5 @@
-//! The listener for whoever looks after the broker (`admin.listener`): a small HTTP server on threads of
-//! its own, so that it answers while shards are busy and costs them nothing.
+//! The operator's listener (`admin.listener`): a small HTTP server on its own threads, so it
+//! responds while shards are busy and costs them nothing.
 //!
 //! `/metrics`: [`super::text`]. `/healthz`: the process answers. `/readyz`: the controller counts this
 //! broker among those that serve.
@@ -17,16 +17,16 @@ use super::{Metrics, text};
 const HEAD_BYTES_MAX: usize = 8 << 10;
 /// Most header lines.
 const HEADERS_MAX: usize = 64;
-/// How long a client may take to send its request, and to read the answer.
+/// How long a client may take to send its request, and to read the response.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Clients that are answered at the same time. One more is hung up on.
+/// Most concurrent clients. Further ones are disconnected.
 const CLIENTS_MAX: usize = 32;
 
 /// Text that Prometheus understands.
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// Serves on `address` until the process ends. Where that is, if the port was left to the system.
+/// Serves on `address` until the process ends. Returns the bound address, with the actual port.
 pub fn serve(address: SocketAddr, metrics: Arc<Metrics>, me: BrokerId) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind(address)?;
     let local = listener.local_addr()?;
@@ -66,7 +66,7 @@ fn answer_aside(
     std::thread::Builder::new().name("admin-client".into()).spawn(answering).map(|_| ())
 }
 
-/// What is answered: status, type and body.
+/// A response: status, content type and body.
 type Page = (&'static str, &'static str, String);
 
 fn answer(mut stream: TcpStream, metrics: &Metrics, me: BrokerId) -> io::Result<()> {

@@ -7,7 +7,7 @@ use engine::ids::BrokerId;
 
 use super::{Metrics, Replicas, Stage};
 
-/// What kind of number a metric is.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Only rises while the process lives.
@@ -23,9 +23,9 @@ pub enum Kind {
 pub struct Metric {
     /// Its name.
     pub name: &'static str,
-    /// What kind of number it is.
+    /// Its type.
     pub kind: Kind,
-    /// What it tells, in a sentence.
+    /// Its description, in a sentence.
     pub help: &'static str,
     value: Value,
 }
@@ -37,7 +37,7 @@ enum Value {
     Journal,
 }
 
-/// What one scrape goes by.
+/// The inputs of one scrape.
 struct Scrape<'m> {
     metrics: &'m Metrics,
     replicas: Replicas,
@@ -55,7 +55,7 @@ const fn one(
     Metric { name, kind, help, value: Value::One(value) }
 }
 
-/// All metrics, in the order in which they are told.
+/// All metrics, in output order.
 pub const METRICS: &[Metric] = &[
     Metric {
         name: "ringbolt_request_duration_seconds",
@@ -82,7 +82,7 @@ pub const METRICS: &[Metric] = &[
     one(
         "ringbolt_connection_held_bytes",
         Kind::Gauge,
-        "Memory for requests and answers on their way; shard.queued.bytes.max bounds it.",
+        "Memory for requests and responses in flight; shard.queued.bytes.max bounds it.",
         |scrape| scrape.metrics.sum(|shard| &shard.held_bytes),
     ),
     one("ringbolt_partitions_led", Kind::Gauge, "Partitions that this broker leads.", |scrape| {
@@ -97,7 +97,7 @@ pub const METRICS: &[Metric] = &[
     one(
         "ringbolt_partitions_offline",
         Kind::Gauge,
-        "Partitions with a replica here that nobody leads.",
+        "Partitions with a replica here that have no leader.",
         |scrape| scrape.replicas.offline,
     ),
     one("ringbolt_topics", Kind::Gauge, "Topics of the cluster.", |scrape| scrape.topics),
@@ -139,7 +139,7 @@ pub fn page(metrics: &Metrics, me: BrokerId) -> String {
     page
 }
 
-/// Two buckets for each power of two are told, of the four that are counted.
+/// Reports two buckets for each power of two, of the four that are counted.
 fn histogram(page: &mut String, name: &str, labels: &str, counted: &Counted) {
     let comma = if labels.is_empty() { "" } else { "," };
     let mut sum = 0;

@@ -1,5 +1,5 @@
-//! What is checked before anything starts, and the one sentence that each failure gets: what is
-//! wrong, and what to do. [`Failed`] ends the start; a [`Note`] goes into the banner.
+//! Start-up checks. Each failure gets one sentence that says what is wrong and what to do.
+//! [`Failed`] ends the start; a [`Note`] goes into the banner.
 //!
 //! Everything here runs once, on the main thread, before the shards.
 
@@ -29,10 +29,10 @@ pub use session::Session;
 /// The oldest kernel with every io_uring operation that the shards use.
 const KERNEL_MIN: (u32, u32) = (5, 8);
 
-/// What the executor insists on before it makes a ring.
+/// Locked memory that the executor requires before it creates a ring.
 const MEMLOCK_MIN_BYTES: u64 = 512 << 10;
 
-/// What one shard registers with its three rings, if it may.
+/// Memory that one shard registers with its three rings, if allowed.
 const MEMLOCK_SHARD_BYTES: u64 = 3 * (256 << 10);
 
 /// Below this a broker with a thousand partitions runs out of descriptors.
@@ -47,7 +47,7 @@ pub enum Failed {
          run it on a newer kernel"
     )]
     KernelTooOld {
-        /// What `uname -r` prints.
+        /// The output of `uname -r`.
         release: String,
     },
     /// ENOSYS.
@@ -87,7 +87,7 @@ pub enum Failed {
          elsewhere with --listen"
     )]
     PortTaken {
-        /// What was to be bound.
+        /// The address to bind.
         address: SocketAddr,
     },
     /// Any other error of `bind`.
@@ -95,9 +95,9 @@ pub enum Failed {
         "cannot listen on {address}: {source}; choose an address of this machine with --listen"
     )]
     Port {
-        /// What was to be bound.
+        /// The address to bind.
         address: SocketAddr,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// The lock file is held.
@@ -122,9 +122,9 @@ pub enum Failed {
     OtherCluster {
         /// The directory.
         dir: PathBuf,
-        /// What the file says.
+        /// The id in the file.
         found: String,
-        /// What was configured.
+        /// The configured id.
         expected: String,
     },
     /// The identity file names another node.
@@ -136,12 +136,12 @@ pub enum Failed {
     OtherNode {
         /// The directory.
         dir: PathBuf,
-        /// What the file says.
+        /// The id in the file.
         found: BrokerId,
-        /// What was configured.
+        /// The configured id.
         expected: BrokerId,
     },
-    /// The identity file is no identity file.
+    /// The identity file is damaged.
     #[error(
         "{} is damaged ({problem}); restore it from a backup, or move the whole data directory \
          away",
@@ -175,7 +175,7 @@ pub enum Failed {
     DataDir {
         /// The directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// Its device failed a write or a sync in an earlier run.
@@ -193,7 +193,7 @@ pub enum Failed {
     },
 }
 
-/// What works less well than it could.
+/// A condition under which the broker works less well than it could.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Note {
     /// Rings without registered memory.
@@ -204,7 +204,7 @@ pub enum Note {
     Memlock {
         /// The limit.
         limit_kib: u64,
-        /// What the shards want together.
+        /// The total that the shards want.
         wanted_kib: u64,
         /// How many there are.
         shards: usize,
@@ -253,8 +253,8 @@ fn kernel(release: &str) -> Result<(), Failed> {
     }
 }
 
-/// What `io_uring_setup` says to a call that cannot succeed: whether it is there and allowed is
-/// looked at before its arguments.
+/// The error of an `io_uring_setup` call that cannot succeed. The kernel checks availability and
+/// permission before the arguments.
 #[allow(unsafe_code)]
 fn setup_error() -> Errno {
     // SAFETY: a null pointer for the parameters is refused with EFAULT; nothing is made or written.
@@ -280,7 +280,7 @@ fn uring(said: Errno, disabled: &str) -> Result<(), Failed> {
     }
 }
 
-/// Raises the soft limit to the hard one and returns what holds then.
+/// Raises the soft limit to the hard one and returns the resulting limit.
 fn raise(resource: Resource) -> u64 {
     let Ok((soft, hard)) = getrlimit(resource) else { return RLIM_INFINITY };
     if soft < hard && setrlimit(resource, hard, hard).is_err() {

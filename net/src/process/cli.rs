@@ -30,9 +30,9 @@ struct Line {
 enum Command {
     /// Run a broker (the default).
     Broker(Flags),
-    /// Run a coordinator of a cluster: it holds a vote and no partitions.
+    /// Run a controller: it votes in the metadata quorum and holds no partitions.
     Coordinator(Flags),
-    /// Show or change who agrees on the metadata; asks the coordinators that the settings name.
+    /// Show or change the metadata quorum, through the controllers named in the settings.
     Quorum {
         #[command(subcommand)]
         verb: QuorumVerb,
@@ -49,26 +49,26 @@ enum Command {
 
 #[derive(Subcommand, Debug)]
 enum QuorumVerb {
-    /// Show the coordinators and how far each is.
+    /// Show the controllers and their progress.
     Status {
         #[command(flatten)]
         flags: Flags,
     },
-    /// Let coordinators vote that run already and wait for it; two at once, or one for another, so
-    /// that their number stays odd.
+    /// Add running controllers as voters. Add two at once, or replace one, so that the number of
+    /// voters stays odd.
     Add {
-        /// Where each answers coordinators.
+        /// The controller listener of each new voter.
         #[arg(required = true, value_name = "HOST:PORT")]
         endpoints: Vec<String>,
-        /// The coordinator that goes in the same step.
+        /// The controller to remove in the same step.
         #[arg(long, value_name = "ID")]
         remove: Vec<i32>,
         #[command(flatten)]
         flags: Flags,
     },
-    /// Take votes away; two at once, so that the number of voters stays odd.
+    /// Remove voters. Remove two at once, so that the number of voters stays odd.
     Remove {
-        /// Whose.
+        /// The node ids of the voters.
         #[arg(required = true, value_name = "ID")]
         ids: Vec<i32>,
         #[command(flatten)]
@@ -81,13 +81,13 @@ struct Flags {
     /// Address to accept clients on [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Address that clients are told to connect to [default: the one they are accepted on]
+    /// Address advertised to clients [default: the listen address]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
     /// Directory that holds everything [default: ./ringbolt-data]
     #[arg(long, value_name = "DIR")]
     data: Option<String>,
-    /// How many cores to run on [default: all]
+    /// How many cores to run on [default: half of them]
     #[arg(long, value_name = "N")]
     shards: Option<String>,
     /// Number of this broker in its cluster [default: 1]
@@ -114,27 +114,27 @@ impl Flags {
     }
 }
 
-/// What the command line asks for.
+/// The action that the command line asks for.
 #[derive(Debug)]
 pub enum Action {
     /// Run a broker.
     Broker(Box<Resolved>),
-    /// Ask or change the quorum of these coordinators, each `host:port`.
+    /// Show or change the quorum of these controllers, each `host:port`.
     Quorum(Vec<String>, QuorumTask),
-    /// Print this and end well.
+    /// Print this and exit successfully.
     Print(String),
 }
 
-/// What is wanted of a quorum.
+/// An operation on the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumTask {
     /// Its state.
     Status,
     /// Another set of voters.
     Change {
-        /// Where those are reached who shall vote, `host:port`.
+        /// The `host:port` of each new voter.
         add: Vec<String>,
-        /// The coordinators that shall not vote any more, by node.
+        /// The node ids of the voters to remove.
         remove: Vec<i32>,
     },
 }
@@ -151,15 +151,15 @@ pub enum CliError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         error: std::io::Error,
     },
     /// The settings are wrong.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The settings name no coordinators.
+    /// The settings name no controllers.
     #[error(
-        "these settings (see --config) name no coordinators that others can reach: a broker that is \
+        "these settings (see --config) name no controllers that others can reach: a broker that is \
          alone lets others in when it has cluster.id, controller.quorum.voters and a listener named \
          in controller.listener.names (README, \"Operate a cluster\")"
     )]
@@ -211,7 +211,7 @@ fn quorum(
             (flags, QuorumTask::Change { add: Vec::new(), remove: ids })
         }
     };
-    // The file may be a broker's or a coordinator's, whose command says which it is.
+    // The file may be a broker's or a controller's; only the node's command says which.
     let role = ("quorum", "process.roles", "controller".to_string());
     let as_broker = configure(flags.clone(), &[], variables.clone(), hostname.clone());
     let resolved = as_broker.or_else(|_| configure(flags, &[role], variables, hostname))?;
@@ -252,7 +252,7 @@ fn read(path: &Path) -> Result<String, CliError> {
         let mut text = String::new();
         let read = File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
         if read as u64 > FILE_BYTES_MAX {
-            let message = format!("longer than {FILE_BYTES_MAX} bytes, which no settings are");
+            let message = format!("longer than {FILE_BYTES_MAX} bytes, the limit for settings");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
         Ok(text)
@@ -260,7 +260,7 @@ fn read(path: &Path) -> Result<String, CliError> {
     read().map_err(|error| CliError::File { path: path.into(), error })
 }
 
-/// The settings as a file that would bring them about, each with its source.
+/// The effective settings in file syntax, each with its source.
 fn effective(resolved: &Resolved) -> String {
     let mut text = String::new();
     for shown in resolved.shown() {

@@ -1,6 +1,6 @@
-//! The lines that the process logs. Many of them tell what a client did, with names that it chose:
-//! so their length is bounded, and their number over time. No client fills a disk with them, and
-//! none keeps a shard waiting for the program that reads them.
+//! The lines that the process logs. Many report a client's actions, with names that the client
+//! chose, so their length and rate are bounded. No client can fill a disk with them, or keep a
+//! shard waiting for the program that reads them.
 
 use std::io::{self, Write};
 use std::sync::{Mutex, PoisonError};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const LINE_BYTES_MAX: usize = 4 << 10;
 /// Lines that may come at once: a start with many partitions has thousands.
 const BURST_LINES_MAX: u64 = 10_000;
-/// Lines that may come each second for long.
+/// Sustained rate, in lines per second.
 const STEADY_LINES_MAX: u64 = 200;
 
 /// Writes lines to `W`; threads share it.
@@ -27,7 +27,7 @@ struct Allowance {
     lines: u64,
     /// Until when the steady ones are counted.
     counted: Instant,
-    /// Lines that were left out since the last one that was not.
+    /// Lines dropped since the last written line.
     left_out: u64,
 }
 
@@ -39,7 +39,7 @@ impl<W: Write> Lines<W> {
     }
 
     fn write_line(&self, line: &[u8], now: Instant) -> io::Result<()> {
-        // Somebody panicked while writing: the next line is none the worse for it.
+        // A panic during an earlier write does not harm the next line.
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let State { to, allowance } = &mut *state;
         let Some(left_out) = allowance.take(now) else { return Ok(()) };
@@ -56,7 +56,7 @@ impl<W: Write> Lines<W> {
 }
 
 impl Allowance {
-    /// Takes one line, if one may come; answers how many were left out before it.
+    /// Takes one line, if allowed. Returns how many were dropped before it.
     fn take(&mut self, now: Instant) -> Option<u64> {
         const PAUSE: Duration = Duration::from_nanos(1_000_000_000 / STEADY_LINES_MAX);
         let passed = now.saturating_duration_since(self.counted).as_nanos() / PAUSE.as_nanos();

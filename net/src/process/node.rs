@@ -39,18 +39,18 @@ pub enum NodeError {
     /// The cluster metadata.
     #[error(transparent)]
     Metadata(#[from] StartError),
-    /// It was not closed in good order.
+    /// The metadata was not closed cleanly.
     #[error("the metadata was not closed in good order: {0}")]
     Close(io::Error),
-    /// What a crash took from the logs could not be put back.
+    /// Log data lost in a crash could not be restored.
     #[error("the journal could not be read back: {0}")]
     Journal(io::Error),
     /// A listener could not be opened.
     #[error("cannot listen: {0}")]
     Listen(io::Error),
-    /// The vote of this node can no longer be kept: there was no room for it, or no descriptor, or
-    /// its directory is a copy of an older state.
-    #[error("this coordinator has ended: {0}")]
+    /// This node can no longer store its vote: it has no space or no descriptor, or its directory
+    /// is a copy of an older state.
+    #[error("this controller has ended: {0}")]
     Vote(String),
     /// The cluster has agreed on something that this release cannot read.
     #[error(
@@ -64,18 +64,18 @@ pub enum NodeError {
     /// The device failed while running.
     #[error("the data directory failed: {0}")]
     Disk(String),
-    /// Logs were not closed in good order; they will be recovered at the next start.
+    /// Logs were not closed cleanly; they will be recovered at the next start.
     #[error("{0} logs were not closed in good order")]
     Unclean(usize),
 }
 
-/// The process around a shard, as far as the shard has something to tell it.
+/// The events that a shard reports to its process.
 pub trait Process {
     /// The shard serves.
     fn ready(&self);
 
-    /// The controller has taken this broker's registration. When this returns, the data directory
-    /// says so and will go on saying so. Nothing is promised in the new session before.
+    /// The controller has accepted this broker's registration. On return, the data directory
+    /// records that durably. The broker promises nothing in the new session before then.
     fn registered(&self) -> impl Future<Output = ()> {
         std::future::ready(())
     }
@@ -112,7 +112,7 @@ pub async fn run_shard<E: NetEnv>(
             let access = metadata::start(&shard).await?;
             let mut doors = doors;
             if let Some(at) = doors.iter().position(|(name, _)| Some(name) == control.as_ref()) {
-                // The others must reach this coordinator before anything can be decided.
+                // The others must reach this controller before anything can be decided.
                 let listener = env.listen(doors.remove(at).1).await.map_err(NodeError::Listen)?;
                 let metadata = access.voter().expect("it has a coordinators' listener").clone();
                 let stopping = shard.0.phase.released.clone();
@@ -129,8 +129,8 @@ pub async fn run_shard<E: NetEnv>(
             // Without its own vote it might wait for ever to become a member.
             let lost = async { vote_lost(access.voter()).await.map(|()| None) };
             let Some(lifecycle) = future::or(future::or(lost, joining), stopped).await? else {
-                // Told to stop before it was a member of anything; but the other shards may have
-                // their image already, and wait for their release.
+                // The broker is stopped before it joined. The other shards may already have their
+                // image and wait for their release.
                 shard.release();
                 shard.stop().await?;
                 return access.close().await.map_err(NodeError::Close);
@@ -194,7 +194,7 @@ pub async fn run_shard<E: NetEnv>(
     Ok(())
 }
 
-/// Puts back what a crash has taken from the logs, of all shards.
+/// Restores the log data of all shards that a crash has lost.
 pub(crate) async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
     let stores = &shard.0.stores;
     for (at, dir) in stores.dirs.all.iter().enumerate().filter(|(_, dir)| !dir.has_failed()) {
@@ -203,7 +203,7 @@ pub(crate) async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError
         match journal::recover(shard.env(), &dir.path, mutant).await {
             Ok(replayed) if replayed.lacked_bytes > 0 => {
                 let (dir, bytes) = (dir.path.display(), replayed.lacked_bytes);
-                tracing::info!(%dir, bytes, "the logs have back what a power cut took");
+                tracing::info!(%dir, bytes, "restored log data lost in a power cut");
             }
             Ok(_) => {}
             Err(error) if at == 0 => return Err(NodeError::Journal(error)),
@@ -213,7 +213,7 @@ pub(crate) async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError
     Ok(())
 }
 
-/// Takes log directories out of use whose device fails, but for the first: that one ends the process.
+/// Takes a log directory offline when its device fails. A failure of the first ends the process.
 pub(crate) async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) {
     let stores = &shard.0.stores;
     let each = (1..stores.dirs.all.len()).map(|at| async move {
@@ -231,16 +231,16 @@ pub(crate) async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Pr
     together(each.collect()).await;
 }
 
-/// Waits until the coordinator of this process, if it has one, can go on no more.
+/// Waits until the controller of this process, if there is one, fails.
 async fn vote_lost<E: NetEnv>(voter: Option<&Metadata<E>>) -> Result<(), NodeError> {
     let Some(metadata) = voter else { return std::future::pending().await };
     let why = metadata.failure().await;
     if let Some(unreadable) = metadata.unreadable() {
         return Err(NodeError::Newer(unreadable));
     }
-    // What was found wrong comes as a text through the consensus library. A full device is sound:
-    // it must not keep the next start from trusting what it holds.
-    // So is one that holds an older state than others remember.
+    // The consensus library passes the failure on as text. A full device is sound, so the next
+    // start must still trust its data. The same holds for a device with an older state than other
+    // nodes remember.
     let passes = [libc::ENOSPC, libc::EDQUOT, libc::EMFILE, libc::ENFILE]
         .map(|code| io::Error::from_raw_os_error(code).to_string());
     let is_old = why.contains(&Refusal::OldCopy.to_string());
@@ -262,8 +262,8 @@ async fn join<E: NetEnv>(
     let _ = shard.0.metadata.published.reach(at.value()).await;
     lifecycle.appear().await;
     lifecycle.begin();
-    // The doors open when the controller counts on this broker, as Kafka's do: a client that was
-    // told "ready" may ask for as many replicas as there are brokers.
+    // As in Kafka, the listeners open when the controller has unfenced this broker. After "ready",
+    // a client may ask for as many replicas as there are brokers.
     lifecycle.active().await;
     if shard.options().quorum.is_none() {
         // It leads everything from now on; clients need not find out one by one.
@@ -273,7 +273,7 @@ async fn join<E: NetEnv>(
     Ok(lifecycle)
 }
 
-/// Opens the doors for clients and brokers.
+/// Opens the listeners for clients and brokers.
 pub(crate) async fn listen<E: NetEnv>(
     shard: &Shard<E>,
     doors: Vec<(String, E::Door)>,
@@ -286,7 +286,7 @@ pub(crate) async fn listen<E: NetEnv>(
     Ok(())
 }
 
-/// Runs a coordinator without partitions until `stop` completes or the device fails.
+/// Runs a controller without partitions until `stop` completes or the device fails.
 pub async fn run_coordinator<E: NetEnv>(
     env: E,
     options: Arc<Options>,
@@ -312,7 +312,7 @@ pub async fn run_coordinator<E: NetEnv>(
 }
 
 impl<E: NetEnv> Shard<E> {
-    /// Opens the journals; from then on logs may be opened. After shard 0 has put back what a crash took.
+    /// Opens the journals, after which logs may be opened. Runs after shard 0's crash recovery.
     pub(crate) async fn prepare(&self) -> Result<(), NodeError> {
         let (env, stores, index) = (self.env(), &self.0.stores, self.0.index);
         for (at, dir) in stores.dirs.all.iter().enumerate() {
@@ -348,9 +348,9 @@ impl<E: NetEnv> Shard<E> {
         self.call_others(|shard| shard.0.phase.released.raise(1));
     }
 
-    /// Ends in good order: no new connections, no new requests, answers for those begun, logs
-    /// synced and checkpointed. Logs stay open until all shards have given their answers: a
-    /// request of one may wait for a partition of another.
+    /// Stops cleanly: refuses new connections and requests, completes those in flight, and syncs
+    /// and checkpoints the logs. Logs stay open until all shards have responded, because a request
+    /// on one shard may wait for a partition of another.
     async fn stop(&self) -> Result<(), NodeError> {
         self.0.phase.stopping.raise(1);
         hosted::stop(self);

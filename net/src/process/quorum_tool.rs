@@ -1,5 +1,4 @@
-//! `ringbolt quorum`: shows who agrees on the metadata, and changes it. Speaks to coordinators on
-//! the listener on which they answer each other.
+//! `ringbolt quorum`: shows and changes the metadata quorum. Connects to the controller listeners.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -12,11 +11,11 @@ use crate::wire::describe_quorum::{
 };
 use crate::wire::quorum_change::{NewVoter, QuorumChangeRequest};
 
-/// How long a coordinator may take to be reached, and to describe itself.
+/// How long a controller may take to accept a connection, and to describe itself.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// How long a change may take: a new voter is given the whole log first.
 const CHANGE_MAX: Duration = Duration::from_secs(90);
-/// How often the leader may be somebody else when it is asked.
+/// Most attempts when the leader keeps changing.
 const LEADERS_MAX: usize = 10;
 /// Pause before the next try.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -24,32 +23,32 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Why nothing was shown or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumToolError {
-    /// None of the coordinators answers.
-    #[error("no coordinator answers: {0}")]
+    /// No controller responds.
+    #[error("no controller responds: {0}")]
     Unreached(String),
-    /// Nobody leads.
+    /// The quorum has no leader.
     #[error(
-        "none of the coordinators that the settings name (controller.quorum.voters) leads or knows who \
+        "none of the controllers that the settings name (controller.quorum.voters) leads or knows who \
          does"
     )]
     Leaderless,
-    /// One that was to vote does not answer.
+    /// A new voter does not respond.
     #[error("{endpoint}: {error}")]
     Newcomer {
-        /// Where it was looked for.
+        /// Its address.
         endpoint: String,
-        /// What went wrong.
+        /// The error.
         error: ClientError,
     },
     /// It was refused, with the reason.
     #[error("{0}")]
     Refused(String),
-    /// The leader was asked and did not answer: it may have been done.
-    #[error("the leading coordinator did not answer ({0}): look at the status")]
+    /// The leader did not respond. The change may have taken effect.
+    #[error("the active controller did not respond ({0}): look at the status")]
     Unknown(ClientError),
 }
 
-/// One coordinator's view of the quorum.
+/// One controller's view of the quorum.
 #[derive(Debug, Default)]
 struct View {
     /// The node that says so.
@@ -70,7 +69,7 @@ struct Member {
     endpoint: Option<String>,
 }
 
-/// Carries a task out; answers what is to be printed.
+/// Runs a task and returns the text to print.
 pub fn run(voters: &[String], task: &QuorumTask) -> Result<String, QuorumToolError> {
     match task {
         QuorumTask::Status => Ok(show(&leaders_view(voters)?)),
@@ -81,7 +80,7 @@ pub fn run(voters: &[String], task: &QuorumTask) -> Result<String, QuorumToolErr
     }
 }
 
-/// How the leader sees it; or, if nobody leads, how the first that answers does.
+/// The leader's view or, without a leader, that of the first controller to respond.
 fn leaders_view(voters: &[String]) -> Result<View, QuorumToolError> {
     let mut seen: Option<View> = None;
     let mut failed = String::new();
@@ -96,8 +95,8 @@ fn leaders_view(voters: &[String]) -> Result<View, QuorumToolError> {
             Ok(view) => {
                 let leads = |member: &&Member| member.id == view.leader && member.votes;
                 let leader = view.members.iter().find(leads);
-                // Only the leader knows how far others are. One that has lost its vote may not
-                // have heard yet who leads now.
+                // Only the leader knows the others' progress. A removed voter may not know the
+                // current leader yet.
                 if leader.is_some_and(|leader| leader.heard >= 0) {
                     return Ok(view);
                 }
@@ -151,7 +150,7 @@ fn change(voters: &[String], add: &[String], remove: &[i32]) -> Result<(), Quoru
     for endpoint in add {
         let failed = |error| QuorumToolError::Newcomer { endpoint: endpoint.clone(), error };
         let view = view(endpoint).map_err(failed)?;
-        // One that waits to be let in names itself and nobody else.
+        // A controller that waits to join lists only itself.
         let member = match &view.members[..] {
             [member] if !member.votes => member,
             members => {

@@ -1,6 +1,6 @@
-//! Being told to stop: SIGTERM and SIGINT go to the main thread only, which waits for them.
+//! Stop signals: SIGTERM and SIGINT go only to the main thread, which waits for them.
 //!
-//! How the shards learn of it is the caller's: a lane to each shard is one way, since its sending
+//! The caller decides how to notify the shards. A lane to each shard is one way, since its sending
 //! end works on any thread.
 
 use std::io;

@@ -6,7 +6,7 @@
 //! nothing. With the long preempt timer that shards run with this has not been seen; it is here
 //! because a shard that stops is an outage and a look costs nothing.
 //!
-//! It also sees a task that keeps its core for longer than two looks, and says so.
+//! The watchdog also logs a task that keeps its core for longer than two checks.
 
 use std::io;
 use std::marker::PhantomData;
@@ -22,19 +22,19 @@ use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction
 use engine::env::Shards;
 use engine::env::pulse::Pulse;
 
-/// How often it looks. A shard that stands still for a whole interval is interrupted.
+/// Time between checks. A shard that stands still for a whole interval is interrupted.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// When all shards have been idle for so long, it looks only so often: its own wake-ups would be most of
-/// what an idle broker costs.
+/// When all shards have been idle this long, the watchdog checks only this often. Otherwise its
+/// wake-ups would be most of an idle broker's cost.
 const IDLE: Duration = Duration::from_secs(2);
-/// Polls between two looks with which a shard is still idle.
+/// Most polls between two checks for a shard to count as idle.
 const IDLE_POLLS_MAX: u64 = 50;
 
 /// The signal that interrupts: one that is ignored by default, so that it cannot hurt.
 const INTERRUPT: Signal = Signal::SIGURG;
 
-/// What the watchdog has seen; metrics of the process. Lives on every thread.
+/// The watchdog's counters; metrics of the process. Shared by all threads.
 #[derive(Default, Debug)]
 pub struct WatchdogCounts {
     interrupts: AtomicU64,
@@ -94,7 +94,7 @@ impl<'a> Watchdog<'a> {
         Ok(Watchdog { counts, stop: Some(stop), thread: Some(thread), shards: PhantomData })
     }
 
-    /// What it has seen so far, and will.
+    /// The live counters.
     pub fn counts(&self) -> &Arc<WatchdogCounts> {
         &self.counts
     }
@@ -104,13 +104,13 @@ impl Drop for Watchdog<'_> {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // A panic there has been printed; there is nobody else to tell.
+            // A panic in that thread has been printed; there is nowhere else to report it.
             drop(thread.join());
         }
     }
 }
 
-/// What was seen of one shard at the last look.
+/// The state of one shard at the last check.
 struct Watch {
     pulse: Arc<Pulse>,
     polls: u64,
@@ -189,7 +189,7 @@ impl Watch {
     }
 }
 
-/// Whether a thread of this process sleeps (and can be interrupted); `true` if nobody can tell.
+/// Whether a thread of this process sleeps (and can be interrupted); `true` if unknown.
 fn sleeps(thread: i32) -> bool {
     let Ok(stat) = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")) else {
         return true;
@@ -205,7 +205,7 @@ fn take_the_signal() -> io::Result<()> {
     // Without SA_RESTART: the call must return.
     let action = SigAction::new(SigHandler::Handler(nothing), SaFlags::empty(), SigSet::empty());
     // SAFETY: the handler does nothing, which is safe at any moment, and lives as long as the
-    // program; nobody else in this process uses this signal.
+    // program; no other code in this process uses this signal.
     unsafe { sigaction(INTERRUPT, &action) }?;
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! The followers of one shard: a stream to each broker that leads some of its partitions.
 //!
-//! Each stream has a connection of its own, on which one side sends what the [`Fetcher`] has to say
-//! and the other carries answers out, in order. What became durable is told at once: producers of
-//! the leader may wait for it.
+//! Each stream has its own connection. One half sends the [`Fetcher`]'s requests, and the other
+//! applies the responses in order. A new durable offset is reported at once, because the leader's
+//! producers may wait for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -40,29 +40,29 @@ struct Upstream<E: NetEnv> {
     shard: Shard<E>,
     leader: BrokerId,
     fetcher: RefCell<Fetcher>,
-    /// Rises when the fetcher may have something to say.
+    /// Rises when the fetcher may have a request to send.
     wake: Watch,
-    /// Requests on their way on the present connection.
+    /// Requests in flight on the current connection.
     sent: RefCell<VecDeque<Sent>>,
     running: Cell<bool>,
-    /// What an answer says is being carried out, which must come to its end.
+    /// A response is being applied, which must not be interrupted.
     carrying: Cell<bool>,
 }
 
-/// A request on its way.
+/// A request in flight.
 struct Sent {
     /// Its number on the connection.
     number: i32,
     /// The stream's session.
     session: u64,
-    /// Its number in that.
+    /// Its number in that session.
     seq: u64,
     /// When it was sent.
     at: Instant,
 }
 
-/// Follows whatever this shard's partitions have to follow, until the shard stops. What may have
-/// something for the controller is passed on ([`crate::broker::roles`]).
+/// Runs this shard's followers until the shard stops. Passes on the partitions that may have a
+/// change for the controller ([`crate::broker::roles`]).
 pub async fn run<E: NetEnv>(shard: Shard<E>) {
     let upstreams: Upstreams<E> = Rc::default();
     loop {
@@ -186,7 +186,7 @@ impl<E: NetEnv> Upstream<E> {
             Ok(())
         };
         let ended = future::or(over, future::or(self.say(sending, me), hearing.as_mut())).await;
-        // A log that is being cut must be told when it is: what was begun is carried out.
+        // Finish applying the response: a log that is being truncated must learn when that is done.
         std::future::poll_fn(|cx| match self.carrying.get() {
             true if hearing.as_mut().poll(cx).is_pending() && self.carrying.get() => Poll::Pending,
             _ => Poll::Ready(()),
@@ -202,9 +202,9 @@ impl<E: NetEnv> Upstream<E> {
         (of(self.shard.options().me), of(self.leader))
     }
 
-    /// Waits until one of the two has registered anew. What this broker promised in another
-    /// registration does not count any more; and a leader that was started anew, perhaps after a
-    /// power cut, knows nothing of the connection.
+    /// Waits until either broker has registered again. This broker's promises from an earlier
+    /// registration no longer count. A restarted leader, perhaps after a power cut, does not know
+    /// the connection.
     async fn registered_anew(&self) {
         let (offset, before) = (&self.shard.0.metadata.image_offset, self.registrations());
         while self.registrations() == before {
@@ -212,7 +212,7 @@ impl<E: NetEnv> Upstream<E> {
         }
     }
 
-    /// Sends what there is to say.
+    /// Sends the fetcher's requests.
     async fn say(&self, mut sending: Sending<E>, epoch: BrokerEpoch) -> Result<(), LinkError> {
         let env = self.shard.env();
         let me = self.shard.options().me;
@@ -236,7 +236,7 @@ impl<E: NetEnv> Upstream<E> {
         }
     }
 
-    /// Carries answers out.
+    /// Applies the responses.
     async fn hear(&self, mut receiving: Receiving<E>) -> Result<(), LinkError> {
         loop {
             let answer = self.answer(&mut receiving).await?;
@@ -254,7 +254,7 @@ impl<E: NetEnv> Upstream<E> {
             let deliveries = self.fetcher.borrow_mut().on_answer(session, seq, parts);
             let deliveries =
                 deliveries.map_err(|error| LinkError::Io(std::io::Error::other(error)))?;
-            // The next request goes on where this answer ends, before it is carried out.
+            // The next request continues where this response ends, before the response is applied.
             self.woken();
             self.carrying.set(true);
             self.carry_all_out(&deliveries).await;
@@ -263,7 +263,7 @@ impl<E: NetEnv> Upstream<E> {
         }
     }
 
-    /// The next answer. A leader is silent for too long only when an answer is due.
+    /// The next response. The leader can time out only while a response is due.
     async fn answer(&self, receiving: &mut Receiving<E>) -> Result<Answer, LinkError> {
         let env = self.shard.env();
         let within = self.shard.options().broker.replication.fetch_wait_max + LATE;
@@ -279,8 +279,8 @@ impl<E: NetEnv> Upstream<E> {
         }
     }
 
-    /// Carries out what one answer says, all of it before the next answer is looked at: so each
-    /// partition gets its own in their order. Those that wait for the device do so together.
+    /// Applies one response completely before the next is read, which keeps each partition's order.
+    /// Partitions that wait for the device wait concurrently.
     async fn carry_all_out(&self, deliveries: &[Delivery<&[u8]>]) {
         let mut waiting = Vec::new();
         for delivery in deliveries {
@@ -305,7 +305,7 @@ impl<E: NetEnv> Upstream<E> {
         let accepted = partition.accept(delivery).await;
         let now = self.shard.env().now();
         let mut fetcher = self.fetcher.borrow_mut();
-        // What follows somebody else by now is not this stream's.
+        // A partition that now follows another leader leaves this stream.
         if partition.followed() != Some(self.leader) {
             return fetcher.remove(id);
         }

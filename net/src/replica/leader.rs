@@ -1,9 +1,9 @@
-//! A follower's stream, answered.
+//! The leader's side of a follower's stream.
 //!
-//! A request's promises go to the partitions the moment that it arrives, in the reader's turn: they
-//! may be what producers wait for. Its answer waits, in the writer's turn, until there is something
-//! to say, or a newer request of the stream has come. Nothing polls: logs that grow, watermarks
-//! that rise and requests that arrive wake it.
+//! A request's promises go to the partitions on arrival, in the reader's turn, because producers
+//! may wait for them. The response waits, in the writer's turn, until there is something to send or
+//! a newer request arrives. Nothing polls: growing logs, rising watermarks and new requests wake
+//! it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,19 +29,18 @@ use crate::env::NetEnv;
 use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
 use crate::wire::{ErrorCode, Outgoing, encode_response};
 
-/// How often all partitions of a stream are looked at, whether or not one has said that it has
-/// news.
+/// How often all partitions of a stream are checked, even without a notification.
 const LOOK_AT_ALL: Duration = Duration::from_secs(5);
 
-/// One follower's stream on its connection. A connection has one: whoever begins another, or has
-/// registered anew, connects anew.
+/// One follower's stream. A connection has only one: a follower that begins another stream, or has
+/// registered again, reconnects.
 pub struct Session<E: NetEnv> {
     stream: RefCell<Stream>,
     follower: BrokerId,
     broker_epoch: BrokerEpoch,
     id: i32,
-    /// About how many bytes of one partition: as said last. A request that names no partition
-    /// says nothing about it.
+    /// The approximate byte limit per partition, as last requested. A request without partitions
+    /// does not change it.
     partition_bytes_max: Cell<usize>,
     /// Requests that have arrived, over all time.
     arrived: Watch,
@@ -49,12 +48,12 @@ pub struct Session<E: NetEnv> {
     ready_set: RefCell<ReadySet>,
     /// Those of the other shards, by shard.
     parked: RefCell<BTreeMap<usize, Parked<E>>>,
-    /// When all of them were looked at last: that the start of a log moves wakes nobody.
+    /// When all partitions were last checked. A change of the log start offset wakes no task.
     looked_at_all: Cell<Instant>,
 }
 
-/// What is waited for on another shard, and the call that waits; `None`: there is more to wait for
-/// than it knows.
+/// The waits on another shard, and the call that waits there. `None`: waits were added since the
+/// last call.
 struct Parked<E: NetEnv> {
     waits: BTreeMap<TopicPartition, Wait>,
     call: Option<Awaited<E, ()>>,
@@ -67,7 +66,7 @@ pub struct Wait {
     pub id: TopicPartition,
     /// Where the follower's cursor stands.
     pub from: Offset,
-    /// What it was told last.
+    /// The head last sent to the follower.
     pub told: Head,
     /// The follower.
     pub replica: BrokerId,
@@ -77,18 +76,18 @@ pub struct Wait {
 pub struct ReplicaRead {
     /// The replica that reads.
     pub replica: BrokerId,
-    /// What, in the order in which the limit is spent.
+    /// The reads, in the order in which the limit is spent.
     pub reads: Vec<Read>,
-    /// About how many bytes of all, and of one.
+    /// Approximate byte limit for all partitions.
     pub bytes_max: usize,
-    /// About how many bytes of one.
+    /// Approximate byte limit for one partition.
     pub partition_bytes_max: usize,
 }
 
-/// What was read of one partition: batches, the offset after them, and what goes with them.
+/// The result for one partition: batches, the offset after them, and the head.
 pub type ReadOne = Result<(Vec<Piece>, Offset, Head), FetchFault>;
 
-/// A request on its way to its answer.
+/// A request that waits for its response.
 pub struct ReplicaRequest<E: NetEnv> {
     session: Rc<Session<E>>,
     correlation_id: i32,
@@ -99,7 +98,7 @@ pub struct ReplicaRequest<E: NetEnv> {
 }
 
 impl<E: NetEnv> Session<E> {
-    /// Of the follower that a first request names; `None`: the request is no follower's.
+    /// The session of the follower that a first request names; `None` if it is not from a follower.
     pub fn of(request: &FetchRequest<'_>, now: Instant) -> Option<Rc<Session<E>>> {
         let state = &request.replica_state;
         let (follower, broker_epoch) =
@@ -119,7 +118,7 @@ impl<E: NetEnv> Session<E> {
         })
     }
 
-    /// Whether a request is of this stream.
+    /// Whether a request belongs to this stream.
     fn has(&self, request: &FetchRequest<'_>) -> bool {
         let state = &request.replica_state;
         let follower = (BrokerId(state.replica_id), BrokerEpoch(state.replica_epoch));
@@ -174,7 +173,7 @@ pub async fn start<E: NetEnv>(
     }
     let Some(ask) = decode_ask(request) else { return started };
     let taken = session.stream.borrow_mut().on_request(&ask);
-    // Whatever waits on this connection is answered at once now.
+    // Requests that wait on this connection now get their responses at once.
     session.arrived.raise(session.arrived.value() + 1);
     match taken {
         Err(error) => {
@@ -225,7 +224,7 @@ async fn promise<E: NetEnv>(
     }
 }
 
-/// What this shard's partitions say to a follower's fetches.
+/// Validates a follower's fetches against this shard's partitions.
 pub fn validate<E: NetEnv>(
     shard: &Shard<E>,
     fetches: &[ReplicaFetch],
@@ -242,7 +241,7 @@ pub fn validate<E: NetEnv>(
     fetches.iter().map(validate).collect()
 }
 
-/// One partition's part of an answer.
+/// One partition's part of a response.
 struct Part {
     id: TopicPartition,
     high_watermark: Offset,
@@ -252,7 +251,7 @@ struct Part {
 }
 
 impl<E: NetEnv> ReplicaRequest<E> {
-    /// Waits until there is something to say, and says it.
+    /// Waits until there is something to send, and builds the response.
     pub async fn finish(self, shard: &Shard<E>) -> Outgoing {
         let seq = match self.seq {
             Ok(seq) => seq,
@@ -275,7 +274,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
         }
     }
 
-    /// What there is to say now. Where that is nothing, it is waited for.
+    /// The parts that can be sent now. Partitions with nothing to send are watched.
     async fn compose(&self, shard: &Shard<E>, seq: u64) -> Vec<Part> {
         let reads = self.session.stream.borrow().reads(seq);
         let mut shares: BTreeMap<usize, Vec<Read>> = BTreeMap::new();
@@ -322,7 +321,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
         parts
     }
 
-    /// Enters what was read; answers what is to be waited for, if there were no batches.
+    /// Records the result of a read. Returns a wait if there were no batches.
     fn enter(&self, read: &Read, found: ReadOne, parts: &mut Vec<Part>) -> Option<Wait> {
         let mut stream = self.session.stream.borrow_mut();
         match found {
@@ -398,8 +397,8 @@ impl<E: NetEnv> ReplicaRequest<E> {
     }
 }
 
-/// Reads for a follower on the shard that owns the partitions; fewer than asked for where the limit
-/// is spent: their turn comes first in the next answer.
+/// Reads for a follower on the shard that owns the partitions. Stops when the byte limit is spent;
+/// the remaining partitions come first in the next response.
 pub async fn read<E: NetEnv>(shard: &Shard<E>, call: &ReplicaRead) -> Vec<ReadOne> {
     let mut left = call.bytes_max;
     let mut found = Vec::with_capacity(call.reads.len());
@@ -460,7 +459,7 @@ async fn read_one<E: NetEnv>(
     Ok((pieces, next, partition.head()))
 }
 
-/// What to watch of a partition until it has news; `None`: it has some.
+/// The watches that signal a partition's next change; `None` if it has already changed.
 fn watches<E: NetEnv>(shard: &Shard<E>, wait: &Wait) -> Option<[(Watch, u64); 2]> {
     let partition = shard.0.partitions.opened(wait.id)?;
     if let Some(refilled) = throttle::wait(shard, &partition, wait.id, wait.replica) {

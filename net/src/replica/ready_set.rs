@@ -1,6 +1,6 @@
-//! Watching thousands of partitions for one that waits: only those that have news are looked at
-//! again. Each has a waker of its own that says which one it was; so an event costs the same however
-//! many are watched, where one future over all of them would begin anew with each.
+//! Watches thousands of partitions for one waiting task, which revisits only those that changed.
+//! Each partition has its own waker that identifies it, so the cost of an event does not depend on
+//! their number. One future over all partitions would start over with each event.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -11,21 +11,21 @@ use std::task::{Context, Poll, Wake, Waker};
 use engine::ids::TopicPartition;
 use engine::wait::{self, Watch};
 
-/// Some partitions, each with what is waited for.
+/// A set of partitions, each with its awaited event.
 #[derive(Default)]
 pub struct ReadySet {
     watched: BTreeMap<TopicPartition, Pin<Box<dyn Future<Output = ()>>>>,
     rung: Arc<Rung>,
 }
 
-/// Wakers may go anywhere; these never leave their shard, so that nobody ever waits for the lock.
+/// Wakers may cross threads, but these never leave their shard, so the lock is never contended.
 #[derive(Default)]
 struct Rung(Mutex<Heard>);
 
 #[derive(Default)]
 struct Heard {
     ids: Vec<TopicPartition>,
-    /// Wakes the one that waits for the next.
+    /// Wakes the task that waits for the next event.
     waiter: Option<Waker>,
 }
 
@@ -56,8 +56,8 @@ impl Wake for Bell {
 }
 
 impl ReadySet {
-    /// Watches a partition until one of `watches` has reached its value or is closed; `None`: it
-    /// has news already. Takes the place of what was watched of it before.
+    /// Watches a partition until one of `watches` has reached its value or is closed; `None`: it is
+    /// ready already. Replaces the partition's earlier watches.
     pub fn post(&mut self, id: TopicPartition, watches: Option<[(Watch, u64); 2]>) {
         let Some(watches) = watches else {
             self.watched.remove(&id);
@@ -74,14 +74,14 @@ impl ReadySet {
         }
     }
 
-    /// Those that have had news since the last time; they are not watched any more.
+    /// The partitions that became ready since the last call. They are no longer watched.
     pub fn take(&mut self) -> Vec<TopicPartition> {
         let ids = self.rung.with(|heard| std::mem::take(&mut heard.ids));
         ids.iter().for_each(|id| drop(self.watched.remove(id)));
         ids
     }
 
-    /// Waits until there are some.
+    /// Waits until a partition is ready.
     pub fn heard(&self) -> impl Future<Output = ()> + use<> {
         let rung = self.rung.clone();
         poll_fn(move |cx| {

@@ -1,5 +1,5 @@
-//! Followers and leaders with real frames between them. What each test forbids was seen to happen
-//! with the line taken out that prevents it.
+//! Followers and leaders with real frames between them. Each test was seen to fail without the line
+//! of code that it protects.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -49,7 +49,7 @@ async fn produce_to_all(world: &World, ids: &[TopicPartition], acks: i16, value:
     }
 }
 
-/// What was acknowledged is durable on everybody who is in sync, and committed.
+/// Acknowledged data is committed, and durable on every in-sync replica.
 fn assert_durable(world: &World, id: TopicPartition, end: Offset) {
     for broker in world.isr(id) {
         let Some(partition) = world.partition(broker, id) else { continue };
@@ -58,7 +58,7 @@ fn assert_durable(world: &World, id: TopicPartition, end: Offset) {
     }
 }
 
-/// A whole run: data, lost connections, lost processes. Answers the trace.
+/// A whole run: data, lost connections, lost processes. Returns the trace.
 fn story(seed: u64) -> u64 {
     let world = World::new(seed, |_| ());
     world.sim.run_until(async {
@@ -137,7 +137,7 @@ fn a_busy_broker_sees_who_has_fallen_behind_at_rest() {
                 }
             };
             let left = || at_rest.iter().all(|&id| !world.isr(id).contains(&third));
-            future::or(world.until("whoever is behind has left", left), writing).await;
+            future::or(world.until("the lagging replica is out", left), writing).await;
         });
     }
 }
@@ -248,7 +248,7 @@ fn producers_that_wait_do_not_keep_the_followers_out() {
             let leader = world.leader(ids[0]).expect("there is one");
             let followers = BROKERS.into_iter().filter(|&broker| broker != leader);
             let followers: Vec<_> = followers.map(|broker| world.machine(broker)).collect();
-            // Nobody is there to promise anything while requests of producers pile up.
+            // No follower can promise anything while Produce requests pile up.
             world.net.partition(&[world.machine(leader)], &followers);
             for follower in &followers {
                 world.net.reset(world.machine(leader), follower);
@@ -370,7 +370,7 @@ fn only_brokers_on_their_own_listener_are_replicas() {
             let parts = response.topics.first().map_or(0, |topic| topic.partitions.len());
             assert_eq!(parts > 0, expected == ErrorCode::None);
         }
-        // One who has registered anew since.
+        // A follower that has registered again since.
         let mut link = world.connect(leader, PEERS).await;
         let answer = call(&mut link, &ask(0, replica_epoch - 1), VERSION).await;
         let response: FetchResponse<'_> = answer.decode(VERSION).expect("an answer");
@@ -410,7 +410,7 @@ fn who_asks_the_wrong_broker_is_told_the_leader() {
             current_leader_epoch,
             ..Default::default()
         };
-        // Where all is well nobody is named.
+        // A successful response names no leader.
         let cases = [
             (follower, -1, ErrorCode::NotLeaderOrFollower, Some(now())),
             (leader, epoch, ErrorCode::None, None),
@@ -449,7 +449,8 @@ fn reassign(world: &World, id: TopicPartition, replicas: Vec<BrokerId>) {
     assert!(done[0].2.is_ok(), "{done:?}");
 }
 
-/// The end of a reassignment begins a new term. A broker that leads on has what it took in the last one.
+/// The end of a reassignment begins a new leader epoch. A broker that stays leader keeps the
+/// batches that it accepted in the previous one.
 #[test]
 fn a_leader_that_leads_on_acknowledges_what_it_had_taken() {
     for seed in seeds() {

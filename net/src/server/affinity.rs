@@ -1,8 +1,9 @@
 //! A connection moves to the shard that owns most of the partitions that it uses. Its requests then wake
 //! one thread instead of two, and shards that own nothing busy sleep.
 //!
-//! It moves between two requests, when all earlier ones are answered, so that order is kept. The bytes that
-//! have arrived go with it. A follower moves before its first request: its stream cannot be taken along.
+//! A connection moves between two requests, when all earlier ones are answered, so order is kept.
+//! The bytes that have arrived move with it. A follower moves before its first request, because its
+//! stream cannot move.
 
 use engine::env::Queue;
 use engine::ids::{PartitionIndex, TopicPartition};
@@ -15,14 +16,14 @@ use crate::wire::fetch::FetchRequest;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{Message, Reader, RequestHeader};
 
-/// Requests whose partitions decide where a connection belongs.
+/// Number of requests in a sample. Their partitions decide which shard serves the connection.
 const SAMPLE_REQUESTS: u32 = 8;
 /// Requests between two samples.
 const REST_REQUESTS: u32 = 1_000;
 /// Largest request that a connection takes along, in bytes.
 const CARRIED_BYTES_MAX: usize = 2 << 20;
 
-/// Counts whose partitions a connection uses.
+/// Counts the partitions that a connection uses, by owning shard.
 #[derive(Default)]
 pub(super) struct Affinity {
     /// Requests until the next sample begins.
@@ -33,12 +34,13 @@ pub(super) struct Affinity {
 }
 
 impl Affinity {
-    /// Of a connection that has just been placed.
+    /// The state of a connection that has just moved.
     pub fn settled() -> Affinity {
         Affinity { rest: REST_REQUESTS, ..Affinity::default() }
     }
 
-    /// Looks at the next request. At the end of a sample, answers the shard that owns more than two thirds.
+    /// Samples the next request. At the end of a sample, returns the shard that owns more than two
+    /// thirds of the partitions.
     fn on_request<E: NetEnv>(&mut self, shard: &Shard<E>, frame: &[u8]) -> Option<usize> {
         if self.rest > 0 {
             self.rest -= 1;
@@ -97,16 +99,16 @@ impl<E: NetEnv> Connection<E> {
         affinity.on_request(shard, frame).filter(|&to| to != shard.0.index)
     }
 
-    /// Moves to shard `to`, with the bytes that have `arrived`. Says whether it did.
+    /// Moves to shard `to`, with the bytes that have `arrived`. Returns whether it moved.
     pub(super) async fn move_to(&self, to: usize, arrived: impl FnOnce() -> Vec<u8>) -> bool {
-        // Half of a shard's room is kept for the connections that are dealt to it.
+        // A shard keeps half of its capacity for the new connections that are assigned to it.
         let has_room = |shard: &Shard<E>| {
             shard.connections().len() < shard.options().connections_max / 2
                 && shard.0.budget.left() > shard.0.budget.bytes_max() / 2
                 && shard.0.phase.stopping.value() == 0
         };
         if self.answered.reach(self.started.value()).await.is_err()
-            // A batch whose time was over may still wait at its owner, and later ones would pass it.
+            // A batch that timed out may still wait at its owner, and later ones would overtake it.
  || !self.refusals.borrow().is_empty()
             || !self.shard.call_now(to, has_room).answer().await
         {

@@ -1,10 +1,10 @@
-//! Looks after the connections of a shard once a second: notices clients that have left while the
-//! broker waits for them, and ends those that are idle or keep memory from the others.
+//! Checks the connections of a shard once a second. The guard notices clients that disconnected
+//! while their requests wait. It closes connections that are idle or hold memory that others need.
 //!
-//! Memory that a connection holds is its own affair until somebody else waits for it. Then a
-//! connection whose present request or answer has taken longer than [`HOLD_MAX`] is ended, those
-//! that hold most first, and the request that has been arriving for longest may go on beyond the
-//! limit: so several large requests that each lack a little do not wait for each other.
+//! A connection may keep its memory until another one waits for it. Then the guard closes
+//! connections whose current request or response has taken longer than [`HOLD_MAX`], largest
+//! holders first. The request that has been arriving for longest may exceed the limit. So several
+//! large requests that each lack a little memory do not wait for each other.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,23 +25,24 @@ impl<E: NetEnv> Shard<E> {
     }
 }
 
-/// How often it looks.
+/// Time between two checks.
 const EVERY: Duration = Duration::from_secs(1);
-/// How long one request may arrive, or one answer be read, while others wait for its memory.
+/// Longest time to receive one request or send one response while others wait for its memory.
 const HOLD_MAX: Duration = Duration::from_secs(5);
-/// A connection that holds less is not ended for its memory, in bytes.
+/// A connection that holds fewer bytes than this is not closed for its memory.
 const HELD_BYTES_MIN: usize = 64 << 10;
-/// Connections that are ended together when there are too many: the search costs more than they do.
+/// How many connections are closed at once when there are too many. The search costs more than the
+/// connections do.
 const ENDED_TOGETHER: usize = 16;
-/// Lines that are logged in one second about clients that broke the protocol. The rest is counted.
+/// Most log lines per second about clients that broke the protocol. The rest are only counted.
 const COMPLAINTS_MAX: u64 = 20;
 
 /// The connections of one shard.
 pub(crate) struct Connections<E: NetEnv> {
-    /// Each belongs to its own tasks.
+    /// Each connection is owned by its tasks.
     open: RefCell<BTreeMap<u64, Weak<Connection<E>>>>,
     next: Cell<u64>,
-    /// Complaints since the last look.
+    /// Complaints since the last check.
     complaints: Cell<u64>,
 }
 
@@ -52,19 +53,19 @@ impl<E: NetEnv> Default for Connections<E> {
 }
 
 impl<E: NetEnv> Connections<E> {
-    /// How many there are.
+    /// The number of open connections.
     pub fn len(&self) -> usize {
         self.open.borrow().len()
     }
 
-    /// A number for another one.
+    /// Allocates a number for a new connection.
     pub(super) fn number(&self) -> u64 {
         let number = self.next.get();
         self.next.set(number + 1);
         number
     }
 
-    /// Adds one.
+    /// Adds a connection.
     pub(super) fn enter(&self, connection: &Rc<Connection<E>>) {
         self.open.borrow_mut().insert(connection.number, Rc::downgrade(connection));
     }
@@ -83,8 +84,9 @@ impl<E: NetEnv> Connections<E> {
         self.complaints.get() <= COMPLAINTS_MAX
     }
 
-    /// Ends some connections, so that others can come: of the address that has most, those that have
-    /// asked for nothing for longest. One client cannot keep out all others.
+    /// Closes some connections to make room for new ones. Picks the address with the most
+    /// connections, and closes those that have been silent for longest. So one client cannot lock
+    /// out all others.
     pub fn make_way(&self) {
         let all = self.all();
         let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
@@ -105,7 +107,7 @@ impl<E: NetEnv> Connections<E> {
     }
 }
 
-/// What stands for a host: one that speaks IPv6 has all addresses of a network of 64 bits.
+/// The address that identifies a host. An IPv6 host has all addresses of a 64-bit network.
 fn host_of(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),
@@ -113,17 +115,17 @@ fn host_of(ip: IpAddr) -> IpAddr {
     }
 }
 
-/// Since when a connection does what it does.
+/// When each current activity of a connection began.
 pub(super) struct Times {
-    /// When its last request had arrived; when it was opened, if there was none.
+    /// When the last request arrived, or when the connection opened if there was none.
     pub asked: Cell<Instant>,
     /// When bytes last came or went.
     pub active: Cell<Instant>,
-    /// A large request arrives.
+    /// When a large request began to arrive.
     arrives: Cell<Option<Instant>>,
-    /// The oldest request waits for its answer.
+    /// When the oldest request began to wait for its response.
     pub waits: Cell<Option<Instant>>,
-    /// An answer is sent.
+    /// When the broker began to send a response.
     pub sends: Cell<Option<Instant>>,
 }
 
@@ -139,31 +141,31 @@ impl Times {
         }
     }
 
-    /// More of a large request arrives.
+    /// Notes that more of a large request is arriving.
     pub fn arrives(&self, now: Instant) {
         self.arrives.set(self.arrives.get().or(Some(now)));
     }
 
-    /// A request is there.
+    /// Notes that a whole request has arrived.
     pub fn arrived(&self, now: Instant) {
         self.asked.set(now);
         self.active.set(now);
         self.arrives.set(None);
     }
 
-    /// Since when it has been at the oldest of these.
+    /// When the oldest current activity began.
     fn since(&self) -> Option<Instant> {
         [&self.arrives, &self.waits, &self.sends].into_iter().filter_map(Cell::get).min()
     }
 }
 
 impl<E: NetEnv> Connection<E> {
-    /// Whether a request arrives or waits for its answer.
+    /// Whether a request is arriving or waits for its response.
     fn is_busy(&self) -> bool {
         self.started.value() > self.answered.value() || self.account.held() > 0
     }
 
-    /// Ends it from outside.
+    /// Closes the connection from outside its tasks.
     fn end(&self, why: &str) {
         if self.has_moved.get() {
             return;
@@ -177,8 +179,8 @@ impl<E: NetEnv> Connection<E> {
         self.stream.shutdown(Shutdown::Both);
     }
 
-    /// Notices that the client has left, or reads nothing, if there was no answer since the last
-    /// look.
+    /// Detects a client that has left or stopped reading, if no response went out since the last
+    /// check.
     fn look(&self, now: Instant) {
         let answered = self.answered.value();
         let waits = self.is_busy() && self.looked_at.replace(answered) == answered;
@@ -188,9 +190,9 @@ impl<E: NetEnv> Connection<E> {
         let idle_max = self.shard.options().broker.connection_idle_max;
         let sends = self.times.sends.get().map(|since| now.since(since));
         if sends.zip(idle_max).is_some_and(|(sends, max)| sends > max) {
-            self.end("its client does not read the answer");
+            self.end("its client does not read the response");
         }
-        // Waiting for an answer is not idling.
+        // A connection that waits for a response is not idle.
         let is_silent = idle_max.is_some_and(|max| now.since(self.times.active.get()) > max);
         if is_silent && self.started.value() == answered {
             tracing::debug!(peer = %self.stream.peer(), "connection closed: it was idle for too long");
@@ -199,7 +201,7 @@ impl<E: NetEnv> Connection<E> {
     }
 }
 
-/// Looks after the connections until the shard stops.
+/// Checks the connections until the shard stops.
 pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
     let (connections, budget) = (shard.connections(), &shard.0.budget);
     loop {
@@ -221,17 +223,17 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             make_room(&all, shard.env().now(), beyond + budget.bytes_max() / 4);
         }
         shard.metrics().has(all.len(), budget.held());
-        // What other shards have let go of wakes nobody.
+        // Memory that other shards free wakes no waiter.
         budget.look_again();
         let untold = connections.complaints.replace(0).saturating_sub(COMPLAINTS_MAX);
         if untold > 0 {
-            tracing::warn!(untold, "more connections were closed for what their clients did");
+            tracing::warn!(untold, "more connections were closed because of client errors");
         }
     }
 }
 
-/// Others wait for memory: those that hold some for too long end, until about `wanted` bytes come
-/// free, and the request that arrives for longest goes on.
+/// Frees memory for waiting connections. Closes those that have held memory for too long, until
+/// about `wanted` bytes are freed. Lets the request that has been arriving for longest continue.
 fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) {
     let is_late = |one: &&Rc<Connection<E>>| {
         let held = one.account.held();
@@ -249,7 +251,8 @@ fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) 
         freed += connection.account.held();
         connection.end("it holds memory that others wait for");
     }
-    // One at a time. It keeps that right only while it holds enough to be ended for it.
+    // Only one request may exceed the budget at a time. It keeps that right only while its
+    // connection holds enough memory to be closed for it.
     let mut arriving = Vec::new();
     for one in all.iter().filter(|one| one.left.value() == 0) {
         let goes_on = one.goes_on.take() && one.account.held() >= HELD_BYTES_MIN;

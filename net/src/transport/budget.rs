@@ -1,9 +1,10 @@
-//! The memory that connections make a shard hold: requests that arrive or wait for their answers,
-//! and answers that wait for a slow reader. Each piece is counted from its first byte until it is
-//! let go, for its connection and for the shard. Small things never wait; large ones wait for room.
+//! The memory that connections hold on a shard: requests that are arriving or wait for their
+//! responses, and responses that wait for a slow reader. Each piece counts for its connection and
+//! for the shard, from its first byte until it is freed. Small pieces never wait; large ones wait
+//! for memory.
 //!
-//! A request may be let go on another shard than the one that has read it, so the counters are
-//! atomic. Nobody is woken from there: `server::guard` has those who wait look again.
+//! A request may be freed on a different shard from the one that read it, so the counters are
+//! atomic. That shard wakes no waiter: `server::guard` makes the waiters check again.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,35 +14,35 @@ use std::time::Duration;
 
 use engine::wait::Watch;
 
-/// How long a request waits at most for the memory that it takes to answer it at length. Then it is
-/// answered all the same, and the answer is sent if the shard [takes](Budget::takes) it. So nobody waits
-/// for ever, whoever holds the memory.
+/// Longest time that a request waits for the memory for a long response. After that it runs anyway,
+/// and the response is sent if the shard [takes](Budget::takes) it. So no request waits forever, no
+/// matter which connection holds the memory.
 pub const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// An answer that is not longer may always wait for its reader, in bytes.
+/// A response of up to this many bytes may always wait for its reader.
 const SMALL_BYTES: usize = 64 << 10;
-/// An answer that is not longer may do so where there is no room, as long as all together hold less
-/// than twice what they may.
+/// A response of up to this many bytes may wait even if it does not fit, as long as all connections
+/// together hold less than twice the budget.
 const MEDIUM_BYTES: usize = 1 << 20;
 
-/// What one shard holds for its connections, and may.
+/// The memory that one shard holds for its connections, and its limit.
 pub struct Budget {
     bytes_max: usize,
     held: Arc<AtomicUsize>,
     /// Rises when there may be room again.
     looks: Watch,
-    /// How many wait for room.
+    /// Number of tasks that wait for memory.
     waiting: Cell<usize>,
 }
 
-/// What one connection makes its shard hold.
+/// The memory that one connection holds on its shard.
 #[derive(Debug)]
 pub struct Account {
     own: AtomicUsize,
     shard: Arc<AtomicUsize>,
 }
 
-/// So many bytes are held. They count until this is dropped, on whichever shard.
+/// A number of held bytes. They count until this value is dropped, on any shard.
 #[derive(Debug)]
 pub struct Held {
     account: Arc<Account>,
@@ -49,17 +50,17 @@ pub struct Held {
 }
 
 impl Budget {
-    /// An empty one with room for `bytes_max`.
+    /// An empty budget of `bytes_max`.
     pub fn new(bytes_max: usize) -> Budget {
         Budget { bytes_max, held: Arc::default(), looks: Watch::new(0), waiting: Cell::new(0) }
     }
 
-    /// The account of another connection.
+    /// Creates the account of a new connection.
     pub fn account(&self) -> Arc<Account> {
         Arc::new(Account { own: AtomicUsize::new(0), shard: self.held.clone() })
     }
 
-    /// Most bytes that are to be held.
+    /// The limit, in bytes.
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
     }
@@ -69,32 +70,32 @@ impl Budget {
         self.held.load(Ordering::Relaxed)
     }
 
-    /// Bytes that fit beside what is held.
+    /// Bytes that are still free.
     pub fn left(&self) -> usize {
         self.bytes_max.saturating_sub(self.held())
     }
 
-    /// Whether an answer of so many bytes may wait for its reader. One that may not is not sent: its
-    /// client asks again when others have read theirs.
+    /// Whether a response of this size may wait for its reader. If not, it is not sent, and its
+    /// client retries when others have read theirs.
     pub fn takes(&self, bytes: usize) -> bool {
         bytes <= SMALL_BYTES
             || bytes <= self.left()
             || (bytes <= MEDIUM_BYTES && self.held() < 2 * self.bytes_max)
     }
 
-    /// Waits until those who wait for room are to look again.
+    /// Waits for the next signal that memory may be free.
     pub async fn change(&self) {
         let _waiting = Waiting::new(&self.waiting);
         // This watch is never closed.
         let _ = self.looks.reach(self.looks.value() + 1).await;
     }
 
-    /// How many wait for room.
+    /// Number of tasks that wait for memory.
     pub fn waiting(&self) -> usize {
         self.waiting.get()
     }
 
-    /// Has those who wait for room look again.
+    /// Makes the tasks that wait for memory check again.
     pub fn look_again(&self) {
         if self.waiting() > 0 {
             self.looks.raise(self.looks.value() + 1);
@@ -102,7 +103,7 @@ impl Budget {
     }
 }
 
-/// Counts somebody who waits, until it is dropped.
+/// Counts one waiting task until it is dropped.
 struct Waiting<'b>(&'b Cell<usize>);
 
 impl Waiting<'_> {
@@ -124,7 +125,7 @@ impl Account {
         self.own.load(Ordering::Relaxed)
     }
 
-    /// Counts so many bytes more.
+    /// Counts `bytes` more as held.
     pub fn hold(self: &Arc<Account>, bytes: usize) -> Held {
         let mut held = Held { account: self.clone(), bytes: 0 };
         held.resize(bytes);
@@ -133,7 +134,7 @@ impl Account {
 }
 
 impl Held {
-    /// It is so many bytes now.
+    /// Changes the held amount to `bytes`.
     pub fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         for counter in [&self.account.own, &*self.account.shard] {

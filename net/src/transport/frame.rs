@@ -15,13 +15,13 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Takes over a buffer in which the request begins at `from`, and what counts it, if it is counted.
+    /// Takes over a buffer whose request begins at `from`. `held` counts its memory, if given.
     pub fn new(bytes: Vec<u8>, from: usize, held: Option<Held>) -> Frame {
         assert!(from <= bytes.len());
         Frame { bytes: Arc::new((bytes, held)), from }
     }
 
-    /// Where in this frame `part`, a slice of it, stands.
+    /// The position of `part`, which must be a slice of this frame.
     pub fn range_of(&self, part: &[u8]) -> Range<usize> {
         let start = part.as_ptr() as usize - self.as_ptr() as usize;
         assert!(start + part.len() <= self.len(), "the slice is of this frame");

@@ -1,5 +1,5 @@
-//! Framing: bytes from a socket in, whole requests out. Pure. Memory follows what has arrived,
-//! never what a length claims: a 2 GiB prefix costs its sender the connection and nothing else.
+//! Framing: turns bytes from a socket into whole requests. Pure. Memory grows with the bytes that
+//! arrive, never with the claimed length. A 2 GiB prefix only costs its sender the connection.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use crate::transport::frame::Frame;
 
 /// Bytes of the length in front of each frame.
 const LEN_BYTES: usize = 4;
-/// What is read at once while no large frame is being received, in bytes …
+/// Size of one read while no large frame is arriving, in bytes.
 const READ_BYTES: usize = 16 << 10;
-/// … and where the last frame was a little larger: a producer's batches of 16 KiB, Kafka's default,
-/// come with one read.
+/// Size of one read if the last frame was a little larger. A producer's batches of 16 KiB, Kafka's
+/// default, then take one read.
 const READ_BYTES_LARGE: usize = 20 << 10;
 /// Least room that is offered for the rest of a large frame, in bytes.
 const GROW_BYTES_MIN: usize = 64 << 10;
@@ -23,14 +23,14 @@ const FRAME_BYTES_MIN: usize = 8;
 /// Why the bytes are not frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InboxError {
-    /// The length is none.
+    /// The length is invalid.
     #[error("a request cannot have length {0}{hint}", hint = hint(*.0))]
     Length(i32),
     /// Larger than allowed.
     #[error("a request of {len} bytes is larger than socket.request.max.bytes = {max}{hint}",
         hint = hint(*.len))]
     TooLarge {
-        /// What it claims.
+        /// The claimed length.
         len: i32,
         /// The limit.
         max: usize,
@@ -40,7 +40,7 @@ pub enum InboxError {
     Half,
 }
 
-/// Says what speaks another protocol.
+/// Names the other protocol that the peer seems to speak.
 fn hint(len: i32) -> &'static str {
     match &len.to_be_bytes() {
         b"GET " | b"POST" | b"HEAD" | b"PUT " => " (this looks like HTTP)",
@@ -49,16 +49,16 @@ fn hint(len: i32) -> &'static str {
     }
 }
 
-/// What has arrived and was not taken.
+/// The bytes that have arrived and are not taken yet.
 pub struct Inbox {
     /// `buffer[start..end]` has arrived.
     buffer: Vec<u8>,
     start: usize,
     end: usize,
     frame_bytes_max: usize,
-    /// Bytes of the first room.
+    /// Initial buffer size, in bytes.
     read_bytes: usize,
-    /// Whose memory it is, and what is counted of it now: all beyond the first room.
+    /// The account to charge, and the current charge: all memory beyond the initial buffer.
     account: Option<(Arc<Account>, Held)>,
 }
 
@@ -75,13 +75,14 @@ impl Inbox {
         }
     }
 
-    /// The same, whose memory is counted.
+    /// An empty inbox that charges its memory to `account`.
     pub fn counted(frame_bytes_max: usize, account: &Arc<Account>) -> Inbox {
         let account = Some((account.clone(), account.hold(0)));
         Inbox { account, ..Inbox::new(frame_bytes_max) }
     }
 
-    /// All that has arrived from `last` on, which was taken last: for [`Inbox::resume`] on another shard.
+    /// All received bytes, starting with `last`, the frame taken last. For [`Inbox::resume`] on
+    /// another shard.
     pub fn arrived_from(&self, last: &[u8]) -> Vec<u8> {
         [&(last.len() as u32).to_be_bytes(), last, &self.buffer[self.start..self.end]].concat()
     }
@@ -97,9 +98,9 @@ impl Inbox {
         self.start == self.end
     }
 
-    /// How many bytes of room the next read wants. Memory follows what has arrived: a sender that
-    /// has not filled the first room gets no more of it, whatever length its frame claims. Hundreds
-    /// of slow senders cost a room each.
+    /// How many bytes of space the next read needs. A sender that has not filled the initial buffer
+    /// gets no more, whatever length its frame claims. Hundreds of slow senders cost one initial
+    /// buffer each.
     fn want(&self) -> usize {
         let have = self.end - self.start;
         match self.claimed() {
@@ -112,13 +113,13 @@ impl Inbox {
         }
     }
 
-    /// By how many bytes [`Inbox::room`] will make the memory for a large frame larger.
+    /// How many bytes [`Inbox::room`] will add to the buffer for a large frame.
     pub fn growth(&self) -> usize {
         let have = self.end - self.start;
         (have + self.want()).saturating_sub(self.buffer.len().max(self.read_bytes))
     }
 
-    /// Where the next bytes are to be read into; never empty.
+    /// The space for the next read; never empty.
     pub fn room(&mut self) -> &mut [u8] {
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
@@ -135,7 +136,7 @@ impl Inbox {
         &mut self.buffer[self.end..]
     }
 
-    /// `count` bytes were read into the room.
+    /// Records that `count` bytes were read into that space.
     pub fn filled(&mut self, count: usize) {
         self.end += count;
         assert!(self.end <= self.buffer.len());
@@ -189,7 +190,7 @@ impl Inbox {
         self.account.as_ref().map(|(account, _)| account.hold(bytes))
     }
 
-    /// Counts the buffer as large as it is now.
+    /// Charges the buffer's current size.
     fn count(&mut self) {
         if let Some((_, held)) = &mut self.account {
             held.resize(self.buffer.len().saturating_sub(READ_BYTES));

@@ -1,8 +1,8 @@
-//! A connection to another node, from our side: requests out, answers in, in order. For what nodes
-//! say to each other; clients of the broker have `client.rs`.
+//! An outgoing connection to another node: sends requests and receives responses, in order. Links
+//! carry traffic between nodes; clients of the broker use `client.rs`.
 //!
-//! A link is of no use after an error or a time-out: what comes next on it would be the answer to
-//! something else. Drop it and connect anew.
+//! A link is useless after an error or a timeout, because its next response would belong to another
+//! request. Drop it and reconnect.
 
 use std::io::{self, IoSlice};
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use crate::transport::frame::Frame;
 use crate::transport::inbox::{Inbox, InboxError};
 use crate::wire::{DecodeError, Encoded, Message, Request, decode_response, encode_request};
 
-/// Longest answer, in bytes: a snapshot of a large cluster fits.
+/// Longest response, in bytes. A snapshot of a large cluster fits.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
 
 /// A connection to another node.
@@ -26,31 +26,31 @@ pub struct Link<E: NetEnv> {
     next: i32,
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     /// The connection could not be made or was lost.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// What came is no frame.
+    /// The received bytes are not a frame.
     #[error(transparent)]
     Frame(#[from] InboxError),
-    /// What came is not the answer.
-    #[error("malformed answer: {0}")]
+    /// The frame does not decode as the expected response.
+    #[error("malformed response: {0}")]
     Decode(#[from] DecodeError),
-    /// An answer to something else.
-    #[error("answer {got} came, {expected} was due")]
+    /// The response belongs to another request.
+    #[error("got response {got}, expected {expected}")]
     OutOfOrder {
-        /// Whose answer came.
+        /// The received correlation id.
         got: i32,
-        /// Whose was due.
+        /// The expected correlation id.
         expected: i32,
     },
-    /// The other side closed it.
+    /// The peer closed the connection.
     #[error("the peer closed the connection")]
     Closed,
-    /// It took too long.
-    #[error("no answer within {0:?}")]
+    /// The timeout expired.
+    #[error("no response within {0:?}")]
     TimedOut(Duration),
 }
 
@@ -65,7 +65,7 @@ impl<E: NetEnv> Link<E> {
         Ok(Link { env: env.clone(), stream, inbox: Inbox::new(ANSWER_BYTES_MAX), next: 0 })
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub async fn call<'q, R: Request<'q>>(
         &mut self,
         request: &R,
@@ -80,7 +80,7 @@ impl<E: NetEnv> Link<E> {
         in_time(&env, within, calling).await
     }
 
-    /// Whether it still stands, and nothing has come that nobody asked for.
+    /// Whether the connection is still open and no unrequested bytes have arrived.
     pub async fn is_quiet(&self) -> bool {
         let mut byte = [0];
         let mut read = std::pin::pin!(self.stream.read(&mut byte));
@@ -88,7 +88,7 @@ impl<E: NetEnv> Link<E> {
         future::poll_once(&mut read).await.is_none() && self.inbox.is_empty()
     }
 
-    /// Sends a request; answers come in the order of the requests.
+    /// Sends a request. Responses arrive in request order.
     pub async fn send<'q, R: Request<'q>>(
         &mut self,
         request: &R,
@@ -101,7 +101,7 @@ impl<E: NetEnv> Link<E> {
         Ok(number)
     }
 
-    /// The answer to request `number`, which is the next that is due.
+    /// Receives the response to request `number`, which must be the next one due.
     pub async fn receive(&mut self, number: i32) -> Result<Answer, LinkError> {
         let answer = Answer(read_frame(&self.stream, &mut self.inbox).await?);
         answer.expect(number)?;
@@ -139,15 +139,15 @@ impl<E: NetEnv> Sending<E> {
         number
     }
 
-    /// Sends a request that has such a number.
+    /// Sends a request that was encoded with such a correlation id.
     pub async fn send(&mut self, frame: Encoded) -> Result<(), LinkError> {
         Ok(self.stream.write_all(&[IoSlice::new(&frame.into_bytes())]).await?)
     }
 }
 
 impl<E: NetEnv> Receiving<E> {
-    /// The next answer, however long it takes; gives up after a silence of `within`. A large answer
-    /// over a slow line is not silent. When it has given up, it may be called again.
+    /// Receives the next response, however long it takes. Gives up after a silence of `within`, and
+    /// may then be called again. A large response over a slow line does not count as silence.
     pub async fn next(&mut self, within: Duration) -> Result<Answer, LinkError> {
         loop {
             if let Some(frame) = self.inbox.take()? {
@@ -187,7 +187,7 @@ impl Answer {
         if got == number { Ok(()) } else { Err(LinkError::OutOfOrder { got, expected: number }) }
     }
 
-    /// What it says.
+    /// Decodes the response.
     pub fn decode<'a, M: Message<'a>>(&'a self, version: i16) -> Result<M, LinkError> {
         Ok(decode_response(&self.0, version)?.1)
     }

@@ -21,12 +21,12 @@ message! {
         group_id: &'a str,
     }
 
-    /// Whether they do now.
+    /// Whether the offsets were added.
     pub struct AddOffsetsToTxnResponse: response 25, versions 0..=4, flexible 3;
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// Why not, if so.
+        /// The error, if any.
         error_code: ErrorCode,
     }
 }

@@ -34,7 +34,7 @@ message! {
         producer_id: i64,
         /// The producer's epoch.
         producer_epoch: i16,
-        /// Whether to tell only if they are in it already.
+        /// Whether to only verify that the partitions are already in the transaction.
         verify_only: bool,
         /// The partitions, by topic.
         topics: Array<'a, AddPartitionsToTxnTopic<'a>>,
@@ -81,7 +81,7 @@ message! {
     pub struct AddPartitionsToTxnPartitionResult {
         /// Its number.
         partition_index: i32,
-        /// Why it was not, if so.
+        /// The error, if any.
         partition_error_code: ErrorCode,
     }
 }

@@ -25,13 +25,13 @@ message! {
     {
         /// By resource.
         resources: Array<'a, Replacement<'a>>,
-        /// Only say whether it would work.
+        /// Whether to only validate the request.
         validate_only: bool,
     }
 
     /// The new configuration of one resource.
     pub struct Replacement<'a> {
-        /// What it is.
+        /// The resource type.
         resource_type: i8,
         /// Its name.
         resource_name: &'a str,
@@ -47,7 +47,7 @@ message! {
         value: Option<&'a str>,
     }
 
-    /// What became of them.
+    /// The outcomes.
     pub struct AlterConfigsResponse<'a>: response 33, versions 0..=2, flexible 2;
     {
         /// Milliseconds for which the client is throttled.
@@ -56,13 +56,13 @@ message! {
         responses: Array<'a, Outcome<'a>>,
     }
 
-    /// What became of one resource.
+    /// The outcome for one resource.
     pub struct Outcome<'a> {
-        /// Why it stays as it is, if so.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
-        /// What it is.
+        /// The resource type.
         resource_type: i8,
         /// Its name.
         resource_name: Cow<'a, str>,
@@ -74,13 +74,13 @@ message! {
     {
         /// By resource.
         resources: Array<'a, Change<'a>>,
-        /// Only say whether it would work.
+        /// Whether to only validate the request.
         validate_only: bool,
     }
 
-    /// What to change of one resource.
+    /// The changes to one resource.
     pub struct Change<'a> {
-        /// What it is.
+        /// The resource type.
         resource_type: i8,
         /// Its name.
         resource_name: &'a str,
@@ -94,11 +94,11 @@ message! {
         name: &'a str,
         /// How to change it: [`SET`], [`DELETE`], [`APPEND`], [`SUBTRACT`].
         config_operation: i8,
-        /// The value to set, or what to add or take.
+        /// The value to set, append or subtract.
         value: Option<&'a str>,
     }
 
-    /// What became of them.
+    /// The outcomes.
     pub struct IncrementalAlterConfigsResponse<'a>: response 44, versions 0..=1, flexible 1;
     {
         /// Milliseconds for which the client is throttled.

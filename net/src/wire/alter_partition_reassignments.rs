@@ -10,11 +10,11 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Where partitions shall be.
+    /// The target replicas of partitions.
     pub struct AlterPartitionReassignmentsRequest<'a>:
         request 45 -> AlterPartitionReassignmentsResponse<'r>, versions 0..=1, flexible 0;
     {
-        /// Milliseconds that it may take.
+        /// The timeout, in milliseconds.
         timeout_ms: i32 = 60_000,
         /// Whether a partition may get more or fewer replicas than it has.
         allow_replication_factor_change: bool [1..] = true,
@@ -22,7 +22,7 @@ message! {
         topics: Array<'a, ReassignableTopic<'a>>,
     }
 
-    /// Where partitions of one topic shall be.
+    /// The target replicas of one topic's partitions.
     pub struct ReassignableTopic<'a> {
         /// Its name.
         name: &'a str,
@@ -30,7 +30,7 @@ message! {
         partitions: Array<'a, ReassignablePartition<'a>>,
     }
 
-    /// Where one partition shall be.
+    /// The target replicas of one partition.
     pub struct ReassignablePartition<'a> {
         /// Its number.
         partition_index: i32,
@@ -43,11 +43,11 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// What the request said.
+        /// The value from the request.
         allow_replication_factor_change: bool [1..] = true,
-        /// Why none has, if so.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
         /// By topic.
         responses: Array<'a, ReassignableTopicResponse<'a>>,
@@ -67,7 +67,7 @@ message! {
         partition_index: i32,
         /// Why it has not begun, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
     }
 }

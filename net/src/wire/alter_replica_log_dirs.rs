@@ -8,7 +8,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Partitions, and the directories that they are to go to.
+    /// Partitions and their target directories.
     pub struct AlterReplicaLogDirsRequest<'a>:
         request 34 -> AlterReplicaLogDirsResponse<'r>, versions 1..=2, flexible 2;
     {
@@ -16,7 +16,7 @@ message! {
         dirs: Array<'a, RequestDir<'a>>,
     }
 
-    /// A directory, and what is to go there.
+    /// A directory and the partitions to move there.
     pub struct RequestDir<'a> {
         /// Its absolute path.
         path: &'a str,
@@ -32,7 +32,7 @@ message! {
         partitions: Array<'a, i32>,
     }
 
-    /// Whether they go there.
+    /// Whether the moves were accepted.
     pub struct AlterReplicaLogDirsResponse<'a>: response 34, versions 1..=2, flexible 2;
     {
         /// Milliseconds for which the client is throttled.

@@ -1,8 +1,8 @@
 //! ApiVersions (key 18): which APIs and versions are served.
 //!
 //! Versions 0–5. 1: throttle time. 3: flexible; names of the client's software (KIP-511); features.
-//! 4: a supported feature's minimum may be 0 (KAFKA-17011). 5: the client says which cluster and
-//! broker it means to talk to, and is told `REBOOTSTRAP_REQUIRED` if it is elsewhere (KIP-1242).
+//! 4: a supported feature's minimum may be 0 (KAFKA-17011). 5: the client names the cluster and
+//! broker that it expects, and gets `REBOOTSTRAP_REQUIRED` if it has reached another (KIP-1242).
 //!
 //! Any version must be answered: one that is unknown gets `UNSUPPORTED_VERSION` in version 0 with
 //! the ranges, and its body is not read. The response header is v0 in every version.
@@ -27,16 +27,16 @@ message! {
         node_id: i32 [5..] = -1,
     }
 
-    /// What is served.
+    /// The supported APIs and features.
     pub struct ApiVersionsResponse<'a>: response 18, versions 0..=5, flexible 3;
     {
-        /// What is wrong with the request.
+        /// The error, if any.
         error_code: ErrorCode,
         /// All APIs.
         api_keys: Array<'a, ApiVersion>,
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32 [1..],
-        /// Features that this broker can do.
+        /// Features that this broker supports.
         supported_features: Array<'a, SupportedFeature<'a>> [3.., tag 0],
         /// Version of `finalized_features`; -1 if unknown.
         finalized_features_epoch: i64 [3.., tag 1] = -1,
@@ -56,7 +56,7 @@ message! {
         max_version: i16,
     }
 
-    /// A feature that this broker can do.
+    /// A feature that this broker supports.
     pub struct SupportedFeature<'a> {
         /// Its name.
         name: Cow<'a, str>,

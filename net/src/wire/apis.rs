@@ -1,5 +1,5 @@
-//! The table of supported APIs: what ApiVersions answers, what a request header may name, and what
-//! the README lists. An API that is not here does not exist for clients; one that is, works.
+//! The table of supported APIs. ApiVersions returns it, request headers are checked against it, and
+//! the README lists it. Every API in the table works. No other API exists for clients.
 //!
 //! Ranges are Kafka 4.4's. Clients depend on them in ways that are easy to break: librdkafka up to
 //! 2.11.0 enables features by testing for exact *single* versions (Produce 3, Fetch 4, ListOffsets
@@ -9,9 +9,9 @@
 /// One API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Api {
-    /// Kafka's number of it.
+    /// Kafka's number for the API.
     pub key: i16,
-    /// Kafka's name of it.
+    /// Kafka's name for the API.
     pub name: &'static str,
     /// First version that ApiVersions advertises.
     pub advertised_min: i16,
@@ -22,7 +22,7 @@ pub struct Api {
     pub version_max: i16,
     /// First version with compact lengths and tagged fields (KIP-482).
     pub flexible_min: i16,
-    /// What it does here, in a sentence.
+    /// A one-sentence description of the API on this broker.
     pub about: &'static str,
 }
 
@@ -49,8 +49,7 @@ pub fn lookup(key: i16) -> Option<&'static Api> {
 /// First key of the private APIs, far above Kafka's.
 pub const PRIVATE_KEY_MIN: i16 = 10_000;
 
-/// The private API with this key. For requests that came by a listener of peers, never by one of
-/// clients.
+/// The private API with this key. Only for requests on a peer listener, never on a client listener.
 pub fn lookup_private(key: i16) -> Option<&'static Api> {
     PRIVATE.binary_search_by_key(&key, |api| api.key).ok().map(|i| &PRIVATE[i])
 }
@@ -76,33 +75,33 @@ apis! {
     /// All supported APIs, by key.
     APIS:
     0 Produce 3..=13 flexible 9 advertise 0:
-        "Appends record batches, one set per partition, and answers at the durability of its acks."
+        "Appends record batches, one set per partition, and responds once the acks are satisfied."
     1 Fetch 4..=18 flexible 12:
         "Reads record batches; waits for new ones; keeps incremental sessions (KIP-227)."
     2 ListOffsets 1..=11 flexible 6:
         "Finds offsets: earliest, latest, by timestamp, of the largest timestamp."
     3 Metadata 0..=13 flexible 9:
-        "Tells brokers, topics, partitions and their leaders; may create a topic."
+        "Returns brokers, topics, partitions and their leaders; may create a topic."
     8 OffsetCommit 2..=10 flexible 8:
-        "Remembers how far a consumer group is."
+        "Commits the offsets of a consumer group."
     9 OffsetFetch 1..=10 flexible 6:
-        "Tells how far consumer groups are."
+        "Returns the committed offsets of consumer groups."
     10 FindCoordinator 0..=6 flexible 3:
-        "Tells which broker coordinates a group or a transactional id."
+        "Finds the broker that coordinates a group or a transactional id."
     11 JoinGroup 0..=9 flexible 6:
-        "Makes a consumer a member of a group, and of its next generation."
+        "Adds a consumer to a group and to its next generation."
     12 Heartbeat 0..=4 flexible 4:
-        "Says that a member of a group is alive; tells it of rebalances."
+        "Keeps a group member alive and notifies it of rebalances."
     13 LeaveGroup 0..=5 flexible 4:
         "Lets members leave a group."
     14 SyncGroup 0..=5 flexible 4:
-        "Brings the leader's assignments to the members of a group."
+        "Delivers the leader's assignments to the members of a group."
     15 DescribeGroups 0..=6 flexible 5:
-        "Tells groups with their members and assignments."
+        "Describes groups with their members and assignments."
     16 ListGroups 0..=5 flexible 3:
-        "Lists the groups that this broker keeps."
+        "Lists the groups that this broker coordinates."
     18 ApiVersions 0..=5 flexible 3:
-        "Tells which APIs and versions are served; checks that the client is where it means to be."
+        "Lists supported APIs and versions; checks that the client reached the intended broker."
     19 CreateTopics 2..=7 flexible 5:
         "Creates topics."
     20 DeleteTopics 1..=6 flexible 4:
@@ -112,7 +111,7 @@ apis! {
     22 InitProducerId 0..=5 flexible 2:
         "Hands out the identity of an idempotent or transactional producer."
     23 OffsetForLeaderEpoch 2..=4 flexible 4:
-        "Tells where a leader epoch ends, so that a reader notices a truncated log."
+        "Returns the end offset of a leader epoch, so that a reader can detect a truncated log."
     24 AddPartitionsToTxn 0..=5 flexible 3:
         "Adds partitions to a transaction."
     25 AddOffsetsToTxn 0..=4 flexible 3:
@@ -120,70 +119,70 @@ apis! {
     26 EndTxn 0..=5 flexible 3:
         "Commits or aborts a transaction."
     27 WriteTxnMarkers 1..=2 flexible 1:
-        "Tells partitions how transactions ended."
+        "Writes commit or abort markers to partitions."
     28 TxnOffsetCommit 0..=6 flexible 3:
-        "Remembers how far a group is, if the transaction is committed."
+        "Commits the offsets of a group as part of a transaction."
     29 DescribeAcls 1..=3 flexible 2:
-        "Answers that there are no permissions: everybody may do everything."
+        "Reports that there are no ACLs: every client may do everything."
     32 DescribeConfigs 1..=4 flexible 4:
-        "Tells the configuration of topics, groups and brokers, with source and documentation."
+        "Returns the configuration of topics, groups and brokers, with source and documentation."
     33 AlterConfigs 0..=2 flexible 2:
         "Replaces the whole configuration of topics, groups and brokers."
     34 AlterReplicaLogDirs 1..=2 flexible 2:
         "Moves replicas to other log directories of this broker."
     35 DescribeLogDirs 1..=5 flexible 2:
-        "Tells log directories, and size of each partition in them."
+        "Lists log directories and the size of each partition in them."
     37 CreatePartitions 0..=3 flexible 2:
         "Adds partitions to topics."
     42 DeleteGroups 0..=3 flexible 2:
-        "Deletes groups without members, with what they committed."
+        "Deletes groups without members, and their committed offsets."
     43 ElectLeaders 0..=2 flexible 2:
-        "Elects leaders now: preferred ones, or anybody who is left."
+        "Runs preferred or unclean leader elections."
     44 IncrementalAlterConfigs 0..=1 flexible 1:
         "Changes single entries of the configuration of topics, groups and brokers."
     45 AlterPartitionReassignments 0..=1 flexible 0:
         "Moves partitions to other replicas, or stops such a move."
     46 ListPartitionReassignments 0..=0 flexible 0:
-        "Tells which partitions are on the move."
+        "Lists the reassignments in progress."
     47 OffsetDelete 0..=0 flexible 32_767:
-        "Forgets how far a group is on partitions that it does not consume."
+        "Deletes a group's offsets for partitions that it does not consume."
     55 DescribeQuorum 0..=2 flexible 0:
-        "Tells who agrees on the metadata, and how far everybody is."
+        "Describes the members of the metadata quorum and their progress."
     57 UpdateFeatures 0..=2 flexible 0:
-        "Raises or lowers what the whole cluster has switched on."
+        "Raises or lowers the cluster's feature levels."
     60 DescribeCluster 0..=2 flexible 0:
-        "Tells the cluster's id, controller and brokers."
+        "Returns the cluster's id, controller and brokers."
     61 DescribeProducers 0..=0 flexible 0:
-        "Tells the producers that are known to partitions."
+        "Lists the producers that are known to partitions."
     64 UnregisterBroker 0..=0 flexible 0:
-        "Strikes a broker off the cluster that is gone for good."
+        "Removes a permanently stopped broker from the cluster."
     65 DescribeTransactions 0..=0 flexible 0:
-        "Tells how transactions stand."
+        "Returns the state of transactions."
     66 ListTransactions 0..=2 flexible 0:
         "Lists the transactions that this broker coordinates."
     68 ConsumerGroupHeartbeat 0..=1 flexible 0:
-        "Says that a member of a consumer group lives, and what it wants; tells what it is to have."
+        "Keeps a consumer group member alive, takes its subscription and returns its assignment."
     69 ConsumerGroupDescribe 0..=1 flexible 0:
-        "Tells consumer groups with their members, and what they have and are to have."
+        "Describes consumer groups, their members, and current and target assignments."
     74 ListConfigResources 0..=1 flexible 0:
-        "Lists what has a configuration."
+        "Lists the resources that have a configuration."
     75 DescribeTopicPartitions 0..=0 flexible 0:
-        "Tells topics and their partitions, page by page."
+        "Describes topics and their partitions, page by page."
 }
 
 apis! {
-    /// What the nodes of a cluster ask each other beyond Kafka's protocol, by key. On listeners of
-    /// peers only, and never in an answer to ApiVersions: a client has no business with them
-    /// (CVE-2018-1288 is what comes of it).
+    /// The APIs that nodes of a cluster use beyond Kafka's protocol, by key. They exist only on
+    /// peer listeners and never appear in an ApiVersions response. Clients must not reach them
+    /// (CVE-2018-1288 shows the risk).
     PRIVATE:
     10_000 Quorum 0..=0 flexible 0:
-        "Carries a message of the agreement on metadata between coordinators."
+        "Carries a message of the metadata quorum between controllers."
     10_001 Control 0..=0 flexible 0:
         "Asks the active controller to decide something."
     10_002 MetadataFetch 0..=0 flexible 0:
-        "Follows what was agreed on, without a vote."
+        "Fetches committed metadata for a broker without a vote."
     10_003 QuorumChange 0..=0 flexible 0:
-        "Lets other coordinators vote."
+        "Changes the voters of the metadata quorum."
 }
 
 #[cfg(test)]

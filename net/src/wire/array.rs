@@ -1,7 +1,7 @@
-//! Arrays of a message. One that was read stays where it is: a view of the frame, checked once when
-//! the message was decoded and decoded again, element by element, as it is iterated. So a request
-//! costs no memory beyond its frame, whatever it claims to hold (CVE-2026-111108: arrays that are
-//! allocated as they are read amplify a small frame many times over).
+//! Arrays of a message. A decoded array is a view of the frame. It is checked once with the
+//! message, and decoded again, element by element, as it is iterated. So a request costs no memory
+//! beyond its frame, whatever it claims to hold (CVE-2026-111108: arrays that are allocated as they
+//! are read amplify a small frame many times over).
 //!
 //! The price is that an element is decoded once per pass and once per level above it; messages
 //! nest four levels at most.
@@ -13,7 +13,7 @@ use super::reader::{DecodeError, Reader};
 use super::shape::Shape;
 use super::writer::Sink;
 
-/// A list of `T`: read from a frame, or made to be written (from a `Vec` or a slice).
+/// A list of `T`: read from a frame, or built for writing (from a `Vec` or a slice).
 #[derive(Clone)]
 pub struct Array<'a, T>(Elements<'a, T>);
 
@@ -30,7 +30,7 @@ enum Elements<'a, T> {
 }
 
 impl<'a, T> Array<'a, T> {
-    /// An array of none.
+    /// An empty array.
     pub const fn new() -> Array<'a, T> {
         Array(Elements::Vec(Vec::new()))
     }

@@ -21,7 +21,7 @@ message! {
     {
         /// Their ids.
         group_ids: Array<'a, &'a str>,
-        /// Whether to say what the client may do with them.
+        /// Whether to return the client's authorized operations on them.
         include_authorized_operations: bool,
     }
 
@@ -38,21 +38,21 @@ message! {
     pub struct DescribedGroup<'a> {
         /// Why it is not described, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
         /// Its id.
         group_id: Cow<'a, str>,
         /// Its state: `Stable`, `Reconciling`, …; empty with an error.
         group_state: Cow<'a, str>,
-        /// Epoch of what its members are and want.
+        /// Epoch of the group's members and their subscriptions.
         group_epoch: i32,
-        /// Epoch that the target assignment was made for.
+        /// Epoch that the target assignment was computed for.
         assignment_epoch: i32,
-        /// The assignor that made it.
+        /// The assignor that computed it.
         assignor_name: Cow<'a, str>,
         /// Its members.
         members: Array<'a, Member<'a>>,
-        /// What the client may do with it, as bits; `i32::MIN` if not asked for.
+        /// The client's authorized operations, as bits; `i32::MIN` if not asked for.
         authorized_operations: i32 = i32::MIN,
     }
 
@@ -66,7 +66,7 @@ message! {
         rack_id: Option<Cow<'a, str>>,
         /// Its epoch.
         member_epoch: i32,
-        /// What its client calls itself.
+        /// Its client id.
         client_id: Cow<'a, str>,
         /// Where it connects from.
         client_host: Cow<'a, str>,
@@ -74,15 +74,15 @@ message! {
         subscribed_topic_names: Array<'a, Cow<'a, str>>,
         /// The same by a regular expression.
         subscribed_topic_regex: Option<Cow<'a, str>>,
-        /// What it has.
+        /// Its current assignment.
         assignment: Assignment<'a>,
-        /// What it is to have in the end.
+        /// Its target assignment.
         target_assignment: Assignment<'a>,
         /// [`CLASSIC`] or [`CONSUMER`]; -1 if unknown.
         member_type: i8 [1..] = -1,
     }
 
-    /// What a member has, or is to have.
+    /// A member's current or target assignment.
     pub struct Assignment<'a> {
         /// By topic.
         topic_partitions: Array<'a, TopicPartitions<'a>>,

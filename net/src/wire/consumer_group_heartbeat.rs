@@ -10,7 +10,8 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// What a member is, wants and has. Null where nothing changed since the last heartbeat.
+    /// A member's identity, subscription and partitions. A field is null if it has not changed
+    /// since the last heartbeat.
     pub struct ConsumerGroupHeartbeatRequest<'a>:
         request 68 -> ConsumerGroupHeartbeatResponse<'r>, versions 0..=1, flexible 0;
     {
@@ -44,14 +45,14 @@ message! {
         partitions: Array<'a, i32>,
     }
 
-    /// What the member is to do.
+    /// The coordinator's instructions to the member.
     pub struct ConsumerGroupHeartbeatResponse<'a>: response 68, versions 0..=1, flexible 0;
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// What went wrong, if anything did.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
         /// The member's id.
         member_id: Option<Cow<'a, str>>,
@@ -59,11 +60,11 @@ message! {
         member_epoch: i32,
         /// Milliseconds to the next heartbeat.
         heartbeat_interval_ms: i32,
-        /// What it is to have; null for no change.
+        /// Its new assignment; null for no change.
         assignment: Option<Assignment<'a>>,
     }
 
-    /// What a member is to have.
+    /// The partitions assigned to a member.
     pub struct Assignment<'a> {
         /// By topic.
         topic_partitions: Array<'a, TopicPartitions<'a>>,

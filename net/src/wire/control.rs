@@ -1,7 +1,7 @@
 //! Control (key 10,001, ours): a broker asks the active controller to decide something.
 //!
-//! Version 0, flexible. Only on listeners of peers ([`crate::wire::apis::PRIVATE`]). Request and answer
-//! are the controller's own (`coordinator::controller`) and are not looked at here.
+//! Version 0, flexible. Only on peer listeners ([`crate::wire::apis::PRIVATE`]). The request and
+//! the response belong to `coordinator::controller` and are opaque here.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use super::ErrorCode;
 use super::message::message;
 
 message! {
-    /// What is asked for.
+    /// A request to the controller.
     pub struct ControlRequest<'a>:
         request 10_001 -> ControlResponse<'r>, versions 0..=0, flexible 0;
     {
@@ -17,16 +17,16 @@ message! {
         request: &'a [u8],
     }
 
-    /// What was decided.
+    /// The controller's decision.
     pub struct ControlResponse<'a>: response 10_001, versions 0..=0, flexible 0;
     {
-        /// Why nothing was, if so; `NotController`: ask `leader_id`.
+        /// Why nothing was decided, if so; `NotController`: ask `leader_id`.
         error_code: ErrorCode,
         /// The active controller as far as the answering node knows; -1 if it does not.
         leader_id: i32 = -1,
-        /// The controller's answer; empty with an error.
+        /// The controller's response; empty with an error.
         answer: Cow<'a, [u8]>,
-        /// Offset in the metadata from which on the decision can be seen; -1 with an error.
+        /// The metadata offset at which the decision becomes visible; -1 with an error.
         at: i64 = -1,
     }
 }

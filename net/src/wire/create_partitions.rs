@@ -1,6 +1,6 @@
 //! CreatePartitions (key 37): adds partitions to topics.
 //!
-//! Versions 0–3. 1: as 0. 2: flexible. 3: may answer `THROTTLING_QUOTA_EXCEEDED`.
+//! Versions 0–3. 1: as 0. 2: flexible. 3: may return `THROTTLING_QUOTA_EXCEEDED`.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Topics that shall have more partitions.
+    /// Topics to add partitions to.
     pub struct CreatePartitionsRequest<'a>:
         request 37 -> CreatePartitionsResponse<'r>, versions 0..=3, flexible 2;
     {
@@ -16,15 +16,15 @@ message! {
         topics: Array<'a, RequestTopic<'a>>,
         /// Milliseconds until the broker gives up.
         timeout_ms: i32,
-        /// Only say whether it would work.
+        /// Whether to only validate the request.
         validate_only: bool,
     }
 
-    /// A topic that shall have more partitions.
+    /// A topic to add partitions to.
     pub struct RequestTopic<'a> {
         /// Its name.
         name: &'a str,
-        /// How many it shall have then.
+        /// The new total number of partitions.
         count: i32,
         /// Brokers of each new partition; null leaves the choice to the broker.
         assignments: Option<Array<'a, Assignment<'a>>>,
@@ -36,7 +36,7 @@ message! {
         broker_ids: Array<'a, i32>,
     }
 
-    /// What became of them.
+    /// The outcomes.
     pub struct CreatePartitionsResponse<'a>: response 37, versions 0..=3, flexible 2;
     {
         /// Milliseconds for which the client is throttled.
@@ -45,13 +45,13 @@ message! {
         topics: Array<'a, ResponseTopic<'a>>,
     }
 
-    /// What became of one topic.
+    /// The outcome for one topic.
     pub struct ResponseTopic<'a> {
         /// Its name.
         name: Cow<'a, str>,
-        /// Why it stays as it is, if so.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
     }
 }

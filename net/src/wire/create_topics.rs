@@ -1,8 +1,8 @@
 //! CreateTopics (key 19): creates topics.
 //!
 //! Versions 2–7. 4: -1 asks for the broker's default of partitions and replication (KIP-464). 5:
-//! flexible; the answer tells the configuration (KIP-525). 6: may answer
-//! `THROTTLING_QUOTA_EXCEEDED`. 7: the answer tells the topic's id.
+//! flexible; the response has the configuration (KIP-525). 6: may return
+//! `THROTTLING_QUOTA_EXCEEDED`. 7: the response has the topic's id.
 
 use std::borrow::Cow;
 
@@ -20,7 +20,7 @@ message! {
         topics: Array<'a, RequestTopic<'a>>,
         /// Milliseconds until the broker gives up.
         timeout_ms: i32 = 60_000,
-        /// Only say whether it would work.
+        /// Whether to only validate the request.
         validate_only: bool,
     }
 
@@ -54,7 +54,7 @@ message! {
         value: Option<&'a str>,
     }
 
-    /// What became of them.
+    /// The outcomes.
     pub struct CreateTopicsResponse<'a>: response 19, versions 2..=7, flexible 5;
     {
         /// Milliseconds for which the client is throttled.
@@ -63,7 +63,7 @@ message! {
         topics: Array<'a, ResponseTopic<'a>>,
     }
 
-    /// What became of one topic.
+    /// The outcome for one topic.
     pub struct ResponseTopic<'a> {
         /// Its name.
         name: Cow<'a, str>,
@@ -71,15 +71,15 @@ message! {
         topic_id: TopicId [7..],
         /// Why it was not created, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
-        /// Why its configuration is not told, if so.
+        /// Why its configuration is not returned, if so.
         topic_config_error_code: ErrorCode [5.., tag 0],
-        /// Number of partitions; -1 if not told.
+        /// Number of partitions; -1 if not returned.
         num_partitions: i32 [5..] = -1,
-        /// Number of replicas each; -1 if not told.
+        /// Number of replicas each; -1 if not returned.
         replication_factor: i16 [5..] = -1,
-        /// Its configuration; null if not told.
+        /// Its configuration; null if not returned.
         configs: Option<Array<'a, ResponseConfig<'a>>> [5..],
     }
 

@@ -1,6 +1,6 @@
 //! DeleteGroups (key 42): deletes groups that have no members, with their offsets (KIP-229).
 //!
-//! Versions 0–3. 2: flexible. 3: an error in words.
+//! Versions 0–3. 2: flexible. 3: an error message.
 
 use std::borrow::Cow;
 
@@ -29,9 +29,9 @@ message! {
     pub struct DeletableGroupResult<'a> {
         /// Its id.
         group_id: Cow<'a, str>,
-        /// Why it is not, if so.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>> [3..],
     }
 }

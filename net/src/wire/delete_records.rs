@@ -11,7 +11,7 @@ use super::{Array, ErrorCode};
 pub const HIGH_WATERMARK: i64 = -1;
 
 message! {
-    /// What to delete.
+    /// The records to delete.
     pub struct DeleteRecordsRequest<'a>:
         request 21 -> DeleteRecordsResponse<'r>, versions 0..=2, flexible 2;
     {
@@ -21,7 +21,7 @@ message! {
         timeout_ms: i32,
     }
 
-    /// What to delete of one topic.
+    /// The records to delete from one topic.
     pub struct RequestTopic<'a> {
         /// Its name.
         name: &'a str,
@@ -29,7 +29,7 @@ message! {
         partitions: Array<'a, RequestPartition>,
     }
 
-    /// What to delete of one partition.
+    /// The records to delete from one partition.
     pub struct RequestPartition {
         /// Its number.
         partition_index: i32,
@@ -37,7 +37,7 @@ message! {
         offset: i64,
     }
 
-    /// What became of it.
+    /// The outcome.
     pub struct DeleteRecordsResponse<'a>: response 21, versions 0..=2, flexible 2;
     {
         /// Milliseconds for which the client is throttled.
@@ -46,7 +46,7 @@ message! {
         topics: Array<'a, ResponseTopic<'a>>,
     }
 
-    /// What became of one topic.
+    /// The outcome for one topic.
     pub struct ResponseTopic<'a> {
         /// Its name.
         name: Cow<'a, str>,
@@ -54,7 +54,7 @@ message! {
         partitions: Array<'a, ResponsePartition>,
     }
 
-    /// What became of one partition.
+    /// The outcome for one partition.
     pub struct ResponsePartition {
         /// Its number.
         partition_index: i32,

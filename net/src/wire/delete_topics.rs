@@ -1,6 +1,6 @@
 //! DeleteTopics (key 20): deletes topics.
 //!
-//! Versions 1–6. 4: flexible. 5: error in words; may answer `THROTTLING_QUOTA_EXCEEDED`. 6: topics
+//! Versions 1–6. 4: flexible. 5: error message; may return `THROTTLING_QUOTA_EXCEEDED`. 6: topics
 //! by name or by id, in a list of its own (KIP-516).
 
 use std::borrow::Cow;
@@ -31,7 +31,7 @@ message! {
         topic_id: TopicId,
     }
 
-    /// What became of them.
+    /// The outcomes.
     pub struct DeleteTopicsResponse<'a>: response 20, versions 1..=6, flexible 4;
     {
         /// Milliseconds for which the client is throttled.
@@ -40,7 +40,7 @@ message! {
         topics: Array<'a, ResponseTopic<'a>>,
     }
 
-    /// What became of one topic.
+    /// The outcome for one topic.
     pub struct ResponseTopic<'a> {
         /// Its name; null if it was given by an id that is unknown.
         name: Option<Cow<'a, str>> [0.., nullable 6..],
@@ -48,7 +48,7 @@ message! {
         topic_id: TopicId [6..],
         /// Why it was not deleted, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>> [5..],
     }
 }

@@ -1,4 +1,4 @@
-//! DescribeAcls (key 29): who may do what.
+//! DescribeAcls (key 29): lists access control entries.
 //!
 //! Versions 1–3, flexible from 2 on. 3: resources may be users (KIP-373).
 
@@ -8,7 +8,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Which entries to tell: those that every filter fits. The numbers are those of Kafka's
+    /// Which entries to return: those that every filter fits. The numbers are those of Kafka's
     /// `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType`; 1 stands for any.
     pub struct DescribeAclsRequest<'a>:
         request 29 -> DescribeAclsResponse<'r>, versions 1..=3, flexible 2;
@@ -19,11 +19,11 @@ message! {
         resource_name_filter: Option<&'a str>,
         /// How the entries name them.
         pattern_type_filter: i8 = 3,
-        /// The principal that may or may not; none for any.
+        /// The principal; none for any.
         principal_filter: Option<&'a str>,
-        /// From where; none for any.
+        /// The host; none for any.
         host_filter: Option<&'a str>,
-        /// What.
+        /// The operation.
         operation: i8,
         /// Allowed or denied.
         permission_type: i8,
@@ -34,9 +34,9 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// Why none is told, if so.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
         /// By resource.
         resources: Array<'a, Resource<'a>>,
@@ -56,11 +56,11 @@ message! {
 
     /// An entry.
     pub struct Acl<'a> {
-        /// The principal that may or may not.
+        /// The principal.
         principal: Cow<'a, str>,
-        /// From where.
+        /// The host.
         host: Cow<'a, str>,
-        /// What.
+        /// The operation.
         operation: i8,
         /// Allowed or denied.
         permission_type: i8,

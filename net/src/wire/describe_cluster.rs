@@ -15,15 +15,15 @@ pub const BROKERS: i8 = 1;
 pub const CONTROLLERS: i8 = 2;
 
 message! {
-    /// What to tell.
+    /// The details to return.
     pub struct DescribeClusterRequest:
         request 60 -> DescribeClusterResponse<'r>, versions 0..=2, flexible 0;
     {
-        /// Whether to tell what the client may do to the cluster.
+        /// Whether to return the client's authorized operations on the cluster.
         include_cluster_authorized_operations: bool,
         /// [`BROKERS`] or [`CONTROLLERS`].
         endpoint_type: i8 [1..] = BROKERS,
-        /// Whether to tell brokers that are fenced.
+        /// Whether to return brokers that are fenced.
         include_fenced_brokers: bool [2..],
     }
 
@@ -34,7 +34,7 @@ message! {
         throttle_time_ms: i32,
         /// Why it is not described, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
         /// [`BROKERS`] or [`CONTROLLERS`].
         endpoint_type: i8 [1..] = BROKERS,
@@ -44,7 +44,7 @@ message! {
         controller_id: i32 = -1,
         /// All brokers.
         brokers: Array<'a, Broker<'a>>,
-        /// Bits of what the client may do to the cluster.
+        /// The client's authorized operations on the cluster, as bits.
         cluster_authorized_operations: i32 = OPERATIONS_UNKNOWN,
     }
 

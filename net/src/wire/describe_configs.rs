@@ -28,7 +28,7 @@ pub const SOURCE_DYNAMIC_BROKER: i8 = 2;
 pub const SOURCE_DYNAMIC_DEFAULT_BROKER: i8 = 3;
 /// Source: this broker's configuration file.
 pub const SOURCE_STATIC_BROKER: i8 = 4;
-/// Source: nobody set it.
+/// Source: the default.
 pub const SOURCE_DEFAULT: i8 = 5;
 /// Source: the group itself.
 pub const SOURCE_GROUP: i8 = 8;
@@ -53,25 +53,25 @@ pub const TYPE_CLASS: i8 = 8;
 pub const TYPE_PASSWORD: i8 = 9;
 
 message! {
-    /// What to describe.
+    /// The resources to describe.
     pub struct DescribeConfigsRequest<'a>:
         request 32 -> DescribeConfigsResponse<'r>, versions 1..=4, flexible 4;
     {
         /// The resources.
         resources: Array<'a, RequestResource<'a>>,
-        /// Whether to tell where else a value could come from.
+        /// Whether to return the other sources that a value could come from.
         include_synonyms: bool,
-        /// Whether to tell what an entry means.
+        /// Whether to return each entry's documentation.
         include_documentation: bool [3..],
     }
 
     /// A resource to describe.
     pub struct RequestResource<'a> {
-        /// What it is: `RESOURCE_…`.
+        /// The resource type: `RESOURCE_…`.
         resource_type: i8,
         /// Its name.
         resource_name: &'a str,
-        /// Entries to tell; null for all.
+        /// Entries to return; null for all.
         configuration_keys: Option<Array<'a, &'a str>>,
     }
 
@@ -88,9 +88,9 @@ message! {
     pub struct ResponseResource<'a> {
         /// Why it is not described, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
-        /// What it is: `RESOURCE_…`.
+        /// The resource type: `RESOURCE_…`.
         resource_type: i8,
         /// Its name.
         resource_name: Cow<'a, str>,
@@ -112,9 +112,9 @@ message! {
         is_sensitive: bool,
         /// Where the value could come from, strongest first.
         synonyms: Array<'a, Synonym<'a>>,
-        /// What values it takes: `TYPE_…`; 0 if unknown.
+        /// Its value type: `TYPE_…`; 0 if unknown.
         config_type: i8 [3..],
-        /// What it means.
+        /// Its documentation.
         documentation: Option<Cow<'a, str>> [3..],
     }
 

@@ -9,7 +9,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Which partitions to tell.
+    /// Which partitions to return.
     pub struct DescribeLogDirsRequest<'a>:
         request 35 -> DescribeLogDirsResponse<'r>, versions 1..=5, flexible 2;
     {
@@ -17,7 +17,7 @@ message! {
         topics: Option<Array<'a, RequestTopic<'a>>>,
     }
 
-    /// Which partitions of one topic to tell.
+    /// Which partitions of one topic to return.
     pub struct RequestTopic<'a> {
         /// Its name.
         topic: &'a str,
@@ -30,7 +30,7 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// What is wrong with the request as a whole.
+        /// The top-level error, if any.
         error_code: ErrorCode [3..],
         /// By directory.
         results: Array<'a, LogDir<'a>>,
@@ -38,11 +38,11 @@ message! {
 
     /// A directory.
     pub struct LogDir<'a> {
-        /// What is wrong with it, if anything.
+        /// The error, if any.
         error_code: ErrorCode,
         /// Its absolute path.
         log_dir: Cow<'a, str>,
-        /// What is in it.
+        /// The topics in it.
         topics: Array<'a, ResponseTopic<'a>>,
         /// Size of its volume in bytes; -1 if unknown.
         total_bytes: i64 [4..] = -1,
@@ -52,7 +52,7 @@ message! {
         is_cordoned: bool [5..],
     }
 
-    /// What is there of one topic.
+    /// One topic's replicas in a directory.
     pub struct ResponseTopic<'a> {
         /// Its name.
         name: Cow<'a, str>,
@@ -60,7 +60,7 @@ message! {
         partitions: Array<'a, ResponsePartition>,
     }
 
-    /// What is there of one partition.
+    /// One partition's replica in a directory.
     pub struct ResponsePartition {
         /// Its number.
         partition_index: i32,

@@ -47,7 +47,7 @@ message! {
         partition_index: i32,
         /// Why it is not described, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
         /// The producers.
         active_producers: Array<'a, Producer>,
@@ -63,7 +63,7 @@ message! {
         last_sequence: i32 = -1,
         /// Timestamp of its last batch; -1 if none.
         last_timestamp: i64 = -1,
-        /// Term of the transaction coordinator that wrote its last marker.
+        /// Epoch of the transaction coordinator that wrote its last marker.
         coordinator_epoch: i32,
         /// Where its open transaction begins; -1 if it has none.
         current_txn_start_offset: i64 = -1,

@@ -1,8 +1,7 @@
-//! DescribeQuorum (key 55): tells who agrees on the metadata, and how far everybody is (KIP-595).
+//! DescribeQuorum (key 55): the members of the metadata quorum and their progress (KIP-595).
 //!
 //! Versions 0–2, flexible from the start. 1: when a replica fetched last, and when it had
-//! everything (KIP-836). 2: errors in words, directories of replicas, endpoints of voters
-//! (KIP-853).
+//! everything (KIP-836). 2: error messages, directories of replicas, endpoints of voters (KIP-853).
 
 use std::borrow::Cow;
 
@@ -10,7 +9,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Which logs to tell of; there is one, `__cluster_metadata` 0.
+    /// Which logs to describe; there is one, `__cluster_metadata` 0.
     pub struct DescribeQuorumRequest<'a>:
         request 55 -> DescribeQuorumResponse<'r>, versions 0..=2, flexible 0;
     {
@@ -18,7 +17,7 @@ message! {
         topics: Array<'a, RequestTopic<'a>>,
     }
 
-    /// Which partitions of one topic to tell of.
+    /// Which partitions of one topic to describe.
     pub struct RequestTopic<'a> {
         /// Its name.
         topic_name: &'a str,
@@ -26,7 +25,7 @@ message! {
         partitions: Array<'a, RequestPartition>,
     }
 
-    /// A partition to tell of.
+    /// A partition to describe.
     pub struct RequestPartition {
         /// Its number.
         partition_index: i32,
@@ -37,7 +36,7 @@ message! {
     {
         /// Why it is not described, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>> [2..],
         /// By topic.
         topics: Array<'a, ResponseTopic<'a>>,
@@ -59,21 +58,21 @@ message! {
         partition_index: i32,
         /// Why it is not described, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>> [2..],
         /// The leader; -1 if there is none.
         leader_id: i32,
         /// Its term.
         leader_epoch: i32,
-        /// Exclusive end of what is committed.
+        /// Exclusive end of the committed records.
         high_watermark: i64,
-        /// Those whose vote counts.
+        /// The voters.
         current_voters: Array<'a, ReplicaState>,
-        /// Those who only follow.
+        /// The replicas that follow without a vote.
         observers: Array<'a, ReplicaState>,
     }
 
-    /// How far a replica is.
+    /// A replica's progress.
     pub struct ReplicaState {
         /// Its node.
         replica_id: i32,
@@ -81,9 +80,9 @@ message! {
         replica_directory_id: [u8; 16] [2..],
         /// Exclusive end of its log; -1 if unknown.
         log_end_offset: i64,
-        /// Wall clock of the leader, in milliseconds, when it fetched last; -1 if unknown.
+        /// Time of its last fetch, in milliseconds on the leader's wall clock; -1 if unknown.
         last_fetch_timestamp: i64 [1..] = -1,
-        /// The same, when it had everything that the leader had; -1 if unknown.
+        /// Time at which it was last caught up, on the same clock; -1 if unknown.
         last_caught_up_timestamp: i64 [1..] = -1,
     }
 

@@ -31,7 +31,7 @@ message! {
 
     /// Where a page begins.
     pub struct RequestCursor<'a> {
-        /// First topic of it.
+        /// The page's first topic.
         topic_name: &'a str,
         /// First partition of that topic.
         partition_index: i32,
@@ -56,39 +56,39 @@ message! {
         name: Option<Cow<'a, str>>,
         /// Its id.
         topic_id: TopicId,
-        /// Whether it is the broker's own.
+        /// Whether the topic is internal.
         is_internal: bool,
         /// Its partitions.
         partitions: Array<'a, ResponsePartition<'a>>,
-        /// Bits of what the client may do to it.
+        /// The client's authorized operations on it, as bits.
         topic_authorized_operations: i32 = OPERATIONS_UNKNOWN,
     }
 
     /// A partition.
     pub struct ResponsePartition<'a> {
-        /// What is wrong with it, if anything.
+        /// The error, if any.
         error_code: ErrorCode,
         /// Its number.
         partition_index: i32,
         /// Its leader; -1 if it has none.
         leader_id: i32,
-        /// The leader's term.
+        /// The leader epoch.
         leader_epoch: i32 = -1,
-        /// All brokers that keep it.
+        /// All replicas.
         replica_nodes: Array<'a, i32>,
-        /// Those in sync.
+        /// The in-sync replicas.
         isr_nodes: Array<'a, i32>,
-        /// Those that may lead though not in sync; null if not known.
+        /// The replicas that may lead although they are not in sync; null if unknown.
         eligible_leader_replicas: Option<Array<'a, i32>>,
-        /// Those that were the last of these; null if not known.
+        /// The last known eligible replicas; null if unknown.
         last_known_elr: Option<Array<'a, i32>>,
-        /// Those that cannot serve it.
+        /// The offline replicas.
         offline_replicas: Array<'a, i32>,
     }
 
     /// Where the next page begins.
     pub struct ResponseCursor<'a> {
-        /// First topic of it.
+        /// The page's first topic.
         topic_name: Cow<'a, str>,
         /// First partition of that topic.
         partition_index: i32,

@@ -1,4 +1,4 @@
-//! DescribeTransactions (key 65): how transactions stand (KIP-664).
+//! DescribeTransactions (key 65): the state of transactions (KIP-664).
 //!
 //! Version 0, flexible.
 
@@ -16,7 +16,7 @@ message! {
         transactional_ids: Array<'a, &'a str>,
     }
 
-    /// How they stand.
+    /// The states of the transactions.
     pub struct DescribeTransactionsResponse<'a>: response 65, versions 0..=0, flexible 0;
     {
         /// Milliseconds for which the client is throttled.
@@ -25,7 +25,7 @@ message! {
         transaction_states: Array<'a, TransactionState<'a>>,
     }
 
-    /// How one transaction stands.
+    /// The state of one transaction.
     pub struct TransactionState<'a> {
         /// Why it is not described, if so.
         error_code: ErrorCode,

@@ -1,4 +1,4 @@
-//! ElectLeaders (key 43): has leaders of partitions elected now (KIP-183, KIP-460).
+//! ElectLeaders (key 43): elects partition leaders on demand (KIP-183, KIP-460).
 //!
 //! Versions 0–2. 1: the kind of election, and an error for the request as a whole. 2: flexible.
 
@@ -13,7 +13,7 @@ pub const PREFERRED: i8 = 0;
 pub const UNCLEAN: i8 = 1;
 
 message! {
-    /// Which partitions shall have an election.
+    /// The partitions to elect leaders for.
     pub struct ElectLeadersRequest<'a>:
         request 43 -> ElectLeadersResponse<'r>, versions 0..=2, flexible 2;
     {
@@ -21,7 +21,7 @@ message! {
         election_type: i8 [1..] = PREFERRED,
         /// By topic; null for all partitions.
         topic_partitions: Option<Array<'a, TopicPartitions<'a>>>,
-        /// Milliseconds that it may take.
+        /// The timeout, in milliseconds.
         timeout_ms: i32 = 60_000,
     }
 
@@ -33,7 +33,7 @@ message! {
         partitions: Array<'a, i32>,
     }
 
-    /// What became of the elections.
+    /// The outcomes of the elections.
     pub struct ElectLeadersResponse<'a>: response 43, versions 0..=2, flexible 2;
     {
         /// Milliseconds for which the client is throttled.
@@ -44,7 +44,7 @@ message! {
         replica_election_results: Array<'a, ReplicaElectionResult<'a>>,
     }
 
-    /// What became of the elections of one topic.
+    /// The outcomes for one topic.
     pub struct ReplicaElectionResult<'a> {
         /// Its name.
         topic: Cow<'a, str>,
@@ -52,13 +52,13 @@ message! {
         partition_result: Array<'a, PartitionResult<'a>>,
     }
 
-    /// What became of one election.
+    /// The outcome of one election.
     pub struct PartitionResult<'a> {
         /// The partition.
         partition_id: i32,
         /// Why it has no new leader, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
     }
 }

@@ -1,5 +1,5 @@
-//! A message ready to be sent: its own bytes, and the places where record bytes belong that are
-//! sent from where they are (shared blocks, disk reads), without a copy.
+//! A message ready to be sent: its own bytes, and the positions at which record bytes belong.
+//! Record bytes are sent from where they are (shared blocks, disk reads), without a copy.
 
 use engine::env::{Piece, Region};
 
@@ -11,8 +11,8 @@ use super::writer::{Cut, Measure, Sink, Writer};
 /// Bytes of the length in front of every frame.
 pub const FRAME_LEN_BYTES: usize = 4;
 
-/// Longest answer, in bytes. Every API has limits of its own far below; what comes here beyond them
-/// is not written, and costs its sender the connection ([`Encoded::is_too_large`]).
+/// Longest response, in bytes. Every API has its own, much lower limits. A longer response is not
+/// written, and the client loses its connection ([`Encoded::is_too_large`]).
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// A frame: 4-byte length, header, body; only records that are elsewhere are missing.
@@ -20,7 +20,7 @@ pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
 pub struct Encoded {
     bytes: Vec<u8>,
     cuts: Vec<Cut>,
-    /// Of the whole frame, records and the 4-byte length included.
+    /// Length of the whole frame, records and the 4-byte length included.
     len: usize,
 }
 
@@ -33,12 +33,12 @@ pub enum Part<'e> {
     Records {
         /// The number, as given in [`super::Records::Elsewhere`].
         slot: u32,
-        /// How many bytes they are.
+        /// Their length in bytes.
         len: usize,
     },
 }
 
-/// What stands in front of a body.
+/// The header in front of a body.
 enum Head<'h> {
     Request { client_id: Option<&'h str> },
     Response,
@@ -74,7 +74,7 @@ impl Encoded {
         self.len
     }
 
-    /// Whether it is an answer longer than [`RESPONSE_BYTES_MAX`]: then there are no bytes of it.
+    /// Whether this is a response longer than [`RESPONSE_BYTES_MAX`]. Such a response has no bytes.
     pub const fn is_too_large(&self) -> bool {
         self.len > 0 && self.bytes.is_empty()
     }
@@ -139,8 +139,8 @@ pub enum Run<'o> {
     File(&'o Region),
 }
 
-/// A frame together with its records: all that a connection needs to send it. What keeps the
-/// slices alive is freed with it, when the last byte is written.
+/// A frame together with its records: all that a connection needs to send it. The memory behind the
+/// slices is released with the frame, when the last byte is written.
 #[derive(Debug)]
 pub struct Outgoing {
     encoded: Encoded,
@@ -154,7 +154,7 @@ impl Outgoing {
         self.encoded.len
     }
 
-    /// Whether it is longer than an answer may be ([`Encoded::is_too_large`]).
+    /// Whether it is longer than a response may be ([`Encoded::is_too_large`]).
     pub const fn is_too_large(&self) -> bool {
         self.encoded.is_too_large()
     }

@@ -1,7 +1,7 @@
 //! EndTxn (key 26): commits or aborts a transaction.
 //!
 //! Versions 0–5. 2: `PRODUCER_FENCED` is known. 3: flexible. 4: `TRANSACTION_ABORTABLE` is known.
-//! 5: the producer goes on with the epoch that the answer tells (KIP-890).
+//! 5: the producer continues with the epoch in the response (KIP-890).
 
 use super::ErrorCode;
 use super::message::message;
@@ -25,7 +25,7 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// Why it does not, if so.
+        /// The error, if any.
         error_code: ErrorCode,
         /// The producer id of the next transaction; -1 if unknown.
         producer_id: i64 [5..] = -1,

@@ -1,8 +1,8 @@
 //! Kafka's error codes: number, name, and whether a client may simply try again.
 //!
-//! From `org.apache.kafka.common.protocol.Errors` of Kafka 4.3; "retriable" means that its
-//! exception is a `RetriableException`, which is what Java clients act on. The descriptive texts
-//! of Kafka are not repeated here: an answer with a text of ours says more.
+//! From `org.apache.kafka.common.protocol.Errors` of Kafka 4.3. "Retriable" means that the code's
+//! exception is a `RetriableException`, which Java clients act on. Kafka's descriptions are not
+//! repeated here, because our own error messages say more.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ macro_rules! error_codes {
         $(#[$meta:meta])*
         $variant:ident = $number:literal, $name:literal, $retriable:literal;
     )*) => {
-        /// What went wrong, in the terms of the protocol.
+        /// An error code of the protocol.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -23,7 +23,7 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// All of them, in the order of their numbers.
+            /// All codes, in numeric order.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$variant),*];
 
             /// The code of a number; `UnknownServerError` for a number that has none.
@@ -34,7 +34,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Kafka's name of it.
+            /// Kafka's name for the code.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(ErrorCode::$variant => $name,)*

@@ -1,15 +1,15 @@
 //! Fetch (key 1): reads record batches, for consumers and for replicas.
 //!
 //! Versions 4–18. 4: isolation level and last stable offset. 5: log start offset. 7: incremental
-//! sessions (KIP-227). 9: current leader epoch. 10: may answer zstd. 11: rack, for reads from the
-//! nearest replica. 12: flexible; divergence by last fetched epoch (KIP-595). 13: topics by id.
-//! 15: the replica's state is a tagged field instead of a replica id. 16: endpoints of new leaders
+//! sessions (KIP-227). 9: current leader epoch. 10: may return zstd. 11: rack, for reads from the
+//! nearest replica. 12: flexible; divergence by last fetched epoch (KIP-595). 13: topics by id. 15:
+//! the replica's state is a tagged field instead of a replica id. 16: endpoints of new leaders
 //! (KIP-951). 17: the replica's directory. 18: the replica's high watermark (KIP-1166).
 //!
-//! Private fields go with every version that has tagged fields, under tags far above Kafka's, so
-//! that others skip them: what a follower of ours says beside Kafka's words.
+//! Our followers send private fields in every version that has tagged fields. Their tags are far
+//! above Kafka's, so other implementations skip them.
 //!
-//! Records of an answer are not encoded but announced, see [`Records::Elsewhere`].
+//! Records of a response are not encoded but announced, see [`Records::Elsewhere`].
 
 use std::borrow::Cow;
 
@@ -31,9 +31,9 @@ message! {
         replica_state: ReplicaState [15.., tag 1],
         /// Milliseconds to wait for `min_bytes`.
         max_wait_ms: i32,
-        /// Answer as soon as this much is there.
+        /// Respond as soon as this many bytes are available.
         min_bytes: i32,
-        /// Answer with about this much at most.
+        /// Approximate limit on the bytes in the response.
         max_bytes: i32 = i32::MAX,
         /// 0 reads up to the high watermark, 1 up to the last stable offset.
         isolation_level: i8,
@@ -41,14 +41,14 @@ message! {
         session_id: i32 [7..],
         /// How many times the session was used; -1 for no session, 0 for a new one.
         session_epoch: i32 [7..] = -1,
-        /// What to read; in a session: what changed.
+        /// The partitions to read; in a session, only the changed ones.
         topics: Array<'a, RequestTopic<'a>>,
-        /// What the session shall forget.
+        /// The partitions to remove from the session.
         forgotten_topics: Array<'a, ForgottenTopic<'a>> [7..],
-        /// Where the consumer is.
+        /// The consumer's rack.
         rack_id: &'a str [11..],
-        /// Ours, and to be ignored from a client: number of the request within a follower's
-        /// stream; -1 outside of one.
+        /// Private, and ignored from a client: the request's number within a follower's stream; -1
+        /// outside a stream.
         stream_seq: i64 [12.., tag 10_000] = -1,
     }
 
@@ -60,7 +60,7 @@ message! {
         replica_epoch: i64 = -1,
     }
 
-    /// What to read of one topic.
+    /// The partitions to read from one topic.
     pub struct RequestTopic<'a> {
         /// Its name.
         topic: &'a str [..=12],
@@ -70,35 +70,35 @@ message! {
         partitions: Array<'a, RequestPartition>,
     }
 
-    /// What to read of one partition.
+    /// The read of one partition.
     pub struct RequestPartition {
         /// Its number.
         partition: i32,
-        /// The leader's term as the reader knows it; -1 if it does not.
+        /// The leader epoch as the reader knows it; -1 if it does not.
         current_leader_epoch: i32 [9..] = -1,
-        /// First offset to read; Kafka's replica promises that it has everything below. From a
-        /// follower of ours only a position: its promise is `durable_end`, and -1 means where the
-        /// last answer ended.
+        /// First offset to read. A Kafka replica thereby promises that it has everything below. For
+        /// our followers it is only a position, and `durable_end` is the promise. They send -1 to
+        /// continue where the last response ended.
         fetch_offset: i64,
-        /// Term of the last record that the replica has; -1 if there is none.
+        /// Leader epoch of the replica's last record; -1 if there is none.
         last_fetched_epoch: i32 [12..] = -1,
         /// The replica's first offset; -1 from a consumer.
         log_start_offset: i64 [5..] = -1,
-        /// About how much to answer at most.
+        /// Approximate limit on the bytes to return.
         partition_max_bytes: i32,
         /// The directory that the replica keeps it in.
         replica_directory_id: [u8; 16] [17.., tag 0],
         /// The high watermark that the replica knows.
         high_watermark: i64 [18.., tag 1] = i64::MAX,
-        /// Ours, and to be ignored from a client: exclusive end of what the follower has at the
-        /// topic's durability, which is what it promises; -1 if it does not say.
+        /// Private, and ignored from a client: the follower promises that it has all records below
+        /// this offset at the topic's durability; -1 if not given.
         durable_end: i64 [12.., tag 10_000] = -1,
-        /// Ours, likewise: the version of the partition's metadata that the follower knows; -1 if
-        /// it does not say.
+        /// Also private: the version of the partition's metadata that the follower knows; -1 if not
+        /// given.
         partition_epoch: i32 [12.., tag 10_001] = -1,
     }
 
-    /// Partitions that a session shall forget.
+    /// Partitions to remove from a session.
     pub struct ForgottenTopic<'a> {
         /// The topic's name.
         topic: &'a str [..=12],
@@ -108,12 +108,12 @@ message! {
         partitions: Array<'a, i32>,
     }
 
-    /// What was read.
+    /// The fetched data.
     pub struct FetchResponse<'a>: response 1, versions 4..=18, flexible 12;
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// What is wrong with the request as a whole.
+        /// The top-level error, if any.
         error_code: ErrorCode [7..],
         /// The incremental session; 0 for none.
         session_id: i32 [7..],
@@ -123,7 +123,7 @@ message! {
         node_endpoints: Array<'a, NodeEndpoint<'a>> [16.., tag 0],
     }
 
-    /// What was read of one topic.
+    /// The data of one topic.
     pub struct ResponseTopic<'a> {
         /// Its name.
         topic: Cow<'a, str> [..=12],
@@ -133,19 +133,19 @@ message! {
         partitions: Array<'a, ResponsePartition<'a>>,
     }
 
-    /// What was read of one partition.
+    /// The data of one partition.
     pub struct ResponsePartition<'a> {
         /// Its number.
         partition_index: i32,
         /// Why nothing was read, if so.
         error_code: ErrorCode,
-        /// Exclusive end of what is committed.
+        /// Exclusive end of the committed records.
         high_watermark: i64,
         /// Exclusive end of what has no open transaction; -1 with an error.
         last_stable_offset: i64 = -1,
         /// First readable offset.
         log_start_offset: i64 [5..] = -1,
-        /// Where the replica's log parts from this one.
+        /// Where the replica's log diverges from this one.
         diverging_epoch: EpochEndOffset [12.., tag 0],
         /// The leader, when it is not this broker.
         current_leader: LeaderIdAndEpoch [12.., tag 1],
@@ -177,7 +177,7 @@ message! {
 
     /// A transaction to be skipped.
     pub struct AbortedTransaction {
-        /// Whose it is.
+        /// Its producer.
         producer_id: i64,
         /// Its first offset.
         first_offset: i64,

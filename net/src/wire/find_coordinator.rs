@@ -1,6 +1,6 @@
 //! FindCoordinator (key 10): which broker coordinates a group, transactional id or share partition.
 //!
-//! Versions 0–6. 1: key type; error in words. 3: flexible. 4: several keys at once (KIP-699). 5:
+//! Versions 0–6. 1: key type; error message. 3: flexible. 4: several keys at once (KIP-699). 5:
 //! `TRANSACTION_ABORTABLE` is known (KIP-890). 6: share partitions (KIP-932).
 
 use std::borrow::Cow;
@@ -16,13 +16,13 @@ pub const TRANSACTION: i8 = 1;
 pub const SHARE: i8 = 2;
 
 message! {
-    /// Whose coordinators to find.
+    /// The keys to find coordinators for.
     pub struct FindCoordinatorRequest<'a>:
         request 10 -> FindCoordinatorResponse<'r>, versions 0..=6, flexible 3;
     {
         /// The key.
         key: &'a str [..=3],
-        /// What kind of key: [`GROUP`], [`TRANSACTION`], [`SHARE`].
+        /// The key type: [`GROUP`], [`TRANSACTION`], [`SHARE`].
         key_type: i8 [1..],
         /// The keys.
         coordinator_keys: Array<'a, &'a str> [4..],
@@ -35,7 +35,7 @@ message! {
         throttle_time_ms: i32 [1..],
         /// Why none was found, if so.
         error_code: ErrorCode [..=3],
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>> [1..=3],
         /// The broker; -1 with an error.
         node_id: i32 [..=3],
@@ -59,7 +59,7 @@ message! {
         port: i32,
         /// Why none was found, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
     }
 }

@@ -10,13 +10,13 @@ use super::writer::Sink;
 use crate::wire::apis;
 use crate::wire::apis::Api;
 
-/// What precedes the body of a request.
+/// The header that precedes the body of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestHeader<'a> {
     /// Which API is called.
     pub api: &'static Api,
-    /// In which version. One that `api` accepts, except for ApiVersions, which must be answered
-    /// whatever the version ([`Api::accepts`] says).
+    /// The version. `api` accepts it, except for ApiVersions, which must be answered in any version
+    /// (check with [`Api::accepts`]).
     pub version: i16,
     /// The client's number for this request; the response carries it.
     pub correlation_id: i32,
@@ -53,7 +53,7 @@ impl<'a> RequestHeader<'a> {
         Self::decode_of(reader, apis::lookup)
     }
 
-    /// Reads the header of a request that came by a listener of peers, where the private APIs
+    /// Reads the header of a request that arrived on a peer listener, where the private APIs
     /// ([`apis::PRIVATE`]) exist, too; the body follows in `reader`.
     pub fn decode_from_peer(reader: &mut Reader<'a>) -> Result<RequestHeader<'a>, HeaderError> {
         Self::decode_of(reader, |key| apis::lookup(key).or_else(|| apis::lookup_private(key)))

@@ -25,7 +25,7 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32 [1..],
-        /// What the member has to do otherwise, if so.
+        /// The error, if any. It determines the member's next step.
         error_code: ErrorCode,
     }
 }

@@ -12,7 +12,7 @@ message! {
     pub struct InitProducerIdRequest<'a>:
         request 22 -> InitProducerIdResponse, versions 0..=5, flexible 2;
     {
-        /// Of a transactional producer; null for one that is only idempotent.
+        /// The transactional id; null for a producer that is only idempotent.
         transactional_id: Option<&'a str>,
         /// Milliseconds after which an open transaction is aborted.
         transaction_timeout_ms: i32,
@@ -27,7 +27,7 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// Why there is none, if so.
+        /// The error, if any.
         error_code: ErrorCode,
         /// The identity; -1 with an error.
         producer_id: i64 = -1,

@@ -1,8 +1,8 @@
-//! JoinGroup (key 11): a member of a classic group asks for a part in its next generation.
+//! JoinGroup (key 11): a member of a classic group asks to join its next generation.
 //!
-//! Versions 0–9. 1: rebalance timeout. 2: throttle time. 4: a member without an id is told one and
-//! asks again with it (KIP-394). 5: instance ids (KIP-345). 6: flexible. 7: protocol type in the
-//! answer (KIP-559). 8: a reason (KIP-800). 9: a leader may be told not to assign (KIP-814).
+//! Versions 0–9. 1: rebalance timeout. 2: throttle time. 4: a member without an id receives one and
+//! retries with it (KIP-394). 5: instance ids (KIP-345). 6: flexible. 7: protocol type in the
+//! response (KIP-559). 8: a reason (KIP-800). 9: a leader may have to skip assignment (KIP-814).
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// A member that wants to join, and what it can speak.
+    /// A member that wants to join, and its protocols.
     pub struct JoinGroupRequest<'a>:
         request 11 -> JoinGroupResponse<'r>, versions 0..=9, flexible 6;
     {
@@ -25,9 +25,9 @@ message! {
         member_id: &'a str,
         /// Its instance id, if it is static.
         group_instance_id: Option<&'a str> [5..],
-        /// What kind of protocols: `consumer`, `connect`, …
+        /// The protocol type: `consumer`, `connect`, …
         protocol_type: &'a str,
-        /// What the member can speak, preferred first.
+        /// The protocols that the member supports, preferred first.
         protocols: Array<'a, JoinGroupRequestProtocol<'a>>,
         /// Why it joins, in words.
         reason: Option<&'a str> [8..],
@@ -37,11 +37,11 @@ message! {
     pub struct JoinGroupRequestProtocol<'a> {
         /// Its name, for consumers that of an assignor.
         name: &'a str,
-        /// What the member has to say in it; for consumers its subscription.
+        /// The member's metadata for this protocol; for consumers, the subscription.
         metadata: &'a [u8],
     }
 
-    /// The generation that came out.
+    /// The resulting generation.
     pub struct JoinGroupResponse<'a>: response 11, versions 0..=9, flexible 6;
     {
         /// Milliseconds for which the client is throttled.
@@ -50,17 +50,17 @@ message! {
         error_code: ErrorCode,
         /// Number of the generation; -1 with an error.
         generation_id: i32 = -1,
-        /// What kind of protocols.
+        /// The protocol type.
         protocol_type: Option<Cow<'a, str>> [7..],
         /// The protocol that all speak.
         protocol_name: Option<Cow<'a, str>> [0.., nullable 7..],
-        /// The member that is to assign.
+        /// The member that computes the assignment.
         leader: Cow<'a, str>,
-        /// Whether the leader is not to assign after all.
+        /// Whether the leader must skip the assignment.
         skip_assignment: bool [9..],
         /// The member's id.
         member_id: Cow<'a, str>,
-        /// For the leader: who is in the group.
+        /// The group's members, for the leader.
         members: Array<'a, JoinGroupResponseMember<'a>>,
     }
 
@@ -70,7 +70,7 @@ message! {
         member_id: Cow<'a, str>,
         /// Its instance id, if it is static.
         group_instance_id: Option<Cow<'a, str>> [5..],
-        /// What it said in the chosen protocol.
+        /// Its metadata for the chosen protocol.
         metadata: Cow<'a, [u8]>,
     }
 }

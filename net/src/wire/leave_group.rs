@@ -36,7 +36,7 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32 [1..],
-        /// Why nobody has, if so.
+        /// Why no member has left, if so.
         error_code: ErrorCode,
         /// By member.
         members: Array<'a, MemberResponse<'a>> [3..],
@@ -48,7 +48,7 @@ message! {
         member_id: Cow<'a, str>,
         /// Its instance id, if it is static.
         group_instance_id: Option<Cow<'a, str>>,
-        /// Why it has not, if so.
+        /// The error, if any.
         error_code: ErrorCode,
     }
 }

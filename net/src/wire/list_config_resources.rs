@@ -1,7 +1,7 @@
-//! ListConfigResources (key 74): what has a configuration (KIP-1142).
+//! ListConfigResources (key 74): lists the resources that have a configuration (KIP-1142).
 //!
 //! Versions 0–1, flexible. 0 lists subscriptions to client metrics only (its name was
-//! ListClientMetricsResources); 1 asks for types and tells them. Types are those of
+//! ListClientMetricsResources); 1 asks for types and returns them. Types are those of
 //! [`super::describe_configs`].
 
 use std::borrow::Cow;
@@ -11,7 +11,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// What to list.
+    /// The resources to list.
     pub struct ListConfigResourcesRequest<'a>:
         request 74 -> ListConfigResourcesResponse<'r>, versions 0..=1, flexible 0;
     {
@@ -24,7 +24,7 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// Why there is none, if so.
+        /// The error, if any.
         error_code: ErrorCode,
         /// The resources.
         config_resources: Array<'a, ConfigResource<'a>>,
@@ -34,7 +34,7 @@ message! {
     pub struct ConfigResource<'a> {
         /// Its name.
         resource_name: Cow<'a, str>,
-        /// What it is.
+        /// The resource type.
         resource_type: i8 [1..] = RESOURCE_CLIENT_METRICS,
     }
 }

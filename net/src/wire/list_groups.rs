@@ -33,7 +33,7 @@ message! {
     pub struct ListedGroup<'a> {
         /// Its id.
         group_id: Cow<'a, str>,
-        /// What kind of protocols it speaks; empty if it has only offsets.
+        /// Its protocol type; empty if it has only offsets.
         protocol_type: Cow<'a, str>,
         /// Its state: `Stable`, `Empty`, …
         group_state: Cow<'a, str> [4..],

@@ -49,13 +49,13 @@ message! {
     pub struct RequestPartition {
         /// Its number.
         partition_index: i32,
-        /// The leader's term as the client knows it; -1 if it does not.
+        /// The leader epoch as the client knows it; -1 if it does not.
         current_leader_epoch: i32 [4..] = -1,
         /// The first record at or after this, or one of the special timestamps.
         timestamp: i64,
     }
 
-    /// What was found.
+    /// The offsets found.
     pub struct ListOffsetsResponse<'a>: response 2, versions 1..=11, flexible 6;
     {
         /// Milliseconds for which the client is throttled.
@@ -64,7 +64,7 @@ message! {
         topics: Array<'a, ResponseTopic<'a>>,
     }
 
-    /// What was found in one topic.
+    /// The offsets found in one topic.
     pub struct ResponseTopic<'a> {
         /// Its name.
         name: Cow<'a, str>,
@@ -72,7 +72,7 @@ message! {
         partitions: Array<'a, ResponsePartition>,
     }
 
-    /// What was found in one partition.
+    /// The offset found in one partition.
     pub struct ResponsePartition {
         /// Its number.
         partition_index: i32,

@@ -1,4 +1,4 @@
-//! ListPartitionReassignments (key 46): tells which partitions are on the move (KIP-455).
+//! ListPartitionReassignments (key 46): lists the reassignments in progress (KIP-455).
 //!
 //! Version 0, flexible.
 
@@ -8,17 +8,17 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Which partitions to tell of.
+    /// Which partitions to describe.
     pub struct ListPartitionReassignmentsRequest<'a>:
         request 46 -> ListPartitionReassignmentsResponse<'r>, versions 0..=0, flexible 0;
     {
-        /// Milliseconds that it may take.
+        /// The timeout, in milliseconds.
         timeout_ms: i32 = 60_000,
         /// By topic; null for all partitions.
         topics: Option<Array<'a, ListedTopic<'a>>>,
     }
 
-    /// Which partitions of one topic to tell of.
+    /// Which partitions of one topic to describe.
     pub struct ListedTopic<'a> {
         /// Its name.
         name: &'a str,
@@ -31,9 +31,9 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// Why they are not told, if so.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
         /// By topic; only partitions that move.
         topics: Array<'a, OngoingTopicReassignment<'a>>,
@@ -53,9 +53,9 @@ message! {
         partition_index: i32,
         /// All its replicas, old and new.
         replicas: Array<'a, i32>,
-        /// Those that it gets.
+        /// The replicas being added.
         adding_replicas: Array<'a, i32>,
-        /// Those that it loses.
+        /// The replicas being removed.
         removing_replicas: Array<'a, i32>,
     }
 }

@@ -12,11 +12,11 @@ message! {
     pub struct ListTransactionsRequest<'a>:
         request 66 -> ListTransactionsResponse<'r>, versions 0..=2, flexible 0;
     {
-        /// In one of these states; any state if there are none.
+        /// Only transactions in these states; empty: all.
         state_filters: Array<'a, &'a str>,
-        /// Of one of these producers; of any if there are none.
+        /// Only transactions of these producers; empty: all.
         producer_id_filters: Array<'a, i64>,
-        /// Open for longer than so many milliseconds; negative: all.
+        /// Only transactions open for more than this many milliseconds; negative: all.
         duration_filter: i64 [1..] = -1,
         /// With an id that this regular expression (RE2) matches as a whole; null or empty: all.
         transactional_id_pattern: Option<&'a str> [2..],
@@ -27,9 +27,9 @@ message! {
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// Why there are none, if so.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// Those of the states asked for that do not exist.
+        /// The requested states that do not exist.
         unknown_state_filters: Array<'a, Cow<'a, str>>,
         /// The transactions.
         transaction_states: Array<'a, ListedTransaction<'a>>,

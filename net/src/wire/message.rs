@@ -1,5 +1,5 @@
-//! What a field of a message can be, and the one declaration from which a message gets its struct,
-//! its decoder, its encoder and its exact size.
+//! The field types of messages, and the one declaration that gives a message its struct, decoder,
+//! encoder and exact size.
 //!
 //! ```text
 //! message! {
@@ -17,9 +17,9 @@
 //!     }
 //! }
 //! ```
-//! `: response 99, versions …` declares the answer; nothing after the name declares a struct that
-//! is part of messages. Field order is wire order.
-//! A value in a field that the chosen version lacks is not sent; readers see the default.
+//! `: response 99, versions …` declares the response; nothing after the name declares a struct that
+//! is part of messages. Field order is wire order. A value in a field that the chosen version lacks
+//! is not sent; readers see the default.
 
 use std::borrow::Cow;
 
@@ -39,11 +39,11 @@ pub struct Version {
     pub flexible: bool,
 }
 
-/// Anything that stands in a message.
+/// Any value in a message.
 ///
-/// What was read borrows the frame (`'a`); reading allocates nothing.
+/// A decoded value borrows the frame (`'a`); reading allocates nothing.
 pub trait Field<'a>: Sized {
-    /// What it looks like, as data.
+    /// The wire layout, as data.
     const SHAPE: Shape;
 
     /// Reads one, and checks all of it.
@@ -81,7 +81,7 @@ impl<'a, T: Nullable<'a>> Field<'a> for Option<T> {
     }
 }
 
-/// Whether a field is null; asked only of those that not every version allows to be.
+/// Whether a field is null. Used only for fields that are not nullable in every version.
 pub(super) trait IsNull {
     fn is_null(&self) -> bool;
 }
@@ -204,7 +204,7 @@ impl<'a> Field<'a> for Cow<'a, str> {
     }
 }
 
-/// Kafka's `bytes`: what others have a meaning for.
+/// Kafka's `bytes`, which are opaque to the codec.
 impl<'a> Nullable<'a> for &'a [u8] {
     fn read_nullable(r: &mut Reader<'a>, version: Version) -> Result<Option<Self>, DecodeError> {
         r.bytes(version.flexible)
@@ -250,7 +250,7 @@ impl<'a> Field<'a> for Cow<'a, [u8]> {
     }
 }
 
-/// The record batches of one partition, as they stand in its log.
+/// The record batches of one partition, as its log stores them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Records<'a> {
     /// Here: in the frame they were read from, or to be copied into what is written.
@@ -259,7 +259,7 @@ pub enum Records<'a> {
     Elsewhere {
         /// The number under which the sender has them: see [`super::Encoded::with_records`].
         slot: u32,
-        /// How many bytes they are.
+        /// Their length in bytes.
         len: usize,
     },
 }
@@ -335,7 +335,7 @@ pub trait Message<'a>: Field<'a> {
 
 /// A message that a client sends.
 pub trait Request<'a>: Message<'a> {
-    /// What answers it, in the same version.
+    /// The response type, in the same version.
     type Response<'r>: Message<'r>;
 }
 
@@ -588,7 +588,7 @@ pub(super) fn decode<'a, M: Message<'a>>(
     }
 }
 
-/// Whether a field is something else than its default.
+/// Whether a field differs from its default.
 pub(super) fn differs<T: PartialEq>(value: &T, default: T) -> bool {
     *value != default
 }

@@ -2,7 +2,7 @@
 //!
 //! Versions 0–13. 1: rack, controller; null means all topics (before, an empty list did). 2:
 //! cluster id. 3: throttle time. 4: the client says whether topics may be created. 5: offline
-//! replicas. 7: leader epoch. 8: authorized operations. 9: flexible. 10: topic ids in answers
+//! replicas. 7: leader epoch. 8: authorized operations. 9: flexible. 10: topic ids in responses
 //! (asking by id is refused before 12). 11: the cluster's authorized operations moved to
 //! DescribeCluster. 12: topics may be asked for by id. 13: an error for the whole request.
 
@@ -13,7 +13,7 @@ use engine::ids::TopicId;
 use super::message::message;
 use super::{Array, ErrorCode};
 
-/// What `…_authorized_operations` says when it was not asked for.
+/// The value of `…_authorized_operations` when the client did not ask for it.
 pub const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 
 message! {
@@ -25,9 +25,9 @@ message! {
         topics: Option<Array<'a, RequestTopic<'a>>> [0.., nullable 1..],
         /// Whether topics that do not exist may be created.
         allow_auto_topic_creation: bool [4..] = true,
-        /// Whether to tell what the client may do to the cluster.
+        /// Whether to return the client's authorized operations on the cluster.
         include_cluster_authorized_operations: bool [8..=10],
-        /// Whether to tell what the client may do to the topics.
+        /// Whether to return the client's authorized operations on the topics.
         include_topic_authorized_operations: bool [8..],
     }
 
@@ -52,9 +52,9 @@ message! {
         controller_id: i32 [1..] = -1,
         /// The topics asked for.
         topics: Array<'a, ResponseTopic<'a>>,
-        /// Bits of what the client may do to the cluster.
+        /// The client's authorized operations on the cluster, as bits.
         cluster_authorized_operations: i32 [8..=10] = OPERATIONS_UNKNOWN,
-        /// What is wrong with the request as a whole.
+        /// The top-level error, if any.
         error_code: ErrorCode [13..],
     }
 
@@ -78,29 +78,29 @@ message! {
         name: Option<Cow<'a, str>> [0.., nullable 12..],
         /// Its id.
         topic_id: TopicId [10..],
-        /// Whether it is the broker's own.
+        /// Whether the topic is internal.
         is_internal: bool [1..],
         /// Its partitions.
         partitions: Array<'a, ResponsePartition<'a>>,
-        /// Bits of what the client may do to it.
+        /// The client's authorized operations on it, as bits.
         topic_authorized_operations: i32 [8..] = OPERATIONS_UNKNOWN,
     }
 
     /// A partition.
     pub struct ResponsePartition<'a> {
-        /// What is wrong with it, if anything.
+        /// The error, if any.
         error_code: ErrorCode,
         /// Its number.
         partition_index: i32,
         /// Its leader; -1 if it has none.
         leader_id: i32,
-        /// The leader's term.
+        /// The leader epoch.
         leader_epoch: i32 [7..] = -1,
-        /// All brokers that keep it.
+        /// All replicas.
         replica_nodes: Array<'a, i32>,
-        /// Those in sync.
+        /// The in-sync replicas.
         isr_nodes: Array<'a, i32>,
-        /// Those that cannot serve it.
+        /// The offline replicas.
         offline_replicas: Array<'a, i32> [5..],
     }
 }

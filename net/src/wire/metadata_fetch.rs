@@ -1,8 +1,8 @@
-//! MetadataFetch (key 10,002, ours): a broker without a vote follows what was agreed on.
+//! MetadataFetch (key 10,002, ours): a broker without a vote follows the committed metadata.
 //!
-//! Version 0, flexible. Only on listeners of peers ([`crate::wire::apis::PRIVATE`]). Any coordinator
-//! answers, as far as it knows what is committed. What it says is the metadata log's own
-//! (`coordinator::quorum::since`) and is not looked at here.
+//! Version 0, flexible. Only on peer listeners ([`crate::wire::apis::PRIVATE`]). Any controller
+//! responds with the entries that it knows to be committed. The payload belongs to the metadata log
+//! (`coordinator::quorum::since`) and is opaque here.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use super::ErrorCode;
 use super::message::message;
 
 message! {
-    /// What is wanted, and how long to wait for it.
+    /// The entries to fetch, and how long to wait for them.
     pub struct MetadataFetchRequest:
         request 10_002 -> MetadataFetchResponse<'r>, versions 0..=0, flexible 0;
     {
@@ -20,17 +20,17 @@ message! {
         from: i64,
         /// Milliseconds to wait for something to be there.
         max_wait_ms: i32,
-        /// About how much to answer at most; one entry, or a snapshot, comes whatever its size.
+        /// Approximate size limit. One entry, or a snapshot, is returned whatever its size.
         max_bytes: i32,
     }
 
-    /// What is committed from there on.
+    /// The committed metadata from that offset on.
     pub struct MetadataFetchResponse<'a>: response 10_002, versions 0..=0, flexible 0;
     {
-        /// Why there is nothing, if so.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// Entries or a snapshot, with their end and who leads, as the coordinator says it;
-        /// nothing with an error.
+        /// Entries or a snapshot, with their end and the leader, as the controller encodes them;
+        /// empty with an error.
         since: Cow<'a, [u8]>,
     }
 }

@@ -47,11 +47,11 @@ message! {
         committed_offset: i64,
         /// Leader epoch of the last record read; -1 if unknown.
         committed_leader_epoch: i32 [6..] = -1,
-        /// Whatever the client wants to remember with it.
+        /// Client metadata to store with the offset.
         committed_metadata: Option<&'a str>,
     }
 
-    /// What is remembered.
+    /// The outcome of the commit.
     pub struct OffsetCommitResponse<'a>: response 8, versions 2..=10, flexible 8;
     {
         /// Milliseconds for which the client is throttled.
@@ -60,7 +60,7 @@ message! {
         topics: Array<'a, OffsetCommitResponseTopic<'a>>,
     }
 
-    /// What is remembered of one topic.
+    /// The outcome for one topic.
     pub struct OffsetCommitResponseTopic<'a> {
         /// Its name.
         name: Cow<'a, str> [..=9],
@@ -70,11 +70,11 @@ message! {
         partitions: Array<'a, OffsetCommitResponsePartition>,
     }
 
-    /// Whether the offset of one partition is remembered.
+    /// Whether the offset of one partition was committed.
     pub struct OffsetCommitResponsePartition {
         /// Its number.
         partition_index: i32,
-        /// Why it is not, if so.
+        /// The error, if any.
         error_code: ErrorCode,
     }
 }

@@ -1,4 +1,4 @@
-//! OffsetDelete (key 47): a group forgets how far it has read (KIP-496).
+//! OffsetDelete (key 47): deletes committed offsets of a group (KIP-496).
 //!
 //! Version 0, never flexible.
 
@@ -8,7 +8,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Which offsets to forget.
+    /// Which offsets to delete.
     pub struct OffsetDeleteRequest<'a>:
         request 47 -> OffsetDeleteResponse<'r>, versions 0..=0, flexible 32_767;
     {
@@ -18,7 +18,7 @@ message! {
         topics: Array<'a, OffsetDeleteRequestTopic<'a>>,
     }
 
-    /// Which offsets of one topic to forget.
+    /// Which offsets of one topic to delete.
     pub struct OffsetDeleteRequestTopic<'a> {
         /// Its name.
         name: &'a str,
@@ -26,16 +26,16 @@ message! {
         partitions: Array<'a, OffsetDeleteRequestPartition>,
     }
 
-    /// A partition whose offset to forget.
+    /// A partition whose offset to delete.
     pub struct OffsetDeleteRequestPartition {
         /// Its number.
         partition_index: i32,
     }
 
-    /// What is forgotten.
+    /// The outcome of the deletion.
     pub struct OffsetDeleteResponse<'a>: response 47, versions 0..=0, flexible 32_767;
     {
-        /// Why nothing is, if so.
+        /// The error, if any.
         error_code: ErrorCode,
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
@@ -43,7 +43,7 @@ message! {
         topics: Array<'a, OffsetDeleteResponseTopic<'a>>,
     }
 
-    /// What is forgotten of one topic.
+    /// The outcome for one topic.
     pub struct OffsetDeleteResponseTopic<'a> {
         /// Its name.
         name: Cow<'a, str>,
@@ -51,11 +51,11 @@ message! {
         partitions: Array<'a, OffsetDeleteResponsePartition>,
     }
 
-    /// Whether the offset of one partition is forgotten.
+    /// Whether the offset of one partition was deleted.
     pub struct OffsetDeleteResponsePartition {
         /// Its number.
         partition_index: i32,
-        /// Why it is not, if so.
+        /// The error, if any.
         error_code: ErrorCode,
     }
 }

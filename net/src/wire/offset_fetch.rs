@@ -12,7 +12,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// Of which groups and partitions to tell.
+    /// The groups and partitions to return offsets for.
     pub struct OffsetFetchRequest<'a>:
         request 9 -> OffsetFetchResponse<'r>, versions 1..=10, flexible 6;
     {
@@ -64,7 +64,7 @@ message! {
         throttle_time_ms: i32 [3..],
         /// By topic.
         topics: Array<'a, OffsetFetchResponseTopic<'a>> [..=7],
-        /// Why nothing can be told, if so.
+        /// The error, if any.
         error_code: ErrorCode [2..=7],
         /// By group.
         groups: Array<'a, OffsetFetchResponseGroup<'a>> [8..],
@@ -86,9 +86,9 @@ message! {
         committed_offset: i64,
         /// Leader epoch of the last record read; -1 if unknown.
         committed_leader_epoch: i32 [5..] = -1,
-        /// What the client wanted to remember with it.
+        /// The client metadata stored with the offset.
         metadata: Option<Cow<'a, str>>,
-        /// Why nothing can be told, if so.
+        /// The error, if any.
         error_code: ErrorCode,
     }
 
@@ -98,7 +98,7 @@ message! {
         group_id: Cow<'a, str>,
         /// By topic.
         topics: Array<'a, OffsetFetchResponseTopics<'a>>,
-        /// Why nothing can be told, if so.
+        /// The error, if any.
         error_code: ErrorCode,
     }
 

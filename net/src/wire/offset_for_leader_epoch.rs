@@ -1,6 +1,6 @@
 //! OffsetForLeaderEpoch (key 23): where a leader epoch ends.
 //!
-//! Versions 2–4. 2: current leader epoch. 3: replica id, to tell replicas from consumers. 4:
+//! Versions 2–4. 2: current leader epoch. 3: replica id, to distinguish replicas from consumers. 4:
 //! flexible.
 
 use std::borrow::Cow;
@@ -34,7 +34,7 @@ message! {
     pub struct RequestPartition {
         /// Its number.
         partition: i32,
-        /// The leader's term as the client knows it; -1 if it does not.
+        /// The leader epoch as the client knows it; -1 if it does not.
         current_leader_epoch: i32 = -1,
         /// The epoch whose end is wanted.
         leader_epoch: i32,

@@ -1,10 +1,10 @@
 //! Produce (key 0): appends record batches.
 //!
-//! Versions 3–13; 0–2 are advertised but gone (KAFKA-18659, see `api.rs`). 3: record batch v2,
+//! Versions 3–13; 0–2 are advertised but gone (KAFKA-18659, see `apis.rs`). 3: record batch v2,
 //! transactional id. 5: log start offset. 8: errors per record (KIP-467). 9: flexible. 10: current
-//! leader and its endpoint in the answer (KIP-951). 13: topics by id instead of by name (KIP-516).
-//! Other versions changed only what the sender means: 7 may carry zstd, 11 and 12 belong to the
-//! newer transaction protocol (KIP-890).
+//! leader and its endpoint in the response (KIP-951). 13: topics by id instead of by name
+//! (KIP-516). Other versions changed only what the sender means: 7 may carry zstd, 11 and 12 belong
+//! to the newer transaction protocol (KIP-890).
 //!
 //! `acks = 0` is never answered. Record sets stay slices of the frame.
 
@@ -19,10 +19,10 @@ message! {
     /// Record batches for partitions.
     pub struct ProduceRequest<'a>: request 0 -> ProduceResponse<'r>, versions 3..=13, flexible 9;
     {
-        /// Of the transaction that the batches belong to, if they do.
+        /// The transactional id, if the batches belong to a transaction.
         transactional_id: Option<&'a str>,
-        /// How many replicas must have them before the answer: 0 none (and there is no answer), 1 the leader,
-        /// -1 every in-sync replica.
+        /// How many replicas must have them before the response: 0 none (and there is no response),
+        /// 1 the leader, -1 every in-sync replica.
         acks: i16,
         /// Milliseconds until the broker gives up waiting for replicas.
         timeout_ms: i32,
@@ -81,9 +81,9 @@ message! {
         log_append_time_ms: i64 = -1,
         /// First readable offset.
         log_start_offset: i64 [5..] = -1,
-        /// Records that made their batch be refused.
+        /// The records that caused their batch to be refused.
         record_errors: Array<'a, RecordError<'a>> [8..],
-        /// What is wrong, in words, about the batch as a whole.
+        /// The error message for the batch as a whole.
         error_message: Option<Cow<'a, str>> [8..],
         /// The leader, when it is not this broker.
         current_leader: LeaderIdAndEpoch [10.., tag 0],
@@ -93,15 +93,15 @@ message! {
     pub struct RecordError<'a> {
         /// Its index within the batch.
         batch_index: i32,
-        /// What is wrong with it, in words.
+        /// The error message.
         message: Option<Cow<'a, str>>,
     }
 
-    /// A leader and its term.
+    /// A leader and its epoch.
     pub struct LeaderIdAndEpoch {
         /// The broker; -1 if unknown.
         leader_id: i32 = -1,
-        /// Its term; -1 if unknown.
+        /// The leader epoch; -1 if unknown.
         leader_epoch: i32 = -1,
     }
 

@@ -11,16 +11,15 @@ use thiserror::Error;
 /// Longest string, in bytes, that Kafka's protocol carries, in either string form.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Most elements of all arrays, and tagged fields, of one request together: a consumer of 100,000
-/// partitions asks for them at once. Each costs up to two microseconds, in which its shard does nothing
-/// else.
+/// Most array elements and tagged fields in one request, in total. A consumer of 100,000 partitions
+/// asks for all of them at once. Each element blocks the shard for up to two microseconds.
 pub const ELEMENTS_MAX: usize = 1 << 17;
 
 /// Why a frame cannot be understood, and where.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("{kind} at byte {at}")]
 pub struct DecodeError {
-    /// What is wrong.
+    /// The kind of error.
     pub kind: DecodeErrorKind,
     /// Position of the offending field, in bytes from the start of what the reader was given.
     pub at: usize,
@@ -72,7 +71,7 @@ impl<'a> Reader<'a> {
         Reader { bytes, at: 0, elements: usize::MAX }
     }
 
-    /// A reader of what somebody asks, whose arrays have at most [`ELEMENTS_MAX`] elements together.
+    /// A reader for a request, whose arrays have at most [`ELEMENTS_MAX`] elements together.
     pub const fn of_request(bytes: &'a [u8]) -> Reader<'a> {
         Reader { bytes, at: 0, elements: ELEMENTS_MAX }
     }
@@ -82,7 +81,7 @@ impl<'a> Reader<'a> {
         self.bytes.len() - self.at
     }
 
-    /// Where it stands, in bytes from the start.
+    /// The current position, in bytes from the start.
     pub const fn position(&self) -> usize {
         self.at
     }
@@ -99,7 +98,7 @@ impl<'a> Reader<'a> {
         DecodeError { kind, at: self.at }
     }
 
-    /// What was read since `start`, an earlier [`Reader::position`].
+    /// The bytes read since `start`, an earlier [`Reader::position`].
     pub(super) fn since(&self, start: usize) -> &'a [u8] {
         &self.bytes[start..self.at]
     }

@@ -1,5 +1,5 @@
-//! What messages look like on the wire, as data: the same declarations from which the codec comes,
-//! but nothing of the codec. Tests generate frames from it that no line of the codec has touched.
+//! The wire layout of messages, as data. It comes from the same declarations as the codec but
+//! shares no code with it. Tests use it to generate frames that the codec has not touched.
 
 /// The form of one field.
 #[derive(Clone, Copy, Debug)]
@@ -21,14 +21,14 @@ pub enum Shape {
     Bytes,
     /// Record batches.
     Records,
-    /// One of these, or null.
+    /// A value or null.
     Nullable {
-        /// Of these.
+        /// The value's shape.
         of: &'static Shape,
     },
-    /// Any number of these.
+    /// Any number of elements.
     Array {
-        /// Of these.
+        /// The elements' shape.
         of: &'static Shape,
     },
     /// Fields in order, then (in flexible versions) those with tags.

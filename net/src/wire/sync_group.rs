@@ -9,7 +9,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// A member that asks; the leader also says what each member gets.
+    /// A member's request for its assignment. The leader also sends all members' assignments.
     pub struct SyncGroupRequest<'a>:
         request 14 -> SyncGroupResponse<'r>, versions 0..=5, flexible 4;
     {
@@ -21,15 +21,15 @@ message! {
         member_id: &'a str,
         /// Its instance id, if it is static.
         group_instance_id: Option<&'a str> [3..],
-        /// What kind of protocols it takes the group to speak.
+        /// The protocol type that the member expects.
         protocol_type: Option<&'a str> [5..],
-        /// Which of them.
+        /// The protocol that the member expects.
         protocol_name: Option<&'a str> [5..],
         /// By member; empty unless the leader asks.
         assignments: Array<'a, SyncGroupRequestAssignment<'a>>,
     }
 
-    /// What one member gets.
+    /// One member's assignment.
     pub struct SyncGroupRequestAssignment<'a> {
         /// The member.
         member_id: &'a str,
@@ -37,16 +37,16 @@ message! {
         assignment: &'a [u8],
     }
 
-    /// What the member gets.
+    /// The member's assignment.
     pub struct SyncGroupResponse<'a>: response 14, versions 0..=5, flexible 4;
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32 [1..],
         /// Why it gets nothing, if so.
         error_code: ErrorCode,
-        /// What kind of protocols the group speaks.
+        /// The group's protocol type.
         protocol_type: Option<Cow<'a, str>> [5..],
-        /// Which of them.
+        /// The group's protocol.
         protocol_name: Option<Cow<'a, str>> [5..],
         /// Its assignment, in the group's protocol.
         assignment: Cow<'a, [u8]>,

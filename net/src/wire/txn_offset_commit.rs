@@ -1,4 +1,4 @@
-//! TxnOffsetCommit (key 28): a group has read so far, if the transaction is committed.
+//! TxnOffsetCommit (key 28): commits a group's offsets as part of a transaction.
 //!
 //! Versions 0–6. 2: leader epochs. 3: flexible; the member and its generation (KIP-447). 4:
 //! `TRANSACTION_ABORTABLE` is known. 5: adds the group to the transaction by itself (KIP-890). 6:
@@ -12,7 +12,7 @@ use super::message::message;
 use super::{Array, ErrorCode};
 
 message! {
-    /// How far a group has read, by a transaction.
+    /// The offsets to commit in a transaction.
     pub struct TxnOffsetCommitRequest<'a>:
         request 28 -> TxnOffsetCommitResponse<'r>, versions 0..=6, flexible 3;
     {
@@ -52,11 +52,11 @@ message! {
         committed_offset: i64,
         /// Leader epoch of the last record read; -1 if unknown.
         committed_leader_epoch: i32 [2..] = -1,
-        /// Whatever the client wants to remember with it.
+        /// Client metadata to store with the offset.
         committed_metadata: Option<&'a str>,
     }
 
-    /// What is remembered until the transaction ends.
+    /// Which offsets are stored as pending until the transaction ends.
     pub struct TxnOffsetCommitResponse<'a>: response 28, versions 0..=6, flexible 3;
     {
         /// Milliseconds for which the client is throttled.
@@ -65,7 +65,7 @@ message! {
         topics: Array<'a, TxnOffsetCommitResponseTopic<'a>>,
     }
 
-    /// What is remembered of one topic.
+    /// The outcome for one topic.
     pub struct TxnOffsetCommitResponseTopic<'a> {
         /// Its name.
         name: Cow<'a, str> [..=5],
@@ -75,11 +75,11 @@ message! {
         partitions: Array<'a, TxnOffsetCommitResponsePartition>,
     }
 
-    /// Whether the offset of one partition is remembered.
+    /// Whether the offset of one partition was stored.
     pub struct TxnOffsetCommitResponsePartition {
         /// Its number.
         partition_index: i32,
-        /// Why it is not, if so.
+        /// The error, if any.
         error_code: ErrorCode,
     }
 }

@@ -1,4 +1,4 @@
-//! UnregisterBroker (key 64): strikes a broker that is gone for good off the cluster (KIP-500).
+//! UnregisterBroker (key 64): removes a permanently stopped broker from the cluster (KIP-500).
 //!
 //! Version 0, flexible.
 
@@ -8,7 +8,7 @@ use super::ErrorCode;
 use super::message::message;
 
 message! {
-    /// Whom to strike off.
+    /// The broker to unregister.
     pub struct UnregisterBrokerRequest:
         request 64 -> UnregisterBrokerResponse<'r>, versions 0..=0, flexible 0;
     {
@@ -16,14 +16,14 @@ message! {
         broker_id: i32,
     }
 
-    /// Whether it was.
+    /// Whether the broker was unregistered.
     pub struct UnregisterBrokerResponse<'a>: response 64, versions 0..=0, flexible 0;
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
-        /// Why it was not, if so.
+        /// The error, if any.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
     }
 }

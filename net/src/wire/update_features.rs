@@ -1,7 +1,7 @@
 //! UpdateFeatures (key 57): raises or lowers the finalized versions of features (KIP-584, KIP-778).
 //!
 //! Versions 0–2, flexible from the start. 1: kinds of change instead of a permission to downgrade,
-//! and dry runs. 2: an answer for the request as a whole only (KIP-1022).
+//! and dry runs. 2: a response for the request as a whole only (KIP-1022).
 
 use std::borrow::Cow;
 
@@ -20,11 +20,11 @@ message! {
     pub struct UpdateFeaturesRequest<'a>:
         request 57 -> UpdateFeaturesResponse<'r>, versions 0..=2, flexible 0;
     {
-        /// Milliseconds that it may take.
+        /// The timeout, in milliseconds.
         timeout_ms: i32 = 60_000,
         /// By feature, each once.
         feature_updates: Array<'a, FeatureUpdate<'a>>,
-        /// Whether only to tell what would be answered.
+        /// Whether to only validate the request.
         validate_only: bool [1..],
     }
 
@@ -40,26 +40,26 @@ message! {
         upgrade_type: i8 [1..] = UPGRADE,
     }
 
-    /// What became of it.
+    /// The outcome.
     pub struct UpdateFeaturesResponse<'a>: response 57, versions 0..=2, flexible 0;
     {
         /// Milliseconds for which the client is throttled.
         throttle_time_ms: i32,
         /// Why nothing was changed, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
         /// By feature.
         results: Array<'a, FeatureResult<'a>> [..=1],
     }
 
-    /// What became of the change of one feature.
+    /// The outcome for one feature.
     pub struct FeatureResult<'a> {
         /// Its name.
         feature: Cow<'a, str>,
         /// Why it was not changed, if so.
         error_code: ErrorCode,
-        /// The same in words.
+        /// The error message.
         error_message: Option<Cow<'a, str>>,
     }
 }

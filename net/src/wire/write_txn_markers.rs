@@ -1,4 +1,4 @@
-//! WriteTxnMarkers (key 27): transactions have ended, and partitions are told how.
+//! WriteTxnMarkers (key 27): writes commit or abort markers to the partitions of transactions.
 //!
 //! Versions 1–2, flexible. 2: the transaction version that the marker goes by (KIP-1228).
 
@@ -28,8 +28,7 @@ message! {
         topics: Array<'a, WritableTxnMarkerTopic<'a>>,
         /// Leader epoch of the coordinator's partition of `__transaction_state`.
         coordinator_epoch: i32,
-        /// The transaction version by which it ended: from 2 on its epoch is above that of its
-        /// records.
+        /// The transaction version. From 2 on, the marker's epoch is above that of the records.
         transaction_version: i8 [2..],
     }
 
@@ -68,7 +67,7 @@ message! {
     pub struct WritableTxnMarkerPartitionResult {
         /// Its number.
         partition_index: i32,
-        /// Why it was not, if so.
+        /// The error, if any.
         error_code: ErrorCode,
     }
 }

@@ -29,8 +29,8 @@ pub trait Sink {
 
     /// A (compact) nullable string.
     ///
-    /// One longer than [`STRING_BYTES_MAX`] is cut at a character's border: only texts for humans
-    /// (an error that quotes a name) can be that long.
+    /// A string longer than [`STRING_BYTES_MAX`] is cut at a character boundary. Only texts for
+    /// humans (an error that quotes a name) can be that long.
     fn put_string(&mut self, value: Option<&str>, flexible: bool) {
         let value = value.map(|text| &text[..text.floor_char_boundary(STRING_BYTES_MAX)]);
         match (value, flexible) {
@@ -86,16 +86,16 @@ pub struct Cut {
     pub at: usize,
     /// The number under which the sender keeps them.
     pub slot: u32,
-    /// How many bytes they are.
+    /// Their length in bytes.
     pub len: usize,
 }
 
-/// Collects what is written, and notes what belongs between.
+/// Collects the written bytes, and notes where bytes from elsewhere belong.
 #[derive(Clone, Default, Debug)]
 pub struct Writer {
     /// All bytes that are here.
     pub bytes: Vec<u8>,
-    /// Where others belong, in order.
+    /// The positions of bytes from elsewhere, in order.
     pub cuts: Vec<Cut>,
 }
 

@@ -1,5 +1,5 @@
-//! One broker with data becomes a cluster of three: with its cluster id, topics, groups and their
-//! offsets. Every file names three coordinators, and the two empty nodes start first.
+//! One broker with data becomes a cluster of three, keeping its cluster id, topics, groups and
+//! offsets. Every file names three controllers, and the two empty nodes start first.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ use super::{Broker, PATIENCE, create, fetch_all, produce};
 
 const RECORDS: i64 = 50;
 const GROUP: &str = "readers";
-/// Where the group is.
+/// The group's committed offset.
 const COMMITTED: i64 = 17;
 
 /// A node of the cluster, and its files.
@@ -113,12 +113,12 @@ impl Node {
         assert!(child.wait().expect("it ends").success(), "node {}: {}", self.id, self.log());
     }
 
-    /// What it has said since its last start.
+    /// The node's log output since its last start.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.with_extension("log")).unwrap_or_default()
     }
 
-    /// Waits until it ends by itself; whether in good order.
+    /// Waits until the node exits by itself. Returns whether it exited cleanly.
     pub fn ends(&mut self) -> bool {
         let child = self.child.as_mut().expect("it runs");
         let ended = until("the process ends", || child.try_wait().expect("it is ours"));
@@ -168,7 +168,7 @@ pub fn metadata<T>(client: &mut Client, look: impl FnOnce(&MetadataResponse<'_>)
 }
 
 fn commit(client: &mut Client) {
-    // The first to ask for it brings about the topic of the offsets.
+    // The first such request creates the offsets topic.
     let find = FindCoordinatorRequest { key: GROUP, ..Default::default() };
     until("the group has a coordinator", || {
         let answer = client.call_in(&find, 3).expect("an answer");
@@ -190,7 +190,7 @@ fn commit(client: &mut Client) {
     });
 }
 
-/// Where the group is, once its coordinator answers.
+/// The group's committed offset, once its coordinator responds.
 fn committed(client: &mut Client) -> Option<i64> {
     let topics = [OffsetFetchRequestTopic { name: "kept", partition_indexes: (&[0]).into() }];
     let request = OffsetFetchRequest {
@@ -204,7 +204,7 @@ fn committed(client: &mut Client) -> Option<i64> {
     is_known.then_some(partition.committed_offset)
 }
 
-/// Has every partition on nodes 1, 2 and 3.
+/// Reassigns every partition to nodes 1, 2 and 3.
 fn replicate(client: &mut Client) {
     let all: Vec<(String, Vec<i32>)> = metadata(client, |metadata| {
         let topics = metadata.topics.iter().map(|topic| {

@@ -167,7 +167,7 @@ fn who_asks_and_never_reads_is_not_read_either() {
     for stream in &mut hostile {
         stream.set_nonblocking(true).expect("it can be set");
         let begun = Instant::now();
-        // Until the broker reads no more: every answer is megabytes, and none is taken.
+        // Until the broker stops reading: every response is megabytes, and the client reads none.
         loop {
             match stream.write(&frame) {
                 Ok(count) if count == frame.len() && begun.elapsed() < PATIENCE => sent += 1,

@@ -1,5 +1,5 @@
-//! Requests that are small and whose answers would not be: a group or a partition named again and
-//! again, millions of elements, filters as long as a book.
+//! Small requests whose responses would be large: a group or a partition named again and again,
+//! millions of elements, very long filters.
 
 use std::io::{Read, Write};
 
@@ -19,7 +19,7 @@ use net::wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use super::hostile::{MIB, WAIT_MAX, connect, longest_wait};
 use super::*;
 
-/// Most bytes that a broker of the tests answers to one question about groups, and then some.
+/// Most bytes that a test broker returns for one request about groups, plus a margin.
 const ANSWER_MAX: usize = 128 * MIB;
 
 /// Creates a topic with so many partitions.
@@ -80,8 +80,7 @@ pub fn commit(client: &mut Client, group: &str, topic: &str, partitions: i32, me
     panic!("nothing is committed");
 }
 
-/// Whether the codes are those of an answer that became full: some groups are told, and the rest
-/// are to be asked for again.
+/// Asserts that the response filled up: it describes some groups, and the rest must be retried.
 fn assert_cut_short(codes: &[ErrorCode]) {
     let told = codes.iter().take_while(|code| **code == ErrorCode::None).count();
     assert!(0 < told && told < codes.len(), "{told} of {} groups are told", codes.len());
@@ -160,7 +159,7 @@ fn members_are_not_described_without_end() {
     assert_cut_short(&codes);
     longest_wait(&mut good, "t");
 
-    // The same of the consumer protocol.
+    // The same for the consumer protocol.
     let rack = "x".repeat(30_000);
     let request = ConsumerGroupHeartbeatRequest {
         group_id: "modern",
@@ -201,8 +200,8 @@ fn put_uvarint(bytes: &mut Vec<u8>, mut value: u32) {
     bytes.push(value as u8);
 }
 
-/// Sends a frame whose length is filled in; how many bytes were answered before the broker closed
-/// or the answer was complete.
+/// Fills in a frame's length and sends it. Returns how many bytes arrived before the broker closed
+/// or the response was complete.
 fn ask(broker: &Broker, mut frame: Vec<u8>) -> usize {
     let len = (frame.len() - 4) as i32;
     frame[..4].copy_from_slice(&len.to_be_bytes());
@@ -221,8 +220,8 @@ fn ask(broker: &Broker, mut frame: Vec<u8>) -> usize {
     }
 }
 
-/// Asks while a client that behaves goes on; what [`ask`] says, and how long that client waited at
-/// most.
+/// Sends a frame while a well-behaved client works. Returns the result of [`ask`] and that client's
+/// longest wait.
 fn ask_beside(broker: &Broker, good: &mut Client, frame: Vec<u8>) -> (usize, Duration) {
     std::thread::scope(|scope| {
         let asking = scope.spawn(|| ask(broker, frame));

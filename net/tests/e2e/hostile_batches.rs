@@ -1,4 +1,4 @@
-//! Batches that are small on the wire and large behind their codec.
+//! Batches that are small on the wire and large when decompressed.
 
 use engine::batch::{Codec, Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
@@ -20,7 +20,7 @@ fn bomb() -> Vec<u8> {
     builder.build().expect("it compresses")
 }
 
-/// What became of each partition, in the order of the request.
+/// The error code of each partition, in request order.
 fn codes(response: &produce::ProduceResponse<'_>) -> Vec<ErrorCode> {
     let topic = response.topics.first().expect("one");
     topic.partitions.iter().map(|partition| partition.error_code).collect()
@@ -53,7 +53,7 @@ fn batches_that_inflate_keep_nobody_waiting() {
     assert!((1..=8).contains(&taken), "{taken} batches were taken");
     assert_eq!(taken + refused, codes.len());
 
-    // A partition has one place in a request.
+    // A partition may appear only once in a request.
     let twice = [0, 1, 0].map(|index| produce::RequestPartition { index, records });
     let topics =
         [produce::RequestTopic { name: "t", partitions: (&twice).into(), ..Default::default() }];

@@ -1,5 +1,5 @@
-//! Requests with long lists in them, and batches that each want a file of their own. What one client
-//! asks costs no more than what it sends.
+//! Requests with long lists, and batches that each need their own file. A client's request must
+//! cost no more than the bytes that it sends.
 
 use std::io::Write;
 use std::time::Instant;

@@ -1,5 +1,4 @@
-//! Clients that fill the broker's memory with what they do not finish: answers that they do not
-//! read, requests that they do not send to their end.
+//! Clients that fill the broker's memory with unread responses and incomplete requests.
 
 use std::io::Write;
 use std::time::Instant;
@@ -10,7 +9,7 @@ use net::wire::encode_request;
 use super::hostile::{MIB, WAIT_MAX, connect, fetch, fill, longest_wait};
 use super::*;
 
-/// What one shard may hold for its connections in these tests, in MiB.
+/// Memory that one shard may hold for its connections in these tests, in MiB.
 const SHARD_MIB: usize = 64;
 const SHARDS: usize = 2;
 

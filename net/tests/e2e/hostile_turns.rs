@@ -1,6 +1,5 @@
-//! What takes a broker long: batches of hundreds of thousands of records, records that are to be
-//! compressed anew, expressions that are compared with thousands of names. Their sender waits;
-//! nobody else does.
+//! Work that takes a broker long: batches of hundreds of thousands of records, recompression, and
+//! expressions matched against thousands of names. Only the sender waits.
 
 use engine::batch::Codec;
 use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
@@ -18,12 +17,12 @@ use super::*;
 /// How long a client may typically wait beside all that. A shard is one thread, and everybody's
 /// heartbeats are answered there.
 const TYPICAL_WAIT_MAX: Duration = Duration::from_millis(50);
-/// Clients that send what takes long.
+/// Clients that send slow work.
 const HOSTILE: usize = 4;
 /// Partitions that one request names.
 const PARTITIONS: i32 = 8;
 
-/// Sends a heartbeat again and again, for a second; the middle one of the waits.
+/// Sends heartbeats for a second. Returns the median wait.
 fn typical_wait(client: &mut Client) -> Duration {
     let request = HeartbeatRequest { group_id: "g", member_id: "m", ..Default::default() };
     let mut waits: Vec<Duration> = (0..31)

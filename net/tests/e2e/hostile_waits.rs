@@ -1,5 +1,5 @@
-//! Clients that let the broker wait: for weeks, for records that never come, with megabytes behind
-//! the question, and that are gone before the answer.
+//! Clients that make the broker wait: for weeks, for records that never come, or with megabytes
+//! queued behind the request. Some leave before the response.
 
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
@@ -17,7 +17,7 @@ const GONE: usize = 400;
 /// How long the broker may take to notice that they are gone.
 const NOTICE_MAX: Duration = Duration::from_secs(10);
 
-/// A Fetch that waits as long as one can say for more than there will ever be.
+/// A Fetch with the longest possible wait, for more bytes than there will ever be.
 fn endless(topic: &str, partitions: i32) -> Vec<u8> {
     let each = (0..partitions).map(|partition| RequestPartition {
         partition,
@@ -55,7 +55,7 @@ fn long_polls_with_megabytes_behind_them_keep_nobody_waiting() {
     let broker = Broker::start(data.path());
     let mut good = broker.client();
     create_with(&mut good, "t", 8);
-    // Nobody reads its answer: it waits behind the Fetch.
+    // The response to this request is never read: it waits behind the Fetch.
     let mut large = (95i32 << 20).to_be_bytes().to_vec();
     large.extend_from_slice(&[0, 18, 0, 0, 0, 0, 0, 9, 255, 255]);
     large.resize(4 + (95 << 20), 0);
@@ -94,7 +94,7 @@ fn clients_that_are_gone_hold_nothing() {
     let waiting: Vec<_> = (0..GONE)
         .map(|number| {
             let mut stream = connect(&broker);
-            // Every other one has so many questions that the broker does not read them all.
+            // Every other client sends so many requests that the broker does not read them all.
             let times = if number.is_multiple_of(2) { 1 } else { 200 };
             stream.write_all(&frame.repeat(times)).expect("it reads");
             stream

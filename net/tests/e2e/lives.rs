@@ -10,7 +10,7 @@ use net::wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic}
 use super::grow::{Node, metadata, until};
 use super::{fetch_all, produce};
 
-/// One coordinator and three brokers, which run.
+/// One controller and three brokers, all running.
 struct Cluster {
     coordinator: Vec<Node>,
     brokers: Vec<Node>,

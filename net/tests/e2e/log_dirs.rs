@@ -15,7 +15,7 @@ use nix::sys::signal::Signal;
 
 use super::{Broker, create, fetch_all, offer, produce};
 
-/// By directory: what is wrong with it, and the topics there.
+/// By directory: its error code and its topics.
 fn describe(client: &mut Client) -> BTreeMap<String, (ErrorCode, Vec<String>)> {
     let answer = client.call_in(&DescribeLogDirsRequest { topics: None }, 4).expect("an answer");
     let response: &DescribeLogDirsResponse<'_> = &answer;
@@ -63,7 +63,7 @@ fn a_partition_goes_to_another_log_directory_while_it_is_written_to() {
         let to = 1 - from;
         assert_eq!(send_to(&mut client, &dirs[to], "t"), ErrorCode::None);
         while is_in(&mut client, from) {
-            // A record that is refused now is sent again: the leader begins a new term.
+            // A record that is refused now is sent again: the leader begins a new leader epoch.
             let value = format!("during {written:03}.");
             match offer(&mut client, "t", (Timestamp(1), value.as_bytes()), -1) {
                 Ok(offset) => {

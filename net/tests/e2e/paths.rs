@@ -1,5 +1,5 @@
-//! The short ways of requests, on both runtimes: records leave from the page cache, a connection moves to
-//! the shard of its partition, and no timer guards a read.
+//! The fast paths of requests, on both runtimes: records leave from the page cache, a connection
+//! moves to the shard of its partition, and no timer guards a read.
 
 use std::time::Instant;
 

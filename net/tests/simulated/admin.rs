@@ -1,5 +1,5 @@
-//! The APIs around the data, spoken to a whole simulated broker of one to three shards: what one
-//! connection is told is true for every other one, whichever shard accepts it.
+//! The admin APIs, against a simulated broker of one to three shards. A response on one connection
+//! holds for every other connection, on any shard.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -53,7 +53,7 @@ fn on_brokers(settings: &[(&'static str, &str)], test: impl AsyncFn(&Client)) {
     }
 }
 
-/// Creates one topic, and says what was answered: the code, and the topic's id.
+/// Creates one topic. Returns the error code and the topic's id.
 async fn create(
     on: &Connection,
     name: &str,
@@ -146,7 +146,7 @@ async fn append_within(
     }
 }
 
-/// What ListOffsets answers: (timestamp, offset, leader epoch).
+/// The result of ListOffsets: (timestamp, offset, leader epoch).
 async fn find(
     on: &Connection,
     topic: &str,
@@ -505,7 +505,7 @@ fn settings_of_a_topic_change_and_say_where_they_come_from() {
         assert_eq!(change("retention.ms", 7, Some("5"), false).await, ErrorCode::InvalidRequest);
         assert_eq!(change("retention.ms", DELETE, None, false).await, ErrorCode::None);
         assert_eq!(setting(&other, "t", "retention.ms").await.0, "7200000");
-        // What a topic takes is in force when it is answered.
+        // A topic's new size limit is in force when the response arrives.
         assert_eq!(change("max.message.bytes", SET, Some("20"), false).await, ErrorCode::None);
         let too_large = append(&other, "t", 0, &[5], None).await;
         assert_eq!(too_large, Err(ErrorCode::MessageTooLarge));
@@ -657,7 +657,7 @@ fn an_epoch_ends_where_the_broker_was_restarted() {
             let found = response.topics.first().and_then(|t| t.partitions.first()).expect("one");
             (found.error_code, found.leader_epoch, found.end_offset)
         };
-        // Nobody led while it was away, and that was an epoch, too.
+        // The partition had no leader while the broker was down, and that was an epoch too.
         assert_eq!(end(2, 0).await, (ErrorCode::None, 0, 3));
         assert_eq!(end(-1, 2).await, (ErrorCode::None, 2, 4));
         assert_eq!(end(-1, 3).await, (ErrorCode::None, -1, -1));

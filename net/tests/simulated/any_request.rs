@@ -1,6 +1,6 @@
-//! Any request that can be said, to a whole simulated broker: every API in every version, with
-//! names that are there and names that are not, one after the other and several at once. Whatever
-//! it is, it is answered or costs its sender the connection, and the broker goes on.
+//! Sends arbitrary requests to a simulated broker: every API in every version, with existing and
+//! unknown names, in sequence and concurrently. Each request gets a response or costs its sender
+//! the connection, and the broker keeps running.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn number(name: &str, default: u64) -> u64 {
 
 /// A frame of any API that clients may call; and which it is.
 fn any(random: &mut Random) -> (&'static Entry, i16, Vec<u8>) {
-    // A broker that is alone and struck off has nobody to lead for it.
+    // If the only broker is unregistered, no other can lead its partitions.
     let served = |entry: &&Entry| {
         entry.key < net::wire::apis::PRIVATE_KEY_MIN && entry.name != "UnregisterBrokerRequest"
     };
@@ -52,7 +52,7 @@ fn any(random: &mut Random) -> (&'static Entry, i16, Vec<u8>) {
     (entry, number, frame)
 }
 
-/// Says one thing after the other; how many were answered.
+/// Sends one request after another. Returns how many got a response.
 async fn talk(client: &Client, mut random: Random) -> usize {
     let (mut on, mut answered) = (client.connect().await, 0);
     for _ in 0..REQUESTS_EACH {

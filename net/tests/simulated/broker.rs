@@ -90,8 +90,8 @@ impl Broker {
         self.begin();
     }
 
-    /// The disk fails like this from now on. A shard that notices ends; the others are not told, as
-    /// a process around them would do.
+    /// Injects a disk fault. A shard that notices it ends. Unlike in a real process, the other
+    /// shards are not stopped.
     pub fn fail_disk(&self, fault: Fault) {
         self.may_fail.set(true);
         self.machine.disk().fail(fault);
@@ -104,7 +104,7 @@ impl Broker {
     }
 }
 
-/// Somebody who connects to the broker.
+/// A client of the broker.
 #[derive(Clone)]
 pub struct Client {
     env: SimEnv,
@@ -134,14 +134,14 @@ impl Client {
 #[derive(Clone)]
 pub struct Connection(Rc<<SimEnv as NetEnv>::Stream>);
 
-/// An answer, not yet decoded.
+/// A response, not yet decoded.
 pub struct Answer {
     frame: Vec<u8>,
     version: i16,
 }
 
 impl Answer {
-    /// What it says. It must be exactly that, in the version of the request.
+    /// Decodes the response, which must be exactly this message in the request's version.
     pub fn read<'f, M: Message<'f>>(&'f self) -> M {
         let (correlation_id, response) =
             decode_response(&self.frame, self.version).expect("an answer of this kind");

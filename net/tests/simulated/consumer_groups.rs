@@ -41,7 +41,7 @@ use net::wire::{Array, ErrorCode};
 
 use crate::broker::{Broker, Client, Connection};
 
-/// What a heartbeat leads to is told with it.
+/// A heartbeat's response already carries the assignment that it causes.
 const AT_ONCE: [(&str, &str); 1] = [("group.consumer.assignment.interval.ms", "0")];
 
 /// A connection to a broker that has topic "t" of four partitions, and its id.
@@ -74,7 +74,7 @@ async fn find(client: &Client, on: &Connection) {
         let answer = on.call(&request, 4).await;
         let found: FindCoordinatorResponse<'_> = answer.read();
         if found.coordinators.first().expect("one").error_code == ErrorCode::None {
-            // And has read all that it remembers.
+            // Also wait until the coordinator has loaded its state.
             let answer = on.call(&ListGroupsRequest::default(), 5).await;
             let groups: ListGroupsResponse<'_> = answer.read();
             if groups.error_code == ErrorCode::None {
@@ -86,12 +86,12 @@ async fn find(client: &Client, on: &Connection) {
     panic!("no coordinator");
 }
 
-/// What a member is told.
+/// A member's heartbeat response.
 #[derive(Debug, PartialEq, Eq)]
 struct Told {
     code: ErrorCode,
     epoch: i32,
-    /// Its partitions of the topic, if it was told.
+    /// Its partitions of the topic, if the response has an assignment.
     has: Option<BTreeSet<i32>>,
 }
 
@@ -245,8 +245,8 @@ fn members_share_a_topic_and_go_on_after_a_restart() {
             assert_eq!(a, told(none, 1, Some(&[0, 1, 2, 3])));
             assert_eq!(beat(&on, living("a", 1)).await, told(none, 1, None));
             assert_eq!(commit(&on, "a", 1, 5).await, none);
-            // Versions before 9 know no member epochs: a member cannot commit in them, and who
-            // fetches in them is nobody in particular.
+            // Versions before 9 have no member epochs: a member cannot commit in them, and fetches
+            // are anonymous.
             for version in 2..9 {
                 let code = commit_in(&on, version, "a", 1, 6).await;
                 assert_eq!(code, ErrorCode::UnsupportedVersion, "version {version}");
@@ -449,7 +449,7 @@ async fn settings(on: &Connection, group: &str) -> Vec<(String, String, i8, Vec<
     told.collect()
 }
 
-/// Code and interval that a member is told.
+/// The error code and heartbeat interval returned to a member.
 async fn interval(on: &Connection, member: &str, epoch: i32) -> (ErrorCode, i32) {
     let answer = on.call(&living(member, epoch), 1).await;
     let response: ConsumerGroupHeartbeatResponse<'_> = answer.read();
@@ -520,7 +520,7 @@ fn a_group_goes_by_settings_of_its_own_also_after_a_restart() {
         broker.client(async |client| {
             let on = client.connect().await;
             find(&client, &on).await;
-            // Nobody asked the group anything: its session is known all the same.
+            // The group has had no request yet, but its session timeout is known.
             client.sleep(Duration::from_secs(50)).await;
             assert_eq!(interval(&on, "a", 1).await, (none, 15_000));
             assert_eq!(configure(&on, "g", session, None, false).await.0, none);
@@ -531,7 +531,7 @@ fn a_group_goes_by_settings_of_its_own_also_after_a_restart() {
         broker.client(async |client| {
             let on = client.connect().await;
             find(&client, &on).await;
-            // Nor is anybody kept for longer who might have had a longer session.
+            // Nor is a member kept longer just because it might have had a longer session.
             client.sleep(Duration::from_secs(46)).await;
             assert_eq!(interval(&on, "a", 1).await.0, ErrorCode::UnknownMemberId);
         });

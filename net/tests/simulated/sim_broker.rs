@@ -1,7 +1,7 @@
-//! The whole broker, simulated: real frames, real shards and lanes, real logs, on a network and a
-//! disk decided by one seed. Clients produce and fetch while connections are cut, packets held back,
-//! the process killed, the power cut, the disk full, slow or broken. What they were promised is
-//! compared with what they get, and in the end with everything that is there.
+//! The whole broker, simulated: real frames, shards, lanes and logs, on a network and a disk
+//! decided by one seed. Clients produce and fetch while connections are cut, packets held back, the
+//! process killed, the power cut, the disk full, slow or broken. The broker's promises are compared
+//! with the clients' results, and finally with the complete logs.
 //!
 //! `scripts/sim --seed N` shows one seed, one line per event; `--seeds A..B` tries many. Environment:
 //! `SIM_FIRST_SEED`, `SIM_SEEDS`, `SIM_SHOW` (the level of the log lines that are shown).
@@ -48,7 +48,7 @@ fn attempt(seed: u64, mutant: Option<Mutant>, is_shown: bool) -> Result<Summary,
     })
 }
 
-/// Tries seeds on all cores until one fails: the least of those that were seen to.
+/// Tries seeds on all cores until one fails. Returns the lowest failing seed found.
 fn first_failure(
     seeds: &[u64],
     mutant: Option<Mutant>,
@@ -74,7 +74,7 @@ fn first_failure(
 fn what_clients_are_promised_is_kept() {
     let first = number("SIM_FIRST_SEED", 0);
     if std::env::var_os("SIM_SHOW").is_some() {
-        // What the broker itself would have logged.
+        // Show the broker's own log lines.
         let level = std::env::var("SIM_SHOW").unwrap_or_default();
         let level = level.parse().unwrap_or(tracing::Level::INFO);
         tracing_subscriber::fmt().without_time().with_max_level(level).init();

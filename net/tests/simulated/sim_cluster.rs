@@ -1,11 +1,11 @@
-//! The whole cluster, simulated: coordinators and brokers with real frames, handlers, logs, quorum
-//! and replication on a network and disks decided by one seed. Nodes are killed, lose their power,
-//! their directories, their disks and their connections while clients produce, fetch and create
-//! topics. What they were promised is compared with what they get, and in the end with everything
-//! that is there, on every replica. On every other seed there are groups of both protocols, too,
-//! whose members come, leave, die and dawdle meanwhile; what those are promised is in
-//! `sim_cluster/ledger.rs`. On every other seed, drawn by itself, a topic is copied in transactions.
-//! On every third seed somebody changes settings and throttles replicas (`sim_cluster/operator.rs`).
+//! The whole cluster, simulated: controllers and brokers with real frames, handlers, logs, quorum
+//! and replication, on a network and disks decided by one seed. Nodes are killed, or lose their
+//! power, directories, disks and connections, while clients produce, fetch and create topics. The
+//! cluster's promises are compared with the clients' results, and finally with the logs of every
+//! replica. Every other seed adds groups of both protocols, whose members join, leave, die and
+//! stall; their promises are in `sim_cluster/ledger.rs`. Every other seed, drawn independently,
+//! copies a topic in transactions. On every third seed an operator changes settings and throttles
+//! replicas (`sim_cluster/operator.rs`).
 //!
 //! `scripts/sim --cluster --seed N` shows one seed, one line per event. Environment as in
 //! `sim_broker.rs`; with `SIM_GROUPS` there are groups on every seed, with `SIM_COPIES` copies.
@@ -52,7 +52,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::sim_broker::{batches, line, oracle};
 use world::{Summary, run};
 
-/// A bug on purpose.
+/// A mutant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Bug {
     None,
@@ -108,7 +108,7 @@ fn attempt(seed: u64, bug: Bug, is_shown: bool) -> Result<Summary, String> {
     })
 }
 
-/// Tries seeds on all cores until one fails: the least of those that were seen to.
+/// Tries seeds on all cores until one fails. Returns the lowest failing seed found.
 fn first_failure(seeds: &[u64], bug: Bug, each: impl Fn(Summary) + Sync) -> Option<(u64, String)> {
     let (next, failures) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let all = std::env::var_os("SIM_ALL").is_some();
@@ -210,7 +210,7 @@ fn broken_clusters_are_seen() {
     all_are_seen(&bugs.map(Bug::Replication));
 }
 
-/// Bugs of groups, and of what drives them, that members have to notice.
+/// Mutants of groups and their runtime that members must notice.
 #[test]
 fn broken_groups_are_seen() {
     use coordinator::group::{Mutant, consumer};
@@ -225,16 +225,15 @@ fn broken_groups_are_seen() {
     all_are_seen(&modern.map(Bug::Consumers));
 }
 
-/// Bugs of what drives the machines of groups that members have to notice.
+/// Mutants of the group machines' runtime that members must notice.
 #[test]
 fn broken_drivers_are_seen() {
     all_are_seen(&coordinator::runtime::Mutant::ALL.map(Bug::Runtime));
 }
 
-/// Every bug on purpose of the parts, as clients of the cluster see it: which seed shows it first.
-/// Not all can be seen here, so it is a survey; some that are seen soon are in the tests above.
-/// Those of the coordinator of transactions are all seen by its own simulation
-/// (`coordinator/tests/transactions.rs`).
+/// Reports the first seed on which the cluster's clients notice each mutant. Not all mutants are
+/// visible here, so this is a survey; some that show early are in the tests above. The transaction
+/// coordinator's own simulation catches all of its mutants (`coordinator/tests/transactions.rs`).
 #[test]
 #[ignore = "a survey: 20 minutes"]
 fn survey_of_bugs() {

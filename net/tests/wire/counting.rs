@@ -39,7 +39,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// What `work` returns, and how many bytes it asked for in all.
+/// The result of `work`, and how many bytes it allocated in all.
 pub fn counted<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = ASKED.get();
     let result = work();

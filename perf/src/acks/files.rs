@@ -1,4 +1,4 @@
-//! What a run leaves in its directory.
+//! The files that a run writes to its directory.
 
 use std::fs;
 use std::path::Path;
@@ -10,8 +10,8 @@ use crate::page;
 use crate::recording::{Point, Recording};
 use crate::summary::cells;
 
-/// Writes `run.json`, `report.html`, `run.hlog` with every histogram, the charts, and an `.hgrm` for the answers of
-/// each system and promise at the equal rate.
+/// Writes `run.json`, `report.html`, `run.hlog` with every histogram, the charts, and an `.hgrm`
+/// for the responses of each system and promise at the equal rate.
 pub fn write(dir: &Path, run: &Recording) -> Result<(), PerfError> {
     run.write(&dir.join("run.json"))?;
     let put = |name: &str, bytes: &[u8]| {

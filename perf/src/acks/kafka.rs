@@ -8,7 +8,7 @@ use std::process::Command;
 use super::system::Prepared;
 use crate::error::{PerfError, system};
 
-/// Options of its Java machine: those of `kafka-server-start.sh`, but for the size of the log.
+/// JVM options: those of `kafka-server-start.sh`, except for the size of the log.
 const JAVA: [&str; 5] = [
     "-Xms1g",
     "-Xmx1g",
@@ -16,7 +16,7 @@ const JAVA: [&str; 5] = [
     "-XX:MaxGCPauseMillis=20",
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
 ];
-/// Any id of a cluster.
+/// An arbitrary cluster id.
 const CLUSTER: &str = "cmluZ2JvbHQtcGVyZi1ydQ";
 
 /// Writes the settings of its nodes into `dir`, and formats their data directories there. `given` is a
@@ -79,7 +79,7 @@ fn format(jars: &Path, settings: &Path) -> Result<(), PerfError> {
     Ok(())
 }
 
-/// The version that the name of a jar tells.
+/// The version in a jar's file name.
 fn version(jars: &Path) -> String {
     let names = fs::read_dir(jars).into_iter().flatten().flatten();
     let version = |name: OsString| {

@@ -18,8 +18,8 @@ use crate::topic;
 /// How long the load runs before the broker is ended.
 const BEFORE: Duration = Duration::from_secs(1);
 
-/// Ends a system under load, and adds what was left to the recording. Where nothing is acknowledged
-/// there is nothing to look for.
+/// Kills a system under load and records the writes that survived. A promise without
+/// acknowledgements has nothing to check.
 pub fn audit(bench: &mut Bench, system: usize, promise: usize) -> Result<(), PerfError> {
     let promise = bench.promises[promise];
     if promise.acks == Acks::None {
@@ -63,7 +63,7 @@ pub fn audit(bench: &mut Bench, system: usize, promise: usize) -> Result<(), Per
     topic::delete(&mut client, &topic)
 }
 
-/// Writes one batch after the other until the broker is gone; answers how many it acknowledged.
+/// Writes one batch after the other until the broker is gone; returns how many it acknowledged.
 fn write(connection: u32, lane: Lane, killed: &AtomicBool) -> Result<u64, PerfError> {
     let Lane { client, mut ask, mut take } = lane;
     let (mut sender, mut receiver) = client.split();

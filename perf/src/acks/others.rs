@@ -1,5 +1,5 @@
-//! Clients that are not ours: Kafka's own measuring tools against the same systems, so that nobody has to
-//! believe that this program favours one of them.
+//! Runs Kafka's own benchmark tools against the same systems, as an independent check that this
+//! program favours none of them.
 
 use std::path::Path;
 use std::process::Command;

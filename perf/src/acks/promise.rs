@@ -1,4 +1,4 @@
-//! What brokers promise with an acknowledgement: the rows of the comparison.
+//! The promises that an acknowledgement can make: the rows of the comparison.
 
 use crate::produce::Acks;
 
@@ -8,15 +8,15 @@ use crate::produce::Acks;
 pub struct Promise {
     /// Its name in reports.
     pub name: &'static str,
-    /// Whose copy a write waits for.
+    /// The replicas that a write waits for.
     pub acks: Acks,
     /// Whether the topic has `flush.messages=1`.
     pub flushed: bool,
-    /// What a write that was acknowledged survives, with one replica.
+    /// The failures that an acknowledged write survives, with one replica.
     pub survives: &'static str,
 }
 
-/// All that are compared.
+/// All promises that are compared.
 pub const PROMISES: [Promise; 5] = [
     Promise { name: "acks=0", acks: Acks::None, flushed: false, survives: "nothing is promised" },
     Promise { name: "acks=1", acks: Acks::Leader, flushed: false, survives: "kill -9" },
@@ -36,7 +36,7 @@ pub const PROMISES: [Promise; 5] = [
 ];
 
 impl Promise {
-    /// The topic's settings that make it.
+    /// The topic settings for this promise.
     pub fn settings(&self) -> [(&'static str, &'static str); 1] {
         // The largest is Kafka's default: the kernel writes when it likes.
         let messages = if self.flushed { "1" } else { "9223372036854775807" };
@@ -44,7 +44,7 @@ impl Promise {
     }
 }
 
-/// The one of that name.
+/// The promise with this name.
 pub fn parse(name: &str) -> Result<Promise, String> {
     let found = PROMISES.into_iter().find(|promise| promise.name == name);
     let names = PROMISES.map(|promise| promise.name).join(", ");

@@ -1,4 +1,4 @@
-//! This broker as its users run it: alone, or three nodes that are broker and coordinator in one.
+//! This broker as its users run it: alone, or as three nodes that are both broker and controller.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use super::system::{Prepared, Ways};
 use crate::broker::binary;
 use crate::error::{PerfError, system};
 
-/// How to start it in `dir`. `ports`: for each node those of its clients, its replicas and its coordinator.
+/// Prepares to start Ringbolt in `dir`. `ports`: each node's client, replica and controller port.
 pub fn prepare(ways: &Ways, dir: &Path, ports: &[[u16; 3]]) -> Result<Prepared, PerfError> {
     let binary = binary(ways.ringbolt.as_deref())?;
     let version = Command::new(&binary).arg("--version").output();

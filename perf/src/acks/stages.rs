@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use crate::error::{PerfError, system};
 use crate::recording::StageTime;
 
-/// What is looked at: a name for it, the metric, and its labels.
+/// The measured stages: name, metric and labels.
 const STAGES: [(&str, &str, &str); 11] = [
     ("receive a request in parts", REQUESTS, r#"api="Produce",stage="receive""#),
     ("append", REQUESTS, r#"api="Produce",stage="local""#),
@@ -24,7 +24,7 @@ const STAGES: [(&str, &str, &str); 11] = [
 ];
 const REQUESTS: &str = "ringbolt_request_duration_seconds";
 
-/// What a broker had counted at a moment: numbers by series.
+/// A snapshot of a broker's metrics: values by series.
 pub struct Scrape(BTreeMap<String, f64>);
 
 impl Scrape {
@@ -60,7 +60,7 @@ impl Scrape {
         self.0.get(series).copied().unwrap_or(0.0)
     }
 
-    /// What has been counted since `before`, stage by stage; of those that occurred.
+    /// The counts since `before`, for each stage that occurred.
     pub fn since(&self, before: &Scrape) -> Vec<StageTime> {
         let stage = |(stage, metric, labels): (&str, &str, &str)| {
             let braced = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };

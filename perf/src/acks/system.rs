@@ -18,7 +18,7 @@ use crate::summary::Spread;
 
 /// How long a system may take until it accepts connections.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks at one that begins.
+/// Poll interval while a system starts.
 const LOOK: Duration = Duration::from_millis(10);
 /// A system is warm when this many seconds in a row were equally fast …
 const WARM_SECONDS: usize = 3;
@@ -27,7 +27,7 @@ const WARM_SHARE: f64 = 0.07;
 /// … or after this many.
 const WARM_SECONDS_MAX: usize = 25;
 
-/// What is asked for, before it runs.
+/// A system to measure, as the user specified it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
     /// This broker.
@@ -41,7 +41,7 @@ pub enum Wanted {
         /// The program and its arguments.
         line: String,
     },
-    /// One that runs already.
+    /// A broker that is already running.
     Running {
         /// Where it listens.
         address: String,
@@ -62,7 +62,7 @@ pub fn parse(text: &str) -> Result<Wanted, String> {
     }
 }
 
-/// What is needed to start them.
+/// Options for starting the systems.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct Ways {
     /// Ringbolt's binary [default: ringbolt beside perf, built if cargo runs perf]
@@ -74,7 +74,7 @@ pub struct Ways {
     /// Folder with Kafka's jars [default: they are installed as for the tests]
     #[arg(long, value_name = "DIR")]
     pub kafka: Option<PathBuf>,
-    /// Directory in which to make the data directories [default: one for temporary files]
+    /// Where to create the data directories [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
 }
@@ -91,13 +91,13 @@ pub struct Prepared {
 pub struct System {
     /// Its name in reports.
     pub name: String,
-    /// What it is, and how it was started.
+    /// A description of the system and how it was started.
     pub about: String,
     /// Where its nodes listen.
     addresses: Vec<String>,
-    /// Where they tell how they are.
+    /// The nodes' admin listeners.
     admins: Vec<String>,
-    /// Those that were started here.
+    /// The nodes that this program started.
     nodes: Vec<Process>,
     pids: Vec<u32>,
     // After the process, so that it ends before its data goes.
@@ -123,7 +123,7 @@ impl Process {
     }
 
     fn end(&mut self) {
-        // It has ended already, or it must now.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -217,7 +217,7 @@ impl System {
         &self.addresses[0]
     }
 
-    /// What it has counted until now, if it tells.
+    /// The system's current metrics, if it exports any.
     pub fn scrape(&self) -> Result<Option<Scrape>, PerfError> {
         match &self.admins[..] {
             [] => Ok(None),
@@ -235,7 +235,7 @@ impl System {
         self.data.as_ref().map_or_else(std::env::temp_dir, |data| data.path().to_owned())
     }
 
-    /// Ends all its nodes with SIGKILL; errs if it was not started here.
+    /// Ends all its nodes with SIGKILL; fails if it was not started here.
     pub fn kill(&mut self) -> Result<(), PerfError> {
         if self.nodes.is_empty() {
             return Err(PerfError::Usage(format!("{} was not started here: no --kill", self.name)));
@@ -292,8 +292,9 @@ fn knows(address: &str, nodes: usize) -> Result<(), PerfError> {
     }
 }
 
-/// Drives a system at its maximum until its rate stands still: a Java machine compiles what is used often, and
-/// a new file system knows no free blocks yet. `second` does so for a second, and answers the rate.
+/// Drives a system at its maximum until its rate is steady: a JVM must compile its hot code, and a
+/// new file system knows no free blocks yet. `second` runs the load for a second and returns the
+/// rate.
 pub fn warm_up(mut second: impl FnMut() -> Result<f64, PerfError>) -> Result<(), PerfError> {
     let mut rates: Vec<f64> = Vec::new();
     while rates.len() < WARM_SECONDS_MAX {

@@ -1,4 +1,4 @@
-//! One turn: a new topic, a second or two of load with a consumer along, and what came of it.
+//! One turn: a new topic, a second or two of load with a consumer reading, and the results.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,19 +17,19 @@ use crate::template::now;
 use crate::topic::{self, Topic};
 use crate::units::{self, Rate};
 
-/// What is measured, on what, and what has been found so far.
+/// The load, the systems, and the results so far.
 pub struct Bench {
-    /// What is written.
+    /// The write load.
     pub load: LoadArgs,
-    /// The system that takes it.
+    /// The systems under test.
     pub systems: Vec<System>,
     /// Processes of all of them.
     pub subjects: Vec<u32>,
     /// Folder with Kafka's jars, if it was given.
     pub kafka: Option<PathBuf>,
-    /// What is compared.
+    /// The promises to compare.
     pub promises: Vec<Promise>,
-    /// What was found.
+    /// The results.
     pub recording: Recording,
 }
 
@@ -45,7 +45,7 @@ impl Bench {
             .try_for_each(|promise| self.drive(&load, system, promise, Rate::Max).map(drop))
     }
 
-    /// Takes one turn, and answers what to tell who waits.
+    /// Runs one turn and returns a progress message.
     pub fn turn(
         &mut self,
         system: usize,
@@ -54,8 +54,9 @@ impl Bench {
         rate: Rate,
     ) -> Result<String, PerfError> {
         let promise = self.promises[promise];
-        // Turns without flushes leave gigabytes in memory, and every flush waits for what the device is given of
-        // them, whoever wrote them. The others have that beside them, as brokers that run for long have.
+        // Unflushed turns leave gigabytes in memory, and every flush waits for their write-back, no
+        // matter which process wrote them. Other turns run beside that write-back, as long-running
+        // brokers do.
         if promise.flushed {
             nix::unistd::sync();
         }

@@ -1,5 +1,5 @@
-//! The leading coordinator dies under load: how long nothing can be decided, and what writes feel
-//! of it.
+//! Kills the active controller under load. Measures how long metadata changes stall, and the effect
+//! on writes.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,16 +18,16 @@ use crate::units::{self, Rate};
 
 /// From the kill until a change of the metadata that was asked for after it has succeeded.
 const TARGET: Duration = Duration::from_secs(1);
-/// Of p99 while a coordinator is replaced to p99 in other minutes: no effect, within noise.
+/// Ratio of p99 during a controller failover to p99 at other times: no effect, within noise.
 const TARGET_EFFECT: f64 = 1.2;
-/// Into the load, when the coordinator is killed.
+/// Time from the start of the load until the controller is killed.
 const KILLED_AFTER: Duration = Duration::from_millis(500);
-/// How long coordinators get to be three again.
+/// Time for the quorum to get back to three controllers.
 const SETTLE: Duration = Duration::from_secs(2);
 /// How long a change may wait for its decision before it is asked for again.
 const TIMEOUT_MS: i32 = 5_000;
 
-/// Runs it.
+/// Runs the measurement.
 pub fn run(args: &Args, nodes: &mut Nodes, report: &Report) -> Result<(), PerfError> {
     let topic = view::create(nodes, "failover", &spread(6))?;
     let (mut quiet, mut killed) = (Timings::new(), Timings::new());
@@ -55,7 +55,7 @@ pub fn run(args: &Args, nodes: &mut Nodes, report: &Report) -> Result<(), PerfEr
     Ok(())
 }
 
-/// Kills the leading coordinator; how long a change took that was asked for then, and whom.
+/// Kills the active controller. Returns how long the next change took, and the killed node's id.
 fn replace(nodes: &mut Nodes, round: usize) -> Result<(Duration, i32), PerfError> {
     let victim = view::leading_coordinator(&mut nodes.connect(BROKERS[0])?)?;
     if !COORDINATORS.contains(&victim) {
@@ -67,12 +67,12 @@ fn replace(nodes: &mut Nodes, round: usize) -> Result<(Duration, i32), PerfError
     Ok((begun.elapsed(), victim))
 }
 
-/// Has a topic made, asking again until it is there.
+/// Creates a topic, retrying until it exists.
 fn change(nodes: &Nodes, name: &str) -> Result<(), PerfError> {
     let mut client = nodes.connect(BROKERS[0])?;
     view::until("a decision", || {
         match view::ask_for(&mut client, name, &spread(1), TIMEOUT_MS)? {
-            // An earlier attempt may have been carried out though its answer was lost.
+            // An earlier attempt may have been carried out though its response was lost.
             ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(Some(())),
             _ => Ok(None),
         }
@@ -114,7 +114,7 @@ fn print(
     let rows = vec![
         row("CreateTopics otherwise", usual, "–".into()),
         row(
-            "CreateTopics, from the SIGKILL of the leading coordinator",
+            "CreateTopics, from the SIGKILL of the active controller",
             decided,
             format!("≤ {TARGET:?} {}", verdict(slowest, TARGET.as_nanos() as f64, false)),
         ),
@@ -133,7 +133,7 @@ fn print(
     header.push("target");
     report.table(
         &format!(
-            "{} times the leading coordinator is killed under {} writes/s of 1 KiB, acks=all",
+            "{} times the active controller is killed under {} writes/s of 1 KiB, acks=all",
             args.rounds,
             units::count(args.rate)
         ),

@@ -1,5 +1,5 @@
-//! Many partitions: how long it takes to make them, to have one broker back in all their in-sync
-//! sets after an orderly end and after SIGKILL, and what they cost at rest.
+//! Many partitions: the time to create them, the time for one broker to rejoin all ISRs after a
+//! clean shutdown and after SIGKILL, and their idle cost.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -24,14 +24,13 @@ const RESTARTED: i32 = 3;
 const WITNESS: i32 = 1;
 /// How long a broker may take to be back.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// Between two questions whether it is: an answer names all partitions, and costs what it is
-/// about some milliseconds of a broker.
+/// Poll interval for that. A response lists all partitions and costs a broker some milliseconds.
 const LOOK: Duration = Duration::from_millis(50);
-/// Time to come to rest, and to look at the rest.
+/// Time to become idle, and time to measure the idle state.
 const SETTLE: Duration = Duration::from_secs(3);
 const REST: Duration = Duration::from_secs(10);
 
-/// Runs it.
+/// Runs the measurement.
 pub fn run(args: &Args, nodes: &mut Nodes, report: &Report) -> Result<(), PerfError> {
     let begun = Instant::now();
     let topics = create(args, nodes)?;
@@ -104,7 +103,7 @@ fn restart(
     ])
 }
 
-/// Waits until somebody else leads all partitions of a topic.
+/// Waits until other brokers lead all partitions of a topic.
 fn led_by_others(nodes: &Nodes, topic: &Topic) -> Result<Topic, PerfError> {
     let mut client = nodes.connect(WITNESS)?;
     let gone = nodes.address(RESTARTED);
@@ -136,7 +135,7 @@ fn wait_in_sync(nodes: &Nodes, topics: &[Topic]) -> Result<(), PerfError> {
     Ok(())
 }
 
-/// Processor time and memory of each node while nobody asks anything.
+/// Processor time and memory of each idle node.
 fn at_rest(nodes: &Nodes, report: &Report, state: &str) -> Result<(), PerfError> {
     thread::sleep(SETTLE);
     let ids: Vec<i32> = BROKERS.into_iter().chain(COORDINATORS).collect();

@@ -39,7 +39,7 @@ impl Way {
     }
 }
 
-/// Runs it.
+/// Runs the measurement.
 pub fn run(args: &Args, nodes: &mut Nodes, report: &Report) -> Result<(), PerfError> {
     let mut rows = Vec::new();
     let topic = view::create(nodes, "moves", &spread(PARTITIONS))?;
@@ -76,13 +76,13 @@ pub fn run(args: &Args, nodes: &mut Nodes, report: &Report) -> Result<(), PerfEr
     Ok(())
 }
 
-/// From when to when a leader was moved, and what the client saw.
+/// Moves a leader. Returns the start and end of the move, and the client's observations.
 fn move_once(
     nodes: &mut Nodes,
     topic: &Topic,
     way: Way,
 ) -> Result<((Instant, Instant), Acked), PerfError> {
-    // The one that is asked is not the one that ends.
+    // Requests go to a broker other than the one that shuts down.
     let mut client = nodes.connect(BROKERS[0])?;
     let before = leader_of(&mut client, topic)?;
     let mut client = nodes.connect(other_than(before))?;

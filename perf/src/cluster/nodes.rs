@@ -1,5 +1,5 @@
-//! Three coordinators and three brokers of our own, a process each, on loopback addresses and in
-//! one data directory that goes away at the end. The same cluster as `scripts/cluster` starts.
+//! Starts three controllers and three brokers, a process each, on loopback addresses and in one
+//! temporary data directory. This is the same cluster as `scripts/cluster` starts.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -16,25 +16,25 @@ use crate::error::{PerfError, system};
 
 /// Ids of the brokers.
 pub const BROKERS: [i32; 3] = [1, 2, 3];
-/// Ids of the coordinators.
+/// Ids of the controllers.
 pub const COORDINATORS: [i32; 3] = [101, 102, 103];
-/// What a broker writes into its log when it serves.
+/// The text that a broker logs when it is ready.
 const READY: &str = " is ready on ";
 /// How long a node may take to begin, or to end.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks at one that begins or ends.
+/// Poll interval while a node starts or stops.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// How to start them.
+/// Options for starting the nodes.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub struct NodeArgs {
     /// Binary of the nodes to start [default: ringbolt beside perf, built if cargo runs perf]
     #[arg(long, value_name = "FILE")]
     pub broker: Option<PathBuf>,
-    /// Directory in which to make the data directory [default: one for temporary files]
+    /// Where to create the data directory [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Leave the data directory, with what the nodes said in their logs
+    /// Keep the data directory, including the nodes' logs
     #[arg(long)]
     pub keep: bool,
     /// A setting for every node (may be repeated)
@@ -42,7 +42,7 @@ pub struct NodeArgs {
     pub settings: Vec<String>,
 }
 
-/// The six of them. Killed when dropped.
+/// The six nodes. Killed when dropped.
 pub struct Nodes {
     /// In the order of their ids.
     nodes: Vec<Node>,
@@ -52,7 +52,7 @@ pub struct Nodes {
 
 struct Node {
     id: i32,
-    /// Of the listener for clients, and of that for replicas or coordinators.
+    /// Ports of the client listener, and of the replica or controller listener.
     ports: [u16; 2],
     child: Option<Child>,
 }
@@ -130,7 +130,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Starts one that was stopped.
+    /// Starts a stopped node.
     pub fn launch(&mut self, id: i32) -> Result<(), PerfError> {
         let log = File::create(self.file(id, "log")).map_err(system("making a file"))?;
         let both = log.try_clone().map_err(system("making a file"))?;
@@ -209,7 +209,7 @@ impl Nodes {
 impl Drop for Nodes {
     fn drop(&mut self) {
         for child in self.nodes.iter_mut().filter_map(|node| node.child.as_mut()) {
-            // It has ended already, or it must now.
+            // The process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }

@@ -1,5 +1,5 @@
-//! What a follower's copy costs, in processor time, against the leader's: all partitions are led
-//! by one broker, and the other two follow.
+//! Compares the processor time of followers with the leader's. One broker leads all partitions, and
+//! the other two follow.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const TARGET_RATIO: f64 = 1.0;
 /// Partitions of each topic.
 const PARTITIONS: usize = 6;
 
-/// What one size of batches cost.
+/// The cost at one batch size.
 #[derive(Default)]
 struct Cost {
     bytes: u64,
@@ -29,7 +29,7 @@ struct Cost {
     elapsed: Duration,
 }
 
-/// Runs it.
+/// Runs the measurement.
 pub fn run(args: &Args, nodes: &Nodes, report: &Report) -> Result<(), PerfError> {
     let mut rows = Vec::new();
     for (records, connections) in [(1, 16), (16, 4), (256, 4)] {

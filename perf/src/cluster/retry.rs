@@ -1,6 +1,6 @@
-//! A client that never waits: one write after the other to one partition, acks=all, and when a
-//! broker does not lead it the next attempt goes at once to whoever the answer names. So what it
-//! sees is how long the partition takes no writes, and not how long a client backs off.
+//! A client without back-off. It writes batch after batch to one partition with acks=all. If a
+//! broker is not the leader, the client retries at once at the broker that the response names. So
+//! it measures how long the partition accepts no writes, not how long a client backs off.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ use crate::produce::{Acks, produce_request};
 use crate::template::batch_of;
 use crate::topic::Topic;
 
-/// How long an answer may take before the connection is given up.
+/// How long a response may take before the connection is given up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client at work.
@@ -27,14 +27,14 @@ pub struct Writing {
     thread: JoinHandle<Result<Acked, PerfError>>,
 }
 
-/// What it saw.
+/// The client's observations.
 #[derive(Clone, Debug, Default)]
 pub struct Acked {
     /// When each write was acknowledged.
     at: Vec<Instant>,
     /// Answers that said that another broker leads.
     pub refused: u64,
-    /// Those of them that did not say who.
+    /// Those responses that did not name the new leader.
     pub unnamed: u64,
 }
 
@@ -60,16 +60,16 @@ pub struct Writer {
     partition: i32,
     addresses: Vec<(i32, String)>,
     clients: Vec<Option<Client>>,
-    /// Whom it believes to lead: its place among the addresses.
+    /// The presumed leader, as an index into the addresses.
     leader: usize,
     batch: Vec<u8>,
 }
 
-/// What became of one attempt.
+/// The result of one attempt.
 #[derive(Debug, PartialEq, Eq)]
 enum Told {
     Acked,
-    /// Another one leads; perhaps who.
+    /// Another broker leads; holds its id if known.
     NotLeader(Option<i32>),
     /// Try again, at the same or another broker.
     Later,
@@ -120,7 +120,7 @@ impl Writer {
         Ok(acked)
     }
 
-    /// One attempt; answers whether it was acknowledged.
+    /// One attempt; returns whether it was acknowledged.
     fn step(&mut self, acked: &mut Acked) -> Result<bool, PerfError> {
         let told = self.attempt()?;
         match told {
@@ -143,7 +143,7 @@ impl Writer {
                 Client::connect(&self.addresses[at].1, CLIENT_ID, ANSWER_TIMEOUT).ok();
         }
         let Some(client) = &mut self.clients[at] else {
-            // It does not run.
+            // The broker is not running.
             self.leader = (at + 1) % count;
             return Ok(Told::Later);
         };
@@ -153,7 +153,7 @@ impl Writer {
         match answered {
             Ok(told) => told,
             Err(_) => {
-                // It has ended, or is about to.
+                // The broker has stopped, or is about to.
                 self.clients[at] = None;
                 self.leader = (at + 1) % count;
                 Ok(Told::Later)

@@ -1,5 +1,5 @@
-//! Writes with acks=all on three replicas, at a rate, in turns with what they are made of: syncs of
-//! the device and round trips over the loopback, at the same rate.
+//! Writes with acks=all on three replicas at a fixed rate. They alternate with their components at
+//! the same rate: device syncs and loopback round trips.
 //!
 //! A write goes to the leader and from it to two followers, who answer: two round trips; and it is
 //! synced by the leader and by the followers, at best at the same time. Here all three have the
@@ -25,11 +25,11 @@ use crate::schedule::{Arrivals, Schedule};
 use crate::topic::Topic;
 use crate::units::{self, Rate};
 
-/// Of the p50 to two syncs and two round trips.
+/// Target ratio of the p50 to two syncs plus two round trips.
 const TARGET_RATIO: f64 = 1.4;
 /// Bytes of a message.
 const MESSAGE_BYTES: usize = 1 << 10;
-/// Bytes of an answer to a message, about.
+/// Bytes of a response to a message, about.
 const ANSWER_BYTES: usize = 64;
 /// Bytes that the log writes for one message.
 const SYNCED_BYTES: usize = 4 << 10;
@@ -43,7 +43,7 @@ struct Side {
     timings: Timings,
 }
 
-/// Runs it.
+/// Runs the measurement.
 pub fn run(args: &Args, nodes: &Nodes, report: &Report) -> Result<(), PerfError> {
     let side = |name, topic, placed: Vec<Vec<i32>>, connections| -> Result<Side, PerfError> {
         let replicas = placed[0].len();

@@ -1,4 +1,4 @@
-//! What the cluster says of itself, and what it is told to do with its topics.
+//! Reads the cluster's metadata and administers its topics.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,12 +17,12 @@ use super::nodes::{BROKERS, Nodes};
 use crate::error::{PerfError, accepted};
 use crate::topic::{self, Topic};
 
-/// How long something may take that has been decided.
+/// How long a committed change may need to take effect.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Milliseconds that a request may wait for the controller.
 const TIMEOUT_MS: i32 = 60_000;
 
-/// One partition as a broker tells it.
+/// One partition as a broker reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
     /// The leader; -1: none.
@@ -42,7 +42,7 @@ pub fn spread(partitions: usize) -> Vec<Vec<i32>> {
     (0..partitions).map(one).collect()
 }
 
-/// Asks for a topic whose partitions are `placed` on brokers; what the broker said.
+/// Requests a topic whose partitions are `placed` on brokers. Returns the broker's response.
 pub fn ask_for(
     client: &mut Client,
     name: &str,
@@ -67,7 +67,7 @@ pub fn ask_for(
     told.ok_or_else(|| PerfError::Wrong("an answer without the topic".into()))
 }
 
-/// Makes such a topic, and waits until every broker knows the leader of each partition.
+/// Creates such a topic, and waits until every broker knows the leader of each partition.
 pub fn create(nodes: &Nodes, name: &str, placed: &[Vec<i32>]) -> Result<Topic, PerfError> {
     let error = ask_for(&mut nodes.connect(BROKERS[0])?, name, placed, TIMEOUT_MS)?;
     accepted(format!("creating topic {name}"), error)?;
@@ -82,7 +82,7 @@ pub fn create(nodes: &Nodes, name: &str, placed: &[Vec<i32>]) -> Result<Topic, P
     Ok(found.expect("there are brokers"))
 }
 
-/// Asks again and again until there is an answer.
+/// Asks again and again until there is a response.
 pub fn until<T>(
     what: &str,
     mut ask: impl FnMut() -> Result<Option<T>, PerfError>,
@@ -168,7 +168,7 @@ pub fn prefer(client: &mut Client, name: &str, partition: i32) -> Result<(), Per
     Ok(())
 }
 
-/// The coordinator that leads the others.
+/// The active controller.
 pub fn leading_coordinator(client: &mut Client) -> Result<i32, PerfError> {
     let partitions = vec![describe_quorum::RequestPartition { partition_index: 0 }].into();
     let topic = describe_quorum::RequestTopic { topic_name: "__cluster_metadata", partitions };

@@ -1,5 +1,5 @@
-//! What a group in which members come and go all the time costs another group on the same core, and
-//! whether it comes to rest afterwards.
+//! Measures how a group with constant joins and leaves affects another group on the same core, and
+//! whether it settles afterwards.
 
 use std::sync::Arc;
 use std::thread;
@@ -20,8 +20,8 @@ use crate::{machine, row, units};
 
 /// How much longer the other group's p99 may get.
 const TARGET_RATIO: f64 = 2.0;
-/// How soon after the last change all are in one generation. Members hear of a rebalance with their
-/// next heartbeat, so a few of these are theirs.
+/// Target time from the last change until all members are in one generation. Members learn of a
+/// rebalance with their next heartbeat, which accounts for a few of these seconds.
 const TARGET_SETTLED: Duration = Duration::from_secs(10);
 /// How long a turn is.
 const TURN: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ const STEADY_RATE: f64 = 1_000.0;
 /// Connections of the other group.
 const STEADY_CONNECTIONS: usize = 2;
 
-/// What came of one protocol.
+/// The results for one protocol.
 struct Churned {
     protocol: &'static str,
     gathered: Duration,
@@ -42,7 +42,7 @@ struct Churned {
     settled: Vec<Duration>,
 }
 
-/// What the other group felt in turns of one kind.
+/// The other group's results in turns of one kind.
 struct Part {
     timings: Timings,
     /// Processor time of the broker.
@@ -71,7 +71,7 @@ impl Part {
     }
 }
 
-/// Runs it.
+/// Runs the measurement.
 pub fn run(args: &Args, report: &Report) -> Result<(), PerfError> {
     let mut all = Vec::new();
     for protocol in ["classic", "consumer"] {
@@ -79,7 +79,7 @@ pub fn run(args: &Args, report: &Report) -> Result<(), PerfError> {
         let client = &mut target.connect()?;
         let topic = topic::ensure(client, "perf-churn", args.partitions)?;
         let steady = topic::ensure(client, "perf-steady", 1)?;
-        // Partitions come to be in the background; an answer from each says that it is there.
+        // Partitions are created in the background; a response from each shows that it exists.
         topic::ends(&topic)?;
         let group = Group::find(&target, &format!("perf-churn-{protocol}"), &topic)?;
         let churned = match protocol {
@@ -103,7 +103,7 @@ pub fn run(args: &Args, report: &Report) -> Result<(), PerfError> {
         each().collect(),
     );
     report.table(
-        "The same: what it means, and what becomes of the crowd",
+        "Effect on the other group, and how the crowd settles",
         &[
             "crowd",
             "p99 ratio",
@@ -120,7 +120,7 @@ pub fn run(args: &Args, report: &Report) -> Result<(), PerfError> {
         "Turns of {TURN:?}, one quiet, one with churn. \"Settled\" is the longest time from the last\n\
          change until every member has heard, from the broker, that it is in the one newest\n\
          generation; heartbeats are {BEAT:?} apart. The crowd's threads have the lowest priority\n\
-         here, because its members are on other machines in truth."
+         here, because its members would run on other machines."
     ));
     Ok(())
 }
@@ -192,7 +192,7 @@ fn measure<C: Crowd + Send>(
     Ok(Churned { protocol, gathered, quiet, churned, generations, settled })
 }
 
-/// What the steady group's requests took while the crowd lived.
+/// Measures the steady group's requests while the crowd runs.
 fn turn(
     target: &Target,
     group: &Arc<Group>,

@@ -23,7 +23,7 @@ const MANY: i32 = 10;
 /// Time before each run that does not count.
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// Runs it.
+/// Runs the measurement.
 pub fn run(args: &Args, report: &Report) -> Result<(), PerfError> {
     let target = args.target()?;
     let topic = topic::ensure(&mut target.connect()?, "perf-commits", MANY)?;
@@ -50,7 +50,7 @@ pub fn run(args: &Args, report: &Report) -> Result<(), PerfError> {
     Ok(())
 }
 
-/// At the rate, and at half of it: what is left of the latency where the broker has time.
+/// Commits at the rate, and at half of it to show the latency of a broker with time to spare.
 fn scheduled(
     args: &Args,
     report: &Report,

@@ -1,4 +1,4 @@
-//! How fast a log is compacted: through the engine, on one core, without anybody else.
+//! How fast a log is compacted: through the engine, on one core, with no other load.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -34,7 +34,7 @@ const DEDUPE_BYTES: usize = 8 << 20;
 /// Batches after which the disk is waited for.
 const UNWRITTEN_MAX: usize = 16;
 
-/// Runs it.
+/// Runs the measurement.
 pub fn run(data: &Path, report: &Report) -> Result<(), PerfError> {
     let mut rows = Vec::new();
     for (name, codec) in [("uncompressed", Codec::None), ("lz4", Codec::Lz4)] {

@@ -14,9 +14,9 @@ use super::member::Group;
 use super::share::is_whole;
 use crate::error::{PerfError, accepted};
 
-/// How long a member may take to give something up.
+/// How long a member may take to revoke partitions.
 const REBALANCE_MS: i32 = 60_000;
-/// Before a coordinator that was not ready is asked again.
+/// Pause before retrying a coordinator that was not ready.
 const RETRY: Duration = Duration::from_millis(5);
 
 /// One member.
@@ -24,9 +24,9 @@ const RETRY: Duration = Duration::from_millis(5);
 pub struct Consumer {
     id: String,
     epoch: i32,
-    /// What it has.
+    /// The partitions that the member owns.
     pub owned: BTreeSet<i32>,
-    /// Whether the coordinator has not heard yet what it has.
+    /// Whether the member has yet to report its partitions to the coordinator.
     unsaid: bool,
 }
 
@@ -43,7 +43,7 @@ pub struct Consumers {
 }
 
 impl Consumers {
-    /// None yet. `name` tells them from those on other connections.
+    /// Starts without members. `name` distinguishes its members from those on other connections.
     pub fn new(group: &Arc<Group>, name: &str) -> Result<Consumers, PerfError> {
         let (client, group, name) = (group.connect()?, group.clone(), name.to_owned());
         Ok(Consumers { client, group, name, members: BTreeMap::new(), next: 0, given_up: 0 })
@@ -54,17 +54,17 @@ impl Consumers {
         self.members.len()
     }
 
-    /// What each has, by its number.
+    /// Each member's partitions, by member number.
     pub fn owned(&self) -> BTreeMap<u32, BTreeSet<i32>> {
         self.members.iter().map(|(number, member)| (*number, member.owned.clone())).collect()
     }
 
-    /// The newest epoch that a member was told.
+    /// The newest epoch that a member received.
     pub fn epoch(&self) -> i32 {
         self.members.values().map(|member| member.epoch).max().unwrap_or(0)
     }
 
-    /// One more joins; its number.
+    /// Adds a member and returns its number.
     pub fn join(&mut self) -> Result<u32, PerfError> {
         let number = self.next;
         self.next += 1;
@@ -93,7 +93,7 @@ impl Consumers {
         next.or_else(|| self.members.first_key_value()).map(|(next, _)| *next)
     }
 
-    /// One member's heartbeat. What it is told to give up it gives up at once.
+    /// Sends one member's heartbeat. The member releases revoked partitions at once.
     pub fn beat(&mut self, number: u32) -> Result<(), PerfError> {
         let Some(member) = self.members.get_mut(&number) else { return Ok(()) };
         let topics = [self.group.topic.name.as_str()];
@@ -133,7 +133,7 @@ impl Consumers {
         Ok(())
     }
 
-    /// Beats for all, round after round without a pause, until they are settled; the rounds.
+    /// Sends heartbeats for all members without a pause until they settle. Returns the rounds.
     pub fn settle(&mut self, limit: Duration) -> Result<u32, PerfError> {
         let begun = Instant::now();
         for round in 1.. {

@@ -11,12 +11,12 @@ use super::member::{Group, Member, is_to_join_again};
 use crate::error::{PerfError, system};
 use crate::load::Clock;
 
-/// Between two heartbeats of a member: a third (classic) or a fifth (consumer protocol) of what
-/// clients do unasked, so that a run is short; the broker has the more to do.
+/// A member's heartbeat interval: a third (classic) or a fifth (consumer protocol) of the clients'
+/// default. That shortens a run and gives the broker more work.
 pub const BEAT: Duration = Duration::from_secs(1);
 /// How long a crowd may take to settle.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often it is looked whether it has.
+/// Poll interval while a crowd settles.
 const LOOK: Duration = Duration::from_millis(20);
 /// Connections for the members of the consumer protocol.
 const PARTS: usize = 8;
@@ -37,9 +37,9 @@ fn unsettled<T>() -> Result<T, PerfError> {
     Err(PerfError::Wrong(format!("LIVELOCK: no stable generation after {PATIENCE:?}")))
 }
 
-/// What a member of the classic protocol and its thread tell each other.
+/// The state shared with a classic member's thread.
 struct Seat {
-    /// The generation that it has its share of; -1 while it joins.
+    /// The generation of the member's assignment; -1 while it joins.
     generation: AtomicI32,
     /// When it last heard that this is the newest, in ns of the crowd's clock.
     confirmed: AtomicU64,
@@ -67,7 +67,7 @@ pub struct Classic {
     members: VecDeque<(Arc<Seat>, Life)>,
     leaving: Vec<Life>,
     next: u32,
-    /// The last that all were in.
+    /// The last generation that all members were in.
     generation: i32,
 }
 
@@ -119,7 +119,7 @@ impl Classic {
     }
 }
 
-/// A member's life: joins, tells that it lives, joins again when it is told to, and leaves.
+/// Runs a member: it joins, sends heartbeats, rejoins on a rebalance, and leaves.
 fn live(group: &Arc<Group>, seat: &Seat, clock: Clock, first: Duration) -> Result<(), PerfError> {
     let mut member = Member::new(group)?;
     while !seat.leaves() {
@@ -169,7 +169,7 @@ impl Crowd for Classic {
                 return Ok(begun.elapsed());
             }
             if let Some(at) = self.members.iter().position(|(_, life)| life.is_finished()) {
-                // Nobody told it to leave, so it has failed and says why.
+                // The member was not asked to leave, so it has failed and returns the error.
                 self.leaving.extend(self.members.remove(at).map(|(_, life)| life));
                 self.see_off()?;
             }
@@ -188,7 +188,7 @@ impl Drop for Classic {
         while !self.members.is_empty() {
             self.go();
         }
-        // How it ends is nothing to the measurement, which is over or has failed before.
+        // The result does not matter: the measurement is over or has already failed.
         let _ = self.see_off();
     }
 }
@@ -198,10 +198,10 @@ pub struct Calm {
     parts: Vec<Part>,
 }
 
-/// Those of one connection.
+/// The members of one connection.
 struct Part {
     consumers: Consumers,
-    /// Whose heartbeat was last.
+    /// The member that sent the last heartbeat.
     last: u32,
 }
 

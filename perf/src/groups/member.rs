@@ -20,11 +20,11 @@ use crate::topic::Topic;
 
 /// How long a member may be silent: longer than any run, because some only commit.
 const SESSION_MS: i32 = 600_000;
-/// How long a rebalance waits for each; less than an answer may take.
+/// How long a rebalance waits for each; less than a response may take.
 const REBALANCE_MS: i32 = 25_000;
 /// How long a coordinator may not be ready.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What all members speak.
+/// The protocol name that all members use.
 const PROTOCOL: &str = "perf";
 
 /// A group that shares out a topic.
@@ -55,11 +55,11 @@ impl Group {
 pub struct Member {
     client: Client,
     group: Arc<Group>,
-    /// Its id; empty until it is told one.
+    /// The member id; empty until the coordinator assigns one.
     pub id: String,
     /// The generation that it joined last; -1 before.
     pub generation: i32,
-    /// The members of that, if it leads.
+    /// That generation's members, if this member leads.
     followers: Vec<String>,
 }
 
@@ -76,7 +76,7 @@ impl Member {
         Ok(Member { client, group, id: String::new(), generation: -1, followers: Vec::new() })
     }
 
-    /// Gets its id, without a part in the group yet (KIP-394).
+    /// Gets a member id without joining the group yet (KIP-394).
     pub fn introduce(&mut self) -> Result<(), PerfError> {
         let begun = Instant::now();
         loop {
@@ -122,7 +122,7 @@ impl Member {
         Ok(joined.error_code)
     }
 
-    /// Fetches its share of the generation, which the leader brings along for all.
+    /// Fetches the member's assignment. The leader sends the assignments of all members.
     pub fn sync(&mut self) -> Result<Vec<i32>, PerfError> {
         let topic = &self.group.topic;
         let shares = round_robin(topic.leaders.len() as i32, self.followers.len());
@@ -155,7 +155,7 @@ impl Member {
         }
     }
 
-    /// Tells that it is alive; `false`: it has to join again.
+    /// Sends a heartbeat; `false`: the member must rejoin.
     pub fn beat(&mut self) -> Result<bool, PerfError> {
         let request = HeartbeatRequest {
             group_id: &self.group.name,

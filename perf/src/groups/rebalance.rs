@@ -1,5 +1,5 @@
-//! How long a group stands still while its members come to terms: the broker's part only, because
-//! members here answer at once.
+//! How long a group pauses during a rebalance. Measures only the broker's part, because these
+//! members respond at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Barrier;
@@ -23,7 +23,7 @@ const BEAT: Duration = Duration::from_millis(5);
 /// How long the consumer protocol may take to share out all partitions.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Runs it.
+/// Runs the measurement.
 pub fn run(args: &Args, report: &Report) -> Result<(), PerfError> {
     let target = args.target()?;
     let topic = topic::ensure(&mut target.connect()?, "perf-rebalance", args.partitions)?;
@@ -39,9 +39,9 @@ pub fn run(args: &Args, report: &Report) -> Result<(), PerfError> {
         rows,
     );
     report.note(
-        "Classic: from when all are let go until the last has its share. Consumer protocol: until\n\
-         all have what they are to have and have said so, heartbeats going round without a pause;\n\
-         a client waits for the time of its next one in between. \"Told to give up\" is partitions;\n\
+        "Classic: from the joins until the last member has its assignment. Consumer protocol: until\n\
+         all members have acknowledged their target assignment, with back-to-back heartbeats;\n\
+         a real client waits for its heartbeat interval. \"Told to give up\" counts partitions;\n\
          needed are those that the new member gets.",
     );
     Ok(())
@@ -84,7 +84,7 @@ fn classic(args: &Args, target: &Target, topic: &Topic) -> Result<Vec<Vec<String
     ])
 }
 
-/// What the members of a round share.
+/// The state that the members of a round share.
 struct Round {
     number: u32,
     begin: Barrier,
@@ -94,8 +94,8 @@ struct Round {
 }
 
 impl Round {
-    /// One member joins, and tells that it lives until all are in one generation; when it had its
-    /// share, and that.
+    /// One member joins and sends heartbeats until all are in one generation. Returns when it got
+    /// its assignment, and the assignment.
     fn take_part(
         &self,
         place: usize,
@@ -179,7 +179,7 @@ fn consumer(args: &Args, target: &Target, topic: &Topic) -> Result<Vec<Vec<Strin
     ])
 }
 
-/// How many partitions the new member has; errs if others have exchanged any among them.
+/// How many partitions the new member has; fails if others have exchanged any among them.
 fn check(
     before: &BTreeMap<u32, BTreeSet<i32>>,
     all: &Consumers,

@@ -1,8 +1,8 @@
 //! Which member gets which partitions, and the bytes in which consumers of the classic protocol say so
 //! (Kafka's `ConsumerProtocol`, version 0). The broker does not look into them.
 
-/// A subscription to `topic`. Another `round` makes other bytes: whoever joins again with them
-/// begins a rebalance.
+/// A subscription to `topic`. Each `round` gives different bytes, so a member that rejoins with
+/// them starts a rebalance.
 pub fn subscription(topic: &str, round: u32) -> Vec<u8> {
     let mut bytes = vec![0, 0, 0, 0, 0, 1];
     put_text(&mut bytes, topic);

@@ -1,4 +1,4 @@
-//! A group that goes on quietly: one member that commits, and tells that it is alive, on a schedule.
+//! A stable group: one member that sends commits and heartbeats on a schedule.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::template::Mark;
 /// Stands for the offset in a frame until the offset is written over it.
 const OFFSET: i64 = 0x0b5e_55ed_0ff5_e7a1;
 
-/// What one connection asks for, in turn.
+/// The requests that one connection sends in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     /// This many partitions' offsets in one request.

@@ -17,19 +17,19 @@ const TICKS_MAX: f64 = 5.0;
 
 /// A chart.
 pub struct Chart {
-    /// What it shows.
+    /// The title.
     pub title: String,
     /// From left to right.
     pub x: Axis,
     /// From bottom to top.
     pub y: Axis,
-    /// What is drawn.
+    /// The lines to draw.
     pub lines: Vec<Line>,
 }
 
 /// A line in it.
 pub struct Line {
-    /// What it is of.
+    /// The line's name.
     pub name: String,
     /// Number of its colour.
     pub color: usize,
@@ -91,7 +91,7 @@ impl Axis {
         }
     }
 
-    /// Values with a line, and what is written there.
+    /// The grid lines' values and labels.
     fn ticks(&self) -> Vec<(f64, String)> {
         match self.kind {
             Kind::Odds => [(2.0, "50 %"), (10.0, "90 %"), (1e2, "99 %"), (1e3, "99.9 %")]
@@ -114,7 +114,7 @@ impl Axis {
     }
 }
 
-/// A number of an axis: no digits that say nothing.
+/// An axis label without needless digits.
 fn plain(value: f64) -> String {
     if value >= 1.0 || value == 0.0 {
         units::count(value)

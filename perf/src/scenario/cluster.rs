@@ -1,4 +1,4 @@
-//! Scenarios on three brokers and three coordinators: clients that go where the leader is, and count
+//! Scenarios on three brokers and three controllers. Clients follow the leader, and measure latency
 //! from when a write was due.
 
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -115,7 +115,7 @@ fn disturb(args: &Args, name: Name, nodes: &mut Nodes, topic: &Topic) -> Result<
     Ok(())
 }
 
-/// The next broker may only go when nobody depends on it.
+/// The next broker may stop only when no partition depends on it.
 fn all_in_sync(nodes: &Nodes, topic: &Topic, ask: i32) -> Result<(), PerfError> {
     let mut client = nodes.connect(ask)?;
     view::until("all replicas in sync", || {

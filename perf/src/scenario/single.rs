@@ -57,7 +57,7 @@ fn scenario(args: &Args, broker: &mut Broker, name: Name) -> Result<Felt, PerfEr
     };
     let retention = if name == Name::Retention { &RETENTION[..] } else { &[] };
     let mut felt = Felt { name, calm: Latencies::new(), disturbed: Latencies::new() };
-    // Twice each, in turns: what changes with time changes both.
+    // Run each twice, in turns, so that drift affects both.
     for _ in 0..2 {
         felt.calm.merge(&phase(args, broker, &calm, &[])?);
         let stop = AtomicBool::new(false);

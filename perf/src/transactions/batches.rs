@@ -5,9 +5,9 @@ use engine::batch::{HEADER_BYTES, Producer};
 
 /// Most bytes of a batch with more than one record: `batch.size` of Java's client.
 const BYTES_MAX: usize = 16 << 10;
-/// What a record has beside its value: lengths, time and number, at most.
+/// Most bytes of a record besides its value: lengths, time and number.
 const OVERHEAD: usize = 12;
-/// Where the fields of a batch stand that change (see `engine::batch`).
+/// Positions of the batch fields that change (see `engine::batch`).
 const BASE_OFFSET: usize = 0;
 const LEADER_EPOCH: usize = 12;
 const CRC: usize = 17;
@@ -24,7 +24,7 @@ pub fn sizes(records: usize, value_bytes: usize) -> Vec<usize> {
     (0..records).step_by(most).map(|first| most.min(records - first)).collect()
 }
 
-/// Makes a whole, uncontrolled `batch` one of `producer`'s open transaction.
+/// Makes a whole non-control `batch` part of `producer`'s open transaction.
 pub fn enlist(batch: &mut [u8], producer: Producer) {
     let mut put = |at: usize, bytes: &[u8]| batch[at..at + bytes.len()].copy_from_slice(bytes);
     put(BASE_OFFSET, &[0; 8]);

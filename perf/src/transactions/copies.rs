@@ -17,7 +17,7 @@ use crate::template::now;
 use crate::topic::{self, Topic};
 use crate::watch::Meter;
 
-/// How long the markers of the last transactions may take after their answers.
+/// How long the markers of the last transactions may take after their responses.
 const MARKERS: Duration = Duration::from_secs(10);
 /// The group for which all copiers read.
 pub const GROUP: &str = "perf-copies";
@@ -35,21 +35,21 @@ pub struct Plan {
     pub time: Duration,
 }
 
-/// What was copied in the time that counts.
+/// The results of the measured time.
 pub struct Copied {
     /// Transactions that were committed.
     pub transactions: u64,
-    /// From when EndTxn was sent until its answer.
+    /// From when EndTxn was sent until its response.
     pub commits: Latencies,
-    /// How often a copier was told to ask again, over the whole run.
+    /// The copiers' retries over the whole run.
     pub retries: u64,
     /// Processor time of the broker, if its process is known.
     pub broker: Option<Duration>,
-    /// That of this program.
+    /// Processor time of this program.
     pub client: Duration,
 }
 
-/// What one copier did.
+/// One copier's results.
 struct Part {
     commits: Latencies,
     /// Transactions, those that do not count included.
@@ -57,8 +57,8 @@ struct Part {
     retries: u64,
 }
 
-/// Lets `copiers` copy `input`, each a partition, to a new topic that makes a promise. Errs if there is more
-/// or less in it afterwards than was copied.
+/// Lets `copiers` copy `input`, each a partition, to a new topic that makes a promise. Fails if
+/// there is more or less in it afterwards than was copied.
 pub fn run(
     system: &System,
     input: &Topic,

@@ -1,4 +1,4 @@
-//! What a run of `perf transactions` found, as its file has it, and brought together.
+//! The results of `perf transactions`: their file format and their summary.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -44,14 +44,14 @@ pub struct Copies {
     pub offered: Option<f64>,
     /// Transactions per second.
     pub per_second: f64,
-    /// From when EndTxn was sent until its answer.
+    /// From when EndTxn was sent until its response.
     #[serde(serialize_with = "encoded")]
     pub commits: Latencies,
-    /// How often a copier was told to ask again.
+    /// The copiers' retries.
     pub retries: u64,
     /// Processor time of the broker for a transaction, in µs.
     pub broker_micros: Option<f64>,
-    /// That of this program.
+    /// The same for this program.
     pub client_micros: f64,
     /// Share of all cores that others used, from 0 to 1.
     pub foreign: f64,
@@ -66,7 +66,7 @@ pub struct Open {
     pub promise: &'static str,
     /// Records per second.
     pub rate: f64,
-    /// Whether one was open.
+    /// Whether a transaction was open.
     pub held: bool,
     /// From when a record was due until a consumer had it.
     #[serde(serialize_with = "encoded")]
@@ -83,7 +83,7 @@ fn encoded<S: Serializer>(latencies: &Latencies, to: S) -> Result<S::Ok, S::Erro
 pub struct Cell<'r> {
     /// The turns; at least one.
     pub turns: Vec<&'r Copies>,
-    /// Of all of them: from when EndTxn was sent until its answer.
+    /// EndTxn latencies over all turns.
     pub commits: Latencies,
 }
 
@@ -124,7 +124,8 @@ impl Run {
         self.copies.iter().map(|turn| (turn.promise, turn.copiers)).collect()
     }
 
-    /// What was found of a system with a promise and a number of copiers, at its maximum or at the `equal` rate.
+    /// The results of a system with a promise and a number of copiers, at its maximum or at the
+    /// `equal` rate.
     pub fn cell(&self, system: &str, load: (&str, usize), equal: bool) -> Option<Cell<'_>> {
         let is = |turn: &&Copies| {
             let its = (turn.promise, turn.copiers);

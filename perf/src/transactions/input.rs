@@ -1,4 +1,4 @@
-//! What is copied: a topic that is written once and read again and again.
+//! The input: a topic that is written once and read repeatedly.
 
 use engine::batch::{Batch, batches};
 use net::client::Client;
@@ -13,15 +13,15 @@ use crate::produce::{Acks, first_error, produce_request};
 use crate::template::marked_batch;
 use crate::topic::{self, Topic};
 
-/// About as many bytes has each partition; at least one transaction's.
+/// Approximate bytes per partition; each holds at least one transaction.
 const PARTITION_BYTES: usize = 8 << 20;
-/// Most that one answer brings: `max.partition.fetch.bytes` of Java's client.
+/// Most bytes in one response: `max.partition.fetch.bytes` of Java's client.
 const ANSWER_BYTES: i32 = 1 << 20;
 /// How long a fetch may wait for something.
 const WAIT_MS: i32 = 500;
 
-/// Makes the topic, with as many `partitions` as there will be copiers. Each has the batches of whole
-/// transactions of `records` records with values of `value_bytes`.
+/// Creates the topic, with as many `partitions` as there will be copiers. Each has the batches of
+/// whole transactions of `records` records with values of `value_bytes`.
 pub fn fill(
     system: &System,
     partitions: i32,

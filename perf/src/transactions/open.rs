@@ -1,4 +1,4 @@
-//! What an open transaction costs those who read other partitions of its topic, and only what is committed.
+//! The effect of an open transaction on read-committed consumers of the topic's other partitions.
 
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ pub fn rate(promise: &Promise) -> f64 {
     if promise.flushed { FLUSHED_RATE } else { RATE }
 }
 
-/// Writes to some partitions of a new topic, and answers how long each record took from when it was due until
-/// a consumer had it. Meanwhile a transaction is open on one more partition, if `held`.
+/// Writes to some partitions of a new topic, and returns how long each record took from when it was
+/// due until a consumer had it. Meanwhile a transaction is open on one more partition, if `held`.
 pub fn run(
     system: &System,
     promise: &Promise,
@@ -62,7 +62,7 @@ pub fn run(
     let measured =
         measure(&load, &others, Rate::PerSecond(rate(promise)), Acks::All, true, system.pids())?;
     measured.verify()?;
-    // This is refused if it was not open all the time.
+    // This fails unless the transaction was open all the time.
     open.map_or(Ok(()), |mut producer| producer.end(false))?;
     topic::delete(&mut client, &topic)?;
     let delivered = measured.delivered.expect("consumers were asked for");

@@ -27,9 +27,9 @@ use crate::topic::Topic;
 
 /// After this time a coordinator aborts a transaction that was left open.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How often one request may be refused for the moment.
+/// Most retriable errors for one request.
 const TRIES: u32 = 1_500;
-/// First versions that need no word to the coordinator before.
+/// The first versions that need no earlier request to the coordinator.
 const PRODUCE_MIN: i16 = 12;
 const OFFSETS_MIN: i16 = 5;
 const END_MIN: i16 = 5;
@@ -44,16 +44,16 @@ struct Versions {
 
 /// One producer.
 pub struct Producer {
-    /// How often it was told to ask again.
+    /// The number of retries.
     pub retries: u64,
     id: String,
     group: String,
     output: Topic,
     versions: Versions,
     links: Vec<Link>,
-    /// Which of them leads to the coordinator of its group.
+    /// The connection to the group coordinator.
     offsets: usize,
-    /// And to that of its transactions.
+    /// The connection to the transaction coordinator.
     transactions: usize,
     producer_id: i64,
     epoch: i16,
@@ -97,8 +97,8 @@ impl Link {
 }
 
 impl Producer {
-    /// One with the transactional id `id` that writes to `output` and commits offsets of `group`. Another with
-    /// this id is fenced off.
+    /// A producer with the transactional id `id` that writes to `output` and commits offsets of
+    /// `group`. It fences any other producer with this id.
     pub fn new(output: &Topic, id: &str, group: &str) -> Result<Producer, PerfError> {
         let mut client = connect(&output.leaders[0])?;
         let versions = Versions {
@@ -158,8 +158,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends a batch of `records` records to a partition of its output, without waiting for the answer.
-    /// `batch` is changed into one of this transaction.
+    /// Sends a batch of `records` records to a partition of its output, without waiting for the
+    /// response. `batch` is changed into one of this transaction.
     pub fn write(
         &mut self,
         partition: i32,
@@ -180,7 +180,7 @@ impl Producer {
         self.send(Part { link, frame, correlation_id: 0, is_offset: false })
     }
 
-    /// Sends how far its group has read a partition of `input`, without waiting for the answer.
+    /// Sends how far its group has read a partition of `input`, without waiting for the response.
     pub fn read_to(&mut self, input: &Topic, partition: i32, offset: i64) -> Result<(), PerfError> {
         let partitions = [TxnOffsetCommitRequestPartition {
             partition_index: partition,
@@ -219,7 +219,7 @@ impl Producer {
             for part in std::mem::take(&mut self.waiting) {
                 match self.outcome(&part) {
                     Ok(()) => {}
-                    // Behind a batch that was refused, the next ones are too early.
+                    // Batches that follow a refused one are out of order.
                     Err(PerfError::Refused { error, .. })
                         if error.is_retriable()
                             || error == ErrorCode::OutOfOrderSequenceNumber
@@ -253,7 +253,7 @@ impl Producer {
         let topic = response.topics.first();
         match topic.and_then(|topic| topic.partitions.first()) {
             Some(partition) => accepted("committing an offset", partition.error_code),
-            None => Err(PerfError::Wrong("an answer without the offset that was told".into())),
+            None => Err(PerfError::Wrong("a response without the committed offset".into())),
         }
     }
 

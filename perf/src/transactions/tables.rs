@@ -10,9 +10,9 @@ use crate::summary::{Spread, interval};
 use crate::tables::Sheet;
 use crate::units;
 
-/// So many times as fast as others the first system is to copy, and to commit at its p99.
+/// The factor by which the first system should beat the others, in copy rate and commit p99.
 const GOAL: f64 = 2.0;
-/// Turns below which nothing is said about a difference.
+/// Fewest turns needed to report a difference.
 const TURNS_MIN: usize = 3;
 /// A system that does less than this share of what is due does not keep the rate.
 const KEPT: f64 = 0.95;
@@ -103,8 +103,8 @@ fn equal(run: &Run) -> Sheet {
             "client µs",
         ],
         rows: run.rows(true, row),
-        note: "broker µs, client µs: processor time for a transaction. from–to: nine tenths of what p99 would be \
-               if the\nsame turns were drawn again.",
+        note: "broker µs, client µs: processor time for a transaction. from–to: the 90 % bootstrap interval of p99 \
+               from\nresampling the same turns.",
     }
 }
 
@@ -200,8 +200,8 @@ fn open(run: &Run) -> Sheet {
             "difference",
         ],
         rows,
-        note: "from–to: nine tenths of what p99 would be if the same turns were drawn again. There is a difference \
-               if these\ndo not meet.",
+        note: "from–to: the 90 % bootstrap interval of p99, from resampling the same turns. There is a difference \
+               if these\ndo not overlap.",
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a stream says and when, request by request.
+//! The content and timing of a stream's requests.
 
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::time::Instant;

@@ -1,5 +1,5 @@
-//! Changes of the in-sync set: who has fallen behind, who has caught up, and the one proposal that
-//! is on its way to the controller.
+//! ISR changes: replicas that fall behind, replicas that catch up, and the one proposal in flight
+//! to the controller.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use crate::ask::{AlterIsr, IsrAnswer};
 use crate::mutant::Mutant;
 use crate::role::PartitionEpoch;
 
-/// A proposal that the controller has not answered for good.
+/// A proposal without a final response from the controller.
 #[derive(Debug, Clone)]
 pub(super) struct Proposal {
     attempt: u64,
-    /// Repeated as it is: a member that has registered anew is another one.
+    /// Retried unchanged: a member that has registered again counts as a different member.
     isr: Vec<(BrokerId, Option<BrokerEpoch>)>,
     stage: Stage,
     /// An attempt was not answered: it may be carried out at any time, until the partition has a
@@ -25,14 +25,14 @@ pub(super) struct Proposal {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// On its way.
+    /// In flight.
     Asked,
-    /// To be repeated then.
+    /// To be retried at this time.
     Again(Instant),
-    /// Refused, but an earlier attempt may still be carried out: then, propose the ISR as it is,
-    /// which ends all that.
+    /// Refused, but an earlier attempt may still take effect. At this time the leader proposes the
+    /// unchanged ISR, which invalidates all earlier attempts.
     Void(Instant),
-    /// That is on its way.
+    /// The proposal of the unchanged ISR is in flight.
     Voiding,
     /// The partition has a newer version, which is on its way here.
     Outdated,
@@ -57,7 +57,7 @@ impl Leader {
                 to = ?new, "in-sync replicas changed");
         }
         self.isr = new;
-        // Whatever was proposed named an older version and cannot be carried out any more.
+        // Any pending proposal names an older version and can no longer take effect.
         self.proposal = None;
         self.advance()
     }
@@ -81,7 +81,7 @@ impl Leader {
                 return self.advance();
             }
             IsrAnswer::Ineligible => Stage::Void(later),
-            // Not newer than what is known: it did not raise the version, as it must.
+            // Not newer than the known version: the controller failed to raise it.
             IsrAnswer::Accepted { .. } => Stage::Void(later),
             IsrAnswer::Stale => Stage::Outdated,
             IsrAnswer::Unknown => {
@@ -138,7 +138,7 @@ impl Leader {
         }
     }
 
-    /// The replicas that should be in sync: members that are not too late, and whoever has caught up.
+    /// The replicas that should be in sync: members that do not lag, and others that caught up.
     fn wanted(&self, now: Instant) -> BTreeSet<BrokerId> {
         let stays = |id: &BrokerId| match self.peers.get(id) {
             Some(peer) => {
@@ -151,9 +151,9 @@ impl Leader {
         kept.chain(joins.copied()).collect()
     }
 
-    /// A replica is in sync when all that is committed is durable on it. After an election the
-    /// leader may not know yet what is; but nothing behind its log end at that time can be
-    /// (KAFKA-7128).
+    /// A replica is in sync when all committed records are durable on it. After an election the
+    /// leader may not yet know the committed end, but that cannot exceed its log end at the
+    /// election (KAFKA-7128).
     fn may_join(&self, id: BrokerId) -> bool {
         let peer = &self.peers[&id];
         let begun =

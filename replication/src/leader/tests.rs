@@ -106,14 +106,15 @@ fn a_replica_of_a_partition_at_rest_is_not_late_when_something_is_written() {
     two.on_append(Offset::new(5), written);
     assert_eq!(two.ask(written), None, "it had everything until now");
     assert_eq!(two.deadline(), Some(written.after(lag_max)));
-    // It is late though more is written, if it does not get what there was.
+    // A replica that does not fetch the earlier records lags, even if more are written.
     let more = written.after(lag_max / 2);
     two.on_append(Offset::new(9), more);
     assert_eq!(two.deadline(), Some(written.after(lag_max)));
     assert!(two.ask(written.after(lag_max)).is_some());
 }
 
-/// Kafka's rule: late is who has not had, for so long, what there was at his fetch before.
+/// Kafka's rule: a replica lags if, for that long, it has not reached the log end as of its
+/// previous fetch.
 #[test]
 fn a_replica_under_steady_load_is_not_late_while_it_keeps_up() {
     let mut two = leader(&[ME, OTHER], 0, 0, 1);

@@ -1,8 +1,8 @@
-//! Producers that the log had never heard of when they came. Of those any sequence will do
-//! (KIP-360), and they send several batches without waiting: when the first one is refused (too few
-//! replicas, no leader yet) or given up (a full device), the second would be taken, and the first
-//! refused for ever after (KAFKA-14359). So the sequence that a newcomer began with is remembered
-//! for a while: as long as the log does not know him, he has to begin there.
+//! Producers that are new to the log. They may start at any sequence (KIP-360), and they send
+//! several batches without waiting. If the first batch is refused (too few replicas, no leader yet)
+//! or given up (a full device), the log would accept the second and then refuse the first for ever
+//! (KAFKA-14359). So the partition remembers a new producer's first sequence for a while. Until the
+//! log knows the producer, it must start there.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use engine::batch::Producer;
 use engine::producers::ProducerError;
 use engine::time::Instant;
 
-/// Newcomers of one partition that are remembered; of more, the one that came first is forgotten.
+/// Most new producers that one partition remembers. Beyond that, the oldest is forgotten.
 pub(super) const NEWCOMERS_MAX: usize = 256;
-/// How long one is remembered: longer than clients try to deliver a batch (two minutes). A log
-/// forgets producers only after days, and then any sequence must do.
+/// How long a new producer is remembered: longer than clients retry a batch (two minutes). A log
+/// forgets producers only after days, and must then accept any sequence.
 pub(super) const NEWCOMER_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// The new producers of one partition.
@@ -28,14 +28,14 @@ struct Newcomer {
 }
 
 impl Newcomers {
-    /// A batch of somebody whom the log does not know is on its way: perhaps later ones come first.
+    /// Notes a pending batch of a producer that the log does not know. Later ones may overtake it.
     pub fn note(&mut self, producer: Producer, now: Instant) {
-        // That it is not the first one is said when it is to be appended.
+        // If the batch is not the producer's first, the append reports that.
         let _ = self.admit(producer, now);
     }
 
-    /// A batch of somebody whom the log does not know came at `now`. Refused if he began with an
-    /// earlier one.
+    /// Checks a batch that arrived at `now` from a producer that the log does not know. Refuses it
+    /// if the producer began with an earlier batch.
     pub fn admit(&mut self, producer: Producer, now: Instant) -> Result<(), ProducerError> {
         let Producer { id, epoch, base_sequence: Some(found) } = producer else { return Ok(()) };
         while self.0.front().is_some_and(|first| now.since(first.came) > NEWCOMER_AGE_MAX) {
@@ -49,7 +49,7 @@ impl Newcomers {
             return Ok(());
         };
         let first = known.began.base_sequence.filter(|_| known.began.epoch == epoch);
-        // Sequences go round at 2³¹.
+        // Sequences wrap at 2³¹.
         let is_later = |first: i32| (1..1 << 30).contains(&(found.to_wire().wrapping_sub(first)));
         if first.is_some_and(|first| is_later(first.to_wire())) {
             return Err(ProducerError::OutOfOrder { id, epoch, found, last: None });

@@ -1,5 +1,5 @@
-//! Which partitions of a shard have something for somebody else: whoever carries asks and runs
-//! fetch streams waits here, and looks at those only.
+//! The partitions of a shard that have something to send. The code that sends proposals and runs
+//! fetch streams waits here, and checks only these partitions.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! What goes from leader to follower: the leader's side answers fetches, the follower's side
-//! carries answers out.
+//! Replication from leader to follower: the leader answers fetches, and the follower applies the
+//! responses.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -16,40 +16,40 @@ use crate::follower::Step;
 use crate::leader::Verdict;
 use crate::stream::Head;
 
-/// What a fetcher has to be told about a partition that follows.
+/// A follower partition's update for its fetcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowNews {
-    /// From whom to fetch.
+    /// The leader to fetch from.
     pub leader: BrokerId,
     /// Where this log stands.
     pub standing: FetchPart,
-    /// Whether the cursor has to be put anew ([`crate::fetcher::Fetcher::place`]) rather than
-    /// only the promise told ([`crate::fetcher::Fetcher::on_progress`]).
+    /// Whether to reset the cursor ([`crate::fetcher::Fetcher::place`]) rather than only send the
+    /// promise ([`crate::fetcher::Fetcher::on_progress`]).
     pub place: bool,
 }
 
-/// What became of an answer. The fetcher is told with the [`FetchPart`] inside.
+/// The result of applying a response. Pass the [`FetchPart`] inside to the fetcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub enum Accepted {
-    /// Nothing to do: it was of another term or role, or older than a truncation.
+    /// The response is from another leader epoch or role, or older than a truncation.
     Ignored,
-    /// It was carried out: [`crate::fetcher::Fetcher::on_progress`].
+    /// The response was applied: [`crate::fetcher::Fetcher::on_progress`].
     Taken(FetchPart),
-    /// The position has to be said again: [`crate::fetcher::Fetcher::place`].
+    /// The position must be sent again: [`crate::fetcher::Fetcher::place`].
     Place(FetchPart),
     /// The same after this pause: [`crate::fetcher::Fetcher::place_at`].
     BackOff(FetchPart, Duration),
 }
 
-/// How appending an answer's batches went.
+/// How appending a response's batches went.
 enum Appending {
     Done,
     /// They do not follow this log's end.
     Elsewhere,
     /// The leader's log was compacted, and this one does not expect holes yet.
     WithHoles,
-    /// They hold this offset in their middle, where an empty log begins.
+    /// The empty log starts in the middle of a batch, which begins at this offset.
     Straddling(Offset),
     /// The log does not take them now.
     Refused,
@@ -69,7 +69,7 @@ impl<E: Env> Partition<E> {
         verdict
     }
 
-    /// What a replica is told beside batches.
+    /// The offsets that a replica receives along with batches.
     pub fn head(&self) -> Head {
         Head { high_watermark: self.high_watermark(), log_start: self.log().start() }
     }
@@ -86,13 +86,13 @@ impl<E: Env> Partition<E> {
         self.may_show(replica, epoch)?;
         let limit = Limit { bytes_max, bound: self.log().end(), at_least_one };
         let read = self.log().read(from, limit).await;
-        // Another term may have begun meanwhile.
+        // Another leader epoch may have begun meanwhile.
         self.may_show(replica, epoch)?;
         let chunk = read.map_err(|error| self.fault(&error))?;
         Ok(chunk)
     }
 
-    /// Whether a replica that believes in this term may read.
+    /// Whether a replica in this leader epoch may read.
     pub fn may_show(&self, replica: BrokerId, epoch: LeaderEpoch) -> Result<(), FetchFault> {
         let known = self.0.replica.borrow();
         let leader = known.leader().ok_or(FetchFault::NotLeader)?;
@@ -117,9 +117,9 @@ impl<E: Env> Partition<E> {
         }
     }
 
-    /// Whom to fetch from, and what to tell; `None` where this broker does not follow, or while
-    /// its log is being cut. Look here when [`super::Notices`] name this partition; a position
-    /// that has to be said is named once.
+    /// The leader to fetch from and the state to send. `None` if this broker does not follow, or
+    /// while its log is being truncated. Call this when [`super::Notices`] name this partition. The
+    /// need to send a position is reported only once.
     pub fn follow_news(&self) -> Option<FollowNews> {
         let id = self.log().identity();
         let news = self.0.view(|replica, view| {
@@ -130,8 +130,7 @@ impl<E: Env> Partition<E> {
         Some(FollowNews { leader, standing, place: self.0.misplaced.take() })
     }
 
-    /// Carries out what a leader answered. One at a time per partition, in the order of the
-    /// answers.
+    /// Applies a leader's response. Call it for one response at a time per partition, in order.
     pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
         let partition = &self.0;
         let _turn = partition.turn.take().await;
@@ -156,7 +155,7 @@ impl<E: Env> Partition<E> {
         accepted
     }
 
-    /// The leader's log starts later: so does this one, as far as it is known to be committed.
+    /// Advances the log start to the leader's, but not past the known committed end.
     async fn delete_with_leader<B>(&self, answer: &AnswerPart<B>) {
         let bound = self.high_watermark();
         let to = answer.log_start.min(bound);
@@ -250,7 +249,7 @@ impl<E: Env> Inner<E> {
         act: impl FnOnce(&mut crate::follower::Follower) -> Duration,
     ) -> Duration {
         let mut replica = self.replica.borrow_mut();
-        // The role does not change while an answer is carried out.
+        // The role does not change while a response is carried out.
         replica.follower_mut().map_or(Duration::ZERO, act)
     }
 

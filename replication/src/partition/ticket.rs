@@ -1,5 +1,5 @@
-//! The promise to a producer: its batch becomes as durable as its acks ask, or he is told that
-//! nobody knows.
+//! The promise to a producer: its batch becomes as durable as its acks require, or the producer
+//! learns that the outcome is unknown.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,32 +18,32 @@ pub struct Ticket {
     pub(super) reach: Option<Reach>,
 }
 
-/// What must reach the batch's end.
+/// The watermark that must reach the batch's end.
 pub(super) struct Reach {
     pub commit: Commit,
     /// Whether it must be committed, or only written.
     pub all: bool,
 }
 
-/// Whether what was appended so far becomes committed. Taken in the same turn as the append that
-/// it is asked about.
+/// Tracks whether the records appended so far become committed. Take it in the same turn as the
+/// append in question.
 #[derive(Clone)]
 pub struct Commit {
-    /// The written end of that time: closed if batches are given up, and then others may get their
-    /// offsets.
+    /// The watch on the written end at that time. It closes if batches are given up, since other
+    /// batches may then get their offsets.
     pub(super) written: Watch,
-    /// The high watermark of this term, closed with it.
+    /// The high watermark of this leader epoch, closed with it.
     pub(super) high_watermark: Watch,
-    /// Of this term.
+    /// The end of this leader epoch.
     pub(super) ended: Rc<End>,
 }
 
-/// How a term ends.
+/// How a leader epoch ends.
 #[derive(Default)]
 pub(super) struct End {
-    /// Whether it has.
+    /// Whether the epoch has ended.
     pub is: Cell<bool>,
-    /// What counts in the next one, where this broker leads on: its log stays as it is.
+    /// The watches of the next epoch if this broker stays leader, which leaves its log unchanged.
     pub next: RefCell<Option<Commit>>,
 }
 
@@ -85,7 +85,7 @@ impl Commit {
 }
 
 impl Ticket {
-    /// Whether it has come far enough already.
+    /// Whether the batch is already as durable as its acks require.
     pub fn is_done(&self) -> bool {
         let end = self.appended.end;
         self.reach.as_ref().is_none_or(|reach| match reach.all {
@@ -106,7 +106,8 @@ impl Ticket {
                     let (Err(Lost::NotLeader), Some(next)) = (reached, next) else {
                         return reached;
                     };
-                    // The watch of the time when it was appended knows if it was taken back.
+                    // Only the watch from the time of the append shows whether the batch was rolled
+                    // back.
                     commit = Commit { written: commit.written, ..next };
                 }
             }

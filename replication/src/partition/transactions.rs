@@ -1,8 +1,8 @@
 //! Transactions in a partition: how they begin and end, and what read-committed consumers see.
 //!
-//! A batch of a transaction that is not open here needs a [`Guard`]; a marker ends the transaction
-//! and with it every guard of the producer. Both are appended in one synchronous step with what is
-//! checked, so that none of them comes between.
+//! A batch of a transaction that is not open here needs a [`Guard`]. A marker ends the transaction
+//! and voids all of the producer's guards. Each is checked and appended in one synchronous step, so
+//! nothing can come in between.
 
 use engine::batch::{self, BatchBuilder, Checked, Producer, check_trusted};
 use engine::env::Env;
@@ -17,26 +17,26 @@ use super::{Inner, Partition, Refused, Ticket};
 use crate::leader::Acks;
 use crate::mutant::Mutant;
 
-/// What a consumer wants to see (`isolation.level`).
+/// The records that a consumer wants to see (`isolation.level`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Isolation {
     /// Everything up to the high watermark.
     #[default]
     Uncommitted,
-    /// Everything up to the last stable offset. What was aborted below that, the consumer is told
-    /// ([`Partition::aborted`]), and passes over.
+    /// Everything up to the last stable offset. The consumer gets the aborted transactions below it
+    /// ([`Partition::aborted`]) and skips them.
     Committed,
 }
 
-/// What a transaction's coordinator writes to each partition when the transaction ends
+/// The marker that the coordinator writes to each partition when a transaction ends
 /// (WriteTxnMarkers).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
-    /// Whose transaction.
+    /// The transaction's producer.
     pub producer: ProducerId,
-    /// The epoch that the marker is to carry: what it fences is older.
+    /// The producer epoch of the marker. It fences older epochs.
     pub epoch: ProducerEpoch,
-    /// The coordinator's term.
+    /// The coordinator epoch.
     pub coordinator_epoch: i32,
     /// Whether its records count.
     pub commit: bool,
@@ -46,9 +46,10 @@ pub struct Marker {
 }
 
 impl<E: Env> Partition<E> {
-    /// What `producer` has to do before it appends a transactional batch that begins with its base
-    /// sequence (none for what a coordinator writes in its name). `bumps`: it gets a new epoch for
-    /// each transaction (transaction.version 2), so that one that is not known here begins at 0.
+    /// The verification that `producer` needs before it appends a transactional batch at its base
+    /// sequence (a batch that a coordinator writes on its behalf has none). `bumps`: the producer
+    /// gets a new epoch for each transaction (transaction.version 2), so an unknown producer starts
+    /// at 0.
     pub fn verification(&self, producer: Producer, bumps: bool) -> Result<Verification, Refused> {
         let partition = &self.0;
         let (id, epoch) = (producer.id, producer.epoch);
@@ -72,8 +73,8 @@ impl<E: Env> Partition<E> {
         Ok(Verification::Needed(guard))
     }
 
-    /// Like [`Partition::append`], for a batch that may begin a transaction: the coordinator has
-    /// confirmed what `guard` was given for.
+    /// Like [`Partition::append`], for a batch that may begin a transaction. The coordinator has
+    /// confirmed the transaction that `guard` was issued for.
     pub fn append_verified(
         &self,
         batch: &Checked<'_>,
@@ -96,8 +97,9 @@ impl<E: Env> Partition<E> {
         self.0.ensure_part(producer, guard)
     }
 
-    /// Ends a transaction, or what a producer may have begun here; the ticket is done when the
-    /// marker is committed. One that comes again is answered likewise and changes nothing.
+    /// Ends a transaction, including one that the producer may only be starting here. The ticket is
+    /// done when the marker is committed. A repeated marker gets the same result and changes
+    /// nothing.
     pub fn append_marker(&self, marker: &Marker) -> Result<Ticket, Refused> {
         let &Marker { producer, epoch, coordinator_epoch, commit, bumped } = marker;
         let kind = if commit { batch::Marker::Commit } else { batch::Marker::Abort };
@@ -112,8 +114,8 @@ impl<E: Env> Partition<E> {
         let ticket =
             self.try_append(Acks::All, |log, term| Ok(log.append_marker(&batch, &ending, term)?))?;
         if !self.0.has(Mutant::KeepGuards) {
-            // With a new epoch for each transaction, one that is being verified in the marker's own
-            // is the next.
+            // With one epoch per transaction, a verification in the marker's own epoch belongs to
+            // the next transaction.
             let ends = ProducerEpoch(if bumped { epoch.0 - 1 } else { epoch.0 });
             self.0.verifications.borrow_mut().end(producer, ends);
         }
@@ -134,7 +136,7 @@ impl<E: Env> Partition<E> {
         }
     }
 
-    /// [`Partition::bound`], to wait for; closed like [`Partition::watch`].
+    /// A watch on [`Partition::bound`]; it closes like [`Partition::watch`].
     pub fn watch_for(&self, isolation: Isolation) -> Watch {
         match isolation {
             Isolation::Uncommitted => self.watch(),
@@ -177,9 +179,9 @@ impl<E: Env> Inner<E> {
         let Producer { id, epoch, .. } = producer;
         let is_open = || self.log.with_producers(|all| all.is_in_transaction(id, epoch));
         match guard {
-            // The next try asks for a new one.
+            // The retry gets a new guard.
             Some(guard) if guard.term != self.replica.borrow().epoch() => Err(Refused::NotLeader),
-            // Not of the transaction that is open: an old client has one epoch for all of them.
+            // An open transaction is not enough: an old client uses one epoch for all of them.
             Some(guard) if self.verifications.borrow().holds(id, epoch, guard) => Ok(()),
             Some(guard) if self.verifications.borrow().is_displaced(guard) => {
                 Err(Refused::Log(ProducerError::TooManyOpen { max: VERIFICATIONS_MAX }.into()))

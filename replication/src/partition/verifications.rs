@@ -1,51 +1,52 @@
-//! Transactions that are about to begin in a partition (KIP-890). Before its first batch is taken,
-//! the transaction's coordinator has to say that it knows of it, or nobody would ever end it. While
-//! it is asked, the transaction may be over: then its marker comes first, and the batch, whatever
-//! the coordinator said before, must not be taken any more.
+//! Transactions that are about to begin in a partition (KIP-890). The coordinator must confirm a
+//! transaction before its first batch is accepted, or the transaction might never end. The
+//! transaction may end during that request. Its marker then arrives first, and the batch must be
+//! refused despite the confirmation.
 //!
-//! Source: Kafka's `VerificationStateEntry` and `VerificationGuard`. There a confirmation is not
-//! looked at any more once a transaction is open, so that what a client of an older
-//! `transaction.version` sent for one may become part of the next; here it holds for one only.
+//! Source: Kafka's `VerificationStateEntry` and `VerificationGuard`. Kafka ignores the confirmation
+//! once a transaction is open. So with an older `transaction.version`, a batch sent for one
+//! transaction may join the next. Here a confirmation holds for one transaction only.
 
 use std::collections::BTreeMap;
 
 use engine::ids::{LeaderEpoch, ProducerEpoch, ProducerId};
 
-/// Most verifications that one partition remembers. It is not told of those that a coordinator refuses or
-/// whose client leaves, so at the limit the older half goes. A batch that comes for one of these is tried again.
+/// Most verifications that one partition remembers. The partition does not learn when a coordinator
+/// refuses one or a client leaves, so at the limit it drops the older half. A batch whose
+/// verification was dropped is retried.
 pub const VERIFICATIONS_MAX: usize = 10_000;
 
 /// The right to begin a transaction, once its coordinator has confirmed it. Worth nothing after a
-/// marker of the producer, or in another term.
+/// marker of the producer, or in another leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard {
     pub(super) term: LeaderEpoch,
     number: u64,
 }
 
-/// What a producer has to do before it writes for a transaction.
+/// The step that a producer needs before it writes in a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub enum Verification {
     /// Nothing: its transaction is open here.
     Ongoing,
-    /// Its coordinator has to confirm the transaction. Then the batch comes with this.
+    /// The coordinator must confirm the transaction. The batch is then appended with this guard.
     Needed(Guard),
 }
 
-/// Those that are under way or whose transaction is open, by producer and epoch: a claim of an epoch
-/// that nobody has confirmed takes nothing from others.
+/// Verifications that are in progress or whose transaction is open, by producer and epoch. So an
+/// unconfirmed epoch does not affect the others.
 #[derive(Default)]
 pub(super) struct Verifications {
     pending: BTreeMap<(ProducerId, ProducerEpoch), Guard>,
     /// How many there have been.
     count: u64,
-    /// Those up to this number had to make room.
+    /// Verifications up to this number were evicted.
     displaced: u64,
 }
 
 impl Verifications {
-    /// Begins one, or joins the one that is under way.
+    /// Begins a verification, or joins the one in progress.
     pub fn begin(&mut self, id: ProducerId, epoch: ProducerEpoch, term: LeaderEpoch) -> Guard {
         if let Some(known) = self.pending.get(&(id, epoch)) {
             return *known;
@@ -65,18 +66,18 @@ impl Verifications {
         self.pending.get(&(id, epoch)) == Some(&guard)
     }
 
-    /// Whether a guard is so old that it had to make room, if it held until then.
+    /// Whether a guard is old enough to have been evicted, if it was still valid then.
     pub fn is_displaced(&self, guard: Guard) -> bool {
         guard.number <= self.displaced
     }
 
-    /// The transaction has ended: nothing holds of this producer up to `epoch`.
+    /// The transaction has ended: voids this producer's guards up to `epoch`.
     pub fn end(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         let ended = (id, ProducerEpoch(i16::MIN))..=(id, epoch);
         self.pending.extract_if(ended, |_, _| true).for_each(drop);
     }
 
-    /// The term has ended.
+    /// The leader epoch has ended.
     pub fn clear(&mut self) {
         self.pending.clear();
     }

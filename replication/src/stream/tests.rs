@@ -1,4 +1,4 @@
-//! What a leader keeps of a stream, request by request.
+//! The leader's state of a stream, request by request.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn cursors_advance_with_what_is_read_and_the_hungry_come_first() {
     assert_eq!(froms(&stream, 0), [(0, 5), (1, 8), (2, 0)]);
     let first = stream.reads(0)[0];
     assert!(stream.on_read(&first, Offset::new(9), head(5)));
-    // The limit is spent; the next answer begins with the others.
+    // The limit is spent; the next response begins with the others.
     assert_eq!(froms(&stream, 0), [(1, 8), (2, 0), (0, 9)]);
     assert!(!stream.on_read(&first, Offset::new(9), head(5)), "the cursor is elsewhere");
     fits(&mut stream, &ask(7, 1, vec![]));
@@ -94,7 +94,7 @@ fn where_nothing_was_found_nothing_is_read_until_there_is_news() {
     stream.reads(0).iter().for_each(|read| _ = stream.on_read(read, read.from, head(3)));
     fits(&mut stream, &ask(7, 1, vec![part(0, None), part(1, Some(4))]));
     assert_eq!(froms(&stream, 1), [(1, 4)]);
-    // What was stopped is not stirred.
+    // A stopped cursor is not stirred.
     stream.on_unreadable(&stream.reads(1)[0].clone(), FetchFault::NotLeader);
     stream.stir_all();
     assert_eq!(froms(&stream, 1), [(0, 5), (2, 0)]);

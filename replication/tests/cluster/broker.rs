@@ -1,5 +1,5 @@
-//! A broker as net makes one: opens its log, applies assignments, runs a fetch stream as follower
-//! and answers those of others as leader.
+//! A broker like the one in net. It opens its log, applies assignments, fetches as follower and
+//! answers fetches as leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -225,7 +225,7 @@ fn look(shared: &Shared, life: &Life, partition: &Partition<SimEnv>) {
     }
 }
 
-/// Sends what the leader wants from the controller.
+/// Sends the leader's proposal to the controller.
 fn ask(shared: &Rc<Shared>, life: &Rc<Life>, partition: &Partition<SimEnv>) {
     let Some(asked) = partition.ask(life.env.now()) else { return };
     let (shared, partition, id, epoch) = (shared.clone(), partition.clone(), life.id, life.epoch);
@@ -242,7 +242,7 @@ fn ask(shared: &Rc<Shared>, life: &Rc<Life>, partition: &Partition<SimEnv>) {
     });
 }
 
-/// Sends what the stream has to say, on a new connection if need be.
+/// Sends the stream's due requests, on a new connection if needed.
 fn fetch(shared: &Rc<Shared>, life: &Rc<Life>, leader: BrokerId) {
     let mut fetchers = life.fetchers.borrow_mut();
     let (fetcher, link) = fetchers.get_mut(&leader).expect("listed");
@@ -266,7 +266,7 @@ fn fetch(shared: &Rc<Shared>, life: &Rc<Life>, leader: BrokerId) {
     }
 }
 
-/// Carries answers out.
+/// Applies responses.
 async fn take(
     life: &Life,
     partition: &Partition<SimEnv>,
@@ -285,7 +285,7 @@ async fn take(
             let now = life.env.now();
             let mut fetchers = life.fetchers.borrow_mut();
             let Some((fetcher, _)) = fetchers.get_mut(&leader) else { return };
-            // What follows somebody else by now is not this stream's.
+            // A partition that now follows another leader has left this stream.
             let follows = partition.followed() == Some(leader);
             match accepted {
                 _ if !follows => fetcher.remove(PART),

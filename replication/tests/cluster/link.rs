@@ -32,7 +32,7 @@ impl<T> Pipe<T> {
     }
 }
 
-/// An answer: session, number, parts.
+/// A response: session, number, parts.
 pub type Answer = (u64, u64, Vec<AnswerPart<Vec<u8>>>);
 
 pub struct Link {

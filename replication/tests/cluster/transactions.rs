@@ -19,7 +19,7 @@ use crate::Shared;
 /// How often a request is tried again.
 const ATTEMPTS: usize = 400;
 
-/// What the coordinator has decided, and what producers were told.
+/// The coordinator's decisions, and the acknowledgements that producers received.
 #[derive(Default)]
 pub struct Truth {
     /// The transaction that each producer is in.
@@ -160,7 +160,7 @@ impl Writer {
         let mut own = marker(epoch, self.coordinator_epoch, self.bumps);
         let replaced = self.shared.random.chance(1, 4);
         if replaced || self.bumps && self.shared.random.chance(1, 3) {
-            // It comes again, or comes late from a coordinator that is none any more.
+            // The marker arrives again, or arrives late from a replaced coordinator.
             let (shared, again) = (self.shared.clone(), own);
             self.shared.sim.spawn(async move {
                 shared.pause(shared.random.below(20_000)).await;
@@ -187,7 +187,7 @@ impl Writer {
     }
 }
 
-/// What a read-committed client makes of a piece of a log: transaction and number of each record.
+/// A read-committed client's view of a piece of a log: transaction and number of each record.
 async fn visible(
     partition: &Partition<SimEnv>,
     from: Offset,

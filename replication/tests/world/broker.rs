@@ -1,4 +1,4 @@
-//! What happens in one broker: what the driver does with a real log, here with an abstract one.
+//! One broker. It does with an abstract log what the driver does with a real one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -44,7 +44,7 @@ impl Broker {
         }
     }
 
-    /// Reads for the answer at the head of a stream.
+    /// Reads for the response at the head of a stream.
     pub fn compose(
         &mut self,
         stream: &mut Stream,
@@ -100,7 +100,7 @@ impl Broker {
 }
 
 impl World {
-    /// The process ends. Of what is not durable a part is lost.
+    /// The process ends. Some records that are not durable are lost.
     pub fn crash(&mut self, id: BrokerId) {
         let broker = self.brokers.get_mut(&id).expect("exists");
         if !broker.up {
@@ -124,7 +124,7 @@ impl World {
             let kept = self.random.between(part.log.durable, part.log.end());
             part.log.truncate_to(kept);
         }
-        // Those who fetch from it notice.
+        // The broker's followers notice.
         for at in 0..self.links.len() {
             if self.links[at].leader == id {
                 self.cut(at);
@@ -132,8 +132,8 @@ impl World {
         }
     }
 
-    /// A stopped broker comes back with an empty disk, if somebody else has everything: the loss of
-    /// the last good copy is none that anybody could bear.
+    /// A stopped broker returns with an empty disk, if another broker has all records. No system
+    /// survives the loss of the last good copy.
     pub fn wipe(&mut self, id: BrokerId) -> Checked {
         let safe = self.controller.parts.values().all(|state| {
             let mut others = state.current.isr.iter().chain(&state.elr);
@@ -147,7 +147,7 @@ impl World {
         self.begin(id, true)
     }
 
-    /// A process of it begins: it registers, and applies nothing older than that.
+    /// The broker starts and registers. It applies no metadata older than its registration.
     pub fn start(&mut self, id: BrokerId) -> Checked {
         self.begin(id, false)
     }
@@ -239,7 +239,7 @@ impl World {
         self.settle(id, part)
     }
 
-    /// The device has some more.
+    /// More of the log becomes durable.
     pub fn persist(&mut self, id: BrokerId, part: TopicPartition) -> Checked {
         let broker = self.brokers.get_mut(&id).expect("exists");
         if !broker.works() {
@@ -276,7 +276,7 @@ impl World {
         }
     }
 
-    /// A follower carries out one answer, or ends a truncation.
+    /// A follower carries out one response, or ends a truncation.
     pub fn take(&mut self, id: BrokerId, part: TopicPartition) -> Checked {
         let now = self.now;
         let broker = self.brokers.get_mut(&id).expect("exists");
@@ -330,7 +330,7 @@ impl World {
         }
     }
 
-    /// After anything: who has an answer now, and does it all agree?
+    /// After every event: completes tickets and checks the invariants.
     pub fn settle(&mut self, id: BrokerId, part: TopicPartition) -> Checked {
         let broker = self.brokers.get_mut(&id).expect("exists");
         match broker.parts.get_mut(&part) {
@@ -352,7 +352,7 @@ impl Part {
         }
     }
 
-    /// Carries an answer out. `Some`: the position must be said again, at once or later.
+    /// Applies a response. `Some`: the position must be sent again, at once or later.
     fn on_delivery(&mut self, delivery: Delivery<Records>) -> Option<Option<std::time::Duration>> {
         let Delivery { leader_epoch, answer } = delivery;
         let view = self.log.view();

@@ -8,7 +8,7 @@ use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use replication::ask::{AlterIsr, IsrAnswer};
 use replication::role::{Assignment, PartitionEpoch};
 
-/// What it knows of a broker.
+/// The controller's state for one broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Member {
     pub epoch: BrokerEpoch,
@@ -33,7 +33,7 @@ pub struct Controller {
     /// Everything that was decided, in order.
     pub history: Vec<(TopicPartition, Assignment)>,
     next_epoch: i64,
-    /// Elect anybody when nobody eligible is there.
+    /// Elect any replica when no eligible one is alive.
     pub unclean: bool,
 }
 
@@ -96,7 +96,7 @@ impl Controller {
         self.members.get(&id).is_some_and(|member| !member.fenced)
     }
 
-    /// `id` leaves the ISR if others are in it; what it led goes to another one, or nobody.
+    /// `id` leaves the ISR if it has other members. If `id` led, another replica or none leads.
     fn on_gone(&mut self, part: TopicPartition, id: BrokerId, empty: bool) {
         let state = self.parts.get_mut(&part).expect("exists");
         if empty {
@@ -136,7 +136,7 @@ impl Controller {
         self.history.push((part, state.current.clone()));
     }
 
-    /// A new term: under somebody of the ISR, then of the ELR, then nobody.
+    /// Starts a new leader epoch with a leader from the ISR, else from the ELR, else with none.
     pub fn elect(&mut self, part: TopicPartition, but: Option<BrokerId>) {
         let state = &self.parts[&part];
         let live = |id: &&BrokerId| self.is_live(**id);
@@ -158,8 +158,8 @@ impl Controller {
         if let Some(leader) = leader
             && !state.current.isr.contains(&leader)
         {
-            // Of the ELR or unclean: it begins alone. Others of the ELR stay eligible only if
-            // it is complete, which an unclean leader is not.
+            // A leader from the ELR or an unclean election starts alone. Other ELR members stay
+            // eligible only if its log is complete, which an unclean leader's is not.
             if !state.elr.remove(&leader) {
                 state.elr.clear();
             }
@@ -168,7 +168,7 @@ impl Controller {
         self.publish(part);
     }
 
-    /// The replica is taken away and given back before anybody sees it (its log is deleted).
+    /// Removes the replica and adds it again before any broker notices (its log is deleted).
     pub fn replace(&mut self, part: TopicPartition, id: BrokerId) {
         let state = self.parts.get_mut(&part).expect("exists");
         assert!(!state.current.isr.contains(&id));

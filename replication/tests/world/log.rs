@@ -11,7 +11,7 @@ pub struct Entry {
     pub value: u64,
 }
 
-/// What an answer carries: records from an offset on.
+/// The payload of a response: records from an offset on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Records {
     pub base: u64,

@@ -1,5 +1,5 @@
 //! Several brokers, all pure: abstract logs, a model controller, links that keep order and break.
-//! One seed decides everything. What must hold is checked after every step, by name.
+//! One seed decides everything. Named invariants are checked after every step.
 
 #![allow(dead_code)] // each test file uses its share
 
@@ -82,7 +82,7 @@ pub struct Link {
     pub stream: Stream,
 }
 
-/// A proposal on its way to the controller, or an answer on its way back.
+/// A proposal on its way to the controller, or a response on its way back.
 pub enum Letter {
     Ask {
         from: BrokerId,
@@ -101,7 +101,7 @@ pub enum Letter {
     },
 }
 
-/// What kinds of trouble there are, as chances in a thousand per step.
+/// The kinds of fault, as chances in a thousand per step.
 #[derive(Clone, Copy, Debug)]
 pub struct Faults {
     pub crash: u64,
@@ -164,7 +164,7 @@ impl Faults {
     }
 }
 
-/// Everything.
+/// The whole simulated cluster.
 pub struct World {
     pub random: Random,
     /// How much is produced, and how soon followers carry answers out, in quarters.
@@ -301,7 +301,7 @@ impl World {
         Ok(())
     }
 
-    /// Something that has something to do, so that few steps are idle.
+    /// Picks an actor that has work, so that few steps are idle.
     fn act(&mut self) -> Checked {
         let id = self.pick(&self.ids());
         match self.random.below(20) {
@@ -337,7 +337,7 @@ impl World {
         }
     }
 
-    /// Does it to one of the partitions for which it is of use.
+    /// Applies the action to one of the partitions where it has an effect.
     fn with_one(
         &mut self,
         of_use: impl Fn(&Part) -> bool,
@@ -398,7 +398,7 @@ impl World {
             let state = &self.controller.parts[&part];
             if !state.current.isr.contains(&id) && !state.elr.contains(&id) {
                 self.controller.replace(part, id);
-                // Itself it may see that it was taken away, or not.
+                // The replica itself may or may not see that it was removed.
                 self.apply_up_to(id, self.controller.history.len() - 1)?;
             }
         }
@@ -497,7 +497,7 @@ impl World {
         })
     }
 
-    /// Asks that leaders have, and requests that fetchers have.
+    /// Sends the leaders' proposals and the fetchers' requests.
     pub fn tick(&mut self, id: BrokerId) -> Checked {
         let broker = self.brokers.get_mut(&id).expect("exists");
         if !broker.up || broker.paused {
@@ -558,7 +558,7 @@ impl World {
         });
     }
 
-    /// Breaks a connection. What the leader's side has received already may still be worked on.
+    /// Breaks a connection. The leader may still process requests that it has already received.
     pub fn cut(&mut self, at: usize) {
         let now = self.now;
         let link = &mut self.links[at];
@@ -579,7 +579,7 @@ impl World {
         }
     }
 
-    /// A request, an answer, arrives.
+    /// Delivers a request or a response.
     fn deliver(&mut self) -> Checked {
         self.links
             .retain(|link| !(link.broken && link.requests.is_empty() && link.waiting.is_empty()));
@@ -624,7 +624,7 @@ impl World {
         touched.into_iter().try_for_each(|(id, part)| self.settle(id, part))
     }
 
-    /// A leader composes an answer, if it has news or is asked for something newer.
+    /// A leader composes a response, if it has news or is asked for something newer.
     fn answer(&mut self) -> Checked {
         if self.links.is_empty() {
             return Ok(());
@@ -746,7 +746,7 @@ impl World {
         self.controller.alter_isr(from, part, asked)
     }
 
-    /// The broker applies some of what the controller decided; of each partition the last.
+    /// The broker applies some of the controller's decisions, only the last one per partition.
     fn catch_up(&mut self, id: BrokerId) -> Checked {
         let (seen, all) = (self.brokers[&id].seen, self.controller.history.len());
         if seen < all {
@@ -761,7 +761,7 @@ impl World {
 
     pub fn apply_up_to(&mut self, id: BrokerId, to: usize) -> Checked {
         let broker = &self.brokers[&id];
-        // While a log is being cut nothing else happens to it.
+        // While a log is being truncated nothing else happens to it.
         let busy = broker.parts.values().any(|part| part.cutting.is_some());
         if !broker.up || broker.paused || busy {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What has been promised to the outside, and whether every broker agrees with it.
+//! Records the promises made to clients, and checks that every broker keeps them.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use super::{Broker, Checked, Part, at, violation};
 
 #[derive(Default)]
 pub struct Truth {
-    /// Everything that any leader ever called committed, by offset, and the term in which one
-    /// did first.
+    /// Every record that a leader ever committed, by offset, with the leader epoch of its first
+    /// commit.
     committed: BTreeMap<TopicPartition, Vec<(Entry, LeaderEpoch)>>,
-    /// What producers were told, by offset, and in which term.
+    /// Acknowledged records by offset, with the leader epoch of the acknowledgement.
     acked: BTreeMap<TopicPartition, BTreeMap<u64, (u64, LeaderEpoch)>>,
     lately: BTreeMap<TopicPartition, u64>,
     leaders: BTreeMap<(TopicPartition, LeaderEpoch), BrokerId>,
     watermarks: BTreeMap<(TopicPartition, BrokerId, LeaderEpoch), u64>,
-    /// After an unclean election nothing is promised but that logs come together.
+    /// After an unclean election the only promise is that logs converge.
     pub unclean: bool,
     pub acks: u64,
     pub truncations: u64,
@@ -47,7 +47,7 @@ impl Truth {
         if self.unclean {
             return Ok(());
         }
-        // A broker that learns late that it led once need not have what came later.
+        // A broker that learns late of a past leadership need not have later records.
         for (offset, (value, term)) in self.acked.get(&part).into_iter().flatten() {
             let got = state.log.get(*offset);
             if *term < epoch
@@ -155,7 +155,7 @@ impl Truth {
         Ok(())
     }
 
-    /// In the end everybody has everything that was acknowledged.
+    /// In the end every replica has every acknowledged record.
     pub fn check_acked(&self, brokers: &BTreeMap<BrokerId, Broker>) -> Checked {
         for (part, acked) in &self.acked {
             for (id, state) in brokers.values().filter_map(|b| Some((b.id, b.parts.get(part)?))) {

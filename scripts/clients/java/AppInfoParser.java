@@ -1,6 +1,6 @@
 package org.apache.kafka.common.utils;
 
-/** Kafka 4.4 has moved it, and the newest file connector that the registry has, of 4.3, asks it for its version. */
+/** Kafka 4.4 moved this class, but the registry's newest file connector (4.3) gets its version from it. */
 public final class AppInfoParser {
     private AppInfoParser() {}
 

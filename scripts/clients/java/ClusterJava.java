@@ -1,4 +1,4 @@
-// Apache's own Java client on a cluster that is mistreated; see scripts/clients/cluster.
+// Apache's own Java client on a cluster with faults; see scripts/clients/cluster.
 //
 //   java -cp 'LIB/*' ClusterJava.java BOOTSTRAP TOPIC SECONDS RATE HISTORY REPLICAS PARTITIONS IN_SYNC BYTES
 
@@ -35,7 +35,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 
 public class ClusterJava {
     static final String NAME = "java";
-    // For what is on the way, and for the last reading: a hang, not a measurement.
+    // Timeout for records in flight and for the last read. It only detects a hang.
     static final Duration PATIENCE = Duration.ofSeconds(180);
 
     static String bootstrap, topic;
@@ -43,7 +43,7 @@ public class ClusterJava {
     static Path stop;
     static History history;
 
-    /** Writes what is done and seen, for perf history to judge; the form is described in net/src/history.rs. */
+    /** Records the client's operations, for perf history to check; net/src/history.rs describes the format. */
     static class History implements AutoCloseable {
         final PrintWriter file;
         final Map<String, Integer> counts = new TreeMap<>();
@@ -75,7 +75,7 @@ public class ClusterJava {
         System.out.println("     " + NAME + ": " + what + ": " + error);
     }
 
-    /** Repeats what the cluster refuses for the moment. */
+    /** Retries an action while the cluster refuses it. */
     static <T> T insist(String what, Callable<T> action) throws Exception {
         for (long deadline = System.nanoTime() + PATIENCE.toNanos(); ; Thread.sleep(500)) {
             try {
@@ -98,7 +98,7 @@ public class ClusterJava {
         return null;
     }
 
-    /** Whether an error says that a record can never come to be. */
+    /** Whether an error means that the record can never be stored. */
     static boolean neverSent(Exception error) {
         return error instanceof RecordTooLargeException
             || error instanceof InvalidTopicException
@@ -136,7 +136,7 @@ public class ClusterJava {
                         || error instanceof OutOfOrderSequenceException) gaveUp.set(true);
                 });
             } catch (KafkaException error) {
-                // Thrown instead of told: whatever became of it, this producer is of no more use.
+                // Thrown, not passed to the callback: whatever the record's outcome, this producer is unusable.
                 complain("send", error);
                 gaveUp.set(true);
             }

@@ -48,7 +48,7 @@ public class CopyJava {
             offsets.put(new TopicPartition(record.topic(), record.partition()), new OffsetAndMetadata(record.offset() + 1));
         }
         if (aborts) {
-            producer.flush(); // else little would be written that is to be aborted
+            producer.flush(); // otherwise few records would be written before the abort
             producer.abortTransaction();
             rewind();
             return;

@@ -106,7 +106,7 @@ public class JavaSuite {
         long seen = 0, deadline = System.currentTimeMillis() + DEADLINE_MS;
         try (var file = new PrintWriter(Files.newBufferedWriter(out.resolve(name + ".tsv")))) {
             while (System.currentTimeMillis() < deadline) {
-                // One more poll after the last: whatever comes then is one too many, and shows.
+                // Poll once more after the last record, to catch any extra record.
                 var batch = consumer.poll(Duration.ofMillis(500));
                 if (seen >= count && batch.isEmpty()) break;
                 for (var r : batch) {

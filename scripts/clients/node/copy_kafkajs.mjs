@@ -1,5 +1,5 @@
-// A copier: kafkajs; see scripts/clients/copy_rule.py. It tells the coordinator no generation, so that nothing fences a copier
-// which lost its partitions: there is one at a time.
+// A copier: kafkajs; see scripts/clients/copy_rule.py. It sends the coordinator no generation, so nothing fences a
+// copier that lost its partitions. Only one runs at a time.
 //
 //   node copy_kafkajs.mjs BOOTSTRAP INPUT OUTPUT GROUP TRANSACTIONAL_ID
 
@@ -42,7 +42,7 @@ await consumer.run({
     try {
       const transaction = await producer.transaction()
       await transaction.send({ topic: target, messages: messages.map(({ key, value }) => ({ key, value })) })
-      // What is aborted is not resolved, and comes again.
+      // Aborted records are not resolved, so they are delivered again.
       if (Math.floor(Math.random() * abortOneIn) === 0) return await transaction.abort()
       const offset = `${BigInt(messages.at(-1).offset) + 1n}`
       const topics = [{ topic: source, partitions: [{ partition: batch.partition, offset }] }]

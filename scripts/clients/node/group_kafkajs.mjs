@@ -21,7 +21,7 @@ function release (kind) {
 }
 consumer.on(consumer.events.REBALANCING, () => release('revoked'))
 consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => {
-  // A member that was thrown out joins again without a word before.
+  // An evicted member rejoins without any earlier event.
   if (mine.size) release('lost')
   mine = new Set(payload.memberAssignment[topic] ?? [])
   member.moved('assigned', mine)
@@ -46,7 +46,7 @@ await consumer.run({
       next = BigInt(offset) + 1n
     }
     await member.sleep(member.work)
-    // What is refused is thrown to the client, which joins again and begins where the group has committed.
+    // A refused commit throws to the client, which rejoins and resumes from the committed offsets.
     await commitOffsetsIfNecessary({ topics: [{ topic, partitions: [{ partition, offset: `${next}` }] }] })
     member.committed(partition, next)
   }
@@ -56,5 +56,5 @@ await member.stopping
 await consumer.stop()
 member.closing()
 await consumer.disconnect()
-// After a crash the client may have begun twice, and the second beginning knows nothing of an end.
+// After a crash the client may have started twice, and the second instance does not stop.
 process.exit(0)

@@ -17,8 +17,8 @@ const settings = {
 }
 const consumer = new Consumer(settings)
 
-// What a stream has read ahead outlives a rebalance, and it is delivered although it is another's by then: so each join
-// begins a stream anew, from what is committed.
+// A stream's read-ahead outlives a rebalance and is delivered even if another member owns the partition by then. So
+// each join starts a new stream from the committed offsets.
 let mine = new Set()
 let joins = 0
 let stream

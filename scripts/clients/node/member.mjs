@@ -1,4 +1,5 @@
-// What the Node members of scripts/clients/group have in common: arguments, the history, and when to stop; see group_member.py.
+// Shared code of the Node members of scripts/clients/group: arguments, the history, and when to stop; see
+// group_member.py.
 
 import { openSync, writeSync } from 'node:fs'
 
@@ -24,7 +25,7 @@ function timeNs () {
   const time = process.hrtime.bigint() + since
   const ahead = time / 1_000_000n - BigInt(Date.now())
   if (ahead === 0n || ahead === -1n) return time
-  since = calibrate() // somebody has set the time of day
+  since = calibrate() // the wall clock was changed
   return process.hrtime.bigint() + since
 }
 

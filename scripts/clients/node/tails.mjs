@@ -9,8 +9,8 @@ const patience = 60_000
 
 const hex = bytes => bytes == null ? '~' : Buffer.from(bytes).toString('hex')
 
-// Collects one read into a file: note() every record; done resolves with the ends of partitions half a second after the
-// last of count, because whatever comes then is one too many and shows.
+// Collects one read into a file: note() every record. done resolves with the partitions' ends half a second after the
+// last of count, to catch any extra record.
 export class Tail {
   constructor (client, name, count) {
     Object.assign(this, { client, name, count, seen: 0, ends: {} })

@@ -1,9 +1,9 @@
-"""A consumer that processes each record at least once: it processes first, and commits then.
+"""A consumer that processes each record at least once: it processes first, then commits.
 
     at_least_once.py BOOTSTRAP TOPIC FILE [HALF_WAY COUNT]
 
-Processing is appending the record to FILE. What dies between the two has processed what will be processed again.
-With HALF_WAY it comes to rest there, after COUNT records, writes that file, and waits for its end.
+Processing appends the record to FILE. If the consumer dies between the two steps, records are processed again. With
+HALF_WAY it pauses there after COUNT records, writes that file, and waits to be killed.
 """
 
 import sys
@@ -20,7 +20,7 @@ consumer = Consumer(
         "group.id": f"{topic}-readers",
         "enable.auto.commit": False,
         "auto.offset.reset": "earliest",
-        "session.timeout.ms": 6000,  # so that the one that was killed is not waited for for long
+        "session.timeout.ms": 6000,  # so that the group does not wait long for the killed consumer
     }
 )
 consumer.subscribe([topic])

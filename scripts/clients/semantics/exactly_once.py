@@ -1,9 +1,9 @@
-"""A consumer that processes each record exactly once: its results and how far it has read become true together.
+"""A consumer that processes each record exactly once: it commits its results and its offsets together.
 
     exactly_once.py BOOTSTRAP TOPIC RESULTS [HALF_WAY COUNT]
 
-Processing is writing the record to the topic RESULTS. What dies before the commit has written what no reader of committed data sees.
-With HALF_WAY it comes to rest there, after COUNT records, writes that file, and waits for its end.
+Processing writes the record to the topic RESULTS. If the consumer dies before the commit, readers of committed data
+never see those results. With HALF_WAY it pauses there after COUNT records, writes that file, and waits to be killed.
 """
 
 import sys
@@ -20,11 +20,11 @@ consumer = Consumer(
         "group.id": f"{topic}-readers",
         "enable.auto.commit": False,
         "auto.offset.reset": "earliest",
-        "session.timeout.ms": 6000,  # so that the one that was killed is not waited for for long
+        "session.timeout.ms": 6000,  # so that the group does not wait long for the killed consumer
     }
 )
 producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": f"{topic}-processor", "log_level": 3})
-producer.init_transactions(30)  # aborts what the one before left open
+producer.init_transactions(30)  # aborts the previous instance's open transaction
 consumer.subscribe([topic])
 processed, quiet_since = 0, None
 while quiet_since is None or time.monotonic() - quiet_since < 3:

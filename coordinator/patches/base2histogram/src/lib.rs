@@ -1,10 +1,10 @@
-//! What openraft asks of the crate `base2histogram`, on `hdrhistogram`.
+//! The part of the crate `base2histogram` that openraft uses, built on `hdrhistogram`.
 //!
-//! The original makes the tables of all its sixteen resolutions when the first histogram is made,
-//! of which openraft uses one: 26 MiB, more than all the rest of a coordinator (measured with
-//! version 0.2.3: 61 MiB resident with it). It has no switch for that. Ringbolt looks at none of
-//! these figures, but openraft records them, so they are kept, in the few KiB that they need.
-//! To be removed when the original makes its tables when they are asked for.
+//! The original builds the tables of all sixteen resolutions with the first histogram, although
+//! openraft uses only one. They take 26 MiB, more than all the rest of a controller (measured with
+//! version 0.2.3: 61 MiB resident with it), and cannot be switched off. Ringbolt reads none of
+//! these figures, but openraft records them, so they are kept in the few KiB that they need. Remove
+//! this patch when the original builds its tables on demand.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -20,7 +20,7 @@ pub struct Histogram<T = ()> {
 }
 
 impl<T> Histogram<T> {
-    /// Nothing is recorded.
+    /// An empty histogram.
     pub fn new() -> Histogram<T> {
         let counts = hdrhistogram::Histogram::new(1).expect("one digit is allowed");
         Histogram { counts, of: PhantomData }
@@ -31,7 +31,7 @@ impl<T> Histogram<T> {
         self.counts.record(value.min(VALUE_MAX)).expect("it grows by itself");
     }
 
-    /// Records one value so often.
+    /// Records one value `count` times.
     pub fn record_n(&mut self, value: u64, count: u64) {
         self.counts.record_n(value.min(VALUE_MAX), count).expect("it grows by itself");
     }
@@ -107,12 +107,12 @@ impl fmt::Display for PercentileStats {
 pub struct AsciiChart(Vec<(String, PercentileStats)>);
 
 impl AsciiChart {
-    /// Of none.
+    /// An empty chart.
     pub fn new() -> AsciiChart {
         AsciiChart::default()
     }
 
-    /// With one more.
+    /// Adds a histogram.
     #[allow(clippy::should_implement_trait, reason = "the original's name")]
     pub fn add<T>(mut self, name: impl Into<String>, histogram: Histogram<T>) -> AsciiChart {
         self.0.push((name.into(), histogram.percentile_stats()));

@@ -21,10 +21,10 @@ pub(super) trait Plain: Sized {
     /// Numbers, strings, lists, and structs of them.
     type Plain;
 
-    /// The value, plainly.
+    /// Converts the value to its plain form.
     fn plain(&self) -> Self::Plain;
 
-    /// The value that stands behind a plain one; fails where there is none.
+    /// Converts a plain value back; fails if it is invalid.
     fn of(plain: Self::Plain) -> Result<Self, String>;
 }
 
@@ -45,7 +45,7 @@ macro_rules! same {
     )*};
 }
 
-/// Values with one plain value in them: how it is got, and how it is put back.
+/// Values that wrap one plain value: how to unwrap and wrap it.
 macro_rules! wraps {
     ($($type:ty = $plain:ty: |$this:ident| $get:expr, |$inner:ident| $put:expr;)*) => {$(
         impl Plain for $type {

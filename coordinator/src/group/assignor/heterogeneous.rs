@@ -11,7 +11,7 @@ use super::{Consumer, Partitions, Subscribed, by_id, count, give, take, unassign
 /// `UniformHeterogeneousAssignmentBuilder`).
 const ROUNDS_MAX: usize = 16;
 
-/// Makes `owned`, what members keep, whole and as even as subscriptions allow.
+/// Completes `owned`, the partitions that members keep, and balances it as subscriptions allow.
 pub(super) fn assign(
     members: &[Consumer<'_>],
     subscribed: &[Subscribed],
@@ -29,7 +29,7 @@ pub(super) fn assign(
 
     let order = hardest_first(&subscribers, topics);
     for (topic, free) in unassigned(order.iter().copied(), topics, owned) {
-        // By load, then by rank: whoever has least gets the next one.
+        // By load, then by rank: the least loaded member gets the next partition.
         let all = subscribers[&topic].iter().enumerate();
         let mut queue: BTreeSet<_> = all.map(|(rank, at)| (load[*at], rank, *at)).collect();
         for partition in free {
@@ -68,8 +68,8 @@ fn hardest_first(
     order
 }
 
-/// Moves partitions of one topic from whoever has most to whoever has least, until its subscribers
-/// that can give any are within one of those that can take. Whether anything moved.
+/// Moves partitions of one topic from the most to the least loaded member, until the subscribers
+/// that can give are within one of those that can take. Returns whether anything moved.
 fn level(
     topic: TopicId,
     subscribers: &[usize],
@@ -94,7 +94,7 @@ fn level(
             takers.remove(&key);
             givers.remove(&key);
             let (before, rank, at) = key;
-            load[at] = before.checked_add_signed(change).expect("whoever gives has some");
+            load[at] = before.checked_add_signed(change).expect("the giver has partitions");
             takers.insert((load[at], rank, at));
             if owned[at].contains_key(&topic) {
                 givers.insert((load[at], rank, at));

@@ -1,4 +1,4 @@
-//! The uniform assignor where everybody is subscribed to the same.
+//! The uniform assignor where all members subscribe to the same topics.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use engine::ids::TopicId;
 
 use super::{Consumer, Partitions, Subscribed, by_id, count, give, take, unassigned};
 
-/// Makes `owned`, what members keep, whole and even. Kafka hands the odd partitions to whichever
-/// members come first; here to those that have one too many already, so that nothing moves only to
-/// make room for the order.
+/// Completes and balances `owned`, the partitions that members keep. Kafka gives the remainder to
+/// the first members. Here it goes to members that already have one extra, so no partition moves
+/// only because of the order.
 pub(super) fn assign(
     members: &[Consumer<'_>],
     subscribed: &[Subscribed],

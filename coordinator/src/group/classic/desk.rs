@@ -1,4 +1,4 @@
-//! What a group has at hand while it decides.
+//! The context in which a group makes a decision.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,11 +17,11 @@ pub struct Desk<'a> {
     pub config: &'a GroupConfig,
     /// The moment.
     pub at: Moment,
-    /// Whose desk it is.
+    /// The group's name.
     pub group: Rc<str>,
-    /// The group as it is written down.
+    /// The group's stored record.
     pub written: Option<Rc<ClassicValue>>,
-    /// What is set.
+    /// The pending alarms.
     pub timers: &'a mut Timers,
     /// Where records and replies go.
     pub out: &'a mut Outcome<Groups>,
@@ -43,17 +43,17 @@ impl Desk<'_> {
         self.timers.unset(&Alarm::Session(self.group.clone(), id.into()));
     }
 
-    /// Remembers the group.
+    /// Writes the group's record.
     pub fn remember(&mut self, value: ClassicValue) {
         self.out.record(Record::Classic(self.group.to_string(), Some(Rc::new(value))));
     }
 
-    /// Answers who joins.
+    /// Answers a JoinGroup request.
     pub fn joined(&mut self, to: Token, member: &str, generation: Result<Generation, GroupFault>) {
         self.out.reply(to, Reply::Joined(Joined { member: member.into(), generation }));
     }
 
-    /// Answers who waits to join, if it does.
+    /// Answers the member's waiting JoinGroup request, if any.
     pub fn answer_join(
         &mut self,
         member: &mut Member,
@@ -65,7 +65,7 @@ impl Desk<'_> {
         }
     }
 
-    /// Tells who waits for an assignment, if it does, that there is none.
+    /// Refuses the member's waiting SyncGroup request, if any.
     pub fn refuse_sync(&mut self, member: &mut Member, why: GroupFault) {
         if let Some(to) = member.sync.take() {
             self.out.reply(to, Reply::Synced(Err(why)));

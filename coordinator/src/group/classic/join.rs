@@ -12,13 +12,13 @@ use crate::group::request::{Generation, GroupFault, Join, JoinedMember};
 use crate::machine::Token;
 
 impl Live {
-    /// Decides a join. The names have been looked at, and the session timeout.
+    /// Decides a join. The names and the session timeout are already validated.
     pub(in crate::group) fn join(&mut self, desk: &mut Desk<'_>, from: Token, join: Join) {
         let unknown = join.member.is_empty();
         if !self.has_room(desk, &join.member) {
             if let Some(mut turned_away) = self.remove(&join.member) {
                 desk.end_session(&join.member);
-                // It cannot wait here any more than where it asks now.
+                // Refuse the member's earlier, waiting request as well as this one.
                 let full = GroupFault::GroupMaxSizeReached;
                 desk.answer_join(&mut turned_away, "", Err(full));
                 desk.refuse_sync(&mut turned_away, full);
@@ -43,8 +43,8 @@ impl Live {
         }
     }
 
-    /// Whether one more may join. While the members of the next generation gather, those who are
-    /// there first are in; after that, those who are members.
+    /// Whether the group has room for this member. While members join the next generation, the
+    /// first to arrive get in. After that, existing members do.
     fn has_room(&self, desk: &Desk<'_>, id: &str) -> bool {
         let max = desk.config.members_max;
         let member = self.members.get(id);
@@ -57,7 +57,7 @@ impl Live {
         }
     }
 
-    /// Somebody without an id.
+    /// Handles a join without a member id.
     fn join_new(&mut self, desk: &mut Desk<'_>, from: Token, join: Join) {
         let id = member_id(&join.client_id, desk.at.random);
         if !join.takes_member_id {
@@ -88,7 +88,7 @@ impl Live {
         self.prepare_or_complete(desk, &format!("{id} joins: {reason}"));
     }
 
-    /// A static member is back without its id: it gets another, and who had the old one is fenced.
+    /// A static member is back without its id. It gets a new one, and the old id is fenced.
     fn replace_static(&mut self, desk: &mut Desk<'_>, from: Token, join: Join, old: Rc<str>) {
         let instance = join.instance.clone().expect("it is static");
         let id = member_id(&instance, desk.at.random);
@@ -99,7 +99,7 @@ impl Live {
         desk.end_session(&old);
         let may_skip = join.may_skip_assignment;
         let reason = join.reason.clone().unwrap_or_default();
-        // While it waits it is excused, as every member that has been in a generation is.
+        // It needs no heartbeats while it waits, like every member that has been in a generation.
         member.is_new = false;
         self.members.insert(id.clone(), member);
         self.members.renew(&id, join, from);
@@ -121,7 +121,7 @@ impl Live {
                 let mut generation = self.generation(may_skip.then_some(&*id));
                 generation.skip_assignment = may_skip && leads;
                 if !may_skip {
-                    // A client that does not know to leave the assignments alone must not lead.
+                    // A client that cannot skip the assignment must not lead.
                     generation.leader = led.as_deref().unwrap_or_default().into();
                 }
                 let member = self.members.member_mut(&id).expect("it is a member");
@@ -142,7 +142,7 @@ impl Live {
         }
     }
 
-    /// Somebody with an id.
+    /// Handles a join with a member id.
     fn rejoin(&mut self, desk: &mut Desk<'_>, from: Token, join: Join) {
         let id: Rc<str> = join.member.as_str().into();
         if let Err(why) = self.check_member(&id, join.instance.as_deref()) {
@@ -152,7 +152,7 @@ impl Live {
         let same = self.members[&id].protocols() == join.protocols;
         match self.phase {
             Phase::Empty => unreachable!("an empty group has no members"),
-            // Perhaps it never heard of this generation, or it has nothing new to say.
+            // The member may have missed this generation's response, or its metadata is unchanged.
             Phase::Completing if same => {
                 let generation = self.generation(Some(&id));
                 desk.joined(from, &id, Ok(generation));
@@ -161,7 +161,7 @@ impl Live {
                 let generation = self.generation(None);
                 desk.joined(from, &id, Ok(generation));
             }
-            // It says something new about itself; or it leads, and knows why to assign anew.
+            // The member's metadata changed, or it is the leader and has a reason to reassign.
             Phase::Completing | Phase::Stable | Phase::Preparing => {
                 let reason = join.reason.clone().unwrap_or_default();
                 let member = self.members.member_mut(&id).expect("it is a member");
@@ -192,9 +192,9 @@ impl Live {
     }
 }
 
-/// Writes down that a static member of the last assigned generation has another id. Kafka does so
-/// in a stable group only; but then whoever takes over during a rebalance knows the old id alone,
-/// and fences a member that did nothing wrong.
+/// Records the new id of a static member of the last assigned generation. Kafka does so only in a
+/// stable group. A coordinator that takes over during a rebalance then knows only the old id, and
+/// fences a member that did nothing wrong.
 fn remember_exchange(desk: &mut Desk<'_>, instance: &str, new: &str) {
     let Some(written) = desk.written.clone() else { return };
     let same = |member: &MemberValue| member.instance.as_deref() == Some(instance);
@@ -208,10 +208,10 @@ fn remember_exchange(desk: &mut Desk<'_>, instance: &str, new: &str) {
     desk.remember(value);
 }
 
-/// Most bytes of what a client calls itself that go into its member id.
+/// Most bytes of a client's name that go into its member id.
 const NAME_IN_ID_BYTES_MAX: usize = 249;
 
-/// An id for a member, as Kafka makes them: what it calls itself, and a random UUID.
+/// A member id in Kafka's form: the client's name and a random UUID.
 fn member_id(name: &str, [high, low]: [u64; 2]) -> Rc<str> {
     let name = &name[..name.floor_char_boundary(NAME_IN_ID_BYTES_MAX)];
     let (a, b, c) = (high >> 32, (high >> 16) & 0xffff, high & 0x0fff);

@@ -6,7 +6,7 @@ use super::desk::Desk;
 use crate::group::request::{GroupFault, Leaver, Left};
 
 impl Live {
-    /// Decides who leaves; the group goes on without them once all are out.
+    /// Removes the leaving members. The group continues once all of them are out.
     pub(in crate::group) fn leave(
         &mut self,
         desk: &mut Desk<'_>,

@@ -24,7 +24,7 @@ pub struct Member {
     pub session_ms: i32,
     /// The protocols that it offers.
     offer: Offer,
-    /// What the leader gave it.
+    /// Its assignment from the leader.
     pub assignment: Rc<[u8]>,
     /// It waits for the next generation.
     pub join: Option<Token>,
@@ -56,7 +56,7 @@ pub fn bytes(protocols: &[Protocol]) -> usize {
     protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
 }
 
-/// How long somebody may be silent who says `millis`.
+/// The session timeout of a member that asks for `millis`.
 pub fn session(millis: i32) -> Duration {
     Duration::from_millis(millis.max(0).unsigned_abs().into())
 }
@@ -78,7 +78,7 @@ impl Member {
         }
     }
 
-    /// A member as it was written down, in a group that agreed on `protocol`.
+    /// A member loaded from its record, in a group that agreed on `protocol`.
     pub fn from_value(value: &MemberValue, protocol: String) -> Member {
         let protocol = Protocol { name: protocol, metadata: value.subscription.to_vec() };
         Member {
@@ -113,8 +113,8 @@ impl Member {
         }
     }
 
-    /// It joins again, and may say other things than before. For [`super::members::Members`],
-    /// which counts what members offer.
+    /// The member rejoins, possibly with new metadata. Only for [`super::members::Members`], which
+    /// counts the offered protocols.
     pub(super) fn renew(&mut self, join: Join, from: Token) {
         self.offer = Offer::new(join.protocols);
         self.rebalance_ms = join.rebalance_ms;
@@ -122,12 +122,12 @@ impl Member {
         self.join = Some(from);
     }
 
-    /// The protocols that it can do, best first, with its metadata for each.
+    /// The protocols that it supports, best first, with its metadata for each.
     pub fn protocols(&self) -> &[Protocol] {
         &self.offer.protocols
     }
 
-    /// The names of what it can do, each once.
+    /// The names of its protocols, each once.
     pub fn can_do(&self) -> BTreeSet<&str> {
         self.protocols().iter().map(|own| own.name.as_str()).collect()
     }
@@ -142,7 +142,7 @@ impl Member {
         self.offer.bytes
     }
 
-    /// What it says about itself in `protocol`; nothing if it cannot do it.
+    /// Its metadata for `protocol`; empty if it does not support that protocol.
     pub fn metadata(&self, protocol: Option<&str>) -> &[u8] {
         let own = self.protocols().iter().find(|own| Some(own.name.as_str()) == protocol);
         own.map_or(&[], |own| &own.metadata)
@@ -153,7 +153,8 @@ impl Member {
         session(self.session_ms)
     }
 
-    /// It need not send heartbeats, because it waits for an answer. Not so if it never could.
+    /// Whether it needs no heartbeats because it waits for a response. A new member, which could
+    /// never send any, is not excused.
     pub fn is_excused(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }

@@ -1,5 +1,5 @@
-//! The members of a classic group, and what they offer together. The sums are kept, not looked for:
-//! whoever joins must not make the broker look at what all the others said.
+//! The members of a classic group and the protocols that they offer. The counts are kept up to
+//! date, so that a join does not scan the metadata of all other members.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -9,11 +9,11 @@ use super::member::Member;
 use crate::group::request::Join;
 use crate::machine::Token;
 
-/// The members by id. They come, go, and change what they offer through this alone.
+/// The members by id. Only this type adds and removes members and changes their protocols.
 #[derive(Default)]
 pub struct Members {
     by_id: BTreeMap<Rc<str>, Member>,
-    /// How many of them can do each protocol. Kafka: `ClassicGroup.supportedProtocols`.
+    /// How many members support each protocol. Kafka: `ClassicGroup.supportedProtocols`.
     able: BTreeMap<String, usize>,
 }
 
@@ -26,7 +26,7 @@ impl Deref for Members {
 }
 
 impl Members {
-    /// Takes a member in. Nobody has its id.
+    /// Adds a member. Its id must be unused.
     pub fn insert(&mut self, id: Rc<str>, member: Member) {
         self.count(&member);
         let before = self.by_id.insert(id, member);
@@ -40,7 +40,7 @@ impl Members {
         Some(member)
     }
 
-    /// A member joins again, and may say other things than before.
+    /// A member rejoins, possibly with new metadata.
     pub fn renew(&mut self, id: &str, join: Join, from: Token) {
         let (id, mut member) = self.by_id.remove_entry(id).expect("it is a member");
         self.discount(&member);
@@ -48,17 +48,17 @@ impl Members {
         self.insert(id, member);
     }
 
-    /// A member, to change all but what it offers.
+    /// A member, for changing anything except its protocols.
     pub fn member_mut(&mut self, id: &str) -> Option<&mut Member> {
         self.by_id.get_mut(id)
     }
 
-    /// All members, to change all but what they offer.
+    /// All members, for changing anything except their protocols.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&Rc<str>, &mut Member)> {
         self.by_id.iter_mut()
     }
 
-    /// Whether all of them can do `protocol`.
+    /// Whether all members support `protocol`.
     pub fn all_can(&self, protocol: &str) -> bool {
         self.able.get(protocol).copied().unwrap_or_default() == self.by_id.len()
     }

@@ -1,5 +1,5 @@
-//! Between the classic and the consumer protocol (KIP-848): a classic group as a value for
-//! [`crate::group::consumer::convert`], and as it comes from there.
+//! Migration between the classic and the consumer protocol (KIP-848): turns a classic group into a
+//! value for [`crate::group::consumer::convert`], and back.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ use crate::group::request::GroupFault;
 use crate::group::timers::Alarm;
 
 impl Live {
-    /// The group as what a consumer group can be made of.
+    /// The group as input for the conversion to a consumer group.
     pub(in crate::group) fn to_consumers(&self) -> ClassicGroup {
         let member = |(id, member): (&Rc<str>, &Member)| ClassicConsumer {
             id: id.to_string(),
@@ -37,7 +37,7 @@ impl Live {
         }
     }
 
-    /// The life of a group that was a consumer group until now: stable, with what each has.
+    /// The live state of a former consumer group: stable, and each member keeps its partitions.
     pub(in crate::group) fn from_consumers(group: ClassicGroup, since: Timestamp) -> Live {
         let mut live = Live {
             phase: Phase::Stable,
@@ -58,8 +58,8 @@ impl Live {
         live
     }
 
-    /// Begins to live after [`Live::from_consumers`]: the members' sessions begin, and they are
-    /// called together, because nobody but the broker assigned so far.
+    /// Starts the group after [`Live::from_consumers`]. The members' sessions begin, and so does a
+    /// rebalance, because only the broker has assigned so far.
     pub(in crate::group) fn come_from_consumers(&mut self, desk: &mut Desk<'_>) {
         for (id, member) in self.members.iter() {
             desk.session(id, member.session());
@@ -67,7 +67,7 @@ impl Live {
         self.prepare(desk, "it was a consumer group");
     }
 
-    /// Ends: who waits is to join again, and nothing is due any more.
+    /// Ends the group: waiting members must rejoin, and all alarms are cancelled.
     pub(in crate::group) fn dissolve(&mut self, desk: &mut Desk<'_>) {
         for (id, member) in self.members.iter_mut() {
             desk.answer_join(member, id, Err(GroupFault::RebalanceInProgress));

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Most such ids that one group keeps. A member that comes back later than so many others is not known any
-/// more, and asks for another id.
+/// Most pending ids that one group keeps. A member that returns after this many newer ids is
+/// unknown, and asks for another id.
 pub const PENDING_IDS_MAX: usize = 1_000;
 
 /// The ids, none of which is a member's.
@@ -16,7 +16,7 @@ pub struct PendingIds {
 }
 
 impl PendingIds {
-    /// Keeps a new id. Returns the oldest if that has to go for it.
+    /// Adds a new id. Returns the oldest id if that is evicted.
     pub fn insert(&mut self, id: Rc<str>) -> Option<Rc<str>> {
         let place = self.by_place.last_key_value().map_or(0, |(last, _)| last + 1);
         let before = self.places.insert(id.clone(), place);

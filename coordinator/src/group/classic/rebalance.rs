@@ -1,4 +1,4 @@
-//! From one generation to the next, and what is due when.
+//! Rebalances from one generation to the next, and their timeouts.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::group::timers::Alarm;
 const ROUND_MIN: Duration = Duration::from_secs(1);
 
 impl Live {
-    /// Takes up a group that was found in the log: its members' sessions begin now. Where nobody is
-    /// written down as leader (`is_led`) nobody has assigned: it was a consumer group, and its
-    /// members may not have been called together yet. Kafka leaves those as they are, and what
-    /// members had that are gone to nobody.
+    /// Resumes a group loaded from the log: its members' sessions begin now. If the record names no
+    /// leader (`is_led`), no member has assigned: the group was a consumer group and may not have
+    /// rebalanced yet. Kafka leaves such a group as it is, so the partitions of departed members
+    /// stay unassigned.
     pub(in crate::group) fn take_up(&mut self, desk: &mut Desk<'_>, is_led: bool) {
         if desk.config.mutant == Some(Mutant::SessionsNotTakenUp) {
             return;
@@ -25,9 +25,9 @@ impl Live {
             desk.session(id, member.session());
         }
         if self.members.len() > desk.config.members_max {
-            self.prepare(desk, "more members than there may be now");
+            self.prepare(desk, "more members than the limit now allows");
         } else if !is_led {
-            self.prepare(desk, "nobody has assigned yet");
+            self.prepare(desk, "no leader has assigned yet");
         }
     }
 
@@ -38,7 +38,7 @@ impl Live {
         }
     }
 
-    /// Something changed: the members are called together, unless they are on their way.
+    /// Starts a rebalance after a change, unless one is in progress.
     pub(super) fn prepare_or_complete(&mut self, desk: &mut Desk<'_>, reason: &str) {
         match self.phase {
             Phase::Preparing => self.complete_if_all_joined(desk),
@@ -46,7 +46,7 @@ impl Live {
         }
     }
 
-    /// Calls the members together.
+    /// Starts a rebalance.
     pub(super) fn prepare(&mut self, desk: &mut Desk<'_>, reason: &str) {
         if self.phase == Phase::Completing {
             self.void_assignments(desk, GroupFault::RebalanceInProgress);
@@ -73,14 +73,15 @@ impl Live {
         desk.set(Alarm::Join(desk.group.clone()), Duration::from_millis(self.rebalance_ms()));
     }
 
-    /// The time was over, and there is to be another round. Members may say that they need no
-    /// time at all; this must come to an end nevertheless.
+    /// Starts another round after the timeout. This must terminate even if members set a rebalance
+    /// timeout of zero.
     fn await_more_joins(&mut self, desk: &mut Desk<'_>) {
         let lasts = Duration::from_millis(self.rebalance_ms()).max(ROUND_MIN);
         desk.set(Alarm::Join(desk.group.clone()), lasts);
     }
 
-    /// Begins the next generation if nobody is missing. The first one waits for its time.
+    /// Begins the next generation if all members have joined. The first generation waits out its
+    /// delay.
     pub(super) fn complete_if_all_joined(&mut self, desk: &mut Desk<'_>) {
         if self.phase == Phase::Preparing && self.first.is_none() && self.all_have_joined() {
             self.complete(desk);
@@ -108,7 +109,7 @@ impl Live {
         }
     }
 
-    /// Begins the next generation with those who are there.
+    /// Begins the next generation with the members that have joined.
     pub(super) fn complete(&mut self, desk: &mut Desk<'_>) {
         desk.timers.unset(&Alarm::Join(desk.group.clone()));
         // A static member may be away for as long as its session; the others are gone.
@@ -145,7 +146,7 @@ impl Live {
         }
     }
 
-    /// Whether the leader is there; another one that is takes its place.
+    /// Whether a leader has joined. A member that has joined replaces an absent leader.
     fn lead_is_present(&mut self) -> bool {
         let present = |id: &Rc<str>| self.members.get(id).is_some_and(|m| m.join.is_some());
         if self.leader.as_ref().is_some_and(present) {
@@ -179,7 +180,7 @@ impl Live {
         }
     }
 
-    /// Nobody has an assignment; who waits for one is told why.
+    /// Clears all assignments and returns `why` to the members that wait for one.
     pub(super) fn void_assignments(&mut self, desk: &mut Desk<'_>, why: GroupFault) {
         for (id, member) in self.members.iter_mut() {
             member.assignment = Rc::default();
@@ -195,7 +196,7 @@ impl Live {
         desk.timers.unset(&Alarm::Sync(desk.group.clone()));
     }
 
-    /// The time to ask for assignments is over: who did not is taken out.
+    /// The time to sync is over: removes the members that did not ask for their assignment.
     pub(in crate::group) fn on_sync_alarm(&mut self, desk: &mut Desk<'_>) {
         let waits = matches!(self.phase, Phase::Completing | Phase::Stable);
         if !waits || self.pending_sync.is_empty() {
@@ -216,7 +217,8 @@ impl Live {
             self.remove(id);
             return self.complete_if_all_joined(desk);
         }
-        // A member that waits for an answer need not say that it lives; its session begins anew with it.
+        // A member that waits for a response needs no heartbeats. Its session restarts with the
+        // response.
         if self.members.get(id).is_none_or(|member| member.is_excused()) {
             return;
         }
@@ -225,7 +227,7 @@ impl Live {
         self.after_departures(desk, "a member was silent");
     }
 
-    /// Takes a member out; if it waits to join it is told to come back as somebody new.
+    /// Removes a member. If it is waiting to join, the response makes it rejoin as a new member.
     pub(super) fn take_out(&mut self, desk: &mut Desk<'_>, id: &str) {
         desk.end_session(id);
         if let Some(mut member) = self.remove(id) {
@@ -234,7 +236,7 @@ impl Live {
         }
     }
 
-    /// Goes on without who was taken out.
+    /// Continues without the removed members.
     pub(super) fn after_departures(&mut self, desk: &mut Desk<'_>, reason: &str) {
         match self.phase {
             Phase::Completing | Phase::Stable => self.prepare(desk, reason),

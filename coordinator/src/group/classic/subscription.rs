@@ -1,5 +1,5 @@
-//! Which topics the members of a consumer group consume: the one thing that a broker reads in what
-//! they say about themselves. Kafka: `ClassicGroup.computeSubscribedTopics`.
+//! The topics that a group's consumers subscribe to: the only part of their metadata that a broker
+//! reads. Kafka: `ClassicGroup.computeSubscribedTopics`.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,17 +12,17 @@ use crate::group::records::bytes::Reader;
 /// ten milliseconds.
 pub const SUBSCRIBED_MAX: usize = 100_000;
 
-/// A subscription in short: members that name the same topics have the same.
+/// A digest of a subscription. It is equal for members that name the same topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Topics {
-    /// How many they are.
+    /// The number of topics.
     count: usize,
-    /// Of their names. A client that makes two subscriptions share one deceives its own group.
+    /// A hash of their names. A client that forces a collision harms only its own group.
     hash: u64,
 }
 
 impl Topics {
-    /// Reads what a member says about itself.
+    /// Reads a member's metadata.
     pub fn read(metadata: &[u8]) -> Result<Topics, RecordError> {
         let (mut count, mut hasher) = (0, DefaultHasher::new());
         for topic in read_topics(metadata)? {
@@ -34,8 +34,8 @@ impl Topics {
 }
 
 impl Live {
-    /// The topics of all members in the generation's protocol. `None` if these are no consumers,
-    /// if one of them says it in a way that cannot be read, or if they say too much.
+    /// The topics of all members in the generation's protocol. `None` if the members are not
+    /// consumers, a subscription is unreadable, or there are too many topics.
     pub(super) fn subscriptions(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;

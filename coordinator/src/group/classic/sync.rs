@@ -11,7 +11,7 @@ use crate::group::request::{GroupFault, Heartbeat, Reply, Sync, Synced};
 use crate::group::timers::Alarm;
 use crate::machine::Token;
 
-/// What a member takes in the log beyond its names and bytes; more than it does.
+/// Upper bound of a member's size in the log, beyond its names and bytes.
 const MEMBER_OVERHEAD: usize = 64;
 
 impl Live {
@@ -68,7 +68,7 @@ impl Live {
         }
     }
 
-    /// The leader has assigned: that is remembered, and told to all who wait for it.
+    /// Stores the leader's assignment and returns it to all waiting members.
     fn assign(&mut self, desk: &mut Desk<'_>, assignments: Vec<(String, Vec<u8>)>) {
         let mut by_id: BTreeMap<String, Vec<u8>> = assignments.into_iter().collect();
         for (id, member) in self.members.iter_mut() {
@@ -112,7 +112,7 @@ impl Live {
         }
     }
 
-    /// How much it takes in the log; rather too much.
+    /// Upper bound of the group's size in the log.
     fn bytes(&self) -> usize {
         let protocol = self.protocol.as_deref();
         let member = |(id, member): (&Rc<str>, &super::Member)| {
@@ -124,8 +124,8 @@ impl Live {
         self.members.iter().map(member).sum::<usize>() + MEMBER_OVERHEAD
     }
 
-    /// Decides a sign of life. That all is well is soft state and told at once: a member must not
-    /// be taken for dead because nothing becomes durable for a while.
+    /// Decides a heartbeat. Success is soft state and returns at once: a member must not be
+    /// declared dead because nothing becomes durable for a while.
     pub(in crate::group) fn heartbeat(
         &mut self,
         desk: &mut Desk<'_>,

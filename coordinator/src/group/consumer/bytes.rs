@@ -5,29 +5,29 @@
 /// Longest string that plain types can hold, in bytes.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Why bytes are not what they are said to be.
+/// Why bytes cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BytesError {
     /// They end early.
     #[error("it ends early")]
     Short,
     /// A length that makes no sense.
-    #[error("a length that cannot be")]
+    #[error("an invalid length")]
     Length,
     /// Text that is not UTF-8.
     #[error("text that is not UTF-8")]
     Text,
-    /// Null where something has to be.
-    #[error("null where something has to be")]
+    /// Null where a value is required.
+    #[error("null where a value is required")]
     Null,
     /// A version that is not known here.
     #[error("version {0} is not known")]
     Version(i16),
 }
 
-/// Writes.
+/// An encoder.
 pub struct Writer {
-    /// What was written.
+    /// The bytes written so far.
     pub bytes: Vec<u8>,
     flexible: bool,
 }
@@ -126,7 +126,7 @@ impl Writer {
         }
     }
 
-    /// What `write` writes, in compact types, without a version.
+    /// The output of `write`, in compact types, without a version.
     pub fn content(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
         let mut writer = Writer { bytes: Vec::new(), flexible: true };
         write(&mut writer);
@@ -134,7 +134,7 @@ impl Writer {
     }
 }
 
-/// Reads.
+/// A decoder.
 pub struct Reader<'a> {
     rest: &'a [u8],
     flexible: bool,
@@ -155,7 +155,7 @@ impl<'a> Reader<'a> {
         if version == known { Ok(reader) } else { Err(BytesError::Version(version)) }
     }
 
-    /// What follows is in compact types.
+    /// Reads the rest as compact types.
     pub fn compact(self) -> Reader<'a> {
         Reader { flexible: true, ..self }
     }
@@ -242,7 +242,7 @@ impl<'a> Reader<'a> {
         self.nullable_bytes()?.ok_or(BytesError::Null)
     }
 
-    /// As many of `read` as the count in front of them says, each of at least `bytes_min`.
+    /// Reads a count, then that many elements with `read`. Each takes at least `bytes_min`.
     pub fn list<T, C: FromIterator<T>>(
         &mut self,
         bytes_min: usize,
@@ -266,8 +266,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The tagged fields that end a structure: `field` is given each that is there, with its tag.
-    /// Those that it does not know are passed over (KIP-915). Structures of plain types have none.
+    /// Reads the tagged fields that end a structure and passes each to `field`, with its tag.
+    /// Unknown tags are skipped (KIP-915). Structures of plain types have none.
     pub fn tagged(
         &mut self,
         mut field: impl FnMut(u32, &mut Reader<'a>) -> Result<(), BytesError>,

@@ -1,6 +1,6 @@
 //! Members that speak the classic protocol in a consumer group, while the group migrates. Their
-//! generation is their member epoch; each JoinGroup is a heartbeat that says what they want and
-//! have, and SyncGroup fetches what the group gives them. Kafka: `GroupMetadataManager`'s
+//! generation is their member epoch. Each JoinGroup is a heartbeat with their subscription and
+//! owned partitions, and SyncGroup fetches their assignment. Kafka: `GroupMetadataManager`'s
 //! `classicGroup…ToConsumerGroup`.
 
 use std::rc::Rc;
@@ -26,20 +26,20 @@ pub struct Join {
     pub session_ms: i32,
     /// How long it may take to rejoin, in milliseconds.
     pub rebalance_ms: i32,
-    /// What kind of protocols.
+    /// The protocol type.
     pub protocol_type: String,
-    /// What it can speak, preferred first: name, and its subscription in it.
+    /// Its protocols, preferred first: name and subscription.
     pub protocols: Vec<(String, Rc<[u8]>)>,
     /// Whether a member without an id is given one first, and joins with the next request
     /// (JoinGroup from version 4 on).
     pub id_required: bool,
-    /// What its client calls itself.
+    /// Its client id.
     pub client_id: String,
     /// Where it connects from.
     pub client_host: String,
 }
 
-/// What a member of the classic protocol is told when it has joined. It is never the leader.
+/// The JoinGroup response for a classic member, which is never the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     /// Its id.
@@ -50,7 +50,7 @@ pub struct Joined {
     pub protocol: String,
 }
 
-/// What a member of the classic protocol says of itself in other requests.
+/// How a classic member identifies itself in other requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Present {
     /// Its id.
@@ -93,9 +93,9 @@ pub fn join(
         if join.instance.is_some() {
             find(group, &join.member.as_str().into(), join.instance.as_deref())?;
         }
-        // Kafka takes it in again; but it does not know that it was struck off, and would go on
-        // with what others have by now until it is told what it has. As in a classic group it is
-        // told to begin anew.
+        // Kafka accepts the member again. But the member does not know that it was removed, and
+        // would use partitions that others now own until it gets its assignment. Here it must start
+        // over, as in a classic group.
         if !is_known && said.generation >= 0 {
             return Err(Fault::UnknownMemberId);
         }
@@ -110,7 +110,8 @@ pub fn join(
         replace(&mut draft, soft, &old, &id);
     }
     let is_new = draft.group().member(&id).is_none();
-    // By its own word, of whatever generation: what it may still use nobody else is given.
+    // Trust the partitions that the member reports, from any generation: no other member gets one
+    // that it may still use.
     let owned = by_id(&said.owned, scene.topics);
     let (session_ms, rebalance_ms) = (join.session_ms, join.rebalance_ms);
     let bump = draft.update_member(&id, member(join, said)) || is_new;
@@ -174,8 +175,8 @@ fn find_classic<'g>(group: &'g ConsumerGroup, present: &Present) -> Result<Found
     Ok(Found { id, current, value, classic })
 }
 
-/// SyncGroup of a member of the classic protocol: what it has from now on, in the embedded
-/// protocol. `protocol` is what it takes its protocol to be, if it says so.
+/// SyncGroup of a classic member: returns its new assignment in the embedded protocol. `protocol`
+/// is the protocol that the member names, if any.
 pub fn sync(
     group: &ConsumerGroup,
     soft: &mut Soft,
@@ -188,7 +189,7 @@ pub fn sync(
     if protocol.is_some() && protocol != spoken {
         return Err(Fault::InconsistentGroupProtocol);
     }
-    // One that is giving something up has rejoined already; its next rebalance begins with a
+    // A member that is revoking partitions has already rejoined. Its next rebalance begins with a
     // heartbeat.
     if group.epoch() > current.epoch && current.state != MemberState::UnrevokedPartitions {
         rejoin(soft, &id, value, scene);
@@ -200,8 +201,8 @@ pub fn sync(
     Ok(embedded::write_assignment(version_of(classic), &partitions))
 }
 
-/// Heartbeat of a member of the classic protocol: an error if it has to join again, because the
-/// group moved on, or it has to give something up, or what it was waiting for is free.
+/// Heartbeat of a classic member. Returns an error if the member must rejoin: the group has moved
+/// on, the member must revoke partitions, or partitions that it waits for are free.
 pub fn heartbeat(
     group: &ConsumerGroup,
     soft: &mut Soft,
@@ -227,8 +228,8 @@ fn rejoin(soft: &mut Soft, id: &Rc<str>, value: &MemberValue, scene: Scene<'_>) 
     soft.set_once(id, Alarm::Join, scene.at.now.after(millis(value.rebalance_ms)));
 }
 
-/// LeaveGroup from a consumer group, of members of either protocol: by id, or by
-/// `group.instance.id` (an administrator's way). What became of each, in their order.
+/// LeaveGroup from a consumer group, for members of either protocol: by id, or by
+/// `group.instance.id` (as administrators do). Returns each member's result, in order.
 pub fn leave(
     name: &Rc<str>,
     group: &ConsumerGroup,

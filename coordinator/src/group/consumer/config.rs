@@ -1,4 +1,4 @@
-//! What consumer groups go by. `net` fills it from the operator's settings.
+//! The settings of consumer groups. `net` fills them from the operator's settings.
 
 use super::mutant::Mutant;
 use super::times::Bounds;
@@ -8,21 +8,20 @@ use crate::group::config::RECORDS_BYTES_MAX;
 /// Kafka's names in brackets; the defaults are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerConfig {
-    /// The times that groups go by, and between what a group may have its own.
+    /// The default times of groups, and the bounds for a group's own.
     pub times: Bounds,
     /// Most members of one group (`group.consumer.max.size`).
     pub members_max: usize,
     /// Most members of a classic group, which a consumer group may become (`group.max.size`).
     pub classic_members_max: usize,
-    /// What may be chosen; the first is chosen where nobody prefers another. Not empty
-    /// (`group.consumer.assignors`).
+    /// The available assignors; the first is the default. Not empty (`group.consumer.assignors`).
     pub assignors: Vec<Assignor>,
     /// Which ways a group may go between protocols (`group.consumer.migration.policy`).
     pub migration: Migration,
-    /// Most bytes of records that one request may bring about
+    /// Most bytes of records that one request may write
     /// ([`crate::group::GroupConfig::records_bytes_max`]).
     pub records_bytes_max: usize,
-    /// A bug on purpose, for tests that prove that they would see it. `None` everywhere else.
+    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
     pub mutant: Option<Mutant>,
 }
 

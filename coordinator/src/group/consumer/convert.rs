@@ -1,6 +1,6 @@
-//! Live migration: a classic group becomes a consumer group when the first member joins that
-//! speaks the consumer protocol, and a classic group again when the last such member has gone
-//! (KIP-848). Nobody loses what it has on the way.
+//! Live migration (KIP-848). A classic group becomes a consumer group when the first member of the
+//! consumer protocol joins. It becomes a classic group again when the last such member leaves. No
+//! member loses its partitions in the conversion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -33,7 +33,7 @@ pub struct ClassicConsumer {
     pub id: String,
     /// Its `group.instance.id`, if it is static.
     pub instance: Option<String>,
-    /// What its client calls itself.
+    /// Its client id.
     pub client_id: String,
     /// Where it connects from.
     pub client_host: String,
@@ -41,9 +41,9 @@ pub struct ClassicConsumer {
     pub session_ms: i32,
     /// How long it may take to rejoin, in milliseconds.
     pub rebalance_ms: i32,
-    /// What it can speak, preferred first: name, and its subscription in it.
+    /// Its protocols, preferred first: name and subscription.
     pub protocols: Vec<(String, Rc<[u8]>)>,
-    /// What the leader gave it; empty if nothing, or nothing yet.
+    /// Its assignment from the leader; empty if it has none.
     pub assignment: Rc<[u8]>,
 }
 
@@ -60,14 +60,14 @@ impl ClassicConsumer {
 /// Why a classic group cannot become a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeError {
-    /// The operator does not want it.
+    /// The migration policy forbids it.
     #[error("groups do not change to the consumer protocol here")]
     NotWanted,
     /// It would have more members than it may.
     #[error("the group is too large")]
     TooLarge,
-    /// What a member says, or was given, cannot be read.
-    #[error("what member {member} says or has cannot be read: {error}")]
+    /// A member's subscription or assignment cannot be read.
+    #[error("the subscription or assignment of member {member} cannot be read: {error}")]
     Unreadable {
         /// The member.
         member: String,
@@ -84,13 +84,14 @@ pub enum UpgradeError {
     },
 }
 
-/// The consumer group that a classic group (with members, all of protocol type `consumer`) becomes,
-/// and the records that make it so; the classic group's tombstone goes before them. Members that
-/// wait for an answer are to join again, with `REBALANCE_IN_PROGRESS`.
+/// Converts a classic group (with members, all of protocol type `consumer`) into a consumer group
+/// and its records. The classic group's tombstone goes before those records. Members that wait for
+/// a response get `REBALANCE_IN_PROGRESS` and must rejoin.
 ///
-/// A member has what it was given, and what it said, when it joined, that it has: cooperative
-/// members go on using what they had until they hear of their assignment, and while a rebalance is
-/// interrupted by another. Kafka goes by what it was given alone, and gives the rest to others.
+/// A member owns its assignment plus the partitions that it reported when it joined. Cooperative
+/// members keep using their old partitions until they receive their assignment, also when one
+/// rebalance interrupts another. Kafka counts only the assignment and gives the rest to other
+/// members.
 pub fn upgrade(
     name: &Rc<str>,
     classic: &ClassicGroup,
@@ -132,9 +133,9 @@ pub fn upgrade(
         records.push(Record { group: name.clone(), change });
     };
     members.into_iter().for_each(|change| put(&mut slot, change));
-    // Topics of which it is not known whether they are taken into account: whoever comes next
-    // begins a new epoch, also a static member that only takes its own place. What a leader gave
-    // may leave out what somebody was to give up first.
+    // Mark the topics as unknown, so that the next member begins a new epoch, even a static member
+    // that only takes its own place. The leader's assignment may omit partitions that a member had
+    // to revoke first.
     let value = GroupValue { epoch, topics_hash: 0, created: Some(scene.at.wall) };
     put(&mut slot, Change::Group(Some(value)));
     targets.into_iter().for_each(|change| put(&mut slot, change));
@@ -143,15 +144,15 @@ pub fn upgrade(
     Ok((slot.expect("it is there"), records))
 }
 
-/// What a member is, was given, and says that it has, and of which generation that is.
+/// A member's metadata, its assignment, and the partitions that it reports, with their generation.
 struct Read {
     value: MemberValue,
     given: Named,
     says: (i32, Named),
 }
 
-/// What each has, in their order. Nobody else has what somebody was given; of those who say that
-/// they have the same, the one of the newest generation has it.
+/// The partitions that each member owns, in order. An assigned partition belongs only to its
+/// assignee. If several members report the same partition, the newest generation wins.
 fn owners(people: &[(&ClassicConsumer, Read)]) -> Result<Vec<Named>, UpgradeError> {
     let mut taken = BTreeSet::new();
     for (topic, partitions) in people.iter().flat_map(|(_, read)| &read.given) {
@@ -219,8 +220,8 @@ pub(super) fn by_name(partitions: &Partitions, topics: &dyn Topics) -> Named {
     partitions.iter().filter_map(name).collect()
 }
 
-/// The classic group that a consumer group becomes of which only members of the classic protocol
-/// are left; `None` if there are others, or none at all, or the operator does not want it.
+/// Converts a consumer group with only classic members into a classic group. `None` if it has other
+/// members or none, or if the migration policy forbids it.
 pub(super) fn downgrade(group: &ConsumerGroup, scene: &Scene<'_>) -> Option<ClassicGroup> {
     let is_allowed = scene.config.migration.may_downgrade()
         && (1..=scene.config.classic_members_max).contains(&group.members().len());

@@ -9,7 +9,7 @@ use crate::group::assignor::Partitions;
 /// A group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// What it is doing, in Kafka's word.
+    /// Its state, by Kafka's name.
     pub state: &'static str,
     /// Its epoch.
     pub epoch: i32,
@@ -30,7 +30,7 @@ pub struct DescribedMember {
     pub instance: Option<String>,
     /// The rack that it is in.
     pub rack: Option<String>,
-    /// What its client calls itself.
+    /// Its client id.
     pub client_id: String,
     /// Where it connects from.
     pub client_host: String,
@@ -42,9 +42,9 @@ pub struct DescribedMember {
     pub pattern: Option<String>,
     /// It speaks the classic protocol.
     pub is_classic: bool,
-    /// What it has.
+    /// Its current assignment.
     pub assignment: Partitions,
-    /// What it is to have in the end.
+    /// Its target assignment.
     pub target: Partitions,
 }
 
@@ -70,7 +70,7 @@ impl Described {
 }
 
 impl ConsumerGroup {
-    /// All of it, for people.
+    /// Describes the whole group.
     pub fn describe(&self, config: &ConsumerConfig) -> Described {
         let describe = |(id, value): (&std::rc::Rc<str>, &std::rc::Rc<MemberValue>)| {
             let current = self.current(id);

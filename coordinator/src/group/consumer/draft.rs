@@ -1,4 +1,4 @@
-//! A decision in the making: the group as it will be when the records so far are applied.
+//! A pending change: the group as it will be once the records so far are applied.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -19,22 +19,22 @@ use crate::machine::Moment;
 /// Further members are refused; a larger group stays a consumer group, which serves classic members, too.
 pub const DEPARTURE_BYTES_MAX: usize = BATCH_BYTES_MAX as usize / 4;
 
-/// What a decision may look at beyond the group.
+/// The context of a decision, beyond the group itself.
 #[derive(Clone, Copy)]
 pub struct Scene<'a> {
     /// The limits.
     pub config: &'a ConsumerConfig,
-    /// The times that the group goes by.
+    /// The group's effective times.
     pub times: Times,
     /// The topics of the cluster.
     pub topics: &'a dyn Topics,
-    /// How much its regular expressions may be.
+    /// The limit for its regular expressions.
     pub patterns_max: Amount,
     /// The moment.
     pub at: Moment,
 }
 
-/// What a decision leads to besides its answer.
+/// The effects of a decision besides its response.
 #[derive(Default, Debug)]
 pub struct Effects {
     /// To append, all or none, in this order.
@@ -52,7 +52,7 @@ pub(super) struct Draft<'a> {
     before: Option<&'a ConsumerGroup>,
     after: Option<ConsumerGroup>,
     changes: Vec<Change>,
-    /// What is wanted leads to more than the log can hold.
+    /// The change is larger than the log can hold.
     is_too_large: bool,
 }
 
@@ -86,7 +86,7 @@ impl<'a> Draft<'a> {
             .extend(self.changes.into_iter().map(|change| Record { group: name.clone(), change }));
     }
 
-    /// Takes over what a member is and wants. Whether that calls for a new epoch.
+    /// Updates a member's metadata and subscription. Returns whether that needs a new epoch.
     pub(super) fn update_member(&mut self, id: &Rc<str>, member: MemberValue) -> bool {
         let before = self.group().member(id).cloned();
         if before.as_deref() == Some(&member) {
@@ -100,7 +100,8 @@ impl<'a> Draft<'a> {
         changed
     }
 
-    /// Strikes a member off, with all that is remembered of it. Says how many bytes of records that takes.
+    /// Removes a member and all its stored state. Returns the size of the records for that, in
+    /// bytes.
     pub(super) fn remove_member(&mut self, id: &Rc<str>, soft: &mut Soft) -> usize {
         let first = self.changes.len();
         soft.forget(id);
@@ -117,7 +118,7 @@ impl<'a> Draft<'a> {
         self.bytes(&self.changes[first..])
     }
 
-    /// Forgets what a pattern stands for, if nobody uses it any more.
+    /// Deletes a pattern's resolved topics if no member uses the pattern any more.
     fn drop_pattern(&mut self, text: Option<Rc<str>>) {
         let Some(text) = text else { return };
         let is_used = self.group().members().any(|(_, m)| m.pattern.as_ref() == Some(&text));
@@ -126,7 +127,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Takes over what is known of the patterns that members use, as far as there is room.
+    /// Stores the known matches of the members' patterns, as far as there is room.
     fn resolve_patterns(&mut self, soft: &mut Soft) {
         let patterns = self.group().members().filter_map(|(_, member)| member.pattern.clone());
         let used: BTreeSet<Rc<str>> = patterns.collect();
@@ -147,10 +148,10 @@ impl<'a> Draft<'a> {
             let outgrows = before.as_ref().is_some_and(|before| before.topics.len() < topics.len())
                 && self.group().wishes(Some((&text, topics.len()))) > GROUP_WISHES_MAX;
             if patterns > most.patterns || names + topics.len() > most.names || outgrows {
-                // A member that brings a new one is told.
+                // A member that brings a new pattern gets an error.
                 if before.is_some() {
                     tracing::warn!(group = %self.name, %text, names = topics.len(), ?most,
-                        "there is no room for all that a regular expression stands for");
+                        "there is no room for all topics that a regular expression matches");
                 }
                 continue;
             }
@@ -160,8 +161,8 @@ impl<'a> Draft<'a> {
         soft.patterns = self.group().patterns();
     }
 
-    /// Begins a new epoch if `bump` says so or the topics are others than the present epoch knows,
-    /// and makes a new target if the present one is of an older epoch and has stood long enough.
+    /// Begins a new epoch if `bump` is set or the topics have changed since the current epoch.
+    /// Computes a new target if the current one is from an older epoch and has stood long enough.
     pub(super) fn advance(&mut self, soft: &mut Soft, bump: bool) {
         let seen = Some((self.scene.topics.changed(), self.scene.topics.looks()));
         if bump || soft.topics_seen != seen {
@@ -176,8 +177,8 @@ impl<'a> Draft<'a> {
         let rested = |at| self.scene.at.now.since(at) >= self.scene.times.assignment_interval;
         let is_old = self.group().epoch() > self.group().target_epoch();
         let is_due = soft.assigned_at.is_none_or(rested);
-        // A member that brings more than the log can hold is told so itself, and not those who come by
-        // when the target is due.
+        // The member that brings more than the log can hold must get the error, not the members
+        // that send a heartbeat when the target is due.
         if !is_old || !(is_due || (bump && self.may_be_too_large())) {
             return;
         }
@@ -195,7 +196,7 @@ impl<'a> Draft<'a> {
         if fits {
             target.into_iter().for_each(|change| self.put(change));
         } else if !bump {
-            // Topics have grown. Everybody goes on with what they have.
+            // Topics have grown. All members keep their current partitions.
             let (group, epoch) = (self.name, self.group().epoch());
             tracing::error!(%group, epoch, "its target is larger than one batch of the log holds");
         }
@@ -204,9 +205,9 @@ impl<'a> Draft<'a> {
     /// Whether a target of all of its members could be more than one batch; an estimate from above,
     /// which costs no assignment.
     fn may_be_too_large(&self) -> bool {
-        /// What a member's record takes beyond names, topics and partitions.
+        /// The size of a member's record beyond names, topics and partitions.
         const MEMBER_BYTES: usize = 128;
-        /// What a topic takes in it, and what a partition.
+        /// The size of a topic and of a partition in that record.
         const TOPIC_BYTES: usize = 24;
         const PARTITION_BYTES: usize = 4;
         if self.scene.config.mutant == Some(Mutant::LateTargetUnchecked) {
@@ -238,8 +239,8 @@ impl<'a> Draft<'a> {
                 || wishes(self.group()) > self.before.map_or(0, wishes).max(GROUP_WISHES_MAX))
     }
 
-    /// Refuses what the log cannot hold in one batch, more topics than members may name, and a `pattern` that a member brings if there
-    /// was no room for it. Nothing of it is to be kept then.
+    /// Refuses a change that exceeds one batch of the log, names too many topics, or brings a
+    /// `pattern` for which there is no room. The whole change must then be discarded.
     pub(super) fn check_size(&self, soft: &mut Soft, pattern: Option<&str>) -> Result<(), Fault> {
         let most = self.scene.config.records_bytes_max;
         let fault = if pattern.is_some_and(|text| !self.group().patterns.contains_key(text)) {
@@ -251,8 +252,8 @@ impl<'a> Draft<'a> {
         } else {
             return Ok(());
         };
-        tracing::warn!(group = %self.name, %fault, "what a member wants is refused");
-        // What was looked at has to be looked at again, and whoever was to go is still there.
+        tracing::warn!(group = %self.name, %fault, "a member's request is refused");
+        // The topics must be checked again, and members that were to be removed remain.
         soft.look_again(self.before);
         let forgets = self.scene.config.mutant == Some(Mutant::RefusedPlaceForgotten);
         if let Some(group) = self.before.filter(|_| !forgets) {
@@ -261,8 +262,8 @@ impl<'a> Draft<'a> {
         Err(fault)
     }
 
-    /// Leads a member one step towards its target. `owned` is what it says that it has; `None` if
-    /// it does not say. `None` is the answer for a member that has to begin anew.
+    /// Moves a member one step towards its target. `owned` is the partitions that it reports, or
+    /// `None` if it does not report them. Returns `None` if the member must start over.
     pub(super) fn reconcile(
         &mut self,
         soft: &mut Soft,
@@ -287,12 +288,12 @@ impl<'a> Draft<'a> {
         Some(after)
     }
 
-    /// After members have gone: a new epoch for those who stay, or, if the last one that speaks
-    /// the consumer protocol has gone, a classic group. Without members the epoch moves, too.
+    /// After members have left, begins a new epoch, even if the group is empty. If the last member
+    /// of the consumer protocol has left, converts the rest to a classic group instead.
     pub(super) fn settle(mut self, soft: &mut Soft, out: &mut Effects) {
         if !self.downgrade(soft, out) {
             let hash = match self.scene.topics.version() {
-                // Before anybody has asked in this term. The first to ask looks again.
+                // No request has arrived in this leader epoch yet. The first one checks again.
                 UNKNOWN => self.group().topics_hash,
                 _ => self.group().hash_of_topics(self.scene.topics),
             };
@@ -303,7 +304,7 @@ impl<'a> Draft<'a> {
         self.finish(out);
     }
 
-    /// Makes it a classic group, if only members of the classic protocol are left; whether it does.
+    /// Converts to a classic group if only classic members are left. Returns whether it did.
     pub(super) fn downgrade(&mut self, soft: &mut Soft, out: &mut Effects) -> bool {
         let fits = |classic: &ClassicGroup| {
             let mut bytes: usize = classic.members.iter().map(ClassicConsumer::bytes).sum();
@@ -322,8 +323,7 @@ impl<'a> Draft<'a> {
         out.downgraded.is_some()
     }
 
-    /// How the present state of `id` differs for an answer: whether it may use something else than
-    /// `before` says.
+    /// Whether the partitions that the member may use differ from those in `before`.
     pub(super) fn assignment_changed(before: &Current, after: &Current) -> bool {
         before.partitions() != after.partitions()
     }

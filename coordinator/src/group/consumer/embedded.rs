@@ -1,5 +1,5 @@
-//! The protocol inside of the classic protocol: what consumers say about themselves when they join,
-//! and what their leader gives them. Kafka: `ConsumerProtocolSubscription` and
+//! The protocol embedded in the classic protocol: the subscriptions that consumers send when they
+//! join, and the assignments from their leader. Kafka: `ConsumerProtocolSubscription` and
 //! `ConsumerProtocolAssignment`, versions 0–3. A newer version begins as version 3 does.
 
 use std::collections::BTreeMap;
@@ -14,14 +14,14 @@ pub const CONSUMER: &str = "consumer";
 /// Partitions by topic name.
 pub type Named = BTreeMap<String, Vec<PartitionIndex>>;
 
-/// What a consumer wants and has.
+/// A consumer's subscription and owned partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
-    /// The version that it was written in; what answers it is written in the same.
+    /// The version that it was written in. The response uses the same.
     pub version: i16,
     /// The topics that it wants, by name.
     pub topics: Vec<String>,
-    /// What it has; nothing before version 1.
+    /// Its owned partitions; empty before version 1.
     pub owned: Named,
     /// The generation in which it was given that; -1 if it does not say (before version 2).
     pub generation: i32,
@@ -33,7 +33,7 @@ pub struct Subscription {
 const VERSION_MAX: i16 = 3;
 
 impl Subscription {
-    /// Reads one. What follows it is left.
+    /// Reads a subscription and ignores trailing bytes.
     pub fn read(bytes: &[u8]) -> Result<Subscription, BytesError> {
         let (version, mut reader) = open(bytes)?;
         let topics = reader.list(2, |topic| topic.string().map(String::from))?;
@@ -48,12 +48,12 @@ impl Subscription {
     }
 }
 
-/// Reads what a leader gave a consumer; nothing if there is nothing to read.
+/// Reads a consumer's assignment. Empty bytes are an empty assignment.
 pub fn read_assignment(bytes: &[u8]) -> Result<Named, BytesError> {
     if bytes.is_empty() { Ok(Named::new()) } else { named(&mut open(bytes)?.1) }
 }
 
-/// Writes what a consumer is given, in a version that it knows.
+/// Writes a consumer's assignment in a version that the consumer knows.
 pub fn write_assignment(version: i16, partitions: &Named) -> Vec<u8> {
     let mut writer = Writer::plain(version.clamp(0, VERSION_MAX));
     writer.count(partitions.len());

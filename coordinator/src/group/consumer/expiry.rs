@@ -1,13 +1,13 @@
-//! Members that are struck off because something was due: a heartbeat, the surrender of
-//! partitions, or a step of the classic protocol.
+//! Removes members that miss a deadline: for a heartbeat, a revocation of partitions, or a step of
+//! the classic protocol.
 
 use std::rc::Rc;
 
 use super::draft::Draft;
 use super::{ConsumerGroup, Effects, Scene, Soft};
 
-/// Lets what is due by `scene.at.now` happen to `group`, until the records fill a batch. The rest
-/// stays due.
+/// Handles the deadlines of `group` that are due by `scene.at.now`, until the records fill a batch.
+/// The rest stay due.
 pub fn expire(
     name: &Rc<str>,
     group: &ConsumerGroup,

@@ -1,4 +1,4 @@
-//! Why a consumer group does not do what it is asked.
+//! Why a consumer group refuses a request.
 
 use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
 use super::patterns::{GROUP_MAX, MACHINE_MAX};
@@ -9,27 +9,27 @@ pub enum Fault {
     /// INVALID_REQUEST: the request contradicts itself.
     #[error("{0}")]
     InvalidRequest(&'static str),
-    /// GROUP_ID_NOT_FOUND: there is no such group, and nobody joins with this request.
+    /// GROUP_ID_NOT_FOUND: there is no such group, and this request is not a join.
     #[error("there is no such group")]
     GroupIdNotFound,
     /// UNKNOWN_MEMBER_ID: the group knows no such member.
     #[error("the group knows no such member")]
     UnknownMemberId,
-    /// FENCED_MEMBER_EPOCH: the member is not in the epoch that it believes to be in; it must give
-    /// up everything and join again.
+    /// FENCED_MEMBER_EPOCH: the member sent the wrong epoch. It must give up all partitions and
+    /// rejoin.
     #[error("the member is in epoch {epoch}, not in {received}")]
     FencedMemberEpoch {
-        /// Where it is.
+        /// The member's epoch.
         epoch: i32,
-        /// Where it believes to be.
+        /// The epoch that it sent.
         received: i32,
     },
     /// STALE_MEMBER_EPOCH: the same where offsets are committed or fetched; it heartbeats first.
     #[error("the member is in epoch {epoch}, not in {received}")]
     StaleMemberEpoch {
-        /// Where it is.
+        /// The member's epoch.
         epoch: i32,
-        /// Where it believes to be.
+        /// The epoch that it sent.
         received: i32,
     },
     /// FENCED_INSTANCE_ID: another member has this `group.instance.id`.
@@ -58,30 +58,29 @@ pub enum Fault {
          if their subscriptions differ, these may add up to {GROUP_WISHES_MAX} topics"
     )]
     TooManyTopics,
-    /// COORDINATOR_NOT_AVAILABLE: nobody has looked yet what the regular expression stands for among
-    /// the present topics. The asker does, and asks again ([`super::patterns`]).
-    #[error("it is not known yet what the regular expression stands for")]
+    /// COORDINATOR_NOT_AVAILABLE: the regular expression is not yet resolved against the current
+    /// topics. The caller resolves it and retries ([`super::patterns`]).
+    #[error("the regular expression is not resolved yet")]
     PatternUnknown,
     /// GROUP_MAX_SIZE_REACHED: no room for another member.
     #[error("the group is full")]
     GroupMaxSizeReached,
-    /// UNKNOWN_SERVER_ERROR: with what the member wants, the group would be more than one batch of
-    /// the log can hold; nothing of it is kept, and the others go on.
+    /// UNKNOWN_SERVER_ERROR: the member's request would make the group larger than one batch of the
+    /// log. The request is discarded, and the other members continue.
     #[error("the group is larger than one batch holds")]
     GroupTooLarge,
     /// UNSUPPORTED_VERSION: a member of the consumer protocol commits with a version of
     /// OffsetCommit that does not know member epochs.
     #[error("members of the consumer protocol commit offsets from version 9 on")]
     UnsupportedVersion,
-    /// ILLEGAL_GENERATION: a member of the classic protocol is not in the generation that it
-    /// believes to be in.
+    /// ILLEGAL_GENERATION: a classic member sent the wrong generation.
     #[error("the member is in another generation")]
     IllegalGeneration,
     /// REBALANCE_IN_PROGRESS: a member of the classic protocol has to join again.
     #[error("the member has to join again")]
     RebalanceInProgress,
-    /// INCONSISTENT_GROUP_PROTOCOL: the group speaks another protocol than the member, or what the
-    /// member says in it cannot be read.
+    /// INCONSISTENT_GROUP_PROTOCOL: the group and the member speak different protocols, or the
+    /// member's metadata cannot be read.
     #[error("no protocol in common")]
     InconsistentGroupProtocol,
     /// MEMBER_ID_REQUIRED: join again with this id.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::group::assignor::{Assignor, Partitions};
 
-/// What a member says. `None` where nothing changed since its last heartbeat.
+/// A member's request. A field is `None` if it is unchanged since the last heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// Its id; empty if it wants to be given one, as in version 0 of the API.
@@ -33,15 +33,15 @@ pub struct Heartbeat {
     pub pattern: Option<String>,
     /// The assignor that it prefers; empty: none.
     pub assignor: Option<String>,
-    /// What it has.
+    /// Its owned partitions.
     pub owned: Option<Partitions>,
-    /// What its client calls itself.
+    /// Its client id.
     pub client_id: String,
     /// Where it connects from.
     pub client_host: String,
 }
 
-/// What a member is told.
+/// The heartbeat response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beaten {
     /// Its id.
@@ -50,12 +50,12 @@ pub struct Beaten {
     pub epoch: i32,
     /// When the next heartbeat is due.
     pub interval: Duration,
-    /// What it is to have, exactly; `None`: as before.
+    /// Its complete assignment; `None`: unchanged.
     pub assignment: Option<Partitions>,
 }
 
-/// Decides one heartbeat of a member of the group `name`, which is `group` (`None`: there is no
-/// such group). `soft` is the group's; of a group that is not there, a new one, to be kept only if
+/// Decides one heartbeat for the group `name`, which is `group` (`None`: there is no such group).
+/// `soft` is the group's soft state. For a missing group it is new, and the caller keeps it only if
 /// there are records.
 pub fn heartbeat(
     name: &Rc<str>,
@@ -100,13 +100,13 @@ fn check(name: &str, beat: &Heartbeat, scene: Scene<'_>) -> Result<(), Fault> {
     match beat.epoch {
         JOIN_EPOCH => {
             if beat.rebalance_ms.is_none() {
-                return invalid("whoever joins says how long it may take to give up partitions");
+                return invalid("a joining member must set its rebalance timeout");
             }
             if beat.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
-                return invalid("whoever joins has no partitions");
+                return invalid("a joining member must report an empty list of partitions");
             }
             if beat.topics.is_none() && beat.pattern.is_none() {
-                return invalid("whoever joins says which topics it wants");
+                return invalid("a joining member must send its subscription");
             }
         }
         AWAY_EPOCH if beat.instance.is_none() => {
@@ -166,7 +166,7 @@ fn join_or_stay(
     let bump = draft.update_member(&id, member) || (is_new && predecessor.is_none());
     draft.advance(soft, bump);
     let Some(after) = draft.reconcile(soft, &id, beat.owned.as_ref()) else {
-        // Nothing of this is kept, so what was looked at has to be looked at again.
+        // The change is discarded, so the topics must be checked again.
         soft.look_again(group);
         return Err(Fault::FencedMemberEpoch { epoch: before.epoch, received: beat.epoch });
     };
@@ -186,8 +186,8 @@ fn join_or_stay(
     })
 }
 
-/// Refuses an expression before anything else is decided, so that a member with a good one is
-/// never told of another's.
+/// Refuses a bad expression before any other decision, so that a member with a good one never gets
+/// the error for another member's.
 fn check_pattern(group: &ConsumerGroup, scene: Scene<'_>, text: &str) -> Result<(), Fault> {
     if group.patterns.contains_key(text) {
         return Ok(());
@@ -200,7 +200,7 @@ fn check_pattern(group: &ConsumerGroup, scene: Scene<'_>, text: &str) -> Result<
     }
 }
 
-/// The present state of a member that says that it is one.
+/// The current state of the member that a request names.
 pub(super) fn find(
     group: &ConsumerGroup,
     id: &Rc<str>,
@@ -216,8 +216,8 @@ pub(super) fn find(
     group.member(id).map(|_| group.current(id)).ok_or(Fault::UnknownMemberId)
 }
 
-/// A member may be in the epoch that it was told last, or, if it missed the answer, in the one
-/// before, as long as it has nothing that it is not to have.
+/// A member may send the last epoch that it was given. If it missed that response it may send the
+/// previous one, provided that it owns no partition outside its assignment.
 fn check_epoch(
     current: &Current,
     received: i32,
@@ -239,9 +239,9 @@ fn check_epoch(
     Err(Fault::FencedMemberEpoch { epoch: current.epoch, received })
 }
 
-/// Whose place a static member takes that joins: nobody's if the instance is new or it is the same
-/// member; that of the member that has left to come back, or that speaks the classic protocol, which
-/// cannot say so; and an error while another is there.
+/// The member that a joining static member replaces. None if the instance is new or belongs to the
+/// same member. Otherwise the old member must have left temporarily, or speak the classic protocol,
+/// which cannot signal that. Fails while another member holds the instance.
 fn predecessor(
     group: &ConsumerGroup,
     id: &Rc<str>,
@@ -281,7 +281,7 @@ pub(super) fn replace(draft: &mut Draft<'_>, soft: &mut Soft, old: &Rc<str>, new
     draft.put(Change::Current(new.clone(), Some(Rc::new(current))));
 }
 
-/// What a member is, by what was known and what it says now.
+/// Merges a member's known metadata with this heartbeat.
 fn merge(known: Option<&MemberValue>, beat: &Heartbeat) -> MemberValue {
     let mut member = known.cloned().unwrap_or_else(MemberValue::nothing);
     member.classic = None;
@@ -320,7 +320,8 @@ fn leave(
     let current = find(group, &id, beat.instance.as_deref())?;
     let mut draft = Draft::new(name, Some(group), scene);
     if beat.epoch == AWAY_EPOCH {
-        // It lets go of what it was giving up; the rest stays its own until its session ends.
+        // The member releases the partitions that it was revoking, and keeps the rest until its
+        // session ends.
         let away = Current {
             epoch: AWAY_EPOCH,
             state: MemberState::Stable,

@@ -1,57 +1,55 @@
-//! Bugs on purpose: each has been in Kafka or is the obvious way to get KIP-848 wrong. The
-//! simulation proves that it can see: each of them, switched on in
-//! [`super::ConsumerConfig::mutant`], must break a named invariant within a thousand seeds. They
-//! live here and not in a patch so that the proof runs with every test run, on the code as it is.
-//! A broker has no way to set one.
+//! Mutants: each was a bug in Kafka or is an obvious way to get KIP-848 wrong. They prove that the
+//! simulation detects bugs. Each one, switched on in [`super::ConsumerConfig::mutant`], must break
+//! a named invariant within a thousand seeds. They live here and not in a patch, so that every test
+//! run repeats the proof on the current code. A broker has no way to set one.
 
 /// One bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {
     /// A partition is given to its next owner while the last one has not let go of it.
     UnreleasedGivenEarly,
-    /// What a member is to give up is taken for given up at once, without its word.
+    /// Partitions count as revoked at once, without the member's confirmation.
     RevocationNotAwaited,
     /// A member that comes with an old epoch is believed.
     FencingForgotten,
-    /// A member whose time to give up partitions is over is let be.
+    /// A member that misses its deadline to revoke partitions stays in the group.
     RevokesForever,
     /// A machine that took over does not watch the sessions of the members it found.
     SessionsNotTakenUp,
     /// A member that arrives at its target keeps its old epoch.
     EpochNotBumped,
-    /// A member that has left goes on to be among those that the target assignment is made for.
+    /// The target assignment still includes a member that has left.
     LeaversAssigned,
-    /// A static member that comes back is given what it had without writing that down
-    /// (KAFKA-10284).
+    /// A returning static member gets its partitions back, but no record is written (KAFKA-10284).
     StaticChangeForgotten,
-    /// What the members of a classic group have is forgotten when it becomes a consumer group.
+    /// A classic group forgets its members' partitions when it becomes a consumer group.
     UpgradeForgetsOwners,
-    /// A classic group that was a consumer group is taken for one that has assigned, though those
-    /// who are gone took partitions with them (Kafka's, after a failover).
+    /// A downgraded group counts as assigned, although departed members took partitions with them
+    /// (as in Kafka after a failover).
     DowngradeTakenForAssigned,
-    /// Members that wait for an answer of a classic group wait on when it becomes a consumer group,
-    /// and nobody goes on watching them.
+    /// Members that wait for a classic group's response keep waiting when it becomes a consumer
+    /// group, and their sessions are no longer watched.
     WaitersForgotten,
     /// A machine that took over gives members the broker's session before it knows their group's
     /// own.
     OwnTimesForgotten,
-    /// Whether a batch holds the target is looked at when it is made, and not when a member joins
-    /// that makes it too large.
+    /// The target's size is checked against a batch only when the target is computed, not when the
+    /// member that makes it too large joins.
     LateTargetUnchecked,
-    /// A member whose place another was refused is not watched any more.
+    /// A member is no longer watched after another member's attempt to replace it is refused.
     RefusedPlaceForgotten,
 }
 
 impl Mutant {
-    /// Those on the way between protocols, which `tests/mixed_groups.rs` sees.
+    /// The mutants of migration between protocols, which `tests/mixed_groups.rs` detects.
     pub const MIGRATION: [Mutant; 3] =
         [Mutant::UpgradeForgetsOwners, Mutant::DowngradeTakenForAssigned, Mutant::WaitersForgotten];
 
-    /// Those that no random run comes across; `tests/consumer_cases.rs` sees them, case by case.
+    /// The mutants that no random run reaches. `tests/consumer_cases.rs` detects them case by case.
     pub const CASES: [Mutant; 3] =
         [Mutant::OwnTimesForgotten, Mutant::LateTargetUnchecked, Mutant::RefusedPlaceForgotten];
 
-    /// Those inside of a consumer group, which `tests/consumer_groups.rs` sees.
+    /// The mutants within a consumer group, which `tests/consumer_groups.rs` detects.
     pub const ALL: [Mutant; 8] = [
         Mutant::UnreleasedGivenEarly,
         Mutant::RevocationNotAwaited,

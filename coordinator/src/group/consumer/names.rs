@@ -7,13 +7,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Deref;
 use std::rc::Rc;
 
-/// Names that the members of one group may give together, each list counted once. A member that would
-/// have more is refused: all of them are looked at when a member joins.
+/// Most topic names in the subscriptions of one group, equal lists counted once. A member that
+/// would exceed this is refused, because every join scans all of them.
 pub const GROUP_NAMES_MAX: usize = 100_000;
 
-/// Topics that the members of one group may want, by name or by expression, each counted for every member
-/// that wants it, unless all subscribe alike. An assignment takes about 0.1 s for so many. A member that would
-/// make it more is refused, and an expression that would goes on standing for the topics that it had.
+/// Most topics that the members of one group may subscribe to, by name or by expression. A topic
+/// counts once per subscriber, unless all members subscribe alike. An assignment of this many takes
+/// about 0.1 s. A member that would exceed the limit is refused. An expression that would exceed it
+/// keeps its previous topics.
 pub const GROUP_WISHES_MAX: usize = 250_000;
 
 /// Names of topics. Cheap to clone, and to compare with others.

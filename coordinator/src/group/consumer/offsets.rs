@@ -6,11 +6,10 @@ use engine::ids::{PartitionIndex, TopicId};
 use super::{ConsumerGroup, Fault};
 
 impl ConsumerGroup {
-    /// Whether a commit of `member` in its `epoch` (for a member of the classic protocol its
-    /// generation) may be looked at at all; what partitions it may commit is
-    /// [`ConsumerGroup::may_commit`]'s business. -1 and no member: from outside of the group, which
-    /// may be as long as nobody is in it.
-    /// `is_old`: it says so in words that have no epochs.
+    /// Whether `member` may commit at all in its `epoch` (for a classic member, its generation).
+    /// [`ConsumerGroup::may_commit`] checks the partitions. -1 and no member is a commit from
+    /// outside the group, allowed while the group is empty. `is_old`: the request's version has no
+    /// epochs.
     pub fn check_commit(&self, member: &str, epoch: i32, is_old: bool) -> Result<(), Fault> {
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
@@ -30,8 +29,8 @@ impl ConsumerGroup {
     }
 
     /// After [`ConsumerGroup::check_commit`]: whether `member` may commit this partition. In its
-    /// present epoch it may commit any; from one that is over only what it was given by then and
-    /// has had since; nothing of a topic whose identity is not known.
+    /// current epoch it may commit any. With an older epoch it may commit only partitions that it
+    /// has owned since then, and none of a topic whose id is unknown.
     pub fn may_commit(
         &self,
         member: &str,

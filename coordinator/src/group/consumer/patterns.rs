@@ -1,10 +1,10 @@
 //! Subscriptions by regular expression (KIP-848, in RE2's syntax, which the `regex` crate shares).
 //!
-//! To compare an expression with the names of all topics may take seconds. So a group never does
-//! that itself: it takes over what was found elsewhere ([`Topics::matching`](super::topics::Topics::matching)). A member that brings
-//! an expression of which nothing is known is told so ([`super::Fault::PatternUnknown`]); whoever
-//! asked for it does a [`Search`] and asks again. When topics come, all expressions in use are looked
-//! for anew, each once, however many groups use it.
+//! Matching an expression against all topic names may take seconds. So a group never does that
+//! itself, and uses results computed elsewhere
+//! ([`Topics::matching`](super::topics::Topics::matching)). A request with an unresolved expression
+//! fails ([`super::Fault::PatternUnknown`]); the caller then runs a [`Search`] and retries. When
+//! topics are created, each expression in use is resolved again once, however many groups use it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
 
-/// Most memory that one compiled expression may take, in bytes. What a client may write is longer
-/// than that quickly: `(a{1000}){1000}`.
+/// Most memory that one compiled expression may take, in bytes. A client can easily exceed it:
+/// `(a{1000}){1000}`.
 pub const COMPILED_BYTES_MAX: usize = 128 << 10;
 
 /// Longest expression, in bytes; it is part of a key in the log.
@@ -27,16 +27,16 @@ pub const SLOW_CLASSES_MAX: usize = 16;
 /// worst expression takes milliseconds for one of those, and longer for what is not a topic's name.
 const STEP_BYTES_MAX: usize = 25_000;
 
-/// Least time between two looks for new topics that expressions stand for. Kafka's
+/// Least time between two searches for new topics that match expressions. Kafka's
 /// `REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`.
 pub const LOOK_PAUSE: Duration = Duration::from_secs(10);
 
-/// So many expressions, and names that they stand for together.
+/// A count of expressions and of the names that they match.
 #[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
 pub struct Amount {
     /// Expressions.
     pub patterns: usize,
-    /// Names of topics, each as often as an expression stands for it.
+    /// Topic names, counted once per matching expression.
     pub names: usize,
 }
 
@@ -46,12 +46,12 @@ pub const GROUP_MAX: Amount = Amount { patterns: 20, names: 50_000 };
 /// Most that the groups of one partition of `__consumer_offsets` may use.
 pub const MACHINE_MAX: Amount = Amount { patterns: 1_000, names: 1_000_000 };
 
-/// The topics that an expression stands for.
+/// The topics that an expression matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     /// The version of the topics in which it was looked for ([`super::topics::Topics::version`]).
     pub version: i64,
-    /// Their names; or why it is no expression.
+    /// Their names, or why the expression is invalid.
     pub topics: Result<Arc<BTreeSet<String>>, String>,
 }
 
@@ -65,12 +65,13 @@ pub struct Search {
 }
 
 impl Search {
-    /// Has looked at nothing yet. The error says in words why this is no expression.
+    /// Starts a search. The error explains why the expression is invalid.
     pub fn new(text: &str) -> Result<Search, String> {
         Ok(Search { pattern: compile(text)?, names: BTreeSet::new(), seen: 0 })
     }
 
-    /// Looks at some more of these names, which are the same at each step. Whether those were all.
+    /// Matches some more of these names, which must be the same at each step. Returns whether the
+    /// search is done.
     pub fn step<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> bool {
         let mut left = STEP_BYTES_MAX;
         for name in names.skip(self.seen) {
@@ -92,7 +93,8 @@ impl Search {
     }
 }
 
-/// How many classes count towards [`SLOW_CLASSES_MAX`]; from above, because escapes are not looked at.
+/// How many classes count towards [`SLOW_CLASSES_MAX`]. An upper bound, because escapes are
+/// ignored.
 fn slow_classes(text: &str) -> usize {
     let count = |signs: &[&str]| signs.iter().map(|sign| text.matches(sign).count()).sum::<usize>();
     let sets_i =
@@ -113,7 +115,7 @@ fn compile(text: &str) -> Result<Regex, String> {
         let mut builder = RegexBuilder::new(text);
         builder.size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX).build()
     };
-    // By itself first: what is wrong only without the frame, such as `a)(b`, is wrong.
+    // Compile it alone first: the anchors' parentheses would hide an error such as `a)(b`.
     build(text).and_then(|_| build(&format!(r"\A(?:{text})\z"))).map_err(|error| error.to_string())
 }
 

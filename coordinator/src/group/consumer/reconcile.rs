@@ -1,4 +1,4 @@
-//! From what a member has to what it is to have, one safe step at a time. Kafka:
+//! Moves a member from its current to its target assignment, one safe step at a time. Kafka:
 //! `CurrentAssignmentBuilder`.
 //!
 //! ```text
@@ -13,9 +13,9 @@
 //!                 └────────────────────────┘
 //! ```
 //!
-//! A member that gives something up stays in its epoch; it arrives at the target's epoch when
-//! nothing is left to give up. What it is given it may use at once; so nothing is given before
-//! everybody else has let go of it.
+//! A member stays in its epoch while it revokes partitions, and then reaches the target's epoch. A
+//! member may use an assigned partition at once, so it gets one only after all other members have
+//! released it.
 
 use std::collections::BTreeMap;
 
@@ -26,9 +26,9 @@ use super::{ConsumerGroup, Mutant};
 use crate::group::assignor::Partitions;
 
 impl ConsumerGroup {
-    /// The next state of a member that is in `before`; the same if there is nothing to do, and
-    /// `None` if it has to give up everything and join again. `wants` tells which topics it is
-    /// subscribed to by now; `owned` is what it says that it has, `None` if it does not say.
+    /// The next state of a member that is in `before`: unchanged if there is nothing to do, `None`
+    /// if it must give up all partitions and rejoin. `wants` gives its current subscription.
+    /// `owned` is the partitions that it reports, or `None` if it does not report them.
     pub(super) fn next_step(
         &self,
         before: &Current,
@@ -105,7 +105,8 @@ impl Current {
         revoking: Assigned,
     ) -> Current {
         let next = Current { epoch, previous_epoch: self.epoch, state, assigned, revoking };
-        // Any step ends the time in which the epoch before is believed; no step does not.
+        // After a real step the old previous epoch is no longer accepted. Without a step it still
+        // is.
         let same = Current { previous_epoch: self.previous_epoch, ..next.clone() };
         if same == *self { same } else { next }
     }
@@ -133,8 +134,7 @@ fn shrink(
     }
 }
 
-/// Whether a member that says that it has `owned` may have any of `revoking`; one who does not say
-/// may.
+/// Whether a member that reports `owned` may still have any of `revoking`. True without a report.
 fn has_any(owned: Option<&Partitions>, revoking: &Assigned) -> bool {
     let Some(owned) = owned else { return !revoking.is_empty() };
     owned.iter().any(|(topic, partitions)| {

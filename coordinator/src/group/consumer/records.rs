@@ -1,5 +1,5 @@
-//! What `__consumer_offsets` holds of consumer groups, exactly as Kafka writes it: keys of the
-//! types 3 to 8 and 16. Kafka's schemas are `ConsumerGroupMetadata`, `…PartitionMetadata`,
+//! The records of consumer groups in `__consumer_offsets`, exactly as Kafka writes them: keys of
+//! the types 3 to 8 and 16. Kafka's schemas are `ConsumerGroupMetadata`, `…PartitionMetadata`,
 //! `…MemberMetadata`, `…TargetAssignmentMetadata`, `…TargetAssignmentMember`,
 //! `…CurrentMemberAssignment` and `…RegularExpression`, each with a `Key` and a `Value`.
 //!
@@ -18,7 +18,7 @@ use super::bytes::{BytesError, Reader, Writer};
 use super::names::Names;
 use crate::group::assignor::Partitions;
 
-/// What a record takes in a batch beyond its key and value, in bytes; more than it does.
+/// Upper bound of a record's size in a batch beyond its key and value, in bytes.
 const RECORD_OVERHEAD: usize = 64;
 
 /// One record; `None` is a tombstone.
@@ -26,11 +26,11 @@ const RECORD_OVERHEAD: usize = 64;
 pub struct Record {
     /// The group.
     pub group: Rc<str>,
-    /// What it says.
+    /// The record's content.
     pub change: Change,
 }
 
-/// What one record says of its group.
+/// The change that one record makes to its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Type 3: the group is there and in this epoch; or it is gone.
@@ -38,13 +38,13 @@ pub enum Change {
     /// Type 4: the topics of a group as releases up to 4.0 remembered them. Never written, and of
     /// no consequence: [`GroupValue::topics_hash`] took its place.
     PartitionMetadata(Option<Vec<TopicValue>>),
-    /// Type 5: what a member is and wants.
+    /// Type 5: a member's metadata and subscription.
     Member(Rc<str>, Option<Rc<MemberValue>>),
     /// Type 6: the epoch that the target assignment was made for.
     TargetEpoch(Option<i32>),
-    /// Type 7: what a member is to have in the end.
+    /// Type 7: a member's target assignment.
     Target(Rc<str>, Option<Rc<Partitions>>),
-    /// Type 8: what a member has.
+    /// Type 8: a member's current assignment.
     Current(Rc<str>, Option<Rc<Current>>),
     /// Type 16: the topics that a regular expression stands for.
     Pattern(Rc<str>, Option<Rc<PatternValue>>),
@@ -58,7 +58,7 @@ pub struct GroupValue {
     /// A hash of the topics that anybody is subscribed to, with their partitions and racks. Only
     /// ever compared with another made by the same function; 0: not known.
     pub topics_hash: i64,
-    /// When it came to be.
+    /// When the group was created.
     pub created: Option<Timestamp>,
 }
 
@@ -71,18 +71,18 @@ pub struct TopicValue {
     pub name: String,
     /// How many partitions it had.
     pub partitions: i32,
-    /// Where partitions were.
+    /// The racks of its partitions.
     pub racks: Vec<(PartitionIndex, Vec<String>)>,
 }
 
-/// What a member is and wants.
+/// A member's metadata and subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberValue {
     /// Its `group.instance.id`, if it is static.
     pub instance: Option<Rc<str>>,
     /// The rack that it is in.
     pub rack: Option<String>,
-    /// What its client calls itself.
+    /// Its client id.
     pub client_id: String,
     /// Where it connects from.
     pub client_host: String,
@@ -94,45 +94,45 @@ pub struct MemberValue {
     pub rebalance_ms: i32,
     /// The assignor that it prefers.
     pub assignor: Option<String>,
-    /// What makes it a member of the classic protocol, if it is one.
+    /// Its classic metadata, if it speaks the classic protocol.
     pub classic: Option<ClassicMember>,
 }
 
-/// What a consumer group remembers of a member that speaks the classic protocol.
+/// The metadata that a consumer group stores for a classic member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicMember {
     /// How long it may be silent, in milliseconds.
     pub session_ms: i32,
-    /// What it can speak, preferred first: name, and its subscription in it.
+    /// Its protocols, preferred first: name and subscription.
     pub protocols: Vec<(String, Rc<[u8]>)>,
 }
 
 /// Partitions of a member, with the group's epoch at which it was given each.
 pub type Assigned = BTreeMap<TopicId, BTreeMap<PartitionIndex, i32>>;
 
-/// What a member has.
+/// A member's current assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Current {
     /// Its epoch.
     pub epoch: i32,
-    /// The epoch before; one who missed the answer comes with it.
+    /// The previous epoch, which a member sends if it missed the response.
     pub previous_epoch: i32,
     /// How far it is on the way to its target.
     pub state: MemberState,
-    /// What it may use.
+    /// The partitions that it may use.
     pub assigned: Assigned,
-    /// What it is giving up; nobody else may have it yet.
+    /// The partitions that it is revoking. No other member may have them yet.
     pub revoking: Assigned,
 }
 
 /// How far a member is on the way to its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has everything that it was to have in its epoch.
+    /// The member has its whole target for its epoch.
     Stable,
-    /// It is giving something up first.
+    /// The member must revoke partitions first.
     UnrevokedPartitions,
-    /// Something that it is to have is not free yet.
+    /// Some partitions of its target are not free yet.
     UnreleasedPartitions,
     /// A newer release knew a state that this one does not.
     Unknown,
@@ -165,7 +165,7 @@ pub struct PatternValue {
     pub topics: Arc<BTreeSet<String>>,
     /// The version of the image that they were looked for in.
     pub version: i64,
-    /// When they were.
+    /// When the expression was resolved.
     pub resolved: Timestamp,
 }
 
@@ -360,7 +360,7 @@ impl MemberValue {
 impl ClassicMember {
     fn store(&self) -> Vec<u8> {
         Writer::content(|value| {
-            // A struct that could be null says that it is not.
+            // Marks the nullable struct as present.
             value.i8(1);
             value.i32(self.session_ms);
             value.count(self.protocols.len());

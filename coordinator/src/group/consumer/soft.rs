@@ -1,5 +1,5 @@
-//! What may be forgotten of a group: who was heard when, and what is due. A machine that takes
-//! over begins it anew ([`Soft::take_up`]).
+//! A group's soft state: the last contact with each member, and the deadlines. A machine that takes
+//! over rebuilds it ([`Soft::take_up`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use super::patterns::Amount;
 use super::records::{Current, MemberState, MemberValue};
 use super::{ConsumerConfig, ConsumerGroup, Mutant, Times};
 
-/// What can be due for a member.
+/// The kinds of deadline that a member can miss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Alarm {
     /// It was silent for its session.
@@ -24,13 +24,13 @@ pub(super) enum Alarm {
     Sync,
 }
 
-/// The forgettable part of one group.
+/// The soft state of one group.
 #[derive(Clone, Default, Debug)]
 pub struct Soft {
     by_time: BTreeSet<(Instant, Alarm, Rc<str>)>,
     by_alarm: BTreeMap<(Rc<str>, Alarm), Instant>,
-    /// The state that the group's epoch takes into account: when topics last changed, and how often it was
-    /// looked what patterns stand for.
+    /// The state that the group's epoch reflects: when topics last changed, and how many times
+    /// patterns were resolved.
     pub(super) topics_seen: Option<(i64, u64)>,
     /// When the target was last made.
     pub(super) assigned_at: Option<Instant>,
@@ -39,8 +39,8 @@ pub struct Soft {
 }
 
 impl Soft {
-    /// Begins to watch the members that a machine found in its log: they have a whole session, and
-    /// those that are to give something up a whole time for it.
+    /// Starts watching the members loaded from the log. Each gets a full session, and the full time
+    /// for any revocation.
     pub fn take_up(
         &mut self,
         group: &ConsumerGroup,
@@ -58,8 +58,8 @@ impl Soft {
         }
     }
 
-    /// The group's times are known now, which they were not when it was taken up: nobody may be
-    /// silent for longer than they say.
+    /// Applies the group's own times, which were unknown when it was loaded. No member may be
+    /// silent for longer than they allow.
     pub fn take_up_times(&mut self, group: &ConsumerGroup, times: &Times, now: Instant) {
         for (id, member) in group.members() {
             let known = self.by_alarm.get(&(id.clone(), Alarm::Session));
@@ -69,13 +69,13 @@ impl Soft {
         }
     }
 
-    /// A decision comes to nothing that had looked at topics for the group.
+    /// Forces a new check of the group's topics, after a decision that checked them is discarded.
     pub(super) fn look_again(&mut self, group: Option<&ConsumerGroup>) {
         (self.topics_seen, self.assigned_at) = (None, None);
         self.patterns = group.map(ConsumerGroup::patterns).unwrap_or_default();
     }
 
-    /// A decision comes to nothing that had stopped watching members: they are watched again.
+    /// Watches members again, after a decision that stopped watching them is discarded.
     pub(super) fn watch_again(&mut self, group: &ConsumerGroup, times: &Times, now: Instant) {
         for (id, member) in group.members() {
             if !self.by_alarm.contains_key(&(id.clone(), Alarm::Session)) {
@@ -112,7 +112,7 @@ impl Soft {
         }
     }
 
-    /// Whom something is due for.
+    /// A member whose deadline has passed.
     pub(super) fn due(&mut self, now: Instant) -> Option<Rc<str>> {
         if self.by_time.first()?.0 > now {
             return None;
@@ -129,7 +129,7 @@ impl Soft {
         }
     }
 
-    /// A member was heard.
+    /// Restarts a member's session.
     pub(super) fn watch(
         &mut self,
         id: &Rc<str>,
@@ -140,7 +140,8 @@ impl Soft {
         self.set(id, Alarm::Session, now.after(session(member, times)));
     }
 
-    /// A member may have to give something up, or nothing any more. The time for it begins once.
+    /// Sets or clears a member's deadline to revoke partitions. A running deadline does not
+    /// restart.
     pub(super) fn watch_revocation(
         &mut self,
         id: &Rc<str>,
@@ -158,7 +159,7 @@ impl Soft {
     }
 }
 
-/// How long a member may be silent. One of the classic protocol says so itself.
+/// A member's session timeout. A classic member sets its own.
 fn session(member: &MemberValue, times: &Times) -> Duration {
     match &member.classic {
         Some(classic) => millis(classic.session_ms),
@@ -166,7 +167,7 @@ fn session(member: &MemberValue, times: &Times) -> Duration {
     }
 }
 
-/// A time in milliseconds as members say it; none if it is negative.
+/// Converts a member's time in milliseconds; zero if it is negative.
 pub(super) fn millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }

@@ -1,4 +1,4 @@
-//! What the members of a group want, together: the topics, a hash of them, and a new target.
+//! The combined subscriptions of a group: the topics, their hash, and a new target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -28,7 +28,7 @@ impl ConsumerGroup {
         names.filter_map(|name| topics.by_name(name)).map(|(id, _)| id).collect()
     }
 
-    /// The topics that anybody wants and that exist, in order of their names.
+    /// The existing topics that any member subscribes to, sorted by name.
     pub(super) fn wanted_by_any(&self, topics: &dyn Topics) -> Vec<(TopicId, i32)> {
         let patterns = self.patterns.values().flat_map(|pattern| pattern.topics.iter());
         let names = self.lists().into_iter().flat_map(|list| list.iter()).chain(patterns);
@@ -61,8 +61,8 @@ impl ConsumerGroup {
         all.map(|(names, pattern)| names.len() + pattern.map_or(0, matched)).sum()
     }
 
-    /// A hash of the topics that anybody wants and that exist, with their partitions. Compared
-    /// only with others of this function (as Kafka's, KIP-1101). 0 without topics.
+    /// A hash of the existing subscribed topics and their partitions. Compared only with other
+    /// results of this function (like Kafka's, KIP-1101). 0 without topics.
     pub(super) fn hash_of_topics(&self, topics: &dyn Topics) -> i64 {
         let mut hash: Option<u64> = None;
         for (id, partitions) in self.wanted_by_any(topics) {
@@ -75,8 +75,8 @@ impl ConsumerGroup {
         hash.map_or(0, |hash| i64::from_be_bytes(hash.max(1).to_be_bytes()))
     }
 
-    /// The assignor that most members prefer; the first of the broker's where nobody does. Between
-    /// two that are preferred by as many, the one that the broker names first.
+    /// The assignor that most members prefer, or the broker's first if no member has a preference.
+    /// A tie goes to the one that the broker lists first.
     pub(super) fn assignor(&self, config: &ConsumerConfig) -> Assignor {
         let votes = |assignor: Assignor| {
             let prefers =
@@ -93,7 +93,7 @@ impl ConsumerGroup {
         best.0
     }
 
-    /// What has to be written so that the target is one for the present epoch.
+    /// The records that bring the target up to the current epoch.
     pub(super) fn new_target(&self, config: &ConsumerConfig, topics: &dyn Topics) -> Vec<Change> {
         let mut ids: BTreeSet<&Rc<str>> = self.members.keys().collect();
         if config.mutant == Some(Mutant::LeaversAssigned) {

@@ -1,10 +1,9 @@
-//! The times that a group of the consumer protocol goes by: the broker's, or its own (KIP-848's
-//! settings of the resource type GROUP, Kafka's `GroupConfig`), between bounds that the broker
-//! sets.
+//! The time settings of a group of the consumer protocol: the broker's, or the group's own within
+//! the broker's bounds (KIP-848's settings of the resource type GROUP, Kafka's `GroupConfig`).
 //!
-//! One table, [`SETTINGS`], names them. The controller takes a group's own values only if they are
-//! whole ([`Bounds::check_own`]); a broker whose bounds are others by then uses the nearest value
-//! that they allow ([`Own::within`]).
+//! One table, [`SETTINGS`], names them. The controller accepts a group's own values only if they
+//! are valid ([`Bounds::check_own`]). A broker that later has other bounds uses the nearest allowed
+//! value ([`Own::within`]).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,30 +15,30 @@ pub struct Times {
     pub session: Duration,
     /// How often a member is to send a heartbeat; shorter than the session.
     pub heartbeat_interval: Duration,
-    /// How long a target assignment stands before another is made, so that many members who come
-    /// at once do not each bring about one (KIP-1263). The first of a group is made at once.
+    /// Least time between two target assignments, so that many members that join at once do not
+    /// each cause one (KIP-1263). A group's first is computed at once.
     pub assignment_interval: Duration,
 }
 
-/// One of the times, as it is set.
+/// The definition of one time setting.
 pub struct Setting {
-    /// What a group's own is called.
+    /// The name of the group's setting.
     pub name: &'static str,
-    /// The broker's, for groups without their own.
+    /// The name of the broker's setting, for groups without their own.
     pub usual: &'static str,
     /// The broker's bounds of both.
     pub bounds: [&'static str; 2],
     /// The lowest value that there can be, in milliseconds.
     pub least: i32,
-    /// Kafka's default of the broker's, in milliseconds.
+    /// Kafka's default for the broker's setting, in milliseconds.
     pub default: &'static str,
-    /// What it does, in one sentence.
+    /// A one-sentence description.
     pub sentence: &'static str,
     get: fn(&Times) -> Duration,
     own: fn(&mut Own) -> &mut Option<Duration>,
 }
 
-/// All of them, in the order in which they are checked and told.
+/// All settings, in the order in which they are checked and reported.
 pub static SETTINGS: [Setting; 3] = [
     Setting {
         name: "consumer.heartbeat.interval.ms",
@@ -102,7 +101,7 @@ impl Setting {
     }
 }
 
-/// What a broker goes by, and what it allows.
+/// A broker's default times and their bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// For groups without their own.
@@ -131,7 +130,7 @@ impl Default for Bounds {
 pub struct BoundsError {
     /// The setting.
     pub setting: &'static str,
-    /// What it must be, next to the other.
+    /// Its required relation to the other setting.
     pub must: &'static str,
     /// The other.
     pub than: &'static str,
@@ -144,17 +143,17 @@ pub enum OwnError {
     /// which are not served, are among them.
     #[error("Unknown group config name: {0}")]
     Unknown(String),
-    /// No value of this setting.
+    /// An invalid value for this setting.
     #[error("Invalid value {value} for configuration {name}: {why}")]
     Invalid {
         /// The setting.
         name: &'static str,
         /// The value as it was given.
         value: String,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
-    /// Not as this broker wants it, or the settings contradict each other.
+    /// A value is outside this broker's bounds, or the settings contradict each other.
     #[error(transparent)]
     Contradiction(BoundsError),
 }
@@ -182,9 +181,9 @@ impl Bounds {
         must(is_shorter, heartbeat.usual, "less than", session.usual)
     }
 
-    /// Whether a group may have `overrides` as its own: only settings that there are, each between
-    /// the broker's bounds, and with the broker's for the others its session longer than its
-    /// heartbeats' interval (Kafka's `GroupConfig.validate`).
+    /// Validates a group's `overrides` (Kafka's `GroupConfig.validate`). Each setting must exist
+    /// and lie within the broker's bounds. With the broker's defaults filled in, the session must
+    /// be longer than the heartbeat interval.
     pub fn check_own(&self, overrides: &BTreeMap<String, String>) -> Result<Own, OwnError> {
         if let Some(unknown) = overrides.keys().find(|name| find(name).is_none()) {
             return Err(OwnError::Unknown(unknown.clone()));
@@ -219,7 +218,7 @@ impl Bounds {
     }
 }
 
-/// What a group has of its own; `None`: the broker's.
+/// A group's own settings; `None`: the broker's.
 #[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
 pub struct Own {
     /// Its [`Times::session`] (`consumer.session.timeout.ms`).
@@ -231,8 +230,8 @@ pub struct Own {
 }
 
 impl Own {
-    /// From what the cluster remembers, which the controller has checked. What this release does
-    /// not know any more, or not yet, is passed over.
+    /// Reads stored overrides, which the controller has validated. Skips settings that this release
+    /// does not know.
     pub fn of(overrides: &BTreeMap<String, String>) -> Own {
         let mut own = Own::default();
         for setting in &SETTINGS {
@@ -251,8 +250,8 @@ impl Own {
         }
     }
 
-    /// What the group goes by on a broker with these bounds, which may have been others when its
-    /// own were set (Kafka's `GroupConfig.evaluate`). `bounds` hold together.
+    /// The group's effective times on a broker with these bounds, which may have changed since its
+    /// own were set (Kafka's `GroupConfig.evaluate`). `bounds` must be consistent.
     pub fn within(&self, bounds: &Bounds) -> Times {
         let (Bounds { usual, min, max }, of) = (bounds, self);
         let near =
@@ -287,7 +286,8 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// What `GroupConfig.validate` of Kafka 4.3.1 says, run on the same values.
+    /// The expected results come from `GroupConfig.validate` of Kafka 4.3.1, run on the same
+    /// values.
     #[test]
     fn a_groups_own_are_checked_as_kafka_checks_them() {
         let kafka = Bounds::default();
@@ -330,7 +330,7 @@ mod tests {
                 "45000",
                 Some("Unknown group config name: share.session.timeout.ms".into()),
             ),
-            // With the broker's for what the group does not say.
+            // The broker's values fill in those that the group does not set.
             (&short, heartbeat, "5999", None),
             (&short, heartbeat, "6000", Some(order.clone())),
             (&short, session, "5001", None),

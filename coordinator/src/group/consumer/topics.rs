@@ -10,7 +10,7 @@ use super::patterns::Found;
 use super::times::Own;
 use crate::image::Image;
 
-/// What groups have to know of topics. Racks are no part of it: brokers have none yet.
+/// The topic metadata that groups need. It does not include racks: brokers have none yet.
 pub trait Topics {
     /// Grows whenever anything changes.
     fn version(&self) -> i64;
@@ -24,13 +24,13 @@ pub trait Topics {
     fn name(&self, id: TopicId) -> Option<&str>;
     /// The names of all topics.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
-    /// What a group goes by instead of the broker's settings.
+    /// A group's overrides of the broker's settings.
     fn own(&self, group: &str) -> Own;
-    /// The topics that a regular expression stands for, as far as somebody has looked.
+    /// The topics that a regular expression matches, if it has been resolved.
     fn matching(&self, _pattern: &str) -> Option<Found> {
         None
     }
-    /// How often somebody has looked for all of them.
+    /// How many times all expressions have been resolved.
     fn looks(&self) -> u64 {
         0
     }
@@ -39,15 +39,15 @@ pub trait Topics {
 /// The topics that were found, by expression.
 pub type Matches = BTreeMap<Arc<str>, Found>;
 
-/// The topics as whoever asks sees them. Shared, and crosses lanes; the newest that a machine was
-/// shown is the one that it goes by. By default nothing is known.
+/// The topics as the caller sees them. Shared across lanes. A machine uses the newest view that it
+/// has received. The default view knows nothing.
 #[derive(Clone, Default)]
 pub struct View {
     topics: Option<Arc<dyn Topics + Send + Sync>>,
-    /// Of the last look for all regular expressions in use.
+    /// The result of the last search for all regular expressions in use.
     matches: Arc<Matches>,
     looks: u64,
-    /// Of the one that somebody brings along.
+    /// The result for the expression that a request brings.
     brought: Option<(Arc<str>, Found)>,
 }
 
@@ -55,27 +55,27 @@ pub struct View {
 pub const UNKNOWN: i64 = -1;
 
 impl View {
-    /// What is seen through `topics`, whose version is not negative.
+    /// A view of `topics`, whose version must not be negative.
     pub fn new(topics: Arc<dyn Topics + Send + Sync>) -> View {
         View { topics: Some(topics), ..View::default() }
     }
 
-    /// The same, and what a regular expression was found to stand for.
+    /// Adds the matches of a regular expression.
     pub fn with(self, pattern: Arc<str>, found: Found) -> View {
         View { brought: Some((pattern, found)), ..self }
     }
 
-    /// Takes over what somebody brings along, in place of what was brought before.
+    /// Takes the matches that a request brings, replacing those brought before.
     pub(crate) fn take_brought(&mut self, from: &mut View) {
         self.brought = from.brought.take();
     }
 
-    /// Sees what `newer` shows. What is known of regular expressions stays.
+    /// Switches to the topics of `newer` and keeps the matches of regular expressions.
     pub(crate) fn see(&mut self, newer: View) {
         self.topics = newer.topics;
     }
 
-    /// Somebody has looked for all regular expressions in use.
+    /// Stores the result of a search for all regular expressions in use.
     pub(crate) fn on_look(&mut self, matches: Arc<Matches>) {
         self.matches = matches;
         self.looks += 1;

@@ -14,10 +14,10 @@ use crate::group::request::{CommitOffsets, DeleteOffsets, GroupFault, Outcomes, 
 use crate::group::{Group, Hard};
 use crate::machine::Token;
 
-/// What a record takes beyond its names and metadata, in bytes; more than it does.
+/// Upper bound of a record's size beyond its names and metadata, in bytes.
 const RECORD_OVERHEAD: usize = 64;
 
-/// Decides a commit. `live` is the group's present life, if it is a classic one that has one.
+/// Decides a commit. `live` is the group's live state, if it is a classic group that has one.
 pub(in crate::group) fn commit(
     hard: &Hard,
     live: Option<&mut Live>,
@@ -46,7 +46,7 @@ fn check_names(request: &CommitOffsets) -> Result<(), GroupFault> {
     }
 }
 
-/// Whether who commits may; and, where it depends on the partition, who knows.
+/// Whether the client may commit. If that depends on the partition, returns the group to ask.
 fn admit<'h>(
     hard: &'h Hard,
     live: Option<&mut Live>,
@@ -68,7 +68,7 @@ fn admit<'h>(
     }
 }
 
-/// Writes down what can be, offset by offset.
+/// Writes a record for each valid offset.
 fn record(
     members: Option<&ConsumerGroup>,
     seen: &View,
@@ -125,8 +125,8 @@ fn is_too_long(metadata: &str, max: usize) -> bool {
         || (metadata.len() > max && metadata.encode_utf16().count() > max)
 }
 
-/// Decides which offsets are forgotten at a user's wish. Where that takes more than `room` bytes of
-/// records, the first of them are, and the client asks again.
+/// Decides which offsets a user's request deletes. If that takes more than `room` bytes of records,
+/// deletes the first ones, and the client retries.
 pub(in crate::group) fn delete(
     hard: &Hard,
     live: Option<&Live>,

@@ -7,8 +7,8 @@ use super::Committed;
 use crate::group::request::{CommittedOffset, FetchOffsets, Fetched, FetchedOffset, GroupFault};
 use crate::group::{Group, Hard};
 
-/// What one group committed. A group that is not there has committed nothing, which is no fault;
-/// members of a consumer group must be in the epoch that they believe to be in.
+/// One group's committed offsets. A missing group has none, which is not an error. A member of a
+/// consumer group must send its current epoch.
 pub(in crate::group) fn fetch(hard: &Hard, request: FetchOffsets) -> Fetched {
     let group = request.group;
     if let Some(Group::Consumer(members)) = hard.groups.get(&group) {

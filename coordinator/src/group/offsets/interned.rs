@@ -1,4 +1,4 @@
-//! Names that occur in many places, kept once under a number, as long as something has it.
+//! Interned names: each is stored once under a number, as long as it is referenced.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ pub struct Names {
 #[derive(Clone)]
 struct Slot {
     name: Rc<str>,
-    /// How many have it.
+    /// The reference count.
     holders: u32,
 }
 
@@ -25,7 +25,7 @@ impl Names {
         self.by_name.get(name).copied()
     }
 
-    /// A number for a name that has none; nobody has it yet.
+    /// Gives a number to a name that has none. Its reference count starts at zero.
     pub fn add(&mut self, name: Rc<str>) -> u32 {
         let slot = Slot { name: name.clone(), holders: 0 };
         let number = match self.free.pop() {
@@ -43,12 +43,12 @@ impl Names {
         number
     }
 
-    /// One more has it.
+    /// Adds a reference.
     pub fn hold(&mut self, number: u32) {
         self.by_number[number as usize].holders += 1;
     }
 
-    /// One less has it; the last takes the name along.
+    /// Drops a reference. The last one removes the name.
     pub fn let_go(&mut self, number: u32) {
         let slot = &mut self.by_number[number as usize];
         slot.holders -= 1;

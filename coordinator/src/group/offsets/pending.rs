@@ -1,5 +1,5 @@
-//! Offsets that open transactions are about to commit. They count once the marker of the
-//! transaction says so, and then only if nobody has committed the same partition since. Kafka:
+//! Offsets that open transactions are about to commit. They take effect with the transaction's
+//! commit marker, unless the same partition has had a later commit. Kafka:
 //! `OffsetMetadataManager.pendingTransactionalOffsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use engine::ids::{Offset, ProducerId};
 
 use crate::group::records::{OffsetKey, OffsetValue};
 
-/// By group, because it is groups that are asked about; and what each producer has there.
+/// Pending offsets by group, because requests name groups, and an index by producer.
 #[derive(Clone, Default)]
 pub struct Pending {
     groups: BTreeMap<String, OfGroup>,
@@ -17,14 +17,14 @@ pub struct Pending {
 
 #[derive(Clone, Default)]
 struct OfGroup {
-    /// Those whose open transactions commit offsets of it, whether these still count or not.
+    /// The producers whose open transactions commit offsets of this group, superseded or not.
     producers: BTreeSet<ProducerId>,
     topics: BTreeMap<String, BTreeMap<i32, Holders>>,
 }
 
 /// Topics and partitions.
 type Places = BTreeSet<(String, i32)>;
-/// By producer: where the record stands in the log, and what it says. Never empty.
+/// By producer: the record's offset in the log, and its value. Never empty.
 type Holders = BTreeMap<ProducerId, (Offset, OffsetValue)>;
 
 impl Pending {
@@ -44,8 +44,8 @@ impl Pending {
         places.entry(key.group.clone()).or_default().insert((key.topic.clone(), key.partition));
     }
 
-    /// The record at `at` says what this partition's offset is, or that there is none: records
-    /// before it do not count any more, because compaction removes them.
+    /// The record at `at` sets or deletes this partition's offset. Earlier records no longer count,
+    /// because compaction removes them.
     pub(in crate::group) fn supersede(&mut self, key: &OffsetKey, at: Offset) {
         let Some(of_group) = self.groups.get_mut(&key.group) else { return };
         let of_topic = of_group.topics.get(&key.topic);
@@ -59,7 +59,7 @@ impl Pending {
         }
     }
 
-    /// The transaction of `producer` ends: what it had.
+    /// Ends the transaction of `producer` and returns its pending offsets.
     pub(in crate::group) fn end(
         &mut self,
         producer: ProducerId,
@@ -100,7 +100,7 @@ impl Pending {
 }
 
 impl OfGroup {
-    /// Takes away what a producer has for a partition, which is there.
+    /// Removes a producer's pending offset for a partition. It must exist.
     fn take(&mut self, producer: ProducerId, topic: &str, partition: i32) -> (Offset, OffsetValue) {
         let of_topic = self.topics.get_mut(topic).expect("the topic is there");
         let holders = of_topic.get_mut(&partition).expect("the partition is there");

@@ -1,5 +1,5 @@
-//! Offsets that go by themselves: those that nobody used for long, and those whose topic is gone.
-//! A walk over all groups, in steps, so that requests get their turn in between.
+//! Deletes offsets that have long been unused or whose topic is gone. Walks over all groups in
+//! steps, so that requests get their turn in between.
 //!
 //! When an offset expires, Kafka: `ClassicGroup.offsetExpirationCondition` and
 //! `OffsetExpirationConditionImpl`.
@@ -20,16 +20,16 @@ use crate::group::timers::{Alarm, Timers};
 use crate::group::{Group, Groups, Soft};
 use crate::machine::Seen;
 
-/// What a tombstone takes in the log beyond its names, in bytes; more than it does.
+/// Upper bound of a tombstone's size in the log beyond its names, in bytes.
 pub(in crate::group) const TOMBSTONE_BYTES: usize = 64;
 
-/// What is to be swept.
+/// The pending work of the sweep.
 #[derive(Default)]
 pub struct Sweep {
     walk: Option<Walk>,
     /// Topics that are gone, for the next walk, and since when.
     gone: BTreeMap<String, Timestamp>,
-    /// When offsets are looked at for their age next.
+    /// The time of the next check for expired offsets.
     expiry: Instant,
 }
 
@@ -40,14 +40,14 @@ struct Walk {
     inside: Option<(Rc<str>, i32)>,
     /// That group has offsets that stay.
     stays: bool,
-    /// Topics that are gone. Only what was committed before that goes with them: a topic of the
-    /// same name may be there again.
+    /// Deleted topics. Only offsets committed before the deletion are removed, because the topic
+    /// may have been created again.
     gone: BTreeMap<String, Timestamp>,
-    /// Whether offsets are looked at for their age, too.
+    /// Whether this walk also expires old offsets.
     expire: bool,
 }
 
-/// What one step may still do.
+/// The remaining budget of one step.
 struct Room {
     looks: usize,
     tombstones: usize,
@@ -55,7 +55,7 @@ struct Room {
 }
 
 impl Room {
-    /// Takes a tombstone's worth, if it is there.
+    /// Takes the budget for one tombstone, if enough is left.
     fn take(&mut self, bytes: usize) -> bool {
         let fits = self.tombstones > 0 && self.bytes >= bytes;
         if fits {
@@ -65,7 +65,7 @@ impl Room {
         fits
     }
 
-    /// Takes a look's worth, if it is there.
+    /// Takes the budget for one check, if enough is left.
     fn look(&mut self) -> bool {
         let fits = self.looks > 0;
         self.looks -= usize::from(fits);
@@ -123,7 +123,7 @@ pub(in crate::group) fn step(seen: Seen<'_, Groups>, soft: &mut Soft, records: &
 }
 
 impl Walk {
-    /// Looks at some more groups; whether these were the last.
+    /// Sweeps some more groups. Returns whether they were the last.
     fn go_on(
         &mut self,
         seen: Seen<'_, Groups>,
@@ -156,7 +156,7 @@ impl Walk {
         true
     }
 
-    /// Forgets what is to be forgotten of one group; whether that was all.
+    /// Sweeps one group. Returns whether it finished.
     fn look_at(
         &mut self,
         seen: Seen<'_, Groups>,
@@ -182,7 +182,7 @@ impl Walk {
                 records.push(Record::Offset(key, None));
             }
         }
-        // A group without members and offsets is nothing to anybody.
+        // A group without members and offsets is no longer needed.
         if self.expire && !self.stays && life.is_idle() && !seen.hard.pending.has_group(name) {
             life.end(name, room, records);
         }
@@ -190,14 +190,14 @@ impl Walk {
     }
 }
 
-/// What is known of a group's use.
+/// The state that shows whether a group is in use.
 enum Life<'a> {
     Classic { value: Option<&'a ClassicValue>, live: Option<&'a Live> },
     Consumer(&'a ConsumerGroup),
 }
 
 impl Life<'_> {
-    /// No member, and nobody about to become one.
+    /// Whether the group has neither members nor pending members.
     fn is_idle(&self) -> bool {
         match self {
             Life::Classic { live, .. } => live.is_none(),

@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
         Ok((version, reader))
     }
 
-    /// What follows is in a flexible version.
+    /// Reads the rest as a flexible version.
     pub fn flexible(mut self) -> Self {
         self.flexible = true;
         self
@@ -148,8 +148,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes over the tagged fields that end a structure of a flexible version: whoever wrote
-    /// them can do without our understanding them (KIP-915).
+    /// Skips the tagged fields that end a structure of a flexible version. Readers need not
+    /// understand them (KIP-915).
     pub fn tagged(&mut self) -> Result<(), RecordError> {
         if self.flexible {
             for _ in 0..self.unsigned()? {
@@ -161,7 +161,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// What was not read.
+    /// The unread bytes.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }

@@ -70,7 +70,7 @@ fn an_offset_is_written_and_read_in_every_version() {
     let stored = Record::Offset(key.clone(), Some(expiring.clone())).store();
     assert_eq!(stored, (Some(key_bytes(1)), Some(v1.clone())));
     let short = bytes![value.offset, 2i16, "md", now];
-    // Compact lengths are one more; a tagged field 5 of two bytes that nobody here knows.
+    // Compact lengths are one more. Ends with an unknown tagged field 5 of two bytes.
     let v4 = bytes![4i16, value.offset, 9i32, 3u8, "md", now, 1u8, 5u8, 2u8, "xy"];
     for (bytes, expected) in [
         (bytes![0i16].into_iter().chain(short.clone()).collect(), &without_epoch),

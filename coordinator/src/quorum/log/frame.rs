@@ -1,4 +1,4 @@
-//! Entries as they stand in a segment. Pure.
+//! The format of entries in a segment. Pure.
 //!
 //! ```text
 //! 0   4  magic "RBqe"
@@ -10,8 +10,8 @@
 //! 32  8  how often the log had been cut before
 //! 40  …  the archive (rkyv, checked on read), then zeros up to a multiple of 8
 //! ```
-//! A frame names the one before it, so that what a cut left behind can never follow what was
-//! written in its place.
+//! A frame names its predecessor, so frames left over from a truncation can never follow the frames
+//! that replaced them.
 
 use super::super::layout::{self, EntryV1};
 use super::super::types::Entry;
@@ -24,7 +24,7 @@ const ALIGN: usize = 8;
 /// Largest archive, in bytes: bounds memory against a damaged length.
 const ARCHIVE_BYTES_MAX: usize = 64 << 20;
 
-/// What a frame says besides its entry.
+/// A frame's fields besides its entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Context {
     /// The CRC of the frame before; 0 for the first of a segment.
@@ -95,8 +95,8 @@ pub(super) fn is_newer(bytes: &[u8], at: u64, chain: u32) -> bool {
     whole && head[..4] == *MAGIC && word(12) == chain && decode(rest).is_none()
 }
 
-/// What a segment holds: the frames from its beginning that follow each other from index `first`
-/// on, with the position where each ends.
+/// The consecutive frames at the start of a segment, from index `first` on, each with its end
+/// position.
 pub(super) fn scan(bytes: &[u8], first: u64) -> Vec<(Frame, u64)> {
     let mut frames: Vec<(Frame, u64)> = Vec::new();
     let (mut at, mut chain) = (0, 0);
@@ -112,9 +112,9 @@ pub(super) fn scan(bytes: &[u8], first: u64) -> Vec<(Frame, u64)> {
     frames
 }
 
-/// Whether something after `at` proves that the entry `index`, which should stand there, had been
-/// synced: then it is damaged, and not merely torn. What was written before the last cut of the
-/// log proves nothing.
+/// Whether a frame after `at` proves that entry `index`, which should be there, had been synced.
+/// The entry is then damaged, not merely torn. Frames written before the log's last truncation
+/// prove nothing.
 pub(super) fn proves_damage(bytes: &[u8], at: u64, index: u64, truncations: u64) -> bool {
     let from = usize::try_from(at).unwrap_or(usize::MAX).min(bytes.len());
     let rest = &bytes[from..];
@@ -163,7 +163,7 @@ mod tests {
             rotten[at] ^= 1;
             let whole = ends.iter().filter(|end| **end <= at as u64).count();
             let found = read(&rotten);
-            // Padding is nobody's.
+            // Padding belongs to no entry.
             assert!(found == entries || found == entries[..whole], "a flipped bit in byte {at}");
         }
     }

@@ -17,12 +17,12 @@ const PIECE_BYTES: usize = 1 << 20;
 /// Why a log cannot be opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The device said no.
+    /// An IO error.
     #[error("{}: {error}", path.display())]
     Io {
-        /// What was being used.
+        /// The path in use.
         path: PathBuf,
-        /// What went wrong.
+        /// The cause.
         error: io::Error,
     },
     /// Entries that had been synced are not there: this node must not vote.
@@ -44,7 +44,7 @@ pub enum LogError {
 }
 
 impl<E: Env> Writer<E> {
-    /// Reads a directory, and makes it if it is not there.
+    /// Reads a directory, creating it if it is missing.
     pub async fn open(
         env: &E,
         dir: &Path,
@@ -63,7 +63,8 @@ impl<E: Env> Writer<E> {
             let end = first + frames.len() as u64;
             if names.get(at + 1).is_some_and(|next| *next <= start) || end <= start && first < start
             {
-                // Let go of, but for its removal; or torn where nothing counts any more.
+                // The segment is purged but not yet removed, or torn in a part that no longer
+                // counts.
                 env.remove(&path).await.map_err(|error| failed(&path, error))?;
                 continue;
             }
@@ -113,7 +114,7 @@ async fn names<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<u64>> {
     Ok(names)
 }
 
-/// A file, and all of it.
+/// Opens a file and reads all of it.
 async fn whole<E: Env>(env: &E, path: &Path) -> io::Result<(E::File, Vec<u8>)> {
     let file = env.open(path, Open::Write).await?;
     let len = file.len().await?;

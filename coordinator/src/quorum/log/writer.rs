@@ -1,4 +1,4 @@
-//! The segments on the device, in the hands of the one task that writes them.
+//! The segments on the device, owned by the one task that writes them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -62,7 +62,7 @@ pub(super) struct Writer<E: Env> {
     segments: VecDeque<Segment<E>>,
     /// Index of the first entry that counts; earlier ones may still stand in the first segment.
     start: u64,
-    /// What stands in the last segment's last, unfinished block.
+    /// The contents of the last segment's last, unfinished block.
     block: Vec<u8>,
     /// Below this index everything is synced.
     synced: u64,
@@ -70,7 +70,7 @@ pub(super) struct Writer<E: Env> {
 }
 
 impl<E: Env> Writer<E> {
-    /// One without segments, whose first entry will be `start`.
+    /// A writer without segments, whose first entry will be `start`.
     pub fn empty(
         env: &E,
         dir: &Path,
@@ -150,7 +150,7 @@ impl<E: Env> Writer<E> {
     pub async fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         self.alive()?;
         match self.make_room(bytes).await {
-            // The one thing that may be asked again.
+            // The only error that allows a retry.
             Err(error) if Trouble::of(&error) == Trouble::Full => Err(error),
             result => self.note(result),
         }
@@ -191,7 +191,7 @@ impl<E: Env> Writer<E> {
         patiently(&self.env, async || self.env.sync_dir(&self.dir).await).await
     }
 
-    /// Takes back everything from index `end` on.
+    /// Removes all entries from index `end` on.
     pub async fn truncate(&mut self, end: u64) -> io::Result<()> {
         self.alive()?;
         let result = self.cut(end).await;
@@ -202,7 +202,7 @@ impl<E: Env> Writer<E> {
         if self.mutant == Some(Mutant::KeepTruncated) {
             return Ok(());
         }
-        // What stands behind the cut proves nothing any more; that must be known first.
+        // Frames after the cut no longer prove anything. That fact must be durable first.
         self.facts.save_truncation().await?;
         while let Some(last) = self.segments.back()
             && last.first >= end
@@ -228,7 +228,7 @@ impl<E: Env> Writer<E> {
         Ok(())
     }
 
-    /// Lets go of everything up to and including `upto`.
+    /// Purges all entries up to and including `upto`.
     pub async fn purge(&mut self, upto: &LogId) -> io::Result<()> {
         self.alive()?;
         let result = self.let_go(upto).await;

@@ -23,7 +23,7 @@ struct Line<T> {
     writing: Vec<Waker>,
 }
 
-/// Its drop is the end of the line.
+/// Dropping this closes the channel.
 struct Senders<T>(Rc<RefCell<Line<T>>>);
 
 impl<T> Drop for Senders<T> {
@@ -153,7 +153,7 @@ impl<T> Drop for Receiver<T> {
         let waiting = std::mem::take(&mut line.waiting);
         let writing = std::mem::take(&mut line.writing);
         drop(line);
-        // What is dropped may send elsewhere.
+        // A dropped value may send on another channel.
         drop(waiting);
         writing.into_iter().for_each(Waker::wake);
     }

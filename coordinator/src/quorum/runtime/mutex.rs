@@ -7,14 +7,14 @@ use std::task::{Poll, Waker};
 
 use openraft::async_runtime::Mutex;
 
-/// A value behind a door.
+/// A value behind a lock.
 pub struct Lock<T> {
     value: RefCell<T>,
     taken: Cell<bool>,
     waiting: RefCell<Vec<Waker>>,
 }
 
-/// A task that has passed the door. It closes the way for others until it is dropped.
+/// A held lock. It blocks other tasks until it is dropped.
 pub struct Guard<'a, T> {
     lock: &'a Lock<T>,
     /// Taken when it is dropped, before others are woken.

@@ -60,7 +60,7 @@ impl<T> OneshotSender<T> for Sender<T> {
 }
 
 impl<T> Sender<T> {
-    /// Whether somebody still waits for it.
+    /// Whether the receiver still waits for the value.
     pub fn is_wanted(&self) -> bool {
         self.0.borrow().receiver
     }

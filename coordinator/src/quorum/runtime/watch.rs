@@ -1,4 +1,4 @@
-//! A value that many look at, and are told of when it changes.
+//! A value with many readers, which are woken when it changes.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::future::poll_fn;
@@ -29,7 +29,7 @@ impl<T> Shown<T> {
 /// An end that changes the value.
 pub struct Sender<T>(Rc<Shown<T>>);
 
-/// An end that looks.
+/// An end that reads the value.
 pub struct Receiver<T> {
     shown: Rc<Shown<T>>,
     seen: u64,

@@ -90,7 +90,7 @@ fn what_epochs_of_their_own_need_is_in_tagged_fields() {
     let bytes = [head.clone(), fields].concat();
     assert_eq!(record(&decided).store().1, Some(bytes.clone()));
     assert_eq!(Record::load(Some(&key()), Some(&bytes)), Ok(record(&decided)));
-    // -1 stands for no id; a field that nobody here knows is passed over.
+    // -1 stands for no id; an unknown field is skipped.
     let none = bytes![4u8, 0u8, 8u8, -1i64, 1u8, 8u8, -1i64, 2u8, 2u8, 0i16, 9u8, 1u8, 0u8];
     let plain = Transaction { previous_id: None, next_id: None, bumped: false, ..decided };
     let loaded = Record::load(Some(&key()), Some(&[head, none].concat()));

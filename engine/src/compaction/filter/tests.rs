@@ -43,7 +43,7 @@ fn batch(base: u64, rows: &[Row]) -> Vec<u8> {
     stamped(filled(BatchBuilder::new(1 << 20), rows), base)
 }
 
-/// A map that was told of all of these.
+/// A map with the keys of all these batches.
 fn map_of(batches: &[&[u8]], bytes: usize) -> Arc<KeyMap> {
     let mut map = KeyMap::new(bytes, [5, 6], Offset::ZERO);
     let mut scratch = Scratch::default();
@@ -64,7 +64,7 @@ fn filter(map: &Arc<KeyMap>, now: i64) -> Filter {
     Filter::new(map, &NONE, Timestamp(now), RETENTION, BTreeMap::new())
 }
 
-/// What a filter leaves of a batch, which is whole; nothing where it goes.
+/// The valid batch that the filter leaves; none if it removes the batch.
 fn left(filter: &mut Filter, bytes: &[u8], is_last: bool) -> Option<Vec<u8>> {
     let mut scratch = Scratch::default();
     let batch = Batch::first(bytes).unwrap();

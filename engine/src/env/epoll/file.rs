@@ -1,4 +1,4 @@
-//! Files past the page cache without a ring: each operation is a call on a blocking thread.
+//! Direct I/O files without a ring: each operation is a call on a blocking thread.
 
 use std::cell::RefCell;
 use std::fs::{File as Plain, OpenOptions};
@@ -86,7 +86,7 @@ impl EpollFile {
             let mut options = OpenOptions::new();
             options.read(true).write(how != Open::Read).create_new(how == Open::Create);
             let file = options.open(path)?;
-            // Where the file system refuses that, everything keeps its meaning through the page cache.
+            // If the file system refuses direct I/O, the page cache gives the same semantics.
             let flags = OFlag::from_bits_retain(fcntl(&file, FcntlArg::F_GETFL)?);
             let _ = fcntl(&file, FcntlArg::F_SETFL(flags | OFlag::O_DIRECT));
             io::Result::Ok(file)
@@ -150,7 +150,7 @@ fn write_all(file: &Plain, bytes: &[u8], pos: u64, persist: Persist) -> io::Resu
     Ok(())
 }
 
-/// One write, which is flushed as well if it is to be (`RWF_DSYNC`).
+/// One write, also flushed if requested (`RWF_DSYNC`).
 #[allow(unsafe_code)]
 fn write(file: &Plain, bytes: &[u8], pos: u64, persist: Persist) -> Result<usize, Errno> {
     let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };

@@ -16,9 +16,9 @@ use crate::env::pulse::Tracked;
 use crate::env::random::Random;
 use crate::env::threads::{self, Executor, Seat, ShardOptions, Shards, StartError};
 
-/// Threads per shard for calls that may wait for a device: two for flushes, which then share journal commits
-/// of the file system, one that begins to write back, three for long work ([`crate::log::Aside`]), and two for
-/// the journal and for what is short.
+/// Threads per shard for calls that may wait for a device: two for flushes, which then share
+/// journal commits of the file system, one that starts write-back, three for long work
+/// ([`crate::log::Aside`]), and two for the journal and short calls.
 const BLOCKING_THREADS: usize = 8;
 
 thread_local! {
@@ -35,14 +35,14 @@ impl Executor for Runtime {
     type Env = EpollEnv;
 
     fn make(_options: &ShardOptions) -> io::Result<Runtime> {
-        // Blocking threads are made when they are needed, and would inherit the shard's processor.
+        // Blocking threads are created on demand, and would inherit the shard's processor.
         let anywhere = sched_getaffinity(Pid::from_raw(0))?;
         Builder::new_current_thread()
             .enable_all()
             .thread_name("blocking")
             .max_blocking_threads(BLOCKING_THREADS)
             .on_thread_start(move || {
-                // It is only slower where it fails.
+                // A failure only costs speed.
                 let _ = sched_setaffinity(Pid::from_raw(0), &anywhere);
             })
             .on_thread_unpark(|| SLEEPS.set(SLEEPS.get() + 1))
@@ -87,8 +87,8 @@ where
     threads::start::<Runtime, S, F, Fut, T>(options, ends, body)
 }
 
-/// Runs `body` as a start of one shard on the calling thread; for tests and small tools. A panic
-/// comes out as one.
+/// Runs `body` as a single shard on the calling thread; for tests and small tools. A panic
+/// propagates to the caller.
 pub fn run<Fut: Future>(body: impl FnOnce(EpollEnv) -> Fut) -> Result<Fut::Output, StartError> {
     threads::run::<Runtime, Fut>(body)
 }

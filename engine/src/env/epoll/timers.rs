@@ -1,6 +1,6 @@
-//! The timers of a shard, behind one timer of the runtime. That one wakes its own thread by a system call
-//! whenever a timer is set that ends before all others, which every long poll does; and most timers never
-//! end, because what they guard comes earlier.
+//! The timers of a shard, behind one timer of the runtime. The runtime wakes its own thread with a
+//! system call whenever a new timer is the earliest, which happens for every long poll. Most timers
+//! never fire, because the event that they guard comes first.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// Longest time that the runtime's timer is set to: it wakes at least so often while anybody waits.
+/// Longest setting of the runtime's timer: it fires at least this often while any task waits.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// All waits of a shard, by their ends.
@@ -20,11 +20,11 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 pub(super) struct Timers {
     waiting: RefCell<BTreeMap<(Instant, u64), Waker>>,
     next: Cell<u64>,
-    /// When the runtime's timer ends, if it is set. It may end earlier than anybody needs.
+    /// When the runtime's timer fires, if it is set. That may be earlier than any task needs.
     set: Cell<Option<Instant>>,
-    /// Wakes the [`Keeper`], once it waits.
+    /// Wakes the [`keep`], once it waits.
     keeper: RefCell<Option<Waker>>,
-    /// Whether there is one.
+    /// Whether a keeper exists.
     is_kept: Cell<bool>,
 }
 
@@ -73,7 +73,7 @@ impl Timers {
         .await;
     }
 
-    /// Wakes those whose time has come; when the next one's comes.
+    /// Wakes the tasks that are due, and returns the next deadline.
     fn wake(&self, now: Instant) -> Option<Instant> {
         loop {
             let mut all = self.waiting.borrow_mut();

@@ -1,7 +1,7 @@
 //! The simulated disk: a pure core that is told when operations begin, when they complete, and when
 //! the process or the power ends. It knows no clock and no tasks; [`super::node`] drives it.
 //!
-//! What it promises is the least that a device and a journaling file system promise:
+//! The disk guarantees only the minimum that a device and a journaling file system guarantee:
 //!
 //! | state of a change | process killed | power cut |
 //! |---|---|---|
@@ -52,7 +52,7 @@ pub enum End {
 pub enum Side {
     /// The operation is still in flight.
     Before,
-    /// It has taken effect, and nobody has heard of it.
+    /// The operation has taken effect, but its caller has no result yet.
     After,
 }
 
@@ -125,7 +125,7 @@ impl Op {
     }
 }
 
-/// What an operation brought.
+/// The result of an operation.
 #[derive(Debug)]
 pub(super) enum Done {
     Nothing,
@@ -135,13 +135,13 @@ pub(super) enum Done {
     Entries(Vec<Entry>),
 }
 
-/// What is to happen when an operation's time has come.
+/// The outcome when an operation is due.
 pub(super) enum Arrival {
-    /// The device hangs; it will be told again.
+    /// The device hangs; the operation is tried again later.
     Hangs,
     /// The node ends now, and the operation is still in flight.
     EndsBefore(End),
-    /// It completed; the node may end before anyone hears of it.
+    /// The operation completed; the node may end before the caller gets the result.
     Completed(io::Result<Done>, Option<End>),
 }
 
@@ -251,7 +251,7 @@ impl Disk {
         Arrival::Completed(done, cut.map(|cut| cut.end))
     }
 
-    /// The node ends. What is in flight lands or does not; the rest see the top of the file.
+    /// Ends the node. Operations in flight may or may not land; see the top of the file.
     pub(super) fn end(&mut self, end: End) {
         self.cut = None;
         let mut in_flight: Vec<Op> = std::mem::take(&mut self.in_flight).into_values().collect();
@@ -260,7 +260,7 @@ impl Disk {
             match self.random.below(3) {
                 0 => {}
                 1 => self.fail_if_write(op),
-                // Nobody will hear of its error.
+                // No caller is left to see an error.
                 _ => drop(self.perform(op)),
             }
         }
@@ -365,7 +365,7 @@ impl Disk {
         }
     }
 
-    /// What a failed operation leaves behind.
+    /// Applies the partial effects of a failed operation.
     fn fail(&mut self, op: Op) {
         match op {
             Op::Sync { file, upto } => {
@@ -497,7 +497,7 @@ impl Disk {
         Ok(())
     }
 
-    /// What is opened, be it for a moment, needs a descriptor.
+    /// Every open, however brief, needs a descriptor.
     fn descriptor(&self) -> io::Result<()> {
         let open: usize = self.inodes.values().map(|inode| inode.open).sum();
         if open < self.faults.open_files_max { Ok(()) } else { Err(Errno::EMFILE.into()) }
@@ -563,7 +563,7 @@ impl Disk {
         Ok(inode.modified)
     }
 
-    /// Files that are neither named, nor may be named again, nor in use, cease to be.
+    /// Drops files that have no name, cannot get one back, and are not in use.
     fn forget_unreached(&mut self) {
         if !self.unnamed {
             return;

@@ -1,4 +1,4 @@
-//! The deterministic executor: one thread, virtual time, and a seed that decides who runs next.
+//! The deterministic executor: one thread, virtual time, and a seed that picks the next task.
 //!
 //! - Among all runnable tasks (of all nodes and queues) a seeded draw picks one. Every order that
 //!   a real scheduler could produce is therefore possible, and the same seed repeats it exactly;
@@ -116,13 +116,13 @@ impl Wake for TaskWake {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.queued.swap(true, Ordering::Relaxed) {
-            // It fails only when the executor is gone, and then nobody waits.
+            // This fails only when the executor is gone, and then no task waits.
             let _ = self.waking.send(self.task);
         }
     }
 }
 
-/// What unwinds the poll of a task whose process has ended in it.
+/// The panic payload that unwinds a task whose process ended during its poll.
 struct Ended;
 
 impl Executor {
@@ -189,8 +189,8 @@ impl Executor {
         self.0.polls_max.set(polls_max);
     }
 
-    /// The process of the task that is being polled ends, and with it the call that it makes. `end` is
-    /// done when nothing of that task is on the stack any more.
+    /// Ends the process of the task being polled, in the middle of its call. `end` runs once that
+    /// task is off the stack.
     pub(super) fn end_here(&self, end: impl FnOnce() + 'static) -> ! {
         *self.0.ending.borrow_mut() = Some(Box::new(end));
         resume_unwind(Box::new(Ended))

@@ -22,7 +22,7 @@ pub struct SimBlock {
     len: usize,
 }
 
-/// What memory holds that was used before: whoever forgets to fill a block will find it.
+/// The filler for reused memory. It exposes code that forgets to fill a block.
 const USED: u8 = 0xa7;
 
 impl SimBlock {
@@ -72,7 +72,7 @@ impl SimFile {
         Doing::new(self.node.clone(), self.life, op)
     }
 
-    /// Like `start`, for what changes the file.
+    /// Like `start`, for operations that change the file.
     fn start_change(&self, op: Op) -> Doing {
         let change = self.start(op);
         if self.writable { change } else { change.refused(Errno::EBADF.into()) }
@@ -112,7 +112,7 @@ impl File for SimFile {
     }
 
     fn sync(&self) -> impl Future<Output = io::Result<()>> {
-        // What it covers is decided here, by the call.
+        // The sync covers the changes made before this call.
         let upto = self.node.next_change(self.life, self.id);
         let sync = self.start(Op::Sync { file: self.id, upto });
         async move { sync.await.map(|_| ()) }
@@ -173,7 +173,7 @@ impl Paged for SimPaged {
     }
 
     fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
-        // Nobody knows what is still cached.
+        // The bytes may or may not still be cached.
         let cached = self.0.node.is_cached();
         async move {
             let read = Op::Read { file: self.0.id, pos, len };
@@ -204,11 +204,11 @@ impl Paged for SimPaged {
     }
 }
 
-/// Where the end of an operation is left for the future that waits for it, if it still does.
+/// Holds an operation's result for its future, if that still waits.
 #[derive(Default)]
 pub(super) struct Slot {
     done: RefCell<Option<io::Result<Done>>>,
-    /// Made with the answer, so that an answer that nobody takes closes its file again.
+    /// Created with the result, so that an unclaimed result closes its file again.
     opened: Cell<Option<SimFile>>,
     waker: Cell<Option<Waker>>,
 }

@@ -1,7 +1,7 @@
 //! A simulated machine: a disk that stays, and one process at a time that uses it.
 //!
-//! Drives the pure [`Disk`]: hands operations in, lets their time pass, brings back what they
-//! brought, and ends the process when it, or a test, or the plan of a cut says so.
+//! Drives the pure [`Disk`]: submits operations, lets their time pass, and returns their results.
+//! Ends the process when the process itself, a test or a planned cut asks for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ struct Machine {
     life: Cell<Option<Group>>,
     lives: Cell<u64>,
     shards: Cell<u64>,
-    /// Operations whose time came while the device hung, with whom to tell.
+    /// Operations that became due while the device hung, with their result slots.
     hung: RefCell<Vec<(u64, Rc<Slot>)>>,
     wall_skew_millis: Cell<i64>,
     last_end: Cell<Option<End>>,
@@ -134,7 +134,7 @@ impl Node {
         self.0.wall_skew_millis.set(millis);
     }
 
-    /// What its wall clock shows.
+    /// The time on its wall clock.
     pub(super) fn wall(&self) -> Timestamp {
         let millis = (self.0.executor.now().nanos() / 1_000_000) as i64;
         Timestamp(WALL_START + millis + self.0.wall_skew_millis.get())
@@ -170,8 +170,8 @@ impl Node {
         self.0.executor.call_at(life, at, move || node.arrive(life, number, slot));
     }
 
-    /// Has an operation of the page cache carried out. The process may end in it; to one that has
-    /// ended nothing happens.
+    /// Runs a page cache operation. The process may end during it. For a process that has already
+    /// ended, nothing happens.
     pub(super) fn at_once(&self, life: Group, op: Op) -> io::Result<Done> {
         if self.0.life.get() != Some(life) {
             return Err(io::Error::other("the process has ended"));
@@ -182,7 +182,7 @@ impl Node {
             Arrival::Completed(_, Some(end)) | Arrival::EndsBefore(end) => end,
             Arrival::Hangs => unreachable!("the page cache is memory"),
         };
-        // What it does while it is unwound does not happen.
+        // Calls that the task makes while it unwinds have no effect.
         self.0.life.take();
         let node = self.clone();
         self.0.executor.end_here(move || {
@@ -191,12 +191,12 @@ impl Node {
         })
     }
 
-    /// Whether what is read next happens to be in the page cache.
+    /// Whether the next read happens to hit the page cache.
     pub(super) fn is_cached(&self) -> bool {
         self.0.executor.draw(4) > 0
     }
 
-    /// What a sync of the whole disk that is called now covers.
+    /// The changes that a sync of the whole disk would cover now.
     pub(super) fn next_changes(&self) -> (BTreeMap<FileId, u64>, u64) {
         let disk = self.0.disk.borrow();
         (disk.next_changes(), disk.next_name_change())
@@ -225,8 +225,8 @@ impl Node {
     }
 }
 
-/// A node's disk, for tests: what is on it, what goes wrong with it, where its power is cut.
-/// Everything can be switched at any moment.
+/// A node's disk, for tests: its content, its faults and its power cuts. All of these can be
+/// changed at any moment.
 #[derive(Clone)]
 pub struct SimDisk(Node);
 
@@ -247,13 +247,13 @@ impl SimDisk {
         self.with(|disk| disk.faults.capacity = bytes.map(|bytes| bytes.div_ceil(4096)));
     }
 
-    /// Everything on it, as a copy that is made while no process uses it.
+    /// A copy of the whole disk. No process may be using it.
     pub fn copy(&self) -> DiskCopy {
         assert!(!self.0.is_up(), "a process uses it");
         self.with(|disk| disk.copy())
     }
 
-    /// It holds what it held when the copy was made, and nothing else.
+    /// Resets the disk to exactly the content of the copy.
     pub fn restore(&self, copy: &DiskCopy) {
         assert!(!self.0.is_up(), "a process uses it");
         self.with(|disk| disk.restore(copy));
@@ -345,7 +345,7 @@ impl SimDisk {
     }
 }
 
-/// The result of an operation that brings nothing.
+/// The result of an operation that returns no value.
 pub(super) fn nothing(done: io::Result<Done>) -> io::Result<()> {
     match done? {
         Done::Nothing => Ok(()),

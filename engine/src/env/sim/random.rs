@@ -2,8 +2,8 @@
 
 use std::cell::Cell;
 
-/// What a stream decides. Drawing from one stream leaves all the others where they are, so that a
-/// change of (say) the workload keeps the disk's luck for the same seed.
+/// The purpose of a stream. Drawing from one stream does not advance the others, so a change of
+/// (say) the workload keeps the disk's behaviour for the same seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stream {
     /// Which task runs next, what a poll costs.
@@ -12,9 +12,9 @@ pub enum Stream {
     Disk,
     /// Latencies, sizes of reads, what a connection loses.
     Network,
-    /// What programs under test draw ([`crate::env::Env::random`]).
+    /// For programs under test ([`crate::env::Env::random`]).
     Program,
-    /// What a test draws to make its load.
+    /// For the load that a test generates.
     Workload,
 }
 

@@ -1,5 +1,5 @@
-//! Tests of the simulated machine as a whole: that what must survive does, and that what may be
-//! lost, torn, reordered or refused really is for some seed.
+//! Tests of the simulated machine as a whole: durable data survives, and data that may be lost,
+//! torn, reordered or refused really is for some seed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ fn filled(env: &SimEnv, len: usize, fill: u8) -> Rc<SimBlock> {
     Rc::new(block)
 }
 
-/// Makes `/data/a` with its name durable.
+/// Creates `/data/a` with a durable name.
 async fn create(env: &SimEnv) -> SimFile {
     env.create_dir(path("/data")).await.unwrap();
     let file = env.open(path(A), Open::Create).await.unwrap();

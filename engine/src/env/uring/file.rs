@@ -22,8 +22,8 @@ const SCARCE: Duration = Duration::from_secs(1);
 pub struct UringBlock(Rc<DmaBuffer>);
 
 impl UringBlock {
-    /// Memory of `len` bytes, at least 1, rounded up to [`BLOCK_ALIGN`]. Not zeroed: whoever fills
-    /// it touches it anyhow, and of a large block zeroing cost as much as the copy into it.
+    /// Memory of `len` bytes, at least 1, rounded up to [`BLOCK_ALIGN`]. Not zeroed: the caller
+    /// fills it anyway, and zeroing a large block cost as much as copying into it.
     pub(super) fn new(len: usize) -> UringBlock {
         UringBlock(Rc::new(glommio::allocate_dma_buffer_global(align_up(len.max(1)))))
     }
@@ -83,7 +83,7 @@ pub struct UringFile {
 
 /// How bytes reach the file.
 enum Device {
-    /// Past the page cache.
+    /// Bypassing the page cache.
     Direct(DmaFile),
     /// Through the page cache, where direct IO is refused.
     Paged(BufferedFile),
@@ -107,7 +107,7 @@ pub(super) async fn open(env: &UringEnv, path: &Path, how: Open) -> io::Result<U
             Err(error) => {
                 drop(plain.close().await);
                 if how == Open::Create {
-                    // Nothing was made as far as the caller can tell; a second try must work.
+                    // To the caller nothing was created, so a retry must work.
                     drop(on_path(path, std::fs::remove_file).await);
                 }
                 return Err(error);
@@ -142,9 +142,9 @@ impl UringFile {
         self.device.fd()
     }
 
-    /// The descriptor whose writes are flushed, opened when first needed; `None` if it cannot be,
-    /// or if descriptors are scarce: then it is one operation more for each write, but there is a
-    /// first one for every file.
+    /// The descriptor whose writes are flushed, opened on first use. `None` if it cannot be opened
+    /// or descriptors are scarce. Each write then costs one more operation, but every file can
+    /// still get its first descriptor.
     async fn synced(&self) -> io::Result<Option<&Device>> {
         let shard = &self.env.0;
         let scarce = self.env.now() < shard.scarce_until.get();
@@ -235,8 +235,7 @@ impl File for UringFile {
     }
 
     async fn allocate(&self, pos: u64, len: u64) -> io::Result<()> {
-        // From 0, because glommio can do no other; what is there already costs one look at the
-        // extents.
+        // glommio can only allocate from 0. The existing part costs one look at the extents.
         let end = pos + len;
         loop {
             let outcome = match &self.device {

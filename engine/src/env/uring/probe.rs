@@ -17,16 +17,16 @@ use super::{UringEnv, on_path, os_error};
 use crate::env::BLOCK_ALIGN;
 use crate::wait::Watch;
 
-/// What is known about a device.
+/// The state of a device's probe.
 #[derive(Clone)]
 pub enum Probe {
-    /// Somebody is finding out; the watch reaches 1 when it is known.
+    /// A task is probing; the watch reaches 1 when the result is known.
     Running(Watch),
     /// Whether direct IO works.
     Known(bool),
 }
 
-/// What the probe file holds.
+/// The byte that fills the probe file.
 const PATTERN: u8 = 0x5a;
 
 /// Whether files in `dir` can be opened for direct IO.
@@ -38,7 +38,7 @@ pub async fn direct_io(env: &UringEnv, dir: &Path) -> io::Result<bool> {
         let known = env.0.probes.borrow().get(&device).cloned();
         match known {
             Some(Probe::Known(direct)) => return Ok(direct),
-            // If the one who probes is dropped on the way the watch is closed, and we try.
+            // If the probing task is dropped, the watch closes and this task probes instead.
             Some(Probe::Running(watch)) => drop(watch.reach(1).await),
             None => break,
         }
@@ -57,7 +57,7 @@ pub async fn direct_io(env: &UringEnv, dir: &Path) -> io::Result<bool> {
     Ok(direct)
 }
 
-/// Forgets a probe that was given up, so that the next one to ask makes another.
+/// Forgets an abandoned probe, so that the next caller starts another.
 struct Running<'a> {
     env: &'a UringEnv,
     device: u64,

@@ -53,8 +53,8 @@ impl Executor for LocalExecutor {
     }
 }
 
-/// Starts one shard for each of `ends`, which it is given (its ends of the lanes, say), and
-/// returns when all of them have their rings. If one cannot have them, none runs its body.
+/// Starts one shard for each item of `ends` and passes it that item (its ends of the lanes, say).
+/// Returns when all shards have their rings. If one fails to get them, none runs its body.
 ///
 /// A shard lives until its body's future completes; tasks that are still waiting then are never
 /// polled again.
@@ -72,8 +72,8 @@ where
     threads::start::<LocalExecutor, S, F, Fut, T>(options, ends, body)
 }
 
-/// Runs `body` as a start of one shard on the calling thread; for tests and small tools. A panic
-/// comes out as one.
+/// Runs `body` as a single shard on the calling thread; for tests and small tools. A panic
+/// propagates to the caller.
 pub fn run<Fut: Future>(body: impl FnOnce(UringEnv) -> Fut) -> Result<Fut::Output, StartError> {
     threads::run::<LocalExecutor, Fut>(body)
 }

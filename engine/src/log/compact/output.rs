@@ -1,4 +1,4 @@
-//! Writing the segment that compaction makes: block by block, with its index.
+//! Writes the output segment of compaction, block by block, with its index.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 /// Bytes that are written at once.
 const BLOCK_BYTES: usize = 512 << 10;
 
-/// A segment file that is being made.
+/// A segment file that is being written.
 pub(super) struct Output<E: Env> {
     env: E,
     pub file: Anew,
@@ -24,14 +24,14 @@ pub(super) struct Output<E: Env> {
     block: BlockOf<E>,
     /// Bytes of the block that are filled.
     used: usize,
-    /// Where the block will stand.
+    /// The block's position in the file.
     pos: u64,
     index: Index,
     first_timestamp: Option<Timestamp>,
 }
 
 impl<E: Env> Output<E> {
-    /// Makes the file.
+    /// Creates the file.
     pub async fn create(
         env: &E,
         dir: &std::path::Path,
@@ -39,7 +39,7 @@ impl<E: Env> Output<E> {
         interval: u32,
     ) -> io::Result<Output<E>> {
         let path = file.path(dir);
-        // One that was given up half way may be there.
+        // An abandoned file may still be there.
         remove_if_there(env, &path).await?;
         let open = env.open(&path, Open::Create).await?;
         let (env, block) = (env.clone(), env.block(BLOCK_BYTES));
@@ -107,7 +107,7 @@ impl<E: Env> Output<E> {
         Ok(segment)
     }
 
-    /// Gives it up.
+    /// Discards the file.
     pub async fn abandon(self) -> io::Result<()> {
         let Output { env, path, open, .. } = self;
         drop(open);

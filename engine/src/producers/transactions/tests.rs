@@ -1,4 +1,4 @@
-//! What opens and ends transactions, and what they hold back.
+//! Tests of how transactions open and end, and which records they hold back.
 
 use super::*;
 use crate::batch::{Batch, BatchBuilder, Marker, NewRecord, Producer, Sequence, Stamp, stamp};
@@ -135,7 +135,7 @@ fn markers_are_fenced_and_written_once() {
 #[test]
 fn a_marker_without_records_tells_no_sequence() {
     let mut table = Table::new();
-    // What it wrote before was deleted.
+    // The producer's earlier batches were deleted.
     table.end(1, 4, 0);
     assert!(table.0.takes_any_sequence(ProducerId(1)));
     assert_eq!(table.check(writer(1, 4, 30), true), Ok(Verdict::Append));
@@ -161,7 +161,7 @@ fn an_open_transaction_keeps_its_producer() {
     assert_eq!(table.check(writer(5, 0, 0), true), refused);
     assert_eq!(table.check(writer(5, 0, 0), false), Ok(Verdict::Append));
     assert_eq!(table.check(writer(1, 0, 1), true), Ok(Verdict::Append), "it is open");
-    // What a leader took, its followers take, too.
+    // Followers accept every batch that their leader accepted.
     table.write(writer(5, 0, 0), true);
     assert_eq!(known(&table), [1, 2, 4, 5]);
     assert_eq!(table.0.expire(Timestamp(1 << 40), 9), 0);

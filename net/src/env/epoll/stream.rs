@@ -40,15 +40,15 @@ impl EpollStream {
 }
 
 impl EpollStream {
-    /// There was less than was asked for: nothing is left, and the next read need not try. What comes from
-    /// now on is an event of its own (epoll(7), edge-triggered).
+    /// After a short read the socket is empty, so the next read need not try. Later data raises a
+    /// new event (epoll(7), edge-triggered).
     fn note_drained(&self) {
         let nothing = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
         let _ = self.socket.try_io(Interest::READABLE, nothing);
     }
 }
 
-/// Whether it is to be tried again at once, and if not now, when the socket is ready.
+/// Whether to retry the call, at once or when the socket is ready.
 fn waits(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

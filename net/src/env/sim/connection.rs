@@ -41,7 +41,7 @@ enum Packet {
     Reset,
 }
 
-/// What one side has sent and what it has received.
+/// The send and receive state of one side.
 #[derive(Default)]
 struct Side {
     in_flight: VecDeque<Packet>,
@@ -52,7 +52,7 @@ struct Side {
     stalled: Option<Instant>,
     /// Bytes that were written here and not read there, as far as this side knows.
     unacknowledged: usize,
-    /// Bytes that were read there, of which this side cannot be told.
+    /// Bytes that the peer has read but cannot acknowledge yet.
     unheard: usize,
     window: usize,
     write_ended: bool,
@@ -64,7 +64,7 @@ struct Side {
     read_ended: bool,
     reader: Option<Waker>,
 
-    /// The connection is of no use any more, and why, until that was told.
+    /// Whether the connection is broken, and the error until it has been reported.
     broken: bool,
     error: Option<io::ErrorKind>,
     /// The stream was dropped.
@@ -162,13 +162,13 @@ impl Connection {
         });
     }
 
-    /// Delivers what is due, or begins to try again and again.
+    /// Delivers the due packets, or starts retrying.
     fn progress(self: &Rc<Self>, from: usize) {
         if self.sides.borrow()[from].stalled.is_some() {
             return;
         }
         if !self.network.is_powered(self.nodes[from]) {
-            // What had left the machine is not sent again.
+            // Packets that had left the machine are not sent again.
             self.sides.borrow_mut()[from].in_flight.clear();
             return;
         }
@@ -258,7 +258,7 @@ impl Connection {
         }
     }
 
-    /// Tells the writer how much was read, as soon as it can be told.
+    /// Acknowledges the read bytes to the writer, as soon as the link allows.
     fn tell(self: &Rc<Self>, at: usize, wait: Duration) {
         if !self.passes(at) {
             if self.sides.borrow().iter().any(|side| side.broken || side.closed) {
@@ -364,7 +364,7 @@ impl Connection {
             let side = &mut self.sides.borrow_mut()[at];
             side.closed = true;
             if !network.is_powered(self.nodes[at]) {
-                // Nothing is said, to nobody.
+                // The peer is not notified.
                 side.forgotten = true;
                 side.in_flight.clear();
                 return;
@@ -374,7 +374,7 @@ impl Connection {
         if unread { self.abort(at) } else { self.end_writing(at) }
     }
 
-    /// The peer is told that there is no such connection; what was under way to it may be lost.
+    /// Sends the peer a reset. Data in flight to the peer may be lost.
     fn abort(self: &Rc<Self>, at: usize) {
         let lost = self.network.random.chance(1, 2);
         {

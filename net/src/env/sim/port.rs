@@ -1,4 +1,4 @@
-//! Ports of simulated nodes: doors, listeners, and the way to a connection.
+//! Ports of simulated nodes: binding, listening and connecting.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use super::connection::{Connection, SimStream};
 use super::{Network, SimNet, number_of};
 use crate::env::Listener;
 
-/// Connections that wait at one shard's door; more are not answered (Linux: the backlog).
+/// Connections that may wait at one shard's listener; more get no reply (Linux: the backlog).
 const BACKLOG_LEN_MAX: usize = 1_024;
 
 /// An attempt to connect is repeated after a second, then after twice as long …
@@ -26,7 +26,7 @@ const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(64);
 
 /// A taken port.
 pub(super) struct Port {
-    /// The shards' queues; `None` where the door was closed.
+    /// The shards' queues; `None` where the listener was closed.
     doors: Vec<Option<Rc<Waiting>>>,
     next: usize,
 }
@@ -44,7 +44,7 @@ impl Port {
     }
 }
 
-/// Connections that nobody has accepted yet.
+/// Connections that are not accepted yet.
 #[derive(Default)]
 struct Waiting {
     streams: RefCell<VecDeque<SimStream>>,
@@ -94,7 +94,7 @@ impl Drop for Door {
                 }
             }
         }
-        // Nobody will accept these.
+        // These will never be accepted.
         for stream in self.waiting.streams.take() {
             stream.abort();
         }
@@ -132,7 +132,7 @@ impl Listener for SimListener {
     }
 }
 
-/// An attempt to connect, and who waits for it.
+/// An attempt to connect, and the task that waits for it.
 struct Dial {
     network: Rc<Network>,
     from: u64,
@@ -142,7 +142,7 @@ struct Dial {
     waker: Cell<Option<Waker>>,
 }
 
-/// Connects from a node; `ConnectionRefused` where nobody listens, `TimedOut` where nobody answers.
+/// Connects from a node. `ConnectionRefused` without a listener, `TimedOut` without a reply.
 pub(super) async fn connect(
     network: Rc<Network>,
     from: &Node,
@@ -196,7 +196,7 @@ impl Dial {
         if let Some(waker) = waiting.waker.take() {
             waker.wake();
         }
-        // If nobody waits for it any more, this closes it again.
+        // If the caller has stopped waiting, this closes the connection.
         network.after(back, move || self.done(Ok(near_end)));
     }
 

@@ -122,7 +122,7 @@ fn a_partition_holds_everything_back_and_loses_nothing() {
 
 #[test]
 fn one_blocked_direction_stops_both_in_the_end() {
-    // The peer hears everything; its answers, and that it has read, do not come back.
+    // The peer receives everything; its replies and acknowledgements do not come back.
     for seed in 0..SEEDS {
         let world = World::new(seed);
         let heard = Rc::new(Cell::new(0));
@@ -304,7 +304,7 @@ fn a_slow_link_takes_its_time() {
     let start = world.sim.now();
     let read = world.near.run(read_to_end(&stream)).unwrap().unwrap();
     assert_eq!(read.len(), 1 << 20);
-    // What was on the way before is not slowed down: a whole window at most.
+    // Data already in flight is not slowed down: a whole window at most.
     assert!(seconds(start, world.sim.now()) <= 5);
     let far = world.far.env();
     let far_latency = Duration::from_millis(500);

@@ -60,7 +60,7 @@ impl UringStream {
     }
 }
 
-/// Makes a socket glommio's, which has no safe way in.
+/// Hands a socket to glommio, which has no safe API for that.
 #[allow(unsafe_code)]
 pub(super) fn adopt(socket: impl IntoRawFd) -> TcpStream {
     // SAFETY: the descriptor is open and was owned by `socket`, which gave it up.

@@ -1,5 +1,5 @@
-//! Whose data directory it is: a lock for as long as the process lives, and an identity for as
-//! long as the data does.
+//! Ownership of the data directory: a lock for the life of the process, and an identity for the
+//! life of the data.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek};
@@ -30,7 +30,7 @@ pub struct DataLock {
 }
 
 impl DataLock {
-    /// Takes the directory, which is made if need be.
+    /// Locks the directory, and creates it if necessary.
     pub fn take(dir: &Path) -> Result<DataLock, Failed> {
         let failed = |source| Failed::DataDir { dir: dir.to_owned(), source };
         fs::create_dir_all(dir).map_err(failed)?;
@@ -85,7 +85,7 @@ fn is_ending(process: u32) -> bool {
 /// The line of an identity that no cluster has confirmed.
 const NOT_JOINED: &str = "joined=no\n";
 
-/// Whose data it is.
+/// The owner of the data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The cluster's id, printable and without spaces.
@@ -138,7 +138,7 @@ pub fn keep_identity(_lock: &DataLock, dir: &Path, identity: &Identity) -> Resul
     }
 }
 
-/// The identity of a directory, and whether it is for good.
+/// The identity of a directory, and whether it is permanent.
 fn read(dir: &Path, path: &Path) -> Result<Option<(Identity, bool)>, Failed> {
     let failed = |source| Failed::DataDir { dir: dir.to_owned(), source };
     let file = match File::open(path) {
@@ -152,7 +152,7 @@ fn read(dir: &Path, path: &Path) -> Result<Option<(Identity, bool)>, Failed> {
     parse(&bytes).map(Some).map_err(damaged)
 }
 
-/// What is written, up to and including the line before the checksum.
+/// The file's content, up to and including the line before the checksum.
 fn body(identity: &Identity, is_kept: bool) -> String {
     let joined = if is_kept { "" } else { NOT_JOINED };
     format!(
@@ -204,7 +204,7 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let lock = DataLock::take(place.path()).unwrap();
         let mut ended = std::process::Command::new("true").spawn().unwrap();
-        // It has ended, and nobody has asked how: a zombie.
+        // The child has ended and is not reaped: a zombie.
         while !is_ending(ended.id()) {
             std::thread::sleep(ENDING_PAUSE);
         }

@@ -1,10 +1,11 @@
-//! The log directories beside the first (`log.dirs`): whether they are there, and whether what stands in
-//! them is what this broker left there.
+//! Checks that the log directories after the first (`log.dirs`) exist and hold the data that this
+//! broker left there.
 //!
-//! The first directory lists the others. One that is listed and not there (its disk is not mounted, or
-//! was replaced) had partitions, which must not be taken for new and empty. One that has failed is not
-//! used again before it is replaced: a sync that succeeds after one that failed may have lost data. And
-//! both sides name the last run that used the directory, so that an older copy of it is found out.
+//! The first directory lists the others. A listed directory that is missing (its disk is not
+//! mounted, or was replaced) had partitions, which must not be taken for new and empty. A failed
+//! directory is not used again until it is replaced: a sync that succeeds after a failed one may
+//! have lost data. Both sides name the last run that used the directory, which exposes an older
+//! copy.
 
 use std::fs;
 use std::io;
@@ -18,14 +19,14 @@ use super::session::SESSION_FILE;
 use super::{DataLock, Failed, Identity, Reserve, check_identity, keep_identity};
 use crate::broker::log_dirs::{LogDir, LogDirs};
 
-/// In the first directory: the others.
+/// In the first directory: lists the others.
 const LIST_FILE: &str = "log-dirs.properties";
-/// In each of the others: which it is.
+/// In each other directory: identifies it.
 const NOTE_FILE: &str = "log-dir.properties";
 /// Longest of these files, in bytes.
 const FILE_BYTES_MAX: usize = 64 << 10;
 
-/// The fate of a directory.
+/// The state of a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Used,
@@ -33,12 +34,12 @@ enum State {
     Missing,
     /// A write or a sync failed.
     Failed,
-    /// The same, and nothing of what it had is missed any more.
+    /// Failed, and none of its partitions is missing any more.
     Done,
 }
 
 impl State {
-    /// Whether partitions may be missing that stood there.
+    /// Whether partitions of this directory may be missing.
     fn is_missed(self) -> bool {
         matches!(self, State::Missing | State::Failed)
     }
@@ -81,8 +82,8 @@ struct Opened {
     lock: Option<DataLock>,
 }
 
-/// Ends the start, before anything is written, where `main` was not the first of the log directories: without
-/// the metadata it would look like that of a new broker.
+/// Fails the start, before anything is written, if `main` was not the first log directory. Without
+/// the metadata it would look like a new broker's.
 pub fn ensure_first(main: &Path, others: &[PathBuf]) -> Result<(), Failed> {
     let was_first = |dir: &Path| dir.join(SESSION_FILE).exists();
     let first = others.iter().find(|dir| was_first(dir)).cloned();
@@ -102,9 +103,9 @@ pub struct OtherDirs {
 }
 
 impl OtherDirs {
-    /// Takes the directories `paths` beside `main`, whose lock is `lock`, for the run `run` of the node
-    /// `identity`. One that cannot be used is named in the log and left out; one that belongs to somebody
-    /// else ends the start.
+    /// Takes the directories `paths` beside `main`, whose lock is `lock`, for the run `run` of the
+    /// node `identity`. An unusable directory is logged and skipped. Another node's directory fails
+    /// the start.
     pub fn begin(
         lock: &DataLock,
         main: &Path,
@@ -222,7 +223,7 @@ impl OtherDirs {
         dirs
     }
 
-    /// The broker serves: the cluster has let it in, and what returned has been looked through.
+    /// The broker is ready: it has joined the cluster and scanned the directories that came back.
     pub fn ready(&mut self, lock: &DataLock, identity: &Identity) -> Result<(), Failed> {
         let mut is_news = false;
         for opened in &mut self.opened {
@@ -251,8 +252,7 @@ impl OtherDirs {
         }
     }
 
-    /// The broker ends in good order, and misses no partition: those of directories that are not there
-    /// have been made anew.
+    /// The broker stops cleanly and lacks no partition: those of missing directories are rebuilt.
     pub fn forget(&mut self, lock: &DataLock) -> io::Result<()> {
         let before = self.listed.len();
         let is_there = |id| self.opened.iter().any(|opened| opened.id == Some(id));
@@ -309,7 +309,7 @@ fn read_list(main: &Path) -> Result<Vec<Listed>, Failed> {
     let Some(body) = read(main, LIST_FILE)? else { return Ok(Vec::new()) };
     let lines = body.lines().filter_map(|line| line.strip_prefix("dir="));
     let listed: Option<Vec<_>> = lines.map(parse_listed).collect();
-    let problem = "a directory is described in another way than expected";
+    let problem = "a directory entry is malformed";
     listed.ok_or_else(|| Failed::IdentityDamaged { file: main.join(LIST_FILE), problem })
 }
 
@@ -370,7 +370,7 @@ mod tests {
         Ok((lock, dirs))
     }
 
-    /// Whether one lacks, and which cannot be used.
+    /// Whether a directory is missing, and which ones are unusable.
     fn seen((_, dirs): &(DataLock, OtherDirs)) -> (bool, Vec<bool>) {
         let all = dirs.all();
         (all.lacks, all.all.iter().map(LogDir::has_failed).collect())

@@ -1,6 +1,6 @@
-//! Room for what a start has to write, on a device that others have filled: a few lines about whose
-//! directory it is and which run this is. They take the place of older ones, so that the room is
-//! there again afterwards. What the logs write looks for its own room.
+//! Reserves space for start-up writes on a full device: a few lines about the directory's owner and
+//! the current run. They replace older lines, so the space is free again afterwards. The logs find
+//! their own space.
 
 use std::fs;
 use std::io;
@@ -12,14 +12,14 @@ const RESERVE_FILE: &str = ".reserve";
 /// A few small files, and blocks of their directory.
 const RESERVE_BYTES: usize = 64 << 10;
 
-/// While it lives, the room that is kept in a data directory is free.
+/// While this value lives, the reserved space of a data directory is free.
 #[derive(Debug)]
 pub struct Reserve {
     path: PathBuf,
 }
 
 impl Reserve {
-    /// Frees the room.
+    /// Frees the space.
     pub fn open(_lock: &DataLock, dir: &Path) -> Reserve {
         let path = dir.join(RESERVE_FILE);
         match fs::remove_file(&path) {
@@ -33,7 +33,7 @@ impl Reserve {
 }
 
 impl Drop for Reserve {
-    /// Keeps the room again.
+    /// Reserves the space again.
     fn drop(&mut self) {
         // Written, not only reserved: that works on every file system.
         if let Err(error) = fs::write(&self.path, [0; RESERVE_BYTES]) {

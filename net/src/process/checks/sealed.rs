@@ -5,24 +5,24 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-/// The lines before the checksum, if the file is what was written.
+/// The lines before the checksum, if the file is intact.
 pub(super) fn body_of(bytes: &[u8]) -> Result<&str, &'static str> {
     let text = std::str::from_utf8(bytes).map_err(|_| "it is not text")?;
     let (body, checksum) = text.rsplit_once("crc32c=").ok_or("it has no checksum")?;
-    let checksum = u32::from_str_radix(checksum.trim(), 16).map_err(|_| "its checksum is none")?;
+    let checksum = u32::from_str_radix(checksum.trim(), 16).map_err(|_| "invalid checksum")?;
     match crc32c::crc32c(body.as_bytes()) == checksum {
         true => Ok(body),
         false => Err("its checksum does not match"),
     }
 }
 
-/// What a line says.
+/// The value of a key.
 pub(super) fn value<'b>(body: &'b str, key: &str) -> Option<&'b str> {
     body.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).map(str::trim)
 }
 
-/// Puts a file in the place of the one called `name`: a new one, synced, renamed, and the rename
-/// synced. `body` is given the time at which the new one was created ([`created`]).
+/// Replaces the file `name`: writes a new file, syncs it, renames it, and syncs the rename. `body`
+/// gets the new file's creation time ([`created`]).
 pub(super) fn replace(
     dir: &Path,
     name: &str,

@@ -1,13 +1,12 @@
-//! What the data directory remembers of the runs of this node: what the last end may have lost, and
-//! whether this is the directory that they used or a copy of it. Needs the lock of the directory.
+//! The data directory's record of this node's runs. It shows which data the last run may have lost,
+//! and whether this directory is the original or a copy. Needs the lock of the directory.
 //!
-//! A killed process loses nothing that the system had taken; a power cut loses what was not synced.
-//! The kernel's boot id tells the two apart: it is another one after each start of the machine.
+//! A killed process loses no write that the system had accepted; a power cut loses unsynced writes.
+//! The kernel's boot id tells the two apart, because it changes with each boot.
 //!
-//! A copy holds what the directory held when it was made, and nothing of what the broker has
-//! acknowledged since. Two things show it. The controller compares the run that registered last with
-//! those in the file ([`Past`]). And the file names the moment in which it was itself created, which
-//! no copy of a file shares.
+//! A copy lacks everything that the broker acknowledged after the copy was taken. Two checks detect
+//! a copy. The controller compares the run that registered last with those in the file ([`Past`]).
+//! And the file records its own creation time, which no copy of a file shares.
 
 use std::fs;
 use std::io;
@@ -21,14 +20,14 @@ use super::{DataLock, Failed, Reserve};
 
 pub(super) const SESSION_FILE: &str = "session.properties";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// In place of a boot id, when the node stopped in good order.
+/// In place of a boot id, when the node stopped cleanly.
 const CLEAN: &str = "clean";
 /// In place of a boot id, when the device failed: a sync that succeeds after one that failed may
 /// have lost data (ext4 reports a failed sync once), so that this directory is done for.
 const DEVICE_FAILED: &str = "device-failed";
 /// Such a file is a few lines.
 const SESSION_BYTES_MAX: usize = 4_096;
-/// Each loss that a file can tell of.
+/// Each loss that a file can record.
 const LOSSES: [(&str, Loss); 3] =
     [("nothing", Loss::Nothing), ("unsynced", Loss::Unsynced), ("everything", Loss::Everything)];
 
@@ -45,7 +44,7 @@ pub struct Session {
     pub succeeds: bool,
 }
 
-/// What the file says.
+/// The content of the file.
 #[derive(Clone, Debug)]
 struct Noted {
     directory: DirectoryId,
@@ -58,9 +57,9 @@ struct Noted {
 }
 
 impl Session {
-    /// Begins a run: reads how the last one ended, and notes that this one has begun. `random` names
-    /// the run, and a directory that has no name. Where this node `is_alone`, there is no controller
-    /// elsewhere that has to know what was lost. Durable before this returns.
+    /// Begins a run: reads how the last one ended, and records this one. `random` names the run,
+    /// and the directory if it has no name. If this node `is_alone`, no remote controller needs to
+    /// learn of losses. Durable before this returns.
     pub fn begin(
         _lock: &DataLock,
         dir: &Path,
@@ -93,7 +92,7 @@ impl Session {
         let is_noted = noted.past.is_some();
         let mut past = noted.past.unwrap_or(Past { lost: Loss::Nothing, ..Past::new() });
         if is_copy && !is_clean {
-            // It was made while the broker ran, or after a kill: nobody can tell what it lacks.
+            // The copy was taken while the broker ran, or after a kill: any data may be missing.
             tracing::warn!(dir = %dir.display(), "this directory is a copy that was not made after a \
                 clean stop: the broker copies from others what it may lack");
             past.runs.clear();
@@ -116,7 +115,7 @@ impl Session {
         self.noted.directory
     }
 
-    /// What the ends of runs may have lost since the controller was last told.
+    /// The data that earlier runs may have lost since the last report to the controller.
     pub fn lost(&self) -> Loss {
         self.noted.past.as_ref().map_or(Loss::Nothing, |past| past.lost)
     }
@@ -128,14 +127,14 @@ impl Session {
         self.write()
     }
 
-    /// Notes that the run has ended in good order: everything is synced.
+    /// Records that the run has ended cleanly: everything is synced.
     pub fn end(mut self, lock: &DataLock) -> io::Result<()> {
         self.noted.end = CLEAN.into();
         let _room = Reserve::open(lock, &self.dir);
         self.write()
     }
 
-    /// Notes that the device failed, as far as it lets itself be written to.
+    /// Records that the device failed, if it can still be written.
     pub fn fail(&mut self) {
         self.noted.end = DEVICE_FAILED.into();
         if let Err(error) = self.write() {
@@ -183,8 +182,8 @@ fn parse(bytes: &[u8]) -> Result<Noted, &'static str> {
     let value = |key| sealed::value(body, key);
     let id = |text: &str| u128::from_str_radix(text, 16);
     let directory = value("directory.id").ok_or("it names no directory")?;
-    let directory = DirectoryId(id(directory).map_err(|_| "its directory is no id")?);
-    let end = value("boot.id").ok_or("it names no start")?.to_string();
+    let directory = DirectoryId(id(directory).map_err(|_| "invalid directory id")?);
+    let end = value("boot.id").ok_or("it has no boot id")?.to_string();
     let past = match value("runs") {
         None => None,
         Some(runs) => {
@@ -192,13 +191,13 @@ fn parse(bytes: &[u8]) -> Result<Noted, &'static str> {
             let runs: Result<_, _> = runs.map(|run| id(run).map(Incarnation)).collect();
             let lost = LOSSES.iter().find(|(name, _)| value("lost") == Some(name));
             Some(Past {
-                runs: runs.map_err(|_| "a run is no id")?,
+                runs: runs.map_err(|_| "invalid run id")?,
                 lost: lost.ok_or("it does not say what was lost")?.1,
             })
         }
     };
     let created = value("created").map(str::parse).transpose();
-    let created = created.map_err(|_| "the time of its creation is none")?;
+    let created = created.map_err(|_| "invalid creation time")?;
     Ok(Noted { directory, end, past, created })
 }
 
@@ -208,7 +207,7 @@ mod tests {
 
     use super::*;
 
-    /// Begins a run in `dir`, with ids that nobody has had.
+    /// Begins a run in `dir`, with fresh ids.
     fn begin(dir: &Path) -> Result<Session, Failed> {
         thread_local!(static WORDS: Cell<u64> = const { Cell::new(0) });
         let lock = DataLock::take(dir).unwrap();
@@ -231,7 +230,7 @@ mod tests {
         session.end(&lock).unwrap();
     }
 
-    /// The machine was started anew since.
+    /// Simulates a reboot.
     fn reboot(mut session: Session) {
         session.noted.end = "another-start".into();
         session.write().unwrap();
@@ -286,7 +285,7 @@ mod tests {
         }
         let hot = begin(&copy).unwrap();
         assert_eq!((hot.previous.as_deref(), hot.succeeds), (Some(&[][..]), false));
-        // Of a clean stop a copy is as good as the directory.
+        // After a clean stop, a copy is as good as the original.
         end(registered(&dir));
         fs::copy(&file, copy.join(SESSION_FILE)).unwrap();
         let cold = begin(&copy).unwrap();

@@ -43,12 +43,12 @@ use crate::wire::{ErrorCode, Records, Request as WireRequest};
 const SHARDS: usize = 2;
 pub const CLIENTS: u16 = 9_092;
 pub const PEERS: u16 = 9_093;
-/// So long a leader keeps a fetch without news: far longer than anything here may take, so that
-/// nothing is saved by it.
+/// How long a leader holds an empty fetch. Far longer than anything here may take, so that this
+/// timeout hides no bug.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What the controller remembers, and who decides by it.
+/// The controller and its state.
 pub struct Decider {
     hard: RefCell<Cluster>,
     soft: RefCell<Soft>,
@@ -82,7 +82,7 @@ impl Decider {
     }
 }
 
-/// All of it.
+/// The whole simulated cluster.
 pub struct World {
     pub net: SimNet,
     pub machines: Vec<Node>,
@@ -95,8 +95,7 @@ pub struct World {
 }
 
 impl World {
-    /// Three brokers that serve, and nothing that they replicate. `change` is done to what each is
-    /// told.
+    /// Three running brokers without partitions. `change` modifies the options of each.
     pub fn new(seed: u64, change: impl Fn(&mut Options)) -> World {
         let sim = Sim::new(seed);
         let machines: Vec<Node> = (0..3).map(|_| sim.node()).collect();
@@ -143,7 +142,7 @@ impl World {
         self.begin_with(id, LogDirs::new(all.collect()));
     }
 
-    /// One that finds these log directories.
+    /// A life that starts with these log directories.
     pub fn begin_with(&self, id: BrokerId, dirs: LogDirs) {
         let (machine, options) = (self.machine(id), &self.options[id.0 as usize - 1]);
         let options = Arc::new(Options { dirs: Arc::new(dirs), ..(**options).clone() });
@@ -191,13 +190,13 @@ impl World {
         self.machine(id).end(end);
     }
 
-    /// The broker registers anew while its process goes on, as one does that was not heard of.
+    /// Registers a running broker again, as after missed heartbeats.
     pub async fn register_again(&self, id: BrokerId) {
         let shard = self.lives.borrow()[&id][0].clone();
         register(&self.decider, &shard).await;
     }
 
-    /// Makes the topic: so many partitions on all brokers, led by each in turn.
+    /// Creates the topic with replicas on all brokers, and leaders assigned round robin.
     pub async fn create(&self, partitions: i32) -> Vec<TopicPartition> {
         let assignments = (0..partitions).map(|index| Assignment {
             partition: PartitionIndex(index),
@@ -256,7 +255,7 @@ impl World {
         self.env.sleep_until(self.env.now().after(Duration::from_millis(millis))).await;
     }
 
-    /// Waits for what must become true by itself.
+    /// Waits for a condition that must become true by itself.
     pub async fn until(&self, what: &str, is_true: impl Fn() -> bool) {
         let late = self.env.now().after(PATIENCE);
         while !is_true() {
@@ -303,7 +302,7 @@ impl World {
         }
     }
 
-    /// What a log holds.
+    /// The content of a log.
     pub async fn bytes(&self, broker: BrokerId, id: TopicPartition) -> Vec<u8> {
         let partition = self.partition(broker, id).expect("it is open");
         let (log, mut bytes) = (partition.log(), Vec::new());
@@ -340,7 +339,7 @@ impl World {
         }
     }
 
-    /// Asks a broker to append one batch: its whole answer, in version 13.
+    /// Asks a broker to append one batch. Returns the whole response, in version 13.
     pub async fn offer(
         &self,
         link: &mut Link<SimEnv>,

@@ -1,4 +1,4 @@
-//! What settings do to data, and what is told of records that are refused.
+//! The effect of settings on data, and the errors reported for refused records.
 
 use engine::batch::{Batch, Header};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
@@ -143,7 +143,7 @@ fn a_topic_stores_batches_in_its_own_codec() {
     });
 }
 
-/// What Connect, MirrorMaker 2 and people's scripts bring along from a cluster of Kafka's.
+/// Settings that Connect, MirrorMaker 2 and scripts bring along from a Kafka cluster.
 #[test]
 fn settings_of_kafka_topics_are_taken_as_they_are() {
     let settings = [
@@ -199,8 +199,8 @@ async fn give(on: &Connection, broker: &str, name: &str, value: Option<&str>) ->
     response.responses.first().expect("one").error_code
 }
 
-/// What a broker, or all (`""`), are told to have: value, whether it is fixed, and the places that it
-/// comes from.
+/// Describes a setting of one broker, or of all (`""`): its value, whether it is fixed, and its
+/// sources.
 async fn told(on: &Connection, broker: &str, name: &str) -> Option<(String, bool, Vec<i8>)> {
     let keys = [name];
     let resources = [RequestResource {

@@ -1,5 +1,5 @@
-//! What administrators may do to topics that are not like others, and to offsets of what does not
-//! exist; and that a request without time is told the truth, too.
+//! Admin operations on special topics and on offsets of missing partitions. A request that allows
+//! no time also gets its true result.
 
 use net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
 use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse};

@@ -1,4 +1,4 @@
-//! What operators steer a cluster with, as far as one broker can show it.
+//! The operator's APIs for steering a cluster, as far as one broker can show them.
 
 use engine::env::sim::End;
 use net::wire::alter_partition_reassignments::{self as alter, *};
@@ -170,7 +170,7 @@ fn a_quorum_of_one_is_described() {
     });
 }
 
-/// Asks for one feature's level: the error, and of how many features it is told.
+/// Requests a feature level. Returns the error and the number of features in the response.
 async fn update(
     on: &Connection,
     version: i16,
@@ -193,7 +193,7 @@ async fn update(
     (response.error_code, response.results.len())
 }
 
-/// Finalized levels, as ApiVersions tells them, and the version of them.
+/// The finalized levels from ApiVersions, and their version.
 async fn levels(on: &Connection) -> (Vec<(String, i16)>, i64) {
     let request = ApiVersionsRequest {
         client_software_name: "test",

@@ -1,4 +1,4 @@
-//! Transactions as single requests: who is refused, in which words, and what operators are told.
+//! Transactions as single requests: which are refused, with which errors, and what operators see.
 
 use net::wire::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
@@ -86,7 +86,7 @@ fn only_the_last_producer_of_an_id_has_transactions() {
         assert_eq!(end(&on, old, true).await, ErrorCode::ProducerFenced);
         let stranger = (old.0 + 1_000_000, 0);
         assert_eq!(add(&on, stranger, &[0]).await, [ErrorCode::InvalidProducerIdMapping]);
-        // One that does not exist, and none is added.
+        // If one partition does not exist, none is added.
         let refused = [ErrorCode::OperationNotAttempted, ErrorCode::UnknownTopicOrPartition];
         assert_eq!(add(&on, new, &[0, 2]).await, refused);
         assert_eq!(end(&on, new, true).await, ErrorCode::InvalidTxnState);
@@ -158,7 +158,7 @@ fn markers_for_what_is_not_there_are_refused() {
             .map(|topic| topic.partitions.iter().map(|one| one.error_code).collect())
             .collect();
         let unknown = ErrorCode::UnknownTopicOrPartition;
-        // The partition has no open transaction of this producer: nobody may fence it there.
+        // The partition has no open transaction of this producer, so no client may fence it there.
         let not_open = ErrorCode::InvalidProducerEpoch;
         assert_eq!(codes, [[not_open, unknown], [unknown, unknown]]);
         let (id, epoch) = (ProducerId(5), ProducerEpoch(0));
@@ -167,7 +167,7 @@ fn markers_for_what_is_not_there_are_refused() {
     });
 }
 
-/// Makes topic `t`, and a producer with the transactional id `id`.
+/// Creates topic `t`, and a producer with the transactional id `id`.
 async fn begin(on: &Connection) -> (i64, i16) {
     create(on, "t", 1, &[]).await;
     let request = FindCoordinatorRequest { key: "id", key_type: TRANSACTION, ..Default::default() };

@@ -1,4 +1,4 @@
-//! What a Fetch brings, record by record.
+//! The content of a Fetch response, record by record.
 
 use super::line::Come;
 use super::oracle::{Broken, Invariant, Place, Tag};

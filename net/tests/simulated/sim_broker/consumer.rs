@@ -18,7 +18,7 @@ use super::line::{Client, Come, Line, gone};
 use super::oracle::{Asked, Broken, Invariant, Place, WholeLog};
 use super::world::{TOPICS, Topics};
 
-/// What one request asked for, and when.
+/// The parameters and time of one request.
 struct Request {
     version: i16,
     asked: Asked,

@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_millis(1_500);
 /// How long it waits before the next try.
 const PAUSE_MILLIS: (u64, u64) = (10, 60);
 
-/// The clients that are there: what each has.
+/// The state that every client has.
 #[derive(Clone)]
 pub struct Client {
     pub env: SimEnv,
@@ -34,7 +34,7 @@ pub struct Client {
 pub enum Stop {
     /// It was cut, or nothing came for too long, or the broker says that it has to be tried again.
     Gone(String),
-    /// The broker did what it must not do.
+    /// The broker broke a promise.
     Broken(Broken),
 }
 
@@ -139,7 +139,7 @@ impl Answer {
 }
 
 impl Line {
-    /// Sends a request; whether it `is_answered` is up to what it is.
+    /// Sends a request; `is_answered` says whether it gets a response.
     pub async fn send<'a>(
         &self,
         request: &impl Request<'a>,

@@ -1,8 +1,8 @@
-//! What was promised to clients, and whether it is kept. Knows nothing of how brokers work.
+//! Records the promises to clients and checks them. Knows nothing of how brokers work.
 //!
-//! A promise has a class. *Written*: it holds while the machine has power and its disk works; what
-//! acks=1 gives, and acks=all where `flush.messages` is raised. *Synced*: it holds for good; what
-//! acks=all gives by default, and whatever was read from such a topic.
+//! A promise has a class. *Written* holds while the machine has power and its disk works. It
+//! applies to acks=1, and to acks=all where `flush.messages` is raised. *Synced* holds for good. It
+//! applies to acks=all by default, and to every record read from such a topic.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,13 +10,13 @@ use std::fmt;
 
 use engine::time::Instant;
 
-/// What must always hold.
+/// A property that must always hold.
 #[allow(dead_code)] // two suites share it, and each checks some
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Invariant {
-    /// What was acknowledged is there, at its offset, within its class.
+    /// An acknowledged record stays at its offset, within its class.
     AckedIsNeverLost,
-    /// What was read is there, at its offset, within its class.
+    /// A record that was read stays at its offset, within its class.
     ReadIsNeverLost,
     /// A batch of an idempotent producer is there once, and none before it is missing; any other
     /// batch is there at most once for each time that it was sent.
@@ -27,19 +27,19 @@ pub enum Invariant {
     NoReadAboveWatermark,
     /// The high watermark never falls, within its class.
     MonotonicWatermark,
-    /// Answers come in the order of the requests, each once.
+    /// Responses come in request order, each once.
     AnswersInRequestOrder,
     /// Batches that came by one connection are in the order in which they were sent.
     ConnectionOrder,
-    /// A Fetch is answered with less than its least bytes only when its time is up.
+    /// A Fetch returns less than its minimum bytes only when its time is up.
     LongPollsWait,
     /// An error is one that a client can do something about, given what happened.
     ErrorsHaveCauses,
     /// When nothing is wrong any more, everything is acknowledged soon.
     EverythingIsAcknowledged,
-    /// In a cluster: two never lead a partition in one epoch.
+    /// In a cluster: two brokers never lead a partition in one epoch.
     OneLeaderPerEpoch,
-    /// In a cluster: whatever a coordinator shows is what all of them have decided, in order.
+    /// In a cluster: each controller shows only the quorum's decisions, in order.
     ImageIsPrefixOfMetadataLog,
     /// In a cluster: replicas in sync have the same bytes.
     LogMatching,
@@ -49,23 +49,23 @@ pub enum Invariant {
     TopicsStay,
     /// In a cluster: every broker goes by the settings that all have agreed on.
     SettingsAreInForce,
-    /// Of a group: a partition is nobody else's while it is somebody's.
+    /// In a group: a partition has at most one owner at a time.
     OneOwnerPerGeneration,
-    /// Of a group: what was acknowledged is what is told, until something else is committed.
+    /// In a group: an acknowledged offset is returned until another one is committed.
     CommittedOffsetsNeverRegress,
-    /// Of a group: nothing is acknowledged to a generation that is over.
+    /// In a group: nothing is acknowledged to a generation that is over.
     OldGenerationsAreFenced,
-    /// Of a group: a member's epoch only grows while it is one.
+    /// In a group: a member's epoch only grows while it is a member.
     EpochsNeverRegress,
-    /// Of a group: nothing is taken for read that no member was given.
+    /// In a group: a record counts as read only if a member received it.
     AtLeastOnce,
-    /// Of a group: when nothing is wrong any more, it is stable soon, and reads and commits all.
+    /// After the last fault, a group soon becomes stable, and reads and commits everything.
     GroupsSettle,
-    /// Of transactions: a copy that is made in them, offsets included, has each record once and in
-    /// order for readers of committed data, whatever befell those who made it.
+    /// A transactional copy, offsets included, has each record once and in order for readers of
+    /// committed data, whatever happened to the copiers.
     ExactlyOnceCopy,
-    /// Of transactions: when nothing is wrong any more, all come to their end, and readers of
-    /// committed data to the end of the log.
+    /// After the last fault, all transactions end, and readers of committed data reach the log's
+    /// end.
     NoHangingTransaction,
 }
 
@@ -85,7 +85,7 @@ pub fn broken<T>(invariant: Invariant, how: impl Into<String>) -> Kept<T> {
     Err(Broken(invariant, how.into()))
 }
 
-/// Which record this is: no two are sent with the same. Stands at the beginning of its value.
+/// A record's unique identity, stored at the start of its value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Tag {
     pub producer: u32,
@@ -127,14 +127,14 @@ struct Known {
     records: BTreeMap<u64, (Tag, Invariant)>,
     /// Below this nothing may ever be lost.
     synced_end: u64,
-    /// Largest high watermark that was told.
+    /// The largest high watermark reported.
     watermark: u64,
 }
 
 /// The state of the world that promises depend on, and the notes of what happened.
 pub struct Oracle {
     known: RefCell<BTreeMap<Place, Known>>,
-    /// How often what was only written may have been lost.
+    /// How often unsynced data may have been lost.
     losses: Cell<u64>,
     found: RefCell<Option<Broken>>,
     /// Whether events are printed.
@@ -145,7 +145,7 @@ pub struct Oracle {
     pub read: Cell<u64>,
 }
 
-/// When something was asked: what is answered may be older than a loss since then.
+/// When a request was sent. Its response may predate a loss that happened since.
 #[derive(Clone, Copy)]
 pub struct Asked(u64);
 
@@ -178,7 +178,7 @@ impl Oracle {
         self.events_hash.get()
     }
 
-    /// Somebody found a broken promise; the first one counts.
+    /// Reports a broken promise; the first one counts.
     pub fn report(&self, broken: Broken) {
         self.found.borrow_mut().get_or_insert(broken);
     }
@@ -251,15 +251,15 @@ impl Oracle {
         }
     }
 
-    /// The largest watermark that was told of a partition: what is asked now may not be below.
+    /// The largest watermark reported for a partition. A new request must not get a lower one.
     pub fn watermark(&self, at: Place) -> u64 {
         self.known.borrow().get(&at).map_or(0, |known| known.watermark)
     }
 
-    /// A watermark was told in answer to what was asked when `before` was the largest.
+    /// Checks a reported watermark. `before` was the largest when the request was sent.
     pub fn on_watermark(&self, at: Place, asked: Asked, before: u64, told: u64) -> Kept {
         if asked.0 != self.losses.get() {
-            // Of a synced topic it may not have fallen, but the answer may be from before the loss.
+            // A synced topic's watermark must not fall, but the response may predate the loss.
             return Ok(());
         }
         if told < before {

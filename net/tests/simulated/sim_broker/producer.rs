@@ -1,5 +1,5 @@
-//! Producers. An idempotent one resends what it does not know to be there until it is; a plain one
-//! sends once, and does not know.
+//! Producers. An idempotent one resends each batch until it is acknowledged. A plain one sends once
+//! and may not learn the outcome.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -40,7 +40,7 @@ struct Request {
     batches: Vec<Sent>,
 }
 
-/// What a producer is to do.
+/// A producer's job.
 #[derive(Clone)]
 pub struct Task {
     pub number: u32,
@@ -243,7 +243,7 @@ impl Producing {
         line.send(&message, request.version, request.acks != 0).await
     }
 
-    /// Takes an answer in; what of it has to be sent again, and why.
+    /// Handles a response. Returns the batches to resend, and why.
     fn answered(
         &mut self,
         request: Request,

@@ -57,7 +57,7 @@ const CONSUMERS: u64 = 2;
 /// Within so long of virtual time everything is acknowledged when all is well again.
 const HEALTHY_MAX: Duration = Duration::from_secs(20);
 
-/// What a run was like.
+/// The summary of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
     pub trace_hash: u64,
@@ -126,7 +126,7 @@ impl World {
         let shards = random.between(1, 3) as usize;
         let cluster = ClusterId::random([seed, 1]);
         let mut options = Options::new(configuration(address), cluster, shards);
-        // Small, so that every border is met.
+        // Small, so that every limit is reached.
         options.journal.part_bytes = random.between(1, 12) * 4_096;
         options.bounds.unflushed_bytes_max = random.between(4_000, 40_000);
         options.bounds.checkpoint_bytes = random.between(4_000, 40_000);
@@ -362,7 +362,7 @@ impl World {
         self.sim.sleep(Duration::from_millis(self.random.between(low, high))).await;
     }
 
-    /// What goes wrong, one thing after the other, sometimes the next before the last is over.
+    /// Injects faults one after another; some overlap.
     async fn trouble(&self) {
         for _ in 0..self.random.between(4, 12) {
             self.pause(20, 500).await;

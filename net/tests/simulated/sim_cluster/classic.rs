@@ -1,5 +1,5 @@
-//! A member of a classic group: joins, is given its part by the leader of all, reads, commits, and
-//! does all over again what it is told has become another's business.
+//! A member of a classic group. It joins, gets its assignment from the group's leader, reads,
+//! commits, and starts over after a rebalance.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -32,13 +32,13 @@ struct Classic {
     /// Empty while it has none.
     id: String,
     generation: i32,
-    /// What it has; `None` while it is joining.
+    /// The member's partitions; `None` while it is joining.
     owned: Option<Vec<Place>>,
     next_beat: Instant,
     next_commit: Instant,
 }
 
-/// Is a member until `finish` is raised; until `calm` is raised not always a good one.
+/// Runs a member until `finish` is raised. It may misbehave until `calm` is raised.
 pub async fn attend(seat: Rc<Seat>, calm: Watch, finish: Watch) {
     let now = seat.now();
     let mut member = Classic {
@@ -74,7 +74,7 @@ pub async fn attend(seat: Rc<Seat>, calm: Watch, finish: Watch) {
 }
 
 impl Classic {
-    /// Does what is due. Answers what the coordinator has against it.
+    /// Does the work that is due. Returns the coordinator's error, if any.
     async fn turn(&mut self) -> Answered {
         let Some(owned) = self.owned.clone() else { return self.join().await };
         let now = self.seat.now();
@@ -114,7 +114,7 @@ impl Classic {
                 self.fenced();
                 self.let_go();
             }
-            // Whatever is to be tried again.
+            // Retriable errors.
             _ => {}
         }
     }
@@ -129,7 +129,7 @@ impl Classic {
         self.seat.positions.borrow_mut().clear();
     }
 
-    /// A commit that comes by a way of its own, perhaps when the generation is over.
+    /// A commit on a separate connection, which may arrive after the generation is over.
     fn commit_late(&self) {
         let (Some(owned), random) = (&self.owned, &self.seat.member.client.random) else { return };
         if self.id.is_empty() || !random.chance(1, 3) {
@@ -238,7 +238,7 @@ impl Classic {
         match response.error_code {
             ErrorCode::None => Ok(Ok(())),
             ErrorCode::RebalanceInProgress => {
-                // Before it lets go it says how far it is.
+                // The member commits its positions before it gives up its partitions.
                 let owned = self.owned.clone().unwrap_or_default();
                 if let Err(error) = self.seat.commit(&self.id, self.generation, &owned).await? {
                     return Ok(Err(error));
@@ -302,13 +302,13 @@ impl Classic {
         let of_member = response.members.first().map_or(ErrorCode::None, |one| one.error_code);
         match [response.error_code, of_member].into_iter().find(|error| !error.is_none()) {
             Some(error) if !is_expected(error) => self.seat.unexpected("LeaveGroup", error),
-            // Whatever it is, it is gone.
+            // The member is gone, whatever the response.
             _ => Ok(()),
         }
     }
 }
 
-/// What a client has an answer to.
+/// Whether a client can handle this error.
 fn is_expected(error: ErrorCode) -> bool {
     matches!(
         error,
@@ -321,7 +321,7 @@ fn is_expected(error: ErrorCode) -> bool {
     )
 }
 
-/// A subscription to all topics, in version 0 of the protocol inside of the protocol.
+/// A subscription to all topics, in version 0 of the embedded protocol.
 fn subscription() -> Vec<u8> {
     let mut bytes = vec![0, 0];
     bytes.extend((TOPICS.len() as u32).to_be_bytes());
@@ -333,7 +333,7 @@ fn subscription() -> Vec<u8> {
     bytes
 }
 
-/// Of each topic, each member in the order of ids gets its range.
+/// Gives each member, in order of ids, a range of each topic.
 fn assign(members: &Array<'_, JoinGroupResponseMember<'_>>) -> BTreeMap<String, Vec<u8>> {
     let mut ids: Vec<String> = members.iter().map(|one| one.member_id.into_owned()).collect();
     ids.sort();

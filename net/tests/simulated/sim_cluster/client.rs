@@ -1,4 +1,4 @@
-//! Clients that know a cluster: who leads what, and a connection to each broker.
+//! Cluster clients: they track the leaders and keep a connection to each broker.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ impl Member {
         Client { broker: self.bootstrap[at], ..self.client.clone() }.try_connect().await
     }
 
-    /// Asks some broker who leads what.
+    /// Asks some broker for the leaders.
     pub async fn refresh(&self) -> Come {
         let line = self.any().await?;
         let topics: Vec<_> = TOPICS
@@ -83,7 +83,7 @@ impl Member {
                 let (epoch, leader) = (part.leader_epoch, part.leader_id);
                 self.registry.on_leader(topic.topic_id, place.partition, epoch, leader)?;
                 let known = leaders.entry(place).or_insert((-1, -1));
-                // An older picture than one that was seen is of no use (KIP-320).
+                // Ignore metadata with an older epoch than one already seen (KIP-320).
                 if epoch >= known.0 && leader >= 0 {
                     *known = (epoch, leader);
                 }

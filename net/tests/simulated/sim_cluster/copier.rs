@@ -48,7 +48,7 @@ const WRITTEN: Timestamp = Timestamp(1_717_171_717_171);
 /// How long a transaction may last.
 const TIMEOUT_MS: i32 = 2_000;
 
-/// A producer: what it was given, and the next sequence.
+/// A producer's id, epoch and next sequence.
 #[derive(Clone, Copy, Debug)]
 struct Identity {
     id: i64,
@@ -111,7 +111,7 @@ pub async fn copy(member: Member, partition: i32, finish: Watch) {
 }
 
 impl Copier {
-    /// Everything but what brokers remember.
+    /// Forgets all client-side state.
     fn forget(&mut self) {
         (self.identity, self.position) = (None, None);
         self.transactions.replace(None);
@@ -162,7 +162,7 @@ impl Copier {
         }
         step!(self.produce(identity, &tags));
         if random.chance(1, 12) {
-            // It dies here: nobody ends its transaction but its successor, or its timeout.
+            // The copier dies here. Only its successor or the timeout ends its transaction.
             return Ok(Step::Refused(ErrorCode::None));
         }
         let commits = !random.chance(1, 6);
@@ -184,8 +184,8 @@ impl Copier {
         Ok(Step::Done(true))
     }
 
-    /// Somebody takes over, and the one before goes on as if nothing had happened: whatever it is
-    /// answered, nothing of it may count.
+    /// A new producer takes over, and the old one continues as a zombie. None of the zombie's
+    /// writes may count, whatever responses it gets.
     async fn haunt(&mut self, before: Identity, tags: &[Tag]) -> Come {
         let old = self.identity.take().unwrap_or(before);
         if let Step::Done(identity) = self.begin().await? {
@@ -353,8 +353,7 @@ impl Copier {
         self.judged("OffsetFetch", part.error_code, part.committed_offset.max(0) as u64)
     }
 
-    /// Sorts an answer: done, a reason to begin anew, to be tried again, or one that no client can
-    /// understand.
+    /// Classifies a response: done, start over, retry, or an error that no client can handle.
     fn judged<T>(&self, what: &str, error: ErrorCode, done: T) -> Come<Step<T>> {
         match error {
             ErrorCode::None => Ok(Step::Done(done)),

@@ -25,12 +25,12 @@ pub struct Copies {
     pub copied: Cell<u64>,
 }
 
-/// What a reader of committed data has seen of one partition.
+/// One partition as a reader of committed data has seen it.
 #[derive(Default)]
 struct Seen {
     next: u64,
     tags: Vec<Tag>,
-    /// Exclusive end of what it may see, and of all that is committed by replication.
+    /// The last stable offset and the high watermark.
     stable: u64,
     watermark: u64,
 }

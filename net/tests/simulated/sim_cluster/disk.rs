@@ -1,4 +1,4 @@
-//! What a replica has on its disk, read by the engine without a broker around it.
+//! Reads a replica's disk with the engine alone, without a broker.
 
 use std::path::Path;
 use std::rc::Rc;

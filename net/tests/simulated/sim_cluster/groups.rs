@@ -1,4 +1,4 @@
-//! The groups of a run: what their members go by, and what is expected of them in the end.
+//! The groups of a run: their members' settings, and the final checks.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::seat::Seat;
 use super::world::{GroupSummary, HEALTHY_MAX, SpawnClient, World, places};
 use super::{classic, modern};
 
-/// How often members say that they live.
+/// How often members send heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_millis(200);
 /// How long a target assignment of the new protocol stands at least.
 pub const ASSIGNMENT_INTERVAL: Duration = Duration::from_millis(100);
@@ -53,11 +53,11 @@ impl GroupNumbers {
     }
 }
 
-/// What members do that they should not.
+/// The ways in which a member misbehaves.
 pub enum Mishap {
-    /// It leaves, and somebody else comes later.
+    /// The member leaves, and another joins later.
     Leaves(Duration),
-    /// It ends without a word, and somebody else comes later.
+    /// The member dies silently, and another joins later.
     Dies(Duration),
     /// It does nothing for so long.
     Dawdles(Duration),
@@ -115,12 +115,12 @@ impl Groups {
         }
     }
 
-    /// Judges what could not be before it was known who led when.
+    /// Runs the checks that need the complete history of leaders.
     pub fn judge(&self) -> Kept {
         self.ledgers.iter().try_for_each(|ledger| ledger.judge())
     }
 
-    /// What they were like.
+    /// The summary of all groups.
     pub fn summary(&self) -> GroupSummary {
         let sum = |of: fn(&Ledger) -> u64| self.ledgers.iter().map(|ledger| of(ledger)).sum();
         GroupSummary {
@@ -161,7 +161,7 @@ impl Groups {
         Ok(())
     }
 
-    /// What is still to be done; `None`: nothing.
+    /// Why the group has not settled yet; `None` if it has.
     async fn is_settled(&self, seat: &Seat) -> Come<Option<String>> {
         let told = match seat.offsets(None, &Seat::all()).await? {
             Ok(told) => told,

@@ -1,20 +1,21 @@
-//! What a group was promised: who owns what, and how far it is. Knows nothing of how brokers work.
+//! The promises to a group: ownership and committed offsets. Knows nothing of how brokers work.
 //!
-//! * **OneOwnerPerGeneration**, classic: who is told a partition in a generation is the only one in
-//!   that generation. Consumer protocol: a partition is nobody else's before its owner has let it
-//!   go, was told that it is fenced, or may have been taken for dead. Its session lasts from the last
-//!   heartbeat that the rightful coordinator has heard. A coordinator that has been replaced
-//!   and does not know it goes on answering heartbeats, as Kafka's does, and these count for
-//!   nothing; so one counts from when the same broker last had something written, which only the
-//!   rightful one can.
-//! * **CommittedOffsetsNeverRegress**: each partition's committed offset is a register. A client that asks
-//!   is told what some commit wrote that no acknowledged one has certainly overwritten before. What
-//!   is not known to be written may be told or not; but not when its generation is over. A replaced
-//!   coordinator may tell old offsets (Kafka's does, too: at least once still holds), so what another
-//!   broker has acknowledged binds only who led in a later epoch than that one could.
-//! * **OldGenerationsAreFenced**: nothing is acknowledged to a generation when a later one was told.
-//! * **AtLeastOnce**: below an offset that is committed, or told, there is no record that was not
-//!   handed to a member before.
+//! * **OneOwnerPerGeneration**, classic: only one member receives a partition in a generation.
+//!   Consumer protocol: a partition has no new owner until the old one has released it, has learned
+//!   that it is fenced, or may have timed out. A session lasts from the last heartbeat that the
+//!   rightful coordinator received. A replaced coordinator may unknowingly keep answering
+//!   heartbeats, as Kafka's does, and these do not count. So the session counts from that broker's
+//!   last successful write, which only the rightful coordinator can do.
+//! * **CommittedOffsetsNeverRegress**: each partition's committed offset is a register. A fetch
+//!   returns the value of a commit that no acknowledged commit has certainly overwritten. A commit
+//!   with an unknown outcome may or may not be returned, but not when its generation is over. A
+//!   replaced coordinator may return old offsets (Kafka's does too: at least once still holds). So
+//!   a commit that another broker acknowledged binds only leaders of a later epoch than that broker
+//!   can have had.
+//! * **OldGenerationsAreFenced**: nothing is acknowledged to a generation after a later one was
+//!   announced.
+//! * **AtLeastOnce**: every record below a committed or fetched offset was delivered to a member
+//!   before.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,10 +39,10 @@ struct Commit {
     state: CommitState,
 }
 
-/// What became of it.
+/// The outcome of a commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CommitState {
-    /// Nobody knows.
+    /// The outcome is unknown.
     Unknown,
     /// It was refused.
     Refused,
@@ -54,12 +55,11 @@ struct Holder {
     member: Rc<str>,
     /// When it sent the last heartbeat that was answered well …
     beat: Instant,
-    /// … and who answered it.
+    /// … and the broker that answered it.
     by: i32,
 }
 
-/// What was told of a committed offset, and would be a broken promise if it was told by whom it
-/// must not have been.
+/// A reported offset that may break a promise, depending on which broker reported it.
 struct Suspect {
     place: Place,
     /// `None`: nothing.
@@ -70,7 +70,7 @@ struct Suspect {
     epoch: i32,
 }
 
-/// The broker that told an offset, and when it was asked.
+/// The broker that reported an offset, and when it was asked.
 #[derive(Clone, Copy)]
 pub struct Told {
     pub asked: Instant,
@@ -95,15 +95,15 @@ pub struct Ledger {
 #[derive(Default)]
 struct State {
     commits: BTreeMap<Place, Vec<Commit>>,
-    /// What was handed to members: ends by starts, neither overlapping nor touching.
+    /// The ranges delivered to members: ends by starts, neither overlapping nor touching.
     delivered: BTreeMap<Place, BTreeMap<u64, u64>>,
-    /// Of the classic protocol.
+    /// The owners in the classic protocol.
     owners: BTreeMap<(i32, Place), Rc<str>>,
-    /// When somebody was first told an assignment of a generation.
+    /// When a member first received an assignment of each generation.
     generations: BTreeMap<i32, Instant>,
-    /// Of the consumer protocol.
+    /// The owners in the consumer protocol.
     holders: BTreeMap<Place, Holder>,
-    /// When the last of what a broker acknowledged to have written was sent.
+    /// By broker: when the last write that it acknowledged was sent.
     written: BTreeMap<i32, Instant>,
     suspects: Vec<Suspect>,
     server: Option<i32>,
@@ -156,7 +156,7 @@ impl Ledger {
         all.insert(from, to);
     }
 
-    /// Everything below was handed to somebody.
+    /// All records below this offset were delivered to a member.
     fn delivered(&self, place: Place) -> u64 {
         let state = self.state.borrow();
         state.delivered.get(&place).and_then(|all| all.get(&0)).copied().unwrap_or(0)
@@ -190,7 +190,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// It is known what became of a commit.
+    /// Records the outcome of a commit.
     pub fn on_committed(&self, (place, at): (Place, usize), became: CommitState) -> Kept {
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
@@ -215,7 +215,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Somebody is told what is committed of a partition.
+    /// Checks a committed offset that a client received.
     pub fn on_told(&self, place: Place, offset: Option<u64>, told: Told) -> Kept {
         if let Some(offset) = offset {
             self.check_delivered(place, offset, "is told to be committed")?;
@@ -233,8 +233,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Why `told` cannot have been committed when it was `asked` for, if those commits bind that
-    /// were acknowledged by whom and when `binds` says so.
+    /// Why `told` cannot have been the committed offset when it was `asked` for. `binds` selects
+    /// the commits that count, by the broker and time of their acknowledgement.
     fn contradiction(
         &self,
         place: Place,
@@ -278,7 +278,7 @@ impl Ledger {
         ))
     }
 
-    /// Looks again at what could not be judged before it was known who led when.
+    /// Checks the suspects again, now that the history of leaders is known.
     pub fn judge(&self) -> Kept {
         let suspects = std::mem::take(&mut self.state.borrow_mut().suspects);
         let history = self.registry.history(OFFSETS_TOPIC, self.group);
@@ -301,7 +301,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// A member of the classic protocol is told what it has.
+    /// A member of the classic protocol receives its assignment.
     pub fn on_assigned(
         &self,
         now: Instant,
@@ -335,8 +335,8 @@ impl Ledger {
         }
     }
 
-    /// A member of the consumer protocol is told, in answer to what it sent at `sent`, that it has
-    /// a partition.
+    /// A member of the consumer protocol receives a partition, in response to its request at
+    /// `sent`.
     pub fn on_taken(
         &self,
         now: Instant,
@@ -369,7 +369,7 @@ impl Ledger {
         }
     }
 
-    /// A member was told that it is none, or in another epoch.
+    /// A member learns that it is unknown, or in the wrong epoch.
     pub fn on_fenced(&self, member: &str, places: &BTreeSet<Place>) {
         self.fenced.set(self.fenced.get() + 1);
         places.iter().for_each(|place| self.on_released(member, *place));

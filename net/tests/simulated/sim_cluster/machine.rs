@@ -28,14 +28,14 @@ use super::groups::{ASSIGNMENT_INTERVAL, GroupNumbers, HEARTBEAT};
 pub const CLIENT_PORT: u16 = 9092;
 /// … other brokers …
 const PEER_PORT: u16 = 9093;
-/// … and whoever asks a coordinator.
+/// … and the clients of a controller.
 pub const CONTROL_PORT: u16 = 9090;
 /// Shards of each broker.
 pub const SHARDS: usize = 2;
 /// The cluster's name.
 const CLUSTER: &str = "simulated";
 
-/// What a node is.
+/// A node's role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
     Coordinator,
@@ -64,13 +64,13 @@ pub struct Numbers {
     checkpoint_bytes: u64,
     snapshot_bytes: u64,
     maintain_every: Duration,
-    /// Of groups, where there are some.
+    /// The numbers for groups, if the run has any.
     pub groups: Option<GroupNumbers>,
     pub bug: Bug,
 }
 
 impl Numbers {
-    /// Small ones, so that borders are met and elections do not take long.
+    /// Small ones, so that limits are reached and elections do not take long.
     pub fn draw(random: &Random, groups: Option<GroupNumbers>, bug: Bug) -> Numbers {
         let millis = |low, high| Duration::from_millis(random.between(low, high));
         Numbers {
@@ -97,12 +97,12 @@ pub struct Machine {
     numbers: Numbers,
     /// How many data directories it has had.
     directories: Cell<u64>,
-    /// What its directory remembers of its lives.
+    /// The directory's record of earlier lives.
     past: Rc<RefCell<Past>>,
-    /// What the last end may have cost.
+    /// The data that the last end may have lost.
     lost: Cell<Loss>,
     run: Cell<Incarnation>,
-    /// A copy that somebody made of its disk, and of what the directory remembered then.
+    /// A copy of the disk, and of the directory's record at that time.
     copy: RefCell<Option<(DiskCopy, u64, Past)>>,
     /// Parts of the present life that have ended by themselves: why, if not in good order.
     ended: Rc<RefCell<Vec<Option<String>>>>,
@@ -129,7 +129,7 @@ impl Machine {
         }
     }
 
-    /// Tells it who votes.
+    /// Sets the voters.
     pub fn meet(&mut self, voters: Vec<(BrokerId, String)>) {
         self.voters = voters;
     }
@@ -190,7 +190,7 @@ impl Machine {
         resolve(Inputs { flags, ..Inputs::default() }).expect("a good configuration")
     }
 
-    /// What its process goes by.
+    /// The options of the node's process.
     pub fn options(&self) -> Options {
         let numbers = &self.numbers;
         let mut options = Options::new(self.resolved(), ClusterId::new(CLUSTER), SHARDS);
@@ -251,7 +251,7 @@ impl Machine {
             return false;
         }
         self.lives.set(self.lives.get() + 1);
-        // What it says of itself until it ends: of the next life, the process was killed.
+        // Reset the state of this life. By default, the next life assumes a kill.
         self.ended.replace(Vec::new());
         self.stop.replace(Watch::new(0));
         let fresh = Incarnation(u128::from(self.lives.get()) << 32 | self.id as u128);
@@ -307,7 +307,7 @@ impl Machine {
         }
     }
 
-    /// Tells its process to stop in good order.
+    /// Asks the process to stop cleanly.
     pub fn stop(&self) {
         self.stop.borrow().raise(1);
     }
@@ -327,13 +327,13 @@ impl Machine {
         self.past.replace(Past::new());
     }
 
-    /// Somebody copies its disk while no process uses it.
+    /// Copies the disk while no process uses it.
     pub fn copy(&self) {
         let past = self.past.borrow().clone();
         self.copy.replace(Some((self.node.disk().copy(), self.directories.get(), past)));
     }
 
-    /// Its disk becomes what it was when it was copied, if it was. No process uses it.
+    /// Restores the disk from its copy, if there is one. No process uses the disk.
     pub fn restore(&self) -> bool {
         let copy = self.copy.borrow();
         let Some((disk, directories, past)) = &*copy else { return false };
@@ -371,9 +371,9 @@ impl Process for Noting {
     }
 }
 
-/// What the process does before its shards start: the directory is there, for good.
+/// Creates the directory durably, as the process does before its shards start.
 async fn make_durable(env: &SimEnv, data: &Path) {
-    // A broken device shows itself again to whoever needs it next.
+    // A broken device fails again at its next use.
     let _ = env.create_dir(data).await;
     let _ = env.sync_dir(Path::new("/")).await;
 }

@@ -1,5 +1,5 @@
-//! A member of a group of the consumer protocol (KIP-848): says with each heartbeat what it wants
-//! and has, gives up what it is not to have before it takes anything, reads and commits.
+//! A group member of the consumer protocol (KIP-848). Its heartbeats report its subscription and
+//! owned partitions. It revokes partitions before it takes new ones, reads, and commits.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -32,15 +32,15 @@ struct Modern {
     lives: u32,
     epoch: i32,
     owned: BTreeSet<Place>,
-    /// What it is to have.
+    /// The target assignment.
     target: BTreeSet<Place>,
-    /// What it has said last that it has; `None`: it has to say all again.
+    /// The owned partitions as last reported; `None`: the next heartbeat must be a full one.
     told: Option<BTreeSet<Place>>,
     next_beat: Instant,
     next_commit: Instant,
 }
 
-/// Is a member until `finish` is raised; until `calm` is raised not always a good one.
+/// Runs a member until `finish` is raised. It may misbehave until `calm` is raised.
 pub async fn attend(seat: Seat, calm: Watch, finish: Watch) {
     let now = seat.now();
     let mut member = Modern {
@@ -61,7 +61,7 @@ pub async fn attend(seat: Seat, calm: Watch, finish: Watch) {
             Ok(Err(error)) => member.on_error(error),
             Err(stop) => {
                 member.seat.lose();
-                // What it said last may not have been heard.
+                // The last heartbeat may have been lost.
                 (member.told, member.next_beat) = (None, member.seat.now());
                 if !member.seat.member.again(&stop).await {
                     return;
@@ -92,7 +92,7 @@ impl Modern {
         self.seat.positions.borrow_mut().clear();
     }
 
-    /// It was told that it is no member: whatever it has is somebody else's.
+    /// The member was fenced: its partitions now belong to other members.
     fn abandon(&mut self) {
         let all: BTreeSet<Place> = self.owned.union(&self.target).copied().collect();
         self.seat.ledger.on_fenced(&self.id, &all);
@@ -102,7 +102,7 @@ impl Modern {
         self.next_beat = self.seat.now();
     }
 
-    /// Does what is due. Answers what the coordinator has against it.
+    /// Does the work that is due. Returns the coordinator's error, if any.
     async fn turn(&mut self) -> Answered {
         let changed = self.reconcile().await?;
         if (changed || self.seat.now() >= self.next_beat)
@@ -141,12 +141,12 @@ impl Modern {
             | ErrorCode::GroupIdNotFound => self.abandon(),
             // It hears of its epoch with its next heartbeat.
             ErrorCode::StaleMemberEpoch => self.next_beat = self.seat.now(),
-            // Whatever is to be tried again.
+            // Retriable errors.
             _ => self.told = None,
         }
     }
 
-    /// One step towards what it is to have. Whether there is something to tell.
+    /// Takes one step towards the target assignment. Returns whether there is a change to report.
     async fn reconcile(&mut self) -> Come<bool> {
         let surplus: Vec<Place> = self.owned.difference(&self.target).copied().collect();
         if !surplus.is_empty() {
@@ -161,7 +161,7 @@ impl Modern {
         Ok(self.told.as_ref() != Some(&self.owned))
     }
 
-    /// Says how far it is before it lets go, whatever comes of it.
+    /// Tries once to commit the positions before giving up partitions.
     async fn commit_once(&self, places: &[Place]) -> Come {
         let stop = match self.seat.commit(&self.id, self.epoch, places).await {
             Ok(_) => return Ok(()),
@@ -216,7 +216,7 @@ impl Modern {
         Ok(Ok(()))
     }
 
-    /// Is told its epoch, and perhaps what it is to have.
+    /// Handles a heartbeat response: the epoch, and perhaps an assignment.
     fn on_beaten(
         &mut self,
         sent: Instant,
@@ -264,7 +264,7 @@ impl Modern {
                 self.seat.event(format_args!("{} dies", self.id));
                 self.seat.lose();
                 self.seat.member.lose_all();
-                // What it has stays its own until its session ends.
+                // The dead member keeps its partitions until its session ends.
                 self.start();
                 self.seat.member.client.sleep(pause).await;
             }
@@ -308,7 +308,7 @@ impl Modern {
     }
 }
 
-/// What a client has an answer to.
+/// Whether a client can handle this error.
 fn is_expected(error: ErrorCode) -> bool {
     matches!(
         error,

@@ -1,7 +1,7 @@
-//! Somebody who changes settings while the cluster runs: of one broker, of all, and of topics. He
-//! throttles replicas and takes that back in the end, as `kafka-reassign-partitions` does. What the
-//! cluster has agreed on must be in force on every broker when all is well again, whatever the broker
-//! was about when it was told.
+//! An operator that changes settings while the cluster runs: for one broker, for all, and for
+//! topics. It throttles replicas and finally removes the throttles, as `kafka-reassign-partitions`
+//! does. After the last fault, the agreed settings must be in force on every broker, whatever the
+//! broker was doing when they changed.
 
 use std::time::Duration;
 
@@ -25,14 +25,14 @@ use super::line::{Come, Stop, gone};
 use super::oracle::{Broken, Invariant, Kept, broken};
 use super::world::{HEALTHY_MAX, TOPICS, World};
 
-/// A topic of his own, so that its settings harm nobody, and its partitions: one is preferred by each
-/// broker.
+/// The operator's own topic, so that its settings harm no other client. Each broker is the
+/// preferred leader of one partition.
 pub const TOPIC: &str = "told";
 pub const PARTITIONS: i32 = 3;
 /// Longest batches that it takes: none, or any.
 const BATCH_MAX: [&str; 2] = ["60", "100000"];
 const LONGEST: &str = "max.message.bytes";
-/// The same for topics that say nothing, with a value that never matters.
+/// The broker-wide default of that setting, with a value that never matters.
 const LONGEST_OF_ALL: &str = "message.max.bytes";
 const RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -123,7 +123,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Has every broker lead what it is preferred for.
+    /// Elects the preferred leaders.
     async fn elect(&self) -> Come {
         let partitions = (0..PARTITIONS).collect::<Vec<_>>().into();
         let topics = [TopicPartitions { topic: TOPIC, partitions }];
@@ -137,7 +137,7 @@ impl Operator {
         }
     }
 
-    /// What the leader of a partition says to a batch that is longer than the least that may be set.
+    /// The leader's response to a batch that is longer than the lower size limit.
     async fn produce(&self, leader: i32, index: i32) -> Come<ErrorCode> {
         let value = [7; 200];
         let mut builder = BatchBuilder::new(1 << 20);
@@ -159,7 +159,7 @@ impl Operator {
         }
     }
 
-    /// What a broker, or all, are said to have.
+    /// The described value of the setting for one broker, or for all.
     async fn described(&self, broker: i32) -> Come<Option<String>> {
         let (keys, name) = ([LONGEST_OF_ALL], broker.to_string());
         let resources = [RequestResource {
@@ -205,7 +205,7 @@ impl World {
         }
     }
 
-    /// What the cluster has agreed on is in force on all brokers.
+    /// Checks that the agreed settings are in force on all brokers.
     pub async fn check_settings(&self) -> Kept {
         let Some(operator) = &self.operator else { return Ok(()) };
         let until = self.sim.now().after(HEALTHY_MAX);
@@ -258,7 +258,7 @@ impl World {
                 return broken(Invariant::SettingsAreInForce, how);
             }
         }
-        // What was produced now is on all replicas before they are compared.
+        // The new records must reach all replicas before these are compared.
         self.in_sync().await
     }
 

@@ -1,5 +1,5 @@
-//! Producers. An idempotent one asks for acks=all, follows leaders and sends again whatever it does
-//! not know to be there; a plain one sends once with any acks.
+//! Producers. An idempotent one uses acks=all, follows leaders and resends unacknowledged batches.
+//! A plain one sends once, with any acks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -35,7 +35,7 @@ struct Producing {
     number: u32,
     identity: Option<i64>,
     sequences: BTreeMap<Place, i32>,
-    /// What is not known to be there, in order.
+    /// Unacknowledged batches, in order.
     waiting: BTreeMap<Place, VecDeque<Sent>>,
     rounds: u32,
     records: u32,
@@ -190,7 +190,7 @@ impl Producing {
         }
     }
 
-    /// Batches of a plain producer may overtake each other: each is somebody's of its own.
+    /// A plain producer's batches may overtake each other, so each gets its own client name.
     fn plain_name(&self, line: u32) -> String {
         format!("{}/{line}", self.member.client.name)
     }
@@ -243,9 +243,9 @@ async fn send(line: &Line, place: Place, bytes: &[u8], acks: i16) -> Come {
     line.send(&message, VERSION, acks != 0).await
 }
 
-/// Hears what becomes of the `left` batches that were sent behind one that was refused for `why`, and
-/// may be tried again. None of them is out of order: librdkafka would begin a new epoch, for all
-/// partitions, and write again whatever is uncertain elsewhere.
+/// Reads the responses to the `left` batches sent behind one that was refused with the retriable
+/// `why`. None may be reported out of order: librdkafka would begin a new epoch for all partitions,
+/// and resend its uncertain batches elsewhere.
 async fn behind_refused(line: &Line, place: Place, left: usize, why: ErrorCode) -> Come {
     for _ in 0..left {
         if let (ErrorCode::OutOfOrderSequenceNumber, _) = receive(line, place).await? {

@@ -1,4 +1,4 @@
-//! What an operator does in order, where the other runs are left to chance.
+//! Scripted operator scenarios, in contrast to the random runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use super::line::{Client, Line, Stop};
 use super::machine::{CLIENT_PORT, Role};
 use super::world::World;
 
-/// Three coordinators that run, and brokers 1–3 that do not.
+/// Three running controllers, and brokers 1–3, which are not started.
 fn world() -> World {
     let mut worlds = (0..).map(|seed| World::new(seed, Bug::None, false));
     let world = worlds.find(|world| world.machines.len() == 6).expect("one seed in two");
@@ -54,7 +54,7 @@ impl World {
         Client { broker: machine.address(CLIENT_PORT), ..member.client }.connect().await
     }
 
-    /// Waits until the coordinators show such a picture.
+    /// Waits until the controllers show a matching metadata image.
     async fn until(&self, what: &str, is: impl Fn(&Image) -> bool) -> Arc<Image> {
         for _ in 0..1_000 {
             let image = self.picture();
@@ -85,7 +85,7 @@ async fn coordinator(line: &Line) -> Option<i32> {
     found.error_code.is_none().then_some(found.node_id)
 }
 
-/// Commits 5 for the first partition of `t`, as somebody who is no member.
+/// Commits 5 for the first partition of `t`, without being a member.
 async fn commit(line: &Line) -> ErrorCode {
     let partitions = [OffsetCommitRequestPartition { committed_offset: 5, ..Default::default() }];
     let partitions = (&partitions).into();
@@ -97,7 +97,7 @@ async fn commit(line: &Line) -> ErrorCode {
     response.topics.first().and_then(|t| t.partitions.first()).expect("one").error_code
 }
 
-/// What is committed for the first partition of `t`.
+/// The committed offset of the first partition of `t`.
 async fn committed(line: &Line) -> i64 {
     let topics = [OffsetFetchRequestTopic { name: "t", partition_indexes: (&[0]).into() }];
     let topics = Some((&topics).into());

@@ -1,5 +1,5 @@
-//! What members of both protocols do alike: look for their coordinator, read what they have,
-//! commit how far they are, and ask how far others were.
+//! Behaviour that members of both protocols share: find the coordinator, read their partitions, and
+//! commit and fetch offsets.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -29,29 +29,29 @@ use super::line::{Client, Come, Line, gone};
 use super::oracle::{Broken, Invariant, Place};
 use super::world::{TOPICS, places};
 
-/// What is asked and answered: or why the broker refuses.
+/// A request's result, or the broker's error.
 pub type Answered<T = ()> = Come<Result<T, ErrorCode>>;
 
-/// Somebody in, or about, a group.
+/// A member or an outside client of a group.
 pub struct Seat {
     pub member: Member,
     pub ledger: Rc<Ledger>,
     coordinator: RefCell<Option<Coordinator>>,
-    /// How far it is with what it has.
+    /// The positions in the owned partitions.
     pub positions: RefCell<BTreeMap<Place, Position>>,
 }
 
-/// How far somebody is with a partition.
+/// A reader's position in a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
     /// The next record to read.
     pub offset: u64,
-    /// In which epoch it was led that the one before was read from; -1: none was. A broker that leads in an
-    /// earlier one may not have it (KIP-320).
+    /// The leader epoch in which the previous record was read; -1 if none was. A leader of an
+    /// earlier epoch may lack that record (KIP-320).
     pub epoch: i32,
 }
 
-/// The broker that keeps the group, or so it is said.
+/// The broker that is reported to coordinate the group.
 #[derive(Clone)]
 pub struct Coordinator {
     pub broker: i32,
@@ -147,8 +147,8 @@ impl Seat {
         Err(Broken(Invariant::ErrorsHaveCauses, how).into())
     }
 
-    /// Reads what there is of each partition of which it is known where to begin. `false`: the
-    /// story is over.
+    /// Reads the available records of each partition with a known position. `false`: the run is
+    /// over.
     pub async fn read(&self) -> bool {
         let positions = self.positions.borrow().clone();
         for (place, Position { offset: from, epoch }) in positions {
@@ -183,14 +183,14 @@ impl Seat {
         true
     }
 
-    /// Commits how far it is with `places`, as a member of `generation`.
+    /// Commits the positions of `places`, as a member of `generation`.
     pub async fn commit(&self, who: &str, generation: i32, places: &[Place]) -> Answered {
         let coordinator = self.coordinator().await?;
         let read: Vec<_> = self.read_of(places);
         self.commit_to(&coordinator, who, generation, &read).await
     }
 
-    /// How far it is.
+    /// The positions of these partitions.
     pub fn read_of(&self, places: &[Place]) -> Vec<(Place, Position)> {
         let positions = self.positions.borrow();
         places.iter().filter_map(|place| Some((*place, *positions.get(place)?))).collect()
@@ -258,7 +258,7 @@ impl Seat {
         self.on_committed(coordinator.broker, ids, &told)
     }
 
-    /// What became of each; the first error is that of the whole.
+    /// Records each partition's outcome, and returns the first error.
     fn on_committed(&self, by: i32, ids: CommitIds, told: &[(Place, ErrorCode)]) -> Answered {
         let mut first = Ok(());
         for (place, at) in ids {
@@ -289,7 +289,7 @@ impl Seat {
         Ok(first)
     }
 
-    /// Asks for where to begin with `places`, as a member, or from outside of the group.
+    /// Fetches the committed offsets of `places`, as a member or from outside the group.
     pub async fn offsets(
         &self,
         who: Option<(&str, i32)>,
@@ -349,7 +349,7 @@ impl Seat {
         Ok(Ok(offsets))
     }
 
-    /// Asks for where to begin where that is not known of `owned`.
+    /// Fetches the committed offsets of the `owned` partitions that have no position.
     pub async fn begin(&self, who: Option<(&str, i32)>, owned: &[Place]) -> Answered {
         let known = self.positions.borrow().clone();
         let missing: Vec<Place> =

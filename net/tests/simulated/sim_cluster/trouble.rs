@@ -1,4 +1,4 @@
-//! What goes wrong.
+//! Fault injection.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::machine::{Machine, Role};
 use super::world::World;
 
 impl World {
-    /// One thing after the other.
+    /// Injects one fault after another.
     pub async fn trouble(&self) {
         for _ in 0..self.random.between(3, 7) {
             self.pause(20, 600).await;
@@ -64,8 +64,8 @@ impl World {
         self.begin();
     }
 
-    /// A broker's directory is emptied: the one that all have is what others have, too, as long
-    /// as this happens to one only.
+    /// Empties a broker's directory. The others keep the data, as long as this hits only one
+    /// broker.
     async fn empty(&self) {
         let machine = self.machines.last().expect("there are some");
         if machine.role != Role::Broker || machine.lives.get() > 100 {
@@ -152,8 +152,8 @@ impl World {
         machine.node.disk().set_hang(false);
     }
 
-    /// A broker's directory is copied, and at another time put back: of the one broker whose
-    /// directory is emptied, too.
+    /// Copies a broker's directory, or restores the copy. Hits only the broker that also gets
+    /// emptied.
     async fn copy_back(&self) {
         let machine = self.machines.last().expect("there are some");
         if machine.role != Role::Broker {
@@ -183,8 +183,8 @@ impl World {
         self.machines.iter().for_each(|machine| machine.node.set_wall_skew(0));
     }
 
-    /// A bit of a log flips where it is read at the next start. That is of the one broker whose
-    /// directory is emptied, too: what others have stays whole.
+    /// Flips a bit of a log where the next start reads it. Hits only the broker that also gets
+    /// emptied, so the other replicas stay intact.
     async fn rot(&self) {
         let machine = self.machines.last().expect("there are some");
         let files = machine.node.disk().files();

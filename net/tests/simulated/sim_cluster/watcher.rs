@@ -1,4 +1,4 @@
-//! Somebody who follows each coordinator: every one must tell the same story of the cluster.
+//! Follows each controller, and checks that all report the same history of the cluster.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,10 +20,10 @@ use net::cluster::controller_client::Controllers;
 
 use super::oracle::{Broken, Invariant, Kept, Oracle, broken};
 
-/// What was seen of the cluster, by anybody.
+/// All observations of the cluster.
 pub struct Registry {
     oracle: Rc<Oracle>,
-    /// Hash of the picture at each offset.
+    /// Hash of the metadata image at each offset.
     pictures: RefCell<BTreeMap<u64, u64>>,
     /// The leader of each partition, by epoch.
     leaders: RefCell<BTreeMap<(TopicId, i32, i32), i32>>,
@@ -53,7 +53,7 @@ impl Registry {
         }
     }
 
-    /// The newest picture that any coordinator has shown.
+    /// The newest metadata image that any controller has shown.
     pub fn image(&self) -> Arc<Image> {
         self.newest.borrow().clone()
     }
@@ -66,7 +66,7 @@ impl Registry {
         self.history.borrow().get(&key).cloned().unwrap_or_default()
     }
 
-    /// Somebody is said to lead.
+    /// Records a reported leader.
     pub fn on_leader(&self, topic: TopicId, partition: i32, epoch: i32, leader: i32) -> Kept {
         if leader < 0 {
             return Ok(());
@@ -146,10 +146,10 @@ impl Registry {
     }
 }
 
-/// How long no news are waited for: the connection may be half open.
+/// Longest wait for new metadata: the connection may be half open.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Follows one coordinator for ever, from the beginning each time that the connection is lost.
+/// Follows one controller for ever, from the beginning each time that the connection is lost.
 pub async fn watch(env: SimEnv, registry: Rc<Registry>, voter: (BrokerId, String)) {
     let of = voter.0;
     let asking = Controllers::new(&env, BrokerId(900 + of.0), vec![voter]);

@@ -1,5 +1,5 @@
-//! The simulated cluster: coordinators and brokers on machines of their own, clients on others, and
-//! whatever goes wrong between and below them.
+//! The simulated cluster: controllers and brokers on their own machines, clients on others, and the
+//! faults between and below them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -58,12 +58,12 @@ const CONSUMERS: u32 = 2;
 const GROUP_STREAM: u64 = 1_000;
 /// … and whether there are copies.
 const COPY_STREAM: u64 = 1_001;
-/// The same for whoever changes settings.
+/// The same for the operator.
 const OPERATOR_STREAM: u64 = 2_000;
 /// Within so long of virtual time everything is acknowledged when all is well again.
 pub const HEALTHY_MAX: Duration = Duration::from_secs(30);
 
-/// What a run was like.
+/// The summary of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
     pub trace_hash: u64,
@@ -79,7 +79,7 @@ pub struct Summary {
     pub copied: Option<u64>,
 }
 
-/// What the groups of a run were like.
+/// The summary of a run's groups.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct GroupSummary {
     /// How often another broker took to acknowledging the commits of a group.
@@ -204,7 +204,7 @@ impl World {
         self.oracle.event(self.sim.now(), who, what);
     }
 
-    /// What any coordinator has shown last of the cluster.
+    /// The newest metadata image that any controller has shown.
     pub fn picture(&self) -> Arc<Image> {
         self.registry.image()
     }
@@ -355,7 +355,7 @@ impl World {
                     self.created.borrow_mut().insert(name.to_owned(), id);
                     return Ok(());
                 }
-                // An earlier try that was not answered has made it.
+                // An earlier attempt created the topic, but got no response.
                 Ok(None) => return Ok(()),
                 Err(stop) if admin.client.ended(&stop) => admin.client.pause().await,
                 Err(_) => return self.oracle.verdict(),
@@ -380,7 +380,7 @@ impl World {
         Ok(())
     }
 
-    /// Compares every log, as its leader tells it, with what was promised.
+    /// Compares every log, as its leader serves it, with the promises.
     async fn compare(&self) -> Kept {
         let member = self.member(PRODUCERS + CONSUMERS + 1, "reader");
         let until = self.sim.now().after(HEALTHY_MAX);
@@ -430,8 +430,8 @@ impl World {
                     };
                     let (name, expected) =
                         first.get_or_insert_with(|| (machine.name(), bytes.clone()));
-                    // Machines are never at rest: sessions end, and that is written down. What was
-                    // on its way when the power went may be on some only.
+                    // State machines are never at rest: sessions expire, and that is written.
+                    // Records in flight at the end may be on only some replicas.
                     let is_at_rest = ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name);
                     let len =
                         if is_at_rest { bytes.len() } else { bytes.len().min(expected.len()) };

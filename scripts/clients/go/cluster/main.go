@@ -1,4 +1,4 @@
-// franz-go on a cluster that is mistreated; see scripts/clients/cluster.
+// franz-go on a cluster with faults; see scripts/clients/cluster.
 //
 //	cluster BOOTSTRAP TOPIC SECONDS RATE HISTORY REPLICAS PARTITIONS IN_SYNC BYTES
 package main
@@ -23,7 +23,7 @@ import (
 
 const (
 	name = "franz-go"
-	// For what is on the way, and for the last reading: a hang, not a measurement.
+	// Timeout for records in flight and for the last read. It only detects a hang.
 	patience = 180 * time.Second
 )
 
@@ -51,7 +51,7 @@ type Line struct {
 	TimeNs    int64  `json:"time_ns"`
 }
 
-// History writes what is done and seen, for perf history to judge.
+// History records the client's operations, for perf history to check.
 type History struct {
 	lock   sync.Mutex
 	file   *os.File
@@ -88,7 +88,7 @@ func complain(what string, err error) {
 	fmt.Printf("     %s: %s: %v\n", name, what, err)
 }
 
-// insist repeats what the cluster refuses for the moment.
+// insist retries an action while the cluster refuses it.
 func insist(what string, action func() error) {
 	for deadline := time.Now().Add(patience); ; time.Sleep(500 * time.Millisecond) {
 		err := action()
@@ -121,7 +121,7 @@ func create() error {
 	return err
 }
 
-// neverSent tells whether an error says that a record can never come to be.
+// neverSent reports whether an error means that the record can never be stored.
 func neverSent(err error) bool {
 	for _, certain := range []error{kerr.MessageTooLarge, kerr.InvalidTopicException, kgo.ErrMaxBuffered} {
 		if errors.Is(err, certain) {
@@ -143,7 +143,7 @@ func produce(seconds, rate float64) {
 		c = client(
 			kgo.DefaultProduceTopic(topic), kgo.RequiredAcks(kgo.AllISRAcks()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 			kgo.ProduceRequestTimeout(time.Second), kgo.RequestTimeoutOverhead(time.Second),
-			// It asks who leads every 5 s at most, and pauses for up to 2.5 s, if nobody tells it otherwise.
+			// By default the client refreshes metadata at most every 5 s, and backs off for up to 2.5 s.
 			kgo.MetadataMinAge(100*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
 			kgo.ProducerLinger(5*time.Millisecond), kgo.RecordDeliveryTimeout(2*time.Minute), kgo.UnknownTopicRetries(-1),
 		)
@@ -163,7 +163,7 @@ func produce(seconds, rate float64) {
 			continue
 		}
 		if gaveUp.Load() {
-			// What the old one still has is thrown away, and so stays unknown.
+			// The old producer's queued records are dropped, so their outcome stays unknown.
 			complain("a new producer", errors.New("the old one gave up"))
 			c.Close()
 			begun()
@@ -204,7 +204,7 @@ func reader() *kgo.Client {
 	}
 	return client(
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: starts}),
-		// What is not there any more is an error, and no reason to begin elsewhere.
+		// A missing offset is an error, not a reason to reset the position.
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.FetchMaxWait(500*time.Millisecond), kgo.UnknownTopicRetries(-1),
 	)

@@ -58,7 +58,7 @@ func main() {
 			session.Produce(context.Background(), &kgo.Record{Key: r.Key, Value: r.Value}, promise.Promise())
 		})
 		end := kgo.TransactionEndTry(promise.Err() == nil && rand.IntN(abortOneIn) != 0)
-		// It goes back to what the group has committed where it does not commit.
+		// Unless it commits, the client rewinds to the group's committed offsets.
 		if _, err := session.End(context.Background(), end); err != nil {
 			say("a new producer is needed", err)
 			os.Exit(1)

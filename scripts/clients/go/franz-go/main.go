@@ -76,7 +76,7 @@ func consume(name string, starts map[int32]kgo.Offset, count int) map[int32]int6
 		limit, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		fetches := c.PollFetches(limit)
 		cancel()
-		// One more poll after the last: whatever comes then is one too many, and shows.
+		// Poll once more after the last record, to catch any extra record.
 		if seen >= count && fetches.NumRecords() == 0 {
 			break
 		}

@@ -18,11 +18,11 @@ import (
 var (
 	notes = member.Start()
 	ctx   = context.Background()
-	// Processed and not committed yet. Polls block rebalances, so that nothing runs beside anything.
+	// Processed and not committed yet. Polls block rebalances, so nothing runs concurrently.
 	pending = map[int32]kgo.EpochOffset{}
 )
 
-// commit commits what is pending of these partitions (nil: all); what is refused stays pending.
+// commit commits the pending offsets of these partitions (nil: all). Refused offsets stay pending.
 func commit(c *kgo.Client, partitions []int32) {
 	offsets := map[int32]kgo.EpochOffset{}
 	for p, o := range pending {

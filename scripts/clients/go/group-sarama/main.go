@@ -1,4 +1,4 @@
-// A member of a group: sarama; see group_member.py. Its commits tell nobody how they went, so there are no "commit" lines.
+// A member of a group: sarama; see group_member.py. Its commits return no result, so there are no "commit" lines.
 package main
 
 import (

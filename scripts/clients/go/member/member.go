@@ -76,7 +76,7 @@ func (n *Notes) Must(what string, err error) {
 	}
 }
 
-// Complain tells of an error that the member lives with.
+// Complain reports a non-fatal error.
 func (n *Notes) Complain(what string, err error) {
 	fmt.Printf("     %s: %s: %v\n", n.Name, what, err)
 }
@@ -91,7 +91,7 @@ func (n *Notes) write(l line) {
 	n.Must("history", err)
 }
 
-// Polled notes a record; call is a number for what came together.
+// Polled notes a record; records of one poll share the number call.
 func (n *Notes) Polled(partition int32, offset int64, key, value []byte, call int) {
 	n.write(line{Op: "poll", Topic: n.Topic, Partition: &partition, Offset: &offset, Key: string(key), Value: string(value), Call: call})
 }

@@ -94,7 +94,7 @@ func consume(client sarama.Client, name string, starts map[int32]int64, count in
 	ends, seen := map[int32]int64{}, 0
 	deadline := time.After(time.Minute)
 	for quiet := false; !quiet; {
-		// Half a second more after the last: whatever comes then is one too many, and shows.
+		// Wait half a second after the last record, to catch any extra record.
 		var last <-chan time.Time
 		if seen >= count {
 			last = time.After(500 * time.Millisecond)

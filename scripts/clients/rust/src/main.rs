@@ -234,7 +234,7 @@ impl Suite {
         let (mut seen, begin) = (0, Instant::now());
         while begin.elapsed() < DEADLINE {
             let Some(message) = consumer.poll(Duration::from_millis(500)) else {
-                // Half a second of nothing after the last: whatever came then would be one too many, and show.
+                // Wait half a second after the last record, to catch any extra record.
                 if seen >= count {
                     break;
                 }

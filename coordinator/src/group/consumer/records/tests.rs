@@ -7,7 +7,7 @@ fn hex(text: &str) -> Vec<u8> {
     text.as_bytes().chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
 }
 
-/// The record stands for these bytes and they for it; cut short they are an error.
+/// The record encodes to these bytes and decodes from them. Truncated bytes are an error.
 fn golden(change: Change, key: &str, value: Option<&str>) {
     let record = Record { group: "g".into(), change };
     let (key, value) = (hex(key), value.map(hex));

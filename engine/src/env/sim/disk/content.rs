@@ -1,5 +1,5 @@
-//! The content of one simulated file: what reads see, what would survive a power cut for certain,
-//! and the changes in between, each of which a cut keeps or takes, sector by sector.
+//! The content of one simulated file: the bytes that reads see, the bytes that are durable, and the
+//! changes in between. A power cut keeps or loses each change, sector by sector.
 //!
 //! ```text
 //!  durable ──── unsynced[0] ── unsynced[1] ── … ──► live
@@ -16,7 +16,7 @@ use super::super::file::SimBlock;
 use super::super::random::Random;
 use crate::env::{BLOCK_ALIGN, Block};
 
-/// What a device writes wholly or not at all, in bytes.
+/// The unit that a device writes atomically, in bytes.
 pub(in super::super) const SECTOR: u64 = 512;
 
 const CHUNK: u64 = BLOCK_ALIGN as u64;
@@ -159,7 +159,7 @@ impl Content {
         bytes.into()
     }
 
-    /// What would be left if a power cut took everything that it may take.
+    /// The bytes that the worst possible power cut would leave.
     pub fn durable(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.durable.len as usize];
         self.durable.get(0, &mut bytes);
@@ -179,8 +179,8 @@ impl Content {
         self.occupy(pos, end);
     }
 
-    /// Bytes are put into the page cache. The device gets whole sectors, with all that stands in them
-    /// by then: of two changes of a sector the later one brings the earlier one with it.
+    /// Puts bytes into the page cache. The device gets whole sectors with their current content, so
+    /// a later change of a sector includes the earlier ones.
     pub fn put(&mut self, bytes: &[u8], pos: u64) {
         if bytes.is_empty() {
             return;
@@ -263,8 +263,8 @@ impl Content {
         self.settle(upto, |_| true, |_| true);
     }
 
-    /// A failed sync: the changes below `upto` will never be synced. What of them reached the
-    /// device is a matter of luck, and reads show nothing of it.
+    /// A failed sync: the changes below `upto` will never be synced. A random part of them reached
+    /// the device, and reads do not show which.
     pub fn lose(&mut self, upto: u64, random: &Random) {
         let keep = random.below(5);
         self.settle(upto, |_| random.chance(keep, 4), |_| random.chance(keep, 4));

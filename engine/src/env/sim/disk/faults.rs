@@ -1,4 +1,4 @@
-//! What can go wrong with a simulated disk, and when.
+//! The faults of a simulated disk, and when they occur.
 
 use std::io;
 

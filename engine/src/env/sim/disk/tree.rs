@@ -98,7 +98,7 @@ impl Tree {
         self.next_change
     }
 
-    /// What a path names.
+    /// Resolves a path.
     pub fn find(&self, path: &Path) -> io::Result<FileId> {
         self.walk(&names(path)?)
     }
@@ -132,7 +132,7 @@ impl Tree {
         files
     }
 
-    /// Makes a file's or directory's name.
+    /// Creates a file's or directory's name.
     pub fn create(&mut self, path: &Path, as_dir: bool) -> io::Result<FileId> {
         let (dir, name) = self.parent(path)?;
         if self.names_in(dir)?.contains_key(name) {
@@ -200,7 +200,7 @@ impl Tree {
         for change in self.unsynced.iter_mut().filter(|change| change.number < upto) {
             change.waits_for.remove(&dir);
         }
-        // What is durable takes with it all that it builds on.
+        // A durable change makes all the changes that it builds on durable.
         let mut durable: Vec<bool> =
             self.unsynced.iter().map(|change| change.waits_for.is_empty()).collect();
         for later in (0..durable.len()).rev() {
@@ -254,7 +254,7 @@ impl Tree {
         if !self.unsynced.is_empty() {
             return all;
         }
-        // Nothing is in the balance: what counts is what the root leads to.
+        // No change is pending: only entries reachable from the root count.
         let mut reached = BTreeSet::from([ROOT]);
         let mut dirs = vec![ROOT];
         while let Some(dir) = dirs.pop() {
@@ -293,7 +293,7 @@ impl Tree {
         for edit in &change.edits {
             edit_in(&mut self.live, edit);
         }
-        // A removed directory can still be in the balance; it is empty and has no name.
+        // A directory's removal can still be pending; it is empty and has no name.
         self.unsynced.push(change);
     }
 }

@@ -21,7 +21,7 @@ const WORK: Duration = Duration::from_millis(10);
 
 static STOPPING: AtomicBool = AtomicBool::new(false);
 
-/// What the member knows: all of it is told by the one thread that polls, rebalances included.
+/// The member's state. Only the polling thread updates it, also during rebalances.
 struct Notes {
     topic: String,
     group: String,
@@ -56,7 +56,7 @@ impl Notes {
         println!("     {}: {what}: {error}", self.name);
     }
 
-    /// Commits what is pending of these partitions (none: all); what is refused stays pending.
+    /// Commits the pending offsets of these partitions (none: all). Refused offsets stay pending.
     fn commit(&self, consumer: &BaseConsumer<Notes>, partitions: Option<&[i32]>) {
         let mut pending = self.pending.lock().expect("no thread panics with it");
         let wanted = |p: &i32| partitions.is_none_or(|partitions| partitions.contains(p));
