@@ -1,4 +1,4 @@
-//! The cluster's metadata as a value: brokers, topics, partitions, settings, producer ids.
+//! The cluster's metadata as a value: brokers, topics, partitions, settings, producer ids, access.
 //!
 //! It is the controller's hard state and, frozen at an offset, the content of an
 //! [`crate::image::Image`]. Copies are cheap ([`map::SharedMap`]); only [`Cluster::apply`] changes
@@ -11,12 +11,16 @@ use std::sync::Arc;
 use engine::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, TopicId};
 
 use crate::records::Record;
+use access::{Access, AccessChange};
 use map::SharedMap;
 
+pub mod access;
+pub mod acl;
 mod broker;
 pub mod features;
 pub mod map;
 mod partition;
+pub mod quota;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Incarnation};
 pub(crate) use partition::min_isr;
@@ -134,6 +138,7 @@ pub struct Cluster {
     /// The settings of each group that has its own, by name; no entry is empty. Includes the
     /// dynamic settings of brokers ([`broker_settings`]).
     groups: SharedMap<Arc<str>, Arc<Overrides>>,
+    access: Arc<Access>,
     partitions: usize,
     /// Every record that created, grew or deleted a topic is below this offset.
     topics_changed: Offset,
@@ -149,6 +154,7 @@ impl PartialEq for Cluster {
             && self.by_id.iter().eq(other.by_id.iter())
             && self.deleted.iter().eq(other.deleted.iter())
             && self.groups.iter().eq(other.groups.iter())
+            && self.access.changes().eq(other.access.changes())
             && self.last_broker_epoch == other.last_broker_epoch
             && self.next_producer_id == other.next_producer_id
     }
@@ -267,6 +273,21 @@ impl Cluster {
         self.groups.len()
     }
 
+    /// Its ACLs, SCRAM credentials, delegation tokens and quotas.
+    pub fn access(&self) -> &Access {
+        &self.access
+    }
+
+    /// Its ACLs.
+    pub fn acls(&self) -> &acl::Acls {
+        &self.access.acls
+    }
+
+    /// Its client quotas.
+    pub fn quotas(&self) -> &quota::Quotas {
+        &self.access.quotas
+    }
+
     /// The first producer id that was never given out.
     pub fn next_producer_id(&self) -> ProducerId {
         ProducerId(self.next_producer_id)
@@ -340,6 +361,7 @@ impl Cluster {
                 self.change_topic(*topic, |topic| topic.change_overrides(changes));
             }
             Record::GroupOverridesChanged { group, changes } => self.change_group(group, changes),
+            Record::AccessChanged(change) => Arc::make_mut(&mut self.access).apply(change),
             Record::TopicDeleted { topic } => self.delete_topic(*topic),
             Record::TopicPurged { topic, broker } => self.purge_topic(*topic, *broker),
             Record::ProducerIdsAllocated { next, .. } => {
@@ -505,6 +527,8 @@ impl Cluster {
         for (name, overrides) in parts.groups {
             cluster.groups.insert(name.into(), Arc::new(overrides));
         }
+        let access = Arc::make_mut(&mut cluster.access);
+        parts.access.iter().for_each(|change| access.apply(change));
         cluster
     }
 }
@@ -517,6 +541,7 @@ pub(crate) struct Parts {
     pub topics: Vec<Topic>,
     pub deleted: Vec<(TopicId, DeletedTopic)>,
     pub groups: Vec<(String, Overrides)>,
+    pub access: Vec<AccessChange>,
     pub last_broker_epoch: BrokerEpoch,
     pub next_producer_id: ProducerId,
 }

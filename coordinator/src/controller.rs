@@ -24,6 +24,7 @@ use crate::config::Config;
 use crate::machine::{Machine, Outcome, Seen, Token};
 use crate::records::Record;
 
+mod access;
 mod brokers;
 mod change;
 mod changes;
@@ -44,8 +45,10 @@ mod refusal;
 mod request;
 mod rules;
 mod topics;
-mod wire;
+pub(crate) mod wire;
 
+pub use access::edit::{AccessEdit, Edited};
+pub use access::{ITERATIONS_MIN, admit_access};
 pub use liveness::Soft;
 pub use mutant::Mutant;
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name, is_internal};
@@ -118,6 +121,10 @@ impl Machine for Controller {
             }
             Request::AlterGroupConfigs { groups, validate_only } => {
                 Reply::AlteredConfigs(configs::alter_groups(seen, groups, validate_only, records))
+            }
+            Request::AlterAccess { edits, validate_only } => {
+                soft.plan_token_sweep(seen);
+                Reply::AlteredAccess(access::alter(seen, edits, validate_only, records))
             }
             Request::AllocateProducerIds { broker, epoch } => Reply::AllocatedProducerIds(
                 producer_ids::allocate(seen.hard, broker, epoch, records),

@@ -11,10 +11,12 @@ use std::sync::Arc;
 
 use engine::ids::{BrokerEpoch, BrokerId, PartitionIndex, ProducerId, TopicId};
 
+use crate::cluster::access::AccessChange;
 use crate::cluster::{Broker, BrokerChange, ClusterId, Partition, Topic};
 use crate::machine::Stored;
 
 mod layout;
+pub(crate) mod layout_access;
 mod layout_v2;
 pub mod snapshot;
 
@@ -90,6 +92,8 @@ pub enum Record {
         /// Names with their new values; `None`: the broker's again.
         changes: Vec<(String, Option<String>)>,
     },
+    /// An ACL, a SCRAM user, a delegation token or a quota changed.
+    AccessChanged(AccessChange),
     /// A topic was deleted. The brokers of its replicas must remove its files.
     TopicDeleted {
         /// The topic.

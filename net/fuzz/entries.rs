@@ -2,16 +2,23 @@
 //!
 //! The first byte chooses the message, the second its version, the rest is the body; so each input
 //! is understood by exactly one decoder. This file belongs to `net/fuzz` and is included by
-//! `net/tests/wire_bounds.rs`.
+//! `net/tests/wire/bounds.rs`.
 
 use net::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use net::wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use net::wire::alter_acls::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+};
 use net::wire::alter_configs::*;
 use net::wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use net::wire::api_versions::*;
+use net::wire::client_quotas::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse,
+};
 use net::wire::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
 };
@@ -21,6 +28,11 @@ use net::wire::consumer_group_heartbeat::{
 use net::wire::control::{ControlRequest, ControlResponse};
 use net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
 use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+use net::wire::delegation_tokens::{
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
+    DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
+    RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+};
 use net::wire::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
 use net::wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
 use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
@@ -61,6 +73,13 @@ use net::wire::offset_for_leader_epoch::{
 use net::wire::produce::{ProduceRequest, ProduceResponse};
 use net::wire::quorum::{QuorumRequest, QuorumResponse};
 use net::wire::quorum_change::{QuorumChangeRequest, QuorumChangeResponse};
+use net::wire::sasl::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use net::wire::scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+};
 use net::wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use net::wire::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use net::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -182,20 +201,26 @@ entries! {
         ProduceRequest<'_>, FetchRequest<'_>, ListOffsetsRequest<'_>, MetadataRequest<'_>,
         OffsetCommitRequest<'_>, OffsetFetchRequest<'_>, FindCoordinatorRequest<'_>,
         JoinGroupRequest<'_>, HeartbeatRequest<'_>, LeaveGroupRequest<'_>, SyncGroupRequest<'_>,
-        DescribeGroupsRequest<'_>, ListGroupsRequest<'_>, ApiVersionsRequest<'_>,
-        CreateTopicsRequest<'_>, DeleteTopicsRequest<'_>, DeleteRecordsRequest<'_>,
-        InitProducerIdRequest<'_>, OffsetForLeaderEpochRequest<'_>, AddPartitionsToTxnRequest<'_>,
-        AddOffsetsToTxnRequest<'_>, EndTxnRequest<'_>, WriteTxnMarkersRequest<'_>,
-        TxnOffsetCommitRequest<'_>, DescribeAclsRequest<'_>, DescribeConfigsRequest<'_>,
-        AlterConfigsRequest<'_>, AlterReplicaLogDirsRequest<'_>, DescribeLogDirsRequest<'_>, CreatePartitionsRequest<'_>,
-        DeleteGroupsRequest<'_>, ElectLeadersRequest<'_>, IncrementalAlterConfigsRequest<'_>,
-        AlterPartitionReassignmentsRequest<'_>, ListPartitionReassignmentsRequest<'_>,
-        OffsetDeleteRequest<'_>, DescribeQuorumRequest<'_>, UpdateFeaturesRequest<'_>,
-        DescribeClusterRequest, DescribeProducersRequest<'_>, UnregisterBrokerRequest,
-        DescribeTransactionsRequest<'_>, ListTransactionsRequest<'_>,
-        ConsumerGroupHeartbeatRequest<'_>, ConsumerGroupDescribeRequest<'_>,
-        ListConfigResourcesRequest<'_>, DescribeTopicPartitionsRequest<'_>,
-        QuorumRequest<'_>, ControlRequest<'_>, MetadataFetchRequest, QuorumChangeRequest<'_>,
+        DescribeGroupsRequest<'_>, ListGroupsRequest<'_>, SaslHandshakeRequest<'_>,
+        ApiVersionsRequest<'_>, CreateTopicsRequest<'_>, DeleteTopicsRequest<'_>,
+        DeleteRecordsRequest<'_>, InitProducerIdRequest<'_>, OffsetForLeaderEpochRequest<'_>,
+        AddPartitionsToTxnRequest<'_>, AddOffsetsToTxnRequest<'_>, EndTxnRequest<'_>,
+        WriteTxnMarkersRequest<'_>, TxnOffsetCommitRequest<'_>, DescribeAclsRequest<'_>,
+        CreateAclsRequest<'_>, DeleteAclsRequest<'_>, DescribeConfigsRequest<'_>,
+        AlterConfigsRequest<'_>, AlterReplicaLogDirsRequest<'_>, DescribeLogDirsRequest<'_>,
+        SaslAuthenticateRequest<'_>, CreatePartitionsRequest<'_>, CreateDelegationTokenRequest<'_>,
+        RenewDelegationTokenRequest<'_>, ExpireDelegationTokenRequest<'_>,
+        DescribeDelegationTokenRequest<'_>, DeleteGroupsRequest<'_>, ElectLeadersRequest<'_>,
+        IncrementalAlterConfigsRequest<'_>, AlterPartitionReassignmentsRequest<'_>,
+        ListPartitionReassignmentsRequest<'_>, OffsetDeleteRequest<'_>,
+        DescribeClientQuotasRequest<'_>, AlterClientQuotasRequest<'_>,
+        DescribeUserScramCredentialsRequest<'_>, AlterUserScramCredentialsRequest<'_>,
+        DescribeQuorumRequest<'_>, UpdateFeaturesRequest<'_>, DescribeClusterRequest,
+        DescribeProducersRequest<'_>, UnregisterBrokerRequest, DescribeTransactionsRequest<'_>,
+        ListTransactionsRequest<'_>, ConsumerGroupHeartbeatRequest<'_>,
+        ConsumerGroupDescribeRequest<'_>, ListConfigResourcesRequest<'_>,
+        DescribeTopicPartitionsRequest<'_>, QuorumRequest<'_>, ControlRequest<'_>,
+        MetadataFetchRequest, QuorumChangeRequest<'_>,
 }
 
 entries! {
@@ -204,20 +229,26 @@ entries! {
         ProduceResponse<'_>, FetchResponse<'_>, ListOffsetsResponse<'_>, MetadataResponse<'_>,
         OffsetCommitResponse<'_>, OffsetFetchResponse<'_>, FindCoordinatorResponse<'_>,
         JoinGroupResponse<'_>, HeartbeatResponse, LeaveGroupResponse<'_>, SyncGroupResponse<'_>,
-        DescribeGroupsResponse<'_>, ListGroupsResponse<'_>, ApiVersionsResponse<'_>,
-        CreateTopicsResponse<'_>, DeleteTopicsResponse<'_>, DeleteRecordsResponse<'_>,
-        InitProducerIdResponse, OffsetForLeaderEpochResponse<'_>, AddPartitionsToTxnResponse<'_>,
-        AddOffsetsToTxnResponse, EndTxnResponse, WriteTxnMarkersResponse<'_>,
-        TxnOffsetCommitResponse<'_>, DescribeAclsResponse<'_>, DescribeConfigsResponse<'_>,
-        AlterConfigsResponse<'_>, AlterReplicaLogDirsResponse<'_>, DescribeLogDirsResponse<'_>, CreatePartitionsResponse<'_>,
+        DescribeGroupsResponse<'_>, ListGroupsResponse<'_>, SaslHandshakeResponse<'_>,
+        ApiVersionsResponse<'_>, CreateTopicsResponse<'_>, DeleteTopicsResponse<'_>,
+        DeleteRecordsResponse<'_>, InitProducerIdResponse, OffsetForLeaderEpochResponse<'_>,
+        AddPartitionsToTxnResponse<'_>, AddOffsetsToTxnResponse, EndTxnResponse,
+        WriteTxnMarkersResponse<'_>, TxnOffsetCommitResponse<'_>, DescribeAclsResponse<'_>,
+        CreateAclsResponse<'_>, DeleteAclsResponse<'_>, DescribeConfigsResponse<'_>,
+        AlterConfigsResponse<'_>, AlterReplicaLogDirsResponse<'_>, DescribeLogDirsResponse<'_>,
+        SaslAuthenticateResponse<'_>, CreatePartitionsResponse<'_>,
+        CreateDelegationTokenResponse<'_>, RenewDelegationTokenResponse,
+        ExpireDelegationTokenResponse, DescribeDelegationTokenResponse<'_>,
         DeleteGroupsResponse<'_>, ElectLeadersResponse<'_>, IncrementalAlterConfigsResponse<'_>,
         AlterPartitionReassignmentsResponse<'_>, ListPartitionReassignmentsResponse<'_>,
-        OffsetDeleteResponse<'_>, DescribeQuorumResponse<'_>, UpdateFeaturesResponse<'_>,
-        DescribeClusterResponse<'_>, DescribeProducersResponse<'_>, UnregisterBrokerResponse<'_>,
+        OffsetDeleteResponse<'_>, DescribeClientQuotasResponse<'_>, AlterClientQuotasResponse<'_>,
+        DescribeUserScramCredentialsResponse<'_>, AlterUserScramCredentialsResponse<'_>,
+        DescribeQuorumResponse<'_>, UpdateFeaturesResponse<'_>, DescribeClusterResponse<'_>,
+        DescribeProducersResponse<'_>, UnregisterBrokerResponse<'_>,
         DescribeTransactionsResponse<'_>, ListTransactionsResponse<'_>,
         ConsumerGroupHeartbeatResponse<'_>, ConsumerGroupDescribeResponse<'_>,
-        ListConfigResourcesResponse<'_>, DescribeTopicPartitionsResponse<'_>,
-        QuorumResponse<'_>, ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>,
+        ListConfigResourcesResponse<'_>, DescribeTopicPartitionsResponse<'_>, QuorumResponse<'_>,
+        ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>,
 }
 
 /// Which message, in which version, the input is about, and its body.

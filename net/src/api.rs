@@ -1,18 +1,29 @@
-//! The handlers: one file for each family of APIs. A handler decodes its request, calls the modules
-//! below to do the work, and encodes the response. [`produce`] and [`fetch`] must be fast;
-//! [`admin`] dispatches all others, with their [`admin::RequestContext`].
+//! The handlers: one file for each family of APIs. A handler gets a [`context::RequestContext`]. It
+//! decodes the request's body, asks the [`authorizer`] about each resource that the body names, has the
+//! rooms below do the work, and encodes the response.
+//!
+//! [`produce`] and [`fetch`] have two halves, so that a connection can have many of them in flight.
+//! [`dispatch`] finds all other handlers.
 
 use engine::ids::TopicId;
 
+mod access;
+pub mod acls;
 pub mod admin;
 pub mod alter_configs;
 pub mod api_versions;
+pub mod authorizer;
+pub mod client_quotas;
 pub mod cluster;
 pub mod consumer_groups;
+pub mod context;
 pub mod create_topics;
+pub mod credentials;
+pub mod delegation_tokens;
 pub mod describe_configs;
 pub mod describe_groups;
 pub mod describe_topics;
+pub mod dispatch;
 pub mod elect_leaders;
 pub mod features;
 pub mod fetch;
@@ -26,6 +37,7 @@ pub mod offsets;
 pub mod produce;
 pub mod producers;
 pub mod quorum;
+pub mod quotas;
 pub mod reassignments;
 pub mod refusals;
 pub mod topics;

@@ -28,6 +28,7 @@ pub mod read;
 pub mod roles;
 pub mod shard;
 pub mod throttle;
+pub mod usage;
 
 /// The topic that a request names: by id if the request has one, otherwise by name.
 pub(crate) fn topic_of<'i>(image: &'i Image, name: &str, id: TopicId) -> Option<&'i Topic> {

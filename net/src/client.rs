@@ -10,11 +10,17 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use security::rustls::Connection;
+use security::{Connector, sasl};
+
 use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use crate::wire::sasl::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use crate::wire::{
     DecodeError, Encoded, ErrorCode, FRAME_LEN_BYTES, Message, Request, decode_response,
     encode_request,
 };
+
+mod stream;
 
 /// Largest response, in bytes. A longer one is an error before memory is allocated for it.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -62,6 +68,9 @@ pub enum ClientError {
     /// The broker refused to report its versions.
     #[error("ApiVersions: {0}")]
     Refused(ErrorCode),
+    /// The login failed, or does not suffice.
+    #[error("login: {0}")]
+    Login(String),
 }
 
 /// Which versions of each API the broker serves.
@@ -114,26 +123,62 @@ impl Client {
         client_id: &str,
         timeout: Duration,
     ) -> Result<Client, ClientError> {
-        let mut refused = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-        for address in broker.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&address, timeout) {
-                Ok(stream) => return Client::on(stream, client_id, timeout),
-                Err(error) => refused = error,
-            }
-        }
-        Err(refused.into())
+        Client::open(broker, None, client_id, timeout)
     }
 
-    fn on(stream: TcpStream, client_id: &str, timeout: Duration) -> Result<Client, ClientError> {
-        stream.set_nodelay(true)?;
-        let versions = Versions::default();
-        let client_id = client_id.to_owned();
-        let reading = stream.try_clone()?;
+    /// Connects to `host:port` like [`Client::connect`], with the connector's TLS and login.
+    pub fn connect_over(
+        connector: &Connector,
+        broker: &str,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Result<Client, ClientError> {
+        let host = broker.rsplit_once(':').map_or(broker, |(host, _)| host);
+        let mut client = Client::open(broker, connector.tls(host)?, client_id, timeout)?;
+        connector.sasl().map_or(Ok(()), |sasl| client.log_in(sasl))?;
+        Ok(client)
+    }
+
+    /// Runs a SASL exchange. A caller whose session expires calls it again (KIP-368).
+    pub fn log_in(&mut self, mut sasl: sasl::Client) -> Result<(), ClientError> {
+        let response = self.call_in(&SaslHandshakeRequest { mechanism: sasl.mechanism() }, 1)?;
+        if response.error_code != ErrorCode::None {
+            let (code, offered) = (response.error_code, Vec::from_iter(response.mechanisms.iter()));
+            return Err(ClientError::Login(format!("{code}; the listener offers {offered:?}")));
+        }
+        let mut challenge = Vec::new();
+        while let Some(token) = sasl.step(&challenge).map_err(ClientError::Login)? {
+            let response = self.call_in(&SaslAuthenticateRequest { auth_bytes: &token }, 1)?;
+            if response.error_code != ErrorCode::None {
+                let why =
+                    response.error_message.map_or(response.error_code.to_string(), String::from);
+                return Err(ClientError::Login(why));
+            }
+            challenge = response.auth_bytes.into_owned();
+        }
+        Ok(())
+    }
+
+    fn open(
+        broker: impl ToSocketAddrs,
+        tls: Option<Connection>,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Result<Client, ClientError> {
+        let mut socket = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+        for address in broker.to_socket_addrs()? {
+            socket = socket.or_else(|_| TcpStream::connect_timeout(&address, timeout));
+        }
+        let socket = socket?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
+        let (stream, reading) = stream::open(socket, tls)?;
+        let (versions, client_id) = (Versions::default(), client_id.to_owned());
         let mut client = Client {
             sender: Sender { stream, client_id, versions, next: 0 },
             receiver: Receiver { stream: reading, buffer: Vec::new(), start: 0, end: 0 },
         };
-        client.set_timeout(Some(timeout))?;
         client.sender.versions = client.ask_versions()?;
         Ok(client)
     }
@@ -174,14 +219,14 @@ impl Client {
 
     /// The broker's address.
     pub fn peer(&self) -> io::Result<SocketAddr> {
-        self.sender.stream.peer_addr()
+        self.sender.stream.socket.peer_addr()
     }
 
     /// How long a read or write may take; `None`: for ever. A connection that timed out is of no
     /// more use.
     pub fn set_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
-        self.sender.stream.set_read_timeout(timeout)?;
-        self.sender.stream.set_write_timeout(timeout)
+        self.sender.stream.socket.set_read_timeout(timeout)?;
+        self.sender.stream.socket.set_write_timeout(timeout)
     }
 
     /// Sends a request in the highest common version and waits for the response.
@@ -215,7 +260,7 @@ impl Client {
 /// The sending half of a connection. Requests go out whole, in the order of the calls.
 #[derive(Debug)]
 pub struct Sender {
-    stream: TcpStream,
+    stream: stream::Writing,
     client_id: String,
     versions: Versions,
     next: i32,
@@ -254,19 +299,19 @@ impl Sender {
 
     /// Signals that no more requests follow. Requests already sent still get responses.
     pub fn finish(&self) -> io::Result<()> {
-        self.stream.shutdown(Shutdown::Write)
+        self.stream.socket.shutdown(Shutdown::Write)
     }
 
     /// Ends the connection; a [`Receiver`] that waits gets [`ClientError::Closed`].
     pub fn abort(&self) -> io::Result<()> {
-        self.stream.shutdown(Shutdown::Both)
+        self.stream.socket.shutdown(Shutdown::Both)
     }
 }
 
 /// The receiving half of a connection.
 #[derive(Debug)]
 pub struct Receiver {
-    stream: TcpStream,
+    stream: stream::Reading,
     buffer: Vec<u8>,
     /// Bytes read and not yet handed out: `buffer[start..end]`.
     start: usize,

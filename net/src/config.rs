@@ -17,8 +17,10 @@ use coordinator::group::consumer::times::BoundsError;
 use engine::config::{EngineLimits, Kind, LogOverrides};
 use engine::ids::BrokerId;
 use replication::config::ReplicationConfig;
+use security::zeroize::Zeroizing;
 
 pub mod cluster;
+pub mod connections;
 pub mod dynamic;
 pub mod internal;
 pub mod listeners;
@@ -27,6 +29,7 @@ pub mod names;
 pub mod properties;
 pub mod settings;
 pub mod topic;
+pub mod trust;
 
 use cluster::ClusterConfig;
 use listeners::Listener;
@@ -86,6 +89,8 @@ pub struct BrokerConfig {
     pub auto_create_topics: bool,
     /// Longest request, in bytes, its length prefix not counted.
     pub request_bytes_max: usize,
+    /// Limits on the number of connections, as of the start.
+    pub connections: connections::ConnectionLimits,
     /// How long a connection may be silent; `None`: for ever.
     pub connection_idle_max: Option<Duration>,
     /// Bytes of requests and responses of one connection beyond which its socket is not read. One
@@ -104,6 +109,8 @@ pub struct BrokerConfig {
     pub log: LogOverrides,
     /// Limits of the engine of each shard.
     pub engine: EngineLimits,
+    /// Encryption, logins and permissions.
+    pub security: security::Settings,
 }
 
 impl Default for BrokerConfig {
@@ -132,6 +139,7 @@ impl Default for BrokerConfig {
             transactions: TransactionOptions::default(),
             auto_create_topics: true,
             request_bytes_max: 104_857_600,
+            connections: connections::ConnectionLimits::default(),
             connection_idle_max: Some(Duration::from_secs(600)),
             connection_queued_bytes_max: 16 << 20,
             shard_queued_bytes_max: 256 << 20,
@@ -140,6 +148,7 @@ impl Default for BrokerConfig {
             describe_partitions_max: 2000,
             log: LogOverrides::default(),
             engine: EngineLimits::default(),
+            security: security::Settings::default(),
         }
     }
 }
@@ -218,8 +227,8 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// The sources of settings.
-#[derive(Debug, Default)]
+/// The sources of settings. They hold secrets, so they have no `Debug`.
+#[derive(Default)]
 pub struct Inputs {
     /// A file's path and text.
     pub file: Option<(PathBuf, String)>,
@@ -238,6 +247,8 @@ pub struct Resolved {
     pub config: BrokerConfig,
     /// The given values, by name.
     given: BTreeMap<&'static str, Given>,
+    /// The security settings, without their secrets.
+    trust: Vec<Shown>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
@@ -246,7 +257,7 @@ pub struct Resolved {
 pub fn resolve(inputs: Inputs) -> Result<Resolved, ConfigError> {
     let mut layers = Layers::default();
     if let Some((path, text)) = inputs.file {
-        layers.read_file(path, &text);
+        layers.read_file(path, &Zeroizing::new(text));
     }
     layers.read_variables(inputs.variables);
     for (flag, setting, value) in inputs.flags {
@@ -263,6 +274,8 @@ struct Layers {
     given: BTreeMap<&'static str, Given>,
     /// The settings that the current layer gives: each one's first name, and the name used.
     layer: BTreeMap<&'static str, String>,
+    /// The security settings of all layers, in their order.
+    trust: Vec<trust::Pending>,
     ignored: Vec<String>,
     removed: Vec<String>,
     warnings: Vec<String>,
@@ -289,15 +302,23 @@ impl Layers {
         };
         self.begin();
         let mut lines: BTreeMap<String, usize> = BTreeMap::new();
+        let mut follows_secret = false;
         for properties::Entry { line, key, value } in entries {
             let source = Source::File { path: path.clone(), line };
             if let Some(earlier) = lines.insert(key.clone(), line) {
                 self.warnings.push(format!("{source}: {key} was set on line {earlier}, too"));
             }
-            if settings::find(&key).is_some() || log::find(&key).is_some() {
+            if settings::find(&key).is_some() || log::find(&key).is_some() || trust::owns(&key) {
+                follows_secret = trust::is_secret(&key);
                 self.give(&key, value, source);
             } else if !self.ignore(&key) {
-                let message = format!("unknown setting {key}{}", did_you_mean(&key));
+                let message = match did_you_mean(&key) {
+                    // The line may be a part of the secret.
+                    guess if guess.is_empty() && follows_secret => {
+                        "unknown setting; does the line before lack a backslash at its end?".into()
+                    }
+                    guess => format!("unknown setting {key}{guess}"),
+                };
                 self.problem(source, message);
             }
         }
@@ -323,6 +344,8 @@ impl Layers {
                 self.give(name, value, Source::Variable(variable));
             } else if let Some(name) = ignored.get(&variable) {
                 self.ignore(name);
+            } else if trust::owns_variable(&variable) {
+                self.trust.push((variable.clone(), value.into(), Source::Variable(variable)));
             } else {
                 self.warnings.push(format!("{variable} is no setting of this broker"));
             }
@@ -362,7 +385,7 @@ impl Layers {
             self.layer.insert(property.synonym.name, name.to_string());
             self.given.insert(property.synonym.name, Given { text, source });
         } else {
-            unreachable!("{name} has a row");
+            self.trust.push((name.into(), text.into(), source));
         }
     }
 
@@ -376,12 +399,16 @@ impl Layers {
                 self.problem(given.source.clone(), message);
             }
         }
+        if let Err(reason) = config.connections.check() {
+            self.wrong(connections::PER_IP.name, reason);
+        }
         self.finish_groups(&mut config);
         self.finish_listeners(&mut config, hostname);
+        let trust = self.finish_trust(&mut config);
         config.log = log::resolve(&self.given, &mut self.problems);
         self.finish_warnings();
         if self.problems.is_empty() {
-            return Ok(Resolved { config, given: self.given, warnings: self.warnings });
+            return Ok(Resolved { config, given: self.given, trust, warnings: self.warnings });
         }
         Err(ConfigError { problems: self.problems })
     }
@@ -400,16 +427,18 @@ impl Layers {
         config.topics.group_times = config.groups.consumer.times;
     }
 
+    /// A setting's text, or its default.
+    fn text(&self, name: &str) -> &str {
+        let default = settings::find(name).map_or("", |row| row.default);
+        self.given.get(name).map_or(default, |given| given.text.as_str())
+    }
+
     fn finish_listeners(&mut self, config: &mut BrokerConfig, hostname: &str) {
-        let text = |name: &'static str| {
-            let default = settings::find(name).map_or("", |row| row.default);
-            self.given.get(name).map_or(default, |given| given.text.as_str())
-        };
+        let text = |name| self.text(name);
         let given = listeners::Given {
             listeners: text("listeners"),
             advertised: Some(text("advertised.listeners")).filter(|text| !text.trim().is_empty()),
             controller_names: text("controller.listener.names"),
-            protocol_map: text("listener.security.protocol.map"),
         };
         let resolved = match listeners::resolve(&given, hostname) {
             Ok(resolved) => resolved,
@@ -508,7 +537,12 @@ fn did_you_mean(name: &str) -> String {
     let known = settings::SETTINGS.iter().map(|row| row.name);
     let known = known
         .chain(log::properties().map(|property| property.synonym.name))
+        .chain(trust::rows().map(|row| row.name))
         .chain(names::all_ignored());
+    nearest(name, known)
+}
+
+fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> String {
     let near = known
         .map(|known| (strsim::damerau_levenshtein(name, known), known))
         .min()
@@ -521,7 +555,7 @@ fn did_you_mean(name: &str) -> String {
 pub struct Shown {
     /// Its name.
     pub name: &'static str,
-    /// Its value; `None`: unset.
+    /// Its value; `None`: unset, or secret ([`trust::is_secret`]).
     pub value: Option<String>,
     /// Where the value came from.
     pub source: Source,
@@ -534,7 +568,8 @@ pub struct Shown {
 impl Resolved {
     /// Every setting with its value, in the order of the tables.
     pub fn shown(&self) -> impl Iterator<Item = Shown> {
-        settings::SETTINGS.iter().map(|row| self.shown_row(row)).chain(self.shown_log())
+        let rows = settings::SETTINGS.iter().map(|row| self.shown_row(row));
+        rows.chain(self.trust.iter().cloned()).chain(self.shown_log())
     }
 
     fn shown_row(&self, row: &settings::Setting) -> Shown {

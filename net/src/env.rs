@@ -1,6 +1,6 @@
 //! The seams of the network half: streams, listeners, and the lanes between the shards of a
 //! process. [`epoll`] and [`uring`] implement them for a real machine, [`sim`] on a seed. One suite
-//! (`tests/streams.rs`) runs against each.
+//! (`tests/runtime/streams.rs`) runs against each.
 //!
 //! Addresses are numbers here: a name is resolved on a thread of its own
 //! ([`NetEnv::resolve`]), because resolving blocks.

@@ -13,14 +13,15 @@ use coordinator::cluster::Topic;
 use coordinator::controller::{self, NewTopic, Why};
 use coordinator::group::partition_of;
 use coordinator::image::delta::Delta;
-use coordinator::journal::{Journal, ProposeError};
+use coordinator::journal::Journal;
 use coordinator::machine::Machine;
-use coordinator::runtime::{RequestError, Runtime};
+use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use replication::Partition;
 
 use crate::broker::deadline;
+use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::config::internal::InternalTopic;
 use crate::env::NetEnv;
@@ -56,7 +57,8 @@ pub trait Hosted<E: NetEnv>: Machine<Request: Send, Reply: Send> {
 
 /// Notifies the machines of created and deleted topics.
 pub fn on_image<E: NetEnv>(shard: &Shard<E>, delta: &Delta) {
-    if !delta.created.is_empty() {
+    // A change of ACLs may show or hide topics, too.
+    if !delta.created.is_empty() || shard.options().broker.security.authorizer {
         patterns::look_soon(shard);
     }
     let names = delta.deleted.iter().map(|topic| topic.name.to_string());
@@ -245,33 +247,9 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));
     match deadline::in_time(shard, deadline, machine.request(request)).await {
-        Some(answer) => answer.map(|answer| answer.reply).map_err(|error| code_of(&error)),
+        Some(answer) => {
+            answer.map(|answer| answer.reply).map_err(|error| errors::of_hosted(&error))
+        }
         None => Err(ErrorCode::CoordinatorNotAvailable),
-    }
-}
-
-/// The error code for a request that got no reply. The client finds the coordinator again or
-/// retries (Kafka's `GroupCoordinatorService.handleOperationException`).
-pub(crate) fn code_of(error: &RequestError) -> ErrorCode {
-    match error {
-        RequestError::Loading => ErrorCode::CoordinatorLoadInProgress,
-        RequestError::Busy
-        | RequestError::Lost
-        | RequestError::Refused(ProposeError::NoSpace | ProposeError::NotEnoughReplicas) => {
-            ErrorCode::CoordinatorNotAvailable
-        }
-        RequestError::Refused(ProposeError::NoTransaction) => ErrorCode::InvalidTxnState,
-        RequestError::Refused(ProposeError::TooLarge { .. } | ProposeError::Ahead { .. }) => {
-            ErrorCode::UnknownServerError
-        }
-        RequestError::Refused(ProposeError::Producer(refused)) => {
-            crate::broker::errors::of_producer(refused)
-        }
-        RequestError::NotCoordinator
-        | RequestError::NotController { .. }
-        | RequestError::Ended(_)
-        | RequestError::Refused(ProposeError::NotLeader | ProposeError::Ended(_)) => {
-            ErrorCode::NotCoordinator
-        }
     }
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use coordinator::cluster::ClusterId;
 use engine::env::{ShardOptions, Shards};
 use nix::sys::statvfs::statvfs;
+use security::Security;
 
 use crate::broker::calls::ShardEnds;
 use crate::broker::mesh::Ends;
@@ -33,6 +34,7 @@ pub mod cli;
 pub mod log_lines;
 pub mod node;
 pub mod quorum_tool;
+pub mod security_check;
 pub mod stop;
 pub mod watchdog;
 
@@ -100,6 +102,12 @@ where
     let cores = std::thread::available_parallelism().map_or(1, |count| count.get());
     // The other half is for the system's part of the work: the network, the page cache, the device.
     let shards = config.shards.map_or(cores.div_ceil(2), |count| count.get());
+    let security = Arc::new(Security::load(&config.security)?);
+    security.watch()?;
+    if let Some(path) = &config.security.audit_file {
+        log_lines::audit_to(path)
+            .map_err(|error| format!("audit.log.file {}: {error}", path.display()))?;
+    }
     let notes = checks::machine(shards, config.runtime)?;
     let lock = DataLock::take(&config.data_dir)?;
     let data_dir = config.data_dir.clone();
@@ -130,7 +138,7 @@ where
     let quorum = quorum_options(config, &session);
     let options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);
     let dirs = Arc::new(others.all());
-    let options = Arc::new(Options { quorum, dirs: dirs.clone(), ..options });
+    let options = Arc::new(Options { quorum, security, dirs: dirs.clone(), ..options });
     if let Some(admin) = admin {
         let (host, port) = admin.rsplit_once(':').expect("the setting was checked");
         let address = resolve(host, port.parse()?)?;

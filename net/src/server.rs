@@ -18,85 +18,61 @@
 //!
 //! When a client disconnects (`Connection::left`), its long polls and joins end at once. The broker
 //! still carries out its requests.
+//!
+//! [`pipeline`] has the stages that each request goes through.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+use std::io;
 use std::net::Shutdown;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::env::Queue;
-use engine::time::Instant;
 use engine::wait::{Pass, Watch};
 use futures_lite::{FutureExt, future};
 
-use crate::api::admin;
-use crate::api::fetch::{self, Fetch};
-use crate::api::produce::{self, Produce};
+use crate::api::context::{Listener, Role};
 use crate::api::refusals::Refusals;
-use crate::broker::append;
 use crate::broker::shard::Shard;
+use crate::broker::usage::Counted;
 use crate::env::{NetEnv, Stream};
-use crate::hosted::verification::{self, Verified};
 use crate::metrics::Stage;
-use crate::replica;
-use crate::replica::leader::{ReplicaRequest, Session};
+use crate::replica::leader::Session;
 use crate::transport::budget::{self, Account, Held};
+use crate::transport::channel::{Channel, Tls};
 use crate::transport::frame::Frame;
 use crate::transport::inbox::{Inbox, InboxError};
-use crate::wire::fetch::FetchRequest;
-use crate::wire::produce::ProduceRequest;
-use crate::wire::{
-    DecodeError, DecodeErrorKind, HeaderError, Message, Outgoing, RESPONSE_BYTES_MAX, Reader,
-    RequestHeader, Run,
-};
+use crate::wire::{DecodeError, HeaderError, RESPONSE_BYTES_MAX};
 
+pub(crate) mod accept;
 mod affinity;
+pub mod authentication;
 pub(crate) mod guard;
+pub mod pipeline;
 
 use affinity::Affinity;
+use authentication::Authentication;
 use guard::Times;
+use pipeline::Started;
 
-/// Responses that are ready together go out in one write of up to about this many bytes.
-const TOGETHER_BYTES_MAX: usize = 16 << 10;
 /// Memory reserved while a response of unknown length is built, in bytes.
 const ANSWER_BYTES: usize = 4 << 20;
-
-/// A request that was started.
-enum Pending<E: NetEnv> {
-    Produce(Produce<E>, Held),
-    Fetch(Fetch, Held),
-    Replica(ReplicaRequest<E>),
-    /// Decoded when its turn comes.
-    Other(Frame),
-}
-
-/// A started request, and the time up to which its stages are measured.
-struct Started<E: NetEnv> {
-    pending: Pending<E>,
-    /// Its API.
-    key: i16,
-    /// When this broker finished its own part. For a request that runs in its turn, the arrival
-    /// time.
-    since: Instant,
-}
-
-impl<E: NetEnv> Started<E> {
-    /// Whether it is a Produce that waits for nothing.
-    fn is_ready(&self) -> bool {
-        matches!(&self.pending, Pending::Produce(produce, _) if produce.is_ready())
-    }
-}
 
 /// The state that the reader and the writer share.
 pub(crate) struct Connection<E: NetEnv> {
     /// The connection's number on its shard.
     number: u64,
     shard: Shard<E>,
-    stream: E::Stream,
-    /// Name of the listener that accepted the connection.
-    listener: Rc<str>,
+    channel: Channel<E>,
+    /// The listener that accepted it.
+    listener: Listener,
+    /// Whether the client still has to authenticate.
+    is_stranger: Cell<bool>,
+    /// Whether the guard has closed it.
+    is_ended: Cell<bool>,
+    /// Its place among `max.connections`. Other brokers need none.
+    counted: Cell<Option<Counted>>,
     queue: RefCell<VecDeque<Started<E>>>,
     /// Requests started over all time.
     started: Watch,
@@ -129,6 +105,12 @@ enum End {
     Closed,
     #[error("the broker is stopping")]
     Stopping,
+    #[error("its authentication failed")]
+    Unauthenticated,
+    #[error(
+        "a request of {0} bytes came before authentication; check the client's security.protocol"
+    )]
+    Stranger(i32),
     #[error(transparent)]
     Frame(#[from] InboxError),
     #[error(transparent)]
@@ -145,20 +127,28 @@ enum End {
     Io(#[from] io::Error),
 }
 
-/// Serves a connection of `listener` until it ends. `pass` keeps the shard from stopping before
-/// that. A connection that moves from another shard brings the bytes that `arrived` there.
-pub async fn serve<E: NetEnv>(
-    shard: Shard<E>,
-    stream: E::Stream,
-    listener: Rc<str>,
-    pass: Pass,
-    arrived: Option<Vec<u8>>,
-) {
+/// The state that a connection brings to a shard, from its listener or from another shard.
+struct Arrival {
+    authentication: Authentication,
+    counted: Option<Counted>,
+    tls: Option<Tls>,
+    /// The bytes that another shard has read and not handled.
+    unhandled: Option<Vec<u8>>,
+}
+
+/// Serves a connection until it ends. `pass` keeps the shard from stopping before that.
+async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, pass: Pass) {
+    let Arrival { authentication, counted, tls, unhandled } = arrival;
+    let channel = Channel::new(stream);
+    channel.set_tls(tls);
     let connection = Rc::new(Connection {
         number: shard.connections().number(),
         shard: shard.clone(),
-        stream,
-        listener,
+        channel,
+        listener: authentication.client().listener.clone(),
+        is_stranger: Cell::new(authentication.is_stranger()),
+        is_ended: Cell::new(false),
+        counted: Cell::new(counted),
         queue: RefCell::new(VecDeque::new()),
         started: Watch::new(0),
         answered: Watch::new(0),
@@ -186,12 +176,12 @@ pub async fn serve<E: NetEnv>(
         writer.queue.borrow_mut().clear();
         writer.left.raise(1);
         if !writer.has_moved.get() {
-            writer.stream.shutdown(Shutdown::Both);
+            writer.channel.socket.shutdown(Shutdown::Both);
         }
         writer.shard.connections().leave(writer.number);
         writer.shard.0.budget.look_again();
     });
-    let end = connection.read_all(arrived).await;
+    let end = connection.read_all(authentication, unhandled).await;
     if let Err(end) = end {
         connection.log(&end);
         // The writer answers the started requests, then ends. It waits for nothing new, unless the
@@ -205,9 +195,9 @@ pub async fn serve<E: NetEnv>(
 
 impl<E: NetEnv> Connection<E> {
     fn log(&self, end: &End) {
-        let peer = self.stream.peer();
+        let peer = self.channel.socket.peer();
         match end {
-            End::Closed | End::Stopping => {
+            End::Closed | End::Stopping | End::Unauthenticated => {
                 tracing::debug!(%peer, "connection closed: {end}");
             }
             End::Io(error) if error.kind() != io::ErrorKind::InvalidData => {
@@ -220,7 +210,11 @@ impl<E: NetEnv> Connection<E> {
         }
     }
 
-    async fn read_all(&self, arrived: Option<Vec<u8>>) -> Result<(), End> {
+    async fn read_all(
+        &self,
+        mut authentication: Authentication,
+        arrived: Option<Vec<u8>>,
+    ) -> Result<(), End> {
         let bytes_max = self.shard.options().broker.request_bytes_max;
         let mut inbox = Inbox::counted(bytes_max, &self.account);
         let mut affinity = Affinity::default();
@@ -228,15 +222,30 @@ impl<E: NetEnv> Connection<E> {
             inbox.resume(arrived);
             affinity = Affinity::settled();
         }
+        let turns = self.shard.connections().handshakes(self.listener.role);
+        let handshake = authentication.handshake(self.shard.env(), &self.channel, turns);
+        self.unless_stopping(handshake.boxed_local()).await?;
         loop {
+            self.is_stranger.set(authentication.is_stranger());
+            inbox.limit(authentication.frame_bytes_max(bytes_max));
             self.admit().await?;
-            let frame = self.next_frame(&mut inbox).await?;
+            let frame = self.next_frame(&mut inbox).await.map_err(|end| match end {
+                End::Frame(InboxError::TooLarge { len, .. }) if self.is_stranger.get() => {
+                    End::Stranger(len)
+                }
+                end => end,
+            })?;
+            let Some(frame) = self.authenticate(&mut authentication, frame, &mut inbox).await?
+            else {
+                continue;
+            };
             if let Some(to) = self.better_shard(&mut affinity, &frame)
-                && Box::pin(self.move_to(to, || inbox.arrived_from(&frame))).await
+                && let Some(detached) = Box::pin(self.detach_for(to)).await
             {
+                self.move_to(to, detached, authentication, inbox.arrived_from(&frame));
                 return Ok(());
             }
-            let started = self.start(frame).await?;
+            let started = self.start(authentication.client(), frame).await?;
             let count = self.started.value();
             // The first request is always counted: it shows whether the peer is a follower.
             if count > 0 && count == self.answered.value() && inbox.is_empty() && started.is_ready()
@@ -287,7 +296,7 @@ impl<E: NetEnv> Connection<E> {
                 self.room(growth).await;
                 self.lacks_room.set(false);
             }
-            let read = self.read_some(inbox.room()).await?;
+            let read = self.unless_stopping(self.channel.read(inbox.room())).await?;
             if read == 0 {
                 return Err(if inbox.is_empty() { End::Closed } else { InboxError::Half.into() });
             }
@@ -336,223 +345,21 @@ impl<E: NetEnv> Connection<E> {
         self.account.hold(ANSWER_BYTES)
     }
 
-    /// Reads, unless the shard stops. A read needs no timer: the guard closes idle connections.
-    async fn read_some(&self, room: &mut [u8]) -> Result<usize, End> {
+    /// Waits for `work`, unless the shard stops. The guard closes idle connections, so a read needs no timer.
+    async fn unless_stopping<T>(
+        &self,
+        work: impl Future<Output = io::Result<T>>,
+    ) -> Result<T, End> {
         let stopping = async {
             let _ = self.shard.0.phase.stopping.reach(1).await;
             Err(End::Stopping)
         };
-        future::or(async { Ok(self.stream.read(room).await?) }, stopping).await
-    }
-
-    /// Begins one request.
-    async fn start(&self, frame: Frame) -> Result<Started<E>, End> {
-        let shard = &self.shard;
-        let mut reader = Reader::of_request(&frame);
-        let header = RequestHeader::decode(&mut reader)?;
-        let (version, number) = (header.version, header.correlation_id);
-        let malformed = |error| End::Body { api: header.api.name, error };
-        if header.api.key != ProduceRequest::KEY && reader.remaining() > admin::BODY_BYTES_MAX {
-            return Err(malformed(reader.error(DecodeErrorKind::CountTooLarge)));
-        }
-        let pending = match header.api.key {
-            ProduceRequest::KEY => {
-                let request = ProduceRequest::decode(&mut reader, version).map_err(malformed)?;
-                let last_other = self.last_other.get();
-                self.answered.reach(last_other).await.map_err(|_| End::Closed)?;
-                let own = produce::own_partitions(shard, &request);
-                append::open_all(shard, own.into_iter()).await;
-                // Verify before the next request starts, so that batches keep their order. Boxed,
-                // so that connections without transactions pay nothing for it.
-                let verified = match request.transactional_id {
-                    Some(id) => Box::pin(verification::verify(shard, &request, id, version)).await,
-                    None => Verified::new(),
-                };
-                let (by, at) = (self.number, (version, number));
-                let produce = produce::start(shard, by, &frame, &request, at, &verified).await;
-                let held = self.account.hold(produce.size());
-                Pending::Produce(produce, held)
-            }
-            FetchRequest::KEY => {
-                let request = FetchRequest::decode(&mut reader, version).map_err(malformed)?;
-                match self.follower_of(&request, version) {
-                    Some(session) => Pending::Replica(
-                        replica::leader::start(shard, &session, &request, number).await,
-                    ),
-                    None => {
-                        fetch::find_session(shard, &request).await;
-                        let fetch = fetch::start(shard, &request, version, number);
-                        let held = self.account.hold(fetch.size());
-                        Pending::Fetch(fetch, held)
-                    }
-                }
-            }
-            _ => {
-                self.last_other.set(self.started.value() + 1);
-                Pending::Other(frame.clone())
-            }
-        };
-        let arrived = self.times.asked.get();
-        shard.metrics().received(frame.len());
-        let since = match pending {
-            Pending::Other(_) => arrived,
-            _ => shard.took(header.api.key, Stage::Local, arrived),
-        };
-        Ok(Started { pending, key: header.api.key, since })
-    }
-
-    /// The follower stream that a request belongs to. Only the inter-broker listener has streams.
-    fn follower_of(&self, request: &FetchRequest<'_>, version: i16) -> Option<Rc<Session<E>>> {
-        if !self.is_of_peers() || version != replica::VERSION || request.stream_seq < 0 {
-            return None;
-        }
-        let mut follower = self.follower.borrow_mut();
-        if follower.is_none() {
-            *follower = Session::of(request, self.shard.env().now());
-        }
-        follower.clone()
-    }
-
-    /// Whether the connection uses the inter-broker listener.
-    fn is_of_peers(&self) -> bool {
-        let quorum = self.shard.options().quorum.as_ref();
-        quorum.is_some_and(|quorum| *self.listener == *quorum.peer_listener)
+        future::or(async { Ok(work.await?) }, stopping).await
     }
 
     /// Whether the peer is a follower, or may be one and has not identified itself yet.
     fn may_follow(&self) -> bool {
         let is_new = self.started.value() == 0;
-        self.follower.borrow().is_some() || (is_new && self.is_of_peers())
+        self.follower.borrow().is_some() || (is_new && self.listener.role == Role::Replica)
     }
-
-    /// Finishes requests in their order until the reader has ended and all are answered.
-    async fn write_all(self: &Rc<Self>) -> Result<(), End> {
-        let shard = &self.shard;
-        while self.started.reach(self.answered.value() + 1).await.is_ok() {
-            let next = self.queue.borrow_mut().pop_front();
-            let Started { pending, key, mut since } = next.expect("what was started is queued");
-            self.times.waits.set(Some(since));
-            let answer = match pending {
-                Pending::Produce(..) => {
-                    let count = self.answer_produces(Started { pending, key, since }).await?;
-                    self.answered.raise(self.answered.value() + count);
-                    continue;
-                }
-                Pending::Fetch(fetch, _held) => {
-                    Some(fetch.finish(shard, &self.listener, (&self.account, &self.left)).await)
-                }
-                Pending::Replica(request) => Some(request.finish(shard).await),
-                Pending::Other(frame) => {
-                    since = shard.took(key, Stage::Local, since);
-                    // Boxed: the state of all other APIs would be part of every connection.
-                    self.clone().carry_out(frame).boxed_local().await?
-                }
-            };
-            self.send(key, shard.took(key, Stage::Remote, since), answer.as_slice()).await?;
-            self.answered.raise(self.answered.value() + 1);
-        }
-        Ok(())
-    }
-
-    /// Answers a Produce, and in the same write the ready ones behind it. Returns their count.
-    async fn answer_produces(&self, first: Started<E>) -> Result<u64, End> {
-        let (mut answers, mut bytes, mut count) = (Vec::new(), 0, 0);
-        let (key, mut ready, mut next) = (first.key, first.since, Some(first));
-        let mut ended = Ok(());
-        while let Some(Started { pending: Pending::Produce(produce, _held), since, .. }) =
-            next.take()
-        {
-            match produce.finish(&self.shard, &self.listener, &self.refusals).await {
-                Ok(Some(answer)) if !self.takes(answer.len()) => {
-                    ended = Err(End::NoRoom(answer.len()))
-                }
-                Ok(Some(answer)) => {
-                    bytes += answer.len();
-                    answers.push(answer.into());
-                }
-                Ok(None) => {}
-                Err(code) => ended = Err(End::Unacknowledged(code)),
-            }
-            (ready, count) = (self.shard.took(key, Stage::Remote, since), count + 1);
-            if ended.is_ok() && bytes < TOGETHER_BYTES_MAX {
-                next = self.queue.borrow_mut().pop_front_if(|next| next.is_ready());
-            }
-        }
-        self.send(key, ready, &answers).await?;
-        ended.map(|()| count)
-    }
-
-    /// Carries out a request other than Produce and Fetch. `None`: its client has left.
-    async fn carry_out(self: Rc<Self>, frame: Frame) -> Result<Option<Outgoing>, End> {
-        let shard = &self.shard;
-        let mut reader = Reader::of_request(&frame);
-        let header = RequestHeader::decode(&mut reader)?;
-        let key = header.api.key;
-        let held = match admin::is_answered_at_length(key) {
-            true => Some(self.set_aside().await),
-            false => None,
-        };
-        let from = (&*self.listener, self.stream.peer());
-        let answer = admin::answer(shard, from, &header, reader);
-        let answer = async { Some(answer.await) };
-        // Stop waiting for other members once the client has disconnected.
-        let left = async {
-            if !admin::waits_for_others(key) {
-                future::pending::<()>().await;
-            }
-            let _ = self.left.reach(1).await;
-            None
-        };
-        let answer = future::or(answer, left).await;
-        let malformed = |error| End::Body { api: header.api.name, error };
-        let answer = answer.transpose().map_err(malformed)?;
-        drop(held);
-        match &answer {
-            Some(answer) if !self.takes(answer.len()) => Err(End::NoRoom(answer.len())),
-            _ => Ok(answer.map(Outgoing::from)),
-        }
-    }
-
-    /// Sends responses of one API. `ready` is the time at which they became ready.
-    async fn send(&self, key: i16, ready: Instant, answers: &[Outgoing]) -> Result<(), End> {
-        if let Some(answer) = answers.iter().find(|answer| answer.is_too_large()) {
-            return Err(End::Answer(answer.len()));
-        }
-        self.times.waits.set(None);
-        if !answers.is_empty() {
-            let bytes = answers.iter().map(Outgoing::len).sum();
-            let _held = self.account.hold(bytes);
-            self.times.sends.set(Some(ready));
-            write(&self.stream, answers).await?;
-            self.times.sends.set(None);
-            self.times.active.set(self.shard.took(key, Stage::Send, ready));
-            self.shard.metrics().sent(bytes);
-        }
-        self.shard.0.budget.look_again();
-        Ok(())
-    }
-}
-
-/// Writes frames without copying their bytes.
-async fn write(stream: &impl Stream, frames: &[Outgoing]) -> io::Result<()> {
-    let (mut parts, mut is_corked) = (Vec::new(), false);
-    for run in frames.iter().flat_map(Outgoing::runs) {
-        match run {
-            Run::Memory(bytes) => parts.push(IoSlice::new(bytes)),
-            Run::File(region) => {
-                // Without corking, each header would be its own packet and wake the client.
-                if !std::mem::replace(&mut is_corked, true) {
-                    stream.cork(true);
-                }
-                stream.write_all(&parts).await?;
-                parts.clear();
-                stream.write_region(region).await?;
-            }
-        }
-    }
-    stream.write_all(&parts).await?;
-    if is_corked {
-        stream.cork(false);
-    }
-    Ok(())
 }

@@ -1,7 +1,9 @@
-//! Frames between two machines. `inbox` cuts a stream into [`frame`]s, [`budget`] counts their memory, and a
-//! [`link`] is a connection that this node opens to another one.
+//! Frames between two machines. A [`channel`] is a socket with or without TLS. `inbox` cuts its bytes into
+//! [`frame`]s, and [`budget`] counts their memory. A [`link`] is a connection that this node opens to
+//! another node.
 
 pub mod budget;
+pub mod channel;
 pub mod frame;
 pub(crate) mod inbox;
 pub mod link;

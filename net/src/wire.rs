@@ -42,24 +42,27 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Invariants: decoding never panics and never allocates, whatever the bytes (`tests/wire_bounds`,
+//! Invariants: decoding never panics and never allocates, whatever the bytes (`tests/wire/bounds`,
 //! `fuzz/`); every message agrees with the published `kafka-protocol` crate in both directions
-//! (`tests/wire_oracle`). Deviation from Kafka: a string that is not UTF-8 is refused, where Java
+//! (`tests/wire/oracle`). Deviation from Kafka: a string that is not UTF-8 is refused, where Java
 //! replaces what it cannot read.
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
+pub mod alter_acls;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod api_versions;
 pub mod apis;
 mod array;
+pub mod client_quotas;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 pub mod control;
 pub mod create_partitions;
 pub mod create_topics;
+pub mod delegation_tokens;
 pub mod delete_groups;
 pub mod delete_records;
 pub mod delete_topics;
@@ -99,6 +102,8 @@ pub mod produce;
 pub mod quorum;
 pub mod quorum_change;
 mod reader;
+pub mod sasl;
+pub mod scram_credentials;
 pub mod shape;
 pub mod sync_group;
 pub mod txn_offset_commit;

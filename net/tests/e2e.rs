@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord};
+use engine::env::sim::{Random, Stream};
 use engine::time::Timestamp;
 use net::client::Client;
 use net::wire::fetch::{self, FetchRequest};
@@ -245,16 +246,9 @@ fn hostile_bytes_cost_their_sender_the_connection_and_nothing_else() {
         produce(&mut good, "safe", what, -1);
         produce(&mut broker.client(), "safe", what, 1);
     }
-    let mut random = 0x2545_f491_4f6c_dd1du64;
+    let random = Random::new(0, Stream::Workload, 0);
     for _ in 0..50 {
-        let noise: Vec<u8> = std::iter::repeat_with(|| {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            random as u8
-        })
-        .take(300)
-        .collect();
+        let noise: Vec<u8> = (0..300).map(|_| random.next() as u8).collect();
         closed_after(broker.address, &noise, true);
     }
     assert_eq!(produce(&mut good, "safe", "after", -1), 15);

@@ -16,7 +16,17 @@ mod entries;
 mod frames;
 #[path = "simulated/long_batches.rs"]
 mod long_batches;
-#[path = "simulated/sim_broker.rs"]
-mod sim_broker;
+#[path = "simulated/replicas.rs"]
+mod replicas;
 #[path = "simulated/sim_cluster.rs"]
 mod sim_cluster;
+
+use engine::env::sim::seeds;
+
+/// Runs a test that asserts on the first `count` seeds, or on those that `SEED` and `SEEDS` name.
+fn each_seed(count: u64, test: impl Fn(u64) + Sync) {
+    seeds::all(seeds::chosen(count), |seed| {
+        test(seed);
+        Ok(())
+    });
+}

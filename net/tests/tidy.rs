@@ -18,10 +18,10 @@ use rules::RULES;
 use source::Source;
 
 /// The line of crates; each imports only what stands before it.
-const LINE: [&str; 5] = ["engine", "replication", "coordinator", "net", "perf"];
+const LINE: [&str; 6] = ["engine", "replication", "coordinator", "security", "net", "perf"];
 
 /// The entries at the top of the repository, except dot-files.
-const TOP: [&str; 10] = [
+const TOP: [&str; 11] = [
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",
@@ -32,6 +32,7 @@ const TOP: [&str; 10] = [
     "perf",
     "replication",
     "scripts",
+    "security",
 ];
 
 fn root() -> PathBuf {

@@ -18,6 +18,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 mod acks;
+mod acls;
 mod broker;
 mod cluster;
 mod coordinator;
@@ -56,7 +57,7 @@ mod workload;
     name = "perf",
     version,
     about = "Measures the broker: ratios in one run, latencies from the intended send time.",
-    after_help = "Every command but `engine` and `history` starts a broker of its own, with a data \
+    after_help = "Every command but `acls`, `engine` and `history` starts a broker of its own, with a data \
                   directory that it removes, unless it is told where one runs. `--help` of a \
                   command explains it."
 )]
@@ -95,6 +96,8 @@ enum Command {
     Cluster(cluster::Args),
     /// From start to the first acknowledged write: empty, and after SIGKILL
     Start(start::Args),
+    /// The time of one ACL check among many rules
+    Acls(acls::Args),
     /// Check client histories for lost, duplicated, reordered or changed records
     History(history::Args),
 }
@@ -119,6 +122,7 @@ fn main() -> ExitCode {
         Command::Transactions(args) => transactions::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Start(args) => start::run(&args),
+        Command::Acls(args) => acls::run(&args),
         Command::History(args) => history::run(&args),
     };
     match outcome {

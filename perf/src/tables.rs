@@ -208,7 +208,9 @@ fn stages(cells: &[Cell<'_>]) -> Sheet {
     for cell in cells.iter().filter(|cell| cell.point == Point::Equal) {
         for known in &cell.turns[0].stages {
             let of = |turn: &Turn| turn.stages.iter().find(|one| one.stage == known.stage).cloned();
-            let per_request = |turn: &Turn| Some(of(turn)?.count as f64 / turn.requests as f64);
+            // Stages also count the warm-up, so the requests have to come from the same histograms.
+            let requests = |turn: &Turn| Some(turn.stages.iter().find(|one| one.stage == "append")?.count);
+            let per_request = |turn: &Turn| Some(of(turn)?.count as f64 / requests(turn)? as f64);
             rows.push(row![
                 cell.promise,
                 known.stage,

@@ -10,6 +10,7 @@ import time
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
+import login
 import record as rule
 
 BOOTSTRAP, TOPIC, BASE, OUT = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4]
@@ -19,7 +20,7 @@ DEADLINE = 60
 
 
 async def create():
-    admin = AIOKafkaAdminClient(bootstrap_servers=BOOTSTRAP)
+    admin = AIOKafkaAdminClient(bootstrap_servers=BOOTSTRAP, **login.PYTHON)
     await admin.start()
     reply = await admin.create_topics([NewTopic(TOPIC, rule.PARTITIONS, 1)])
     assert all(error[1] == 0 for error in reply.topic_errors), reply
@@ -32,6 +33,7 @@ async def create():
 async def produce(run, reports):
     producer = AIOKafkaProducer(
         bootstrap_servers=BOOTSTRAP,
+        **login.PYTHON,
         acks={"all": "all", "1": 1, "0": 0}[run.acks],
         enable_idempotence=run.idempotent,
         compression_type=None if run.codec == "none" else run.codec,
@@ -79,6 +81,7 @@ async def main():
 
     consumer = AIOKafkaConsumer(
         bootstrap_servers=BOOTSTRAP,
+        **login.PYTHON,
         group_id=None,
         enable_auto_commit=False,
         auto_offset_reset="none",

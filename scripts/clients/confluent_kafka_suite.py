@@ -11,6 +11,7 @@ import time
 import confluent_kafka as ck
 from confluent_kafka.admin import AdminClient, NewTopic
 
+import login
 import record as rule
 
 CLIENT, BOOTSTRAP, TOPIC, BASE, OUT = sys.argv[1], sys.argv[2], sys.argv[3], int(sys.argv[4]), sys.argv[5]
@@ -20,7 +21,7 @@ DEADLINE = 60
 
 
 def create():
-    admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
+    admin = AdminClient({"bootstrap.servers": BOOTSTRAP, **login.LIBRDKAFKA})
     admin.create_topics([NewTopic(TOPIC, num_partitions=rule.PARTITIONS, replication_factor=1)])[TOPIC].result(30)
     while len(admin.list_topics(TOPIC, timeout=10).topics[TOPIC].partitions) != rule.PARTITIONS:
         time.sleep(0.1)
@@ -43,6 +44,7 @@ def produce(run, reports):
     producer = ck.Producer(
         {
             "bootstrap.servers": BOOTSTRAP,
+            **login.LIBRDKAFKA,
             "acks": run.acks,
             "enable.idempotence": run.idempotent,
             "compression.type": run.codec,
@@ -94,6 +96,7 @@ if CLIENT == "confluent-kafka":
 consumer = ck.Consumer(
     {
         "bootstrap.servers": BOOTSTRAP,
+        **login.LIBRDKAFKA,
         "group.id": "unused-by-assignment",
         "enable.auto.commit": False,
         "auto.offset.reset": "error",

@@ -13,6 +13,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import login
 import record as rule
 
 LIB, BOOTSTRAP, TOPIC, OUT = sys.argv[1], sys.argv[2], sys.argv[3], sys.argv[5]
@@ -24,7 +25,7 @@ NULL = "NULL"
 def tool(name, *arguments, stdin=None):
     java = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
     java += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{LIB}/*"]
-    command = [*java, f"org.apache.kafka.tools.{name}", *map(str, arguments)]
+    command = [*java, f"org.apache.kafka.tools.{name}", *login.TOOL, *map(str, arguments)]
     done = subprocess.run(command, input=stdin, capture_output=True, timeout=90)
     log = done.stderr.decode()
     # The console producer exits with 0 although records were lost; only its log says so.

@@ -9,6 +9,7 @@ import time
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import NewTopic
 
+import login
 import record as rule
 
 BOOTSTRAP, TOPIC, BASE, OUT = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4]
@@ -20,6 +21,7 @@ DEADLINE = 60
 def produce(run, reports):
     producer = KafkaProducer(
         bootstrap_servers=BOOTSTRAP,
+        **login.PYTHON,
         acks={"all": "all", "1": 1, "0": 0}[run.acks],
         enable_idempotence=run.idempotent,
         compression_type=None if run.codec == "none" else run.codec,
@@ -58,7 +60,7 @@ def consume(consumer, name, count):
     return ends
 
 
-admin = KafkaAdminClient(bootstrap_servers=BOOTSTRAP)
+admin = KafkaAdminClient(bootstrap_servers=BOOTSTRAP, **login.PYTHON)
 admin.create_topics([NewTopic(TOPIC, rule.PARTITIONS, 1)])
 while len(admin.describe_topics([TOPIC])[0]["partitions"]) != rule.PARTITIONS:
     time.sleep(0.1)
@@ -71,6 +73,7 @@ with open(f"{OUT}/reports.tsv", "w") as reports:
 
 consumer = KafkaConsumer(
     bootstrap_servers=BOOTSTRAP,
+    **login.PYTHON,
     group_id=None,
     enable_auto_commit=False,
     auto_offset_reset="none",

@@ -10,6 +10,7 @@ import threading
 import time
 
 import confluent_kafka as ck
+from confluent_kafka.admin import AclBinding, AclBindingFilter
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 from connect_suite import JAVA, arguments, carry_out, fail, free_port, say, wait_for
 from isolation import EACH, View, unfinished
@@ -42,6 +43,7 @@ class MirrorMaker:
             "sync.group.offsets.interval.seconds": 1,
             "emit.checkpoints.interval.seconds": 1,
             "sync.topic.configs.interval.seconds": 2,
+            "sync.topic.acls.interval.seconds": 2,
             f"{suite.there}.scheduled.rebalance.max.delay.ms": 0,
             f"{suite.there}.session.timeout.ms": 6000,
             f"{suite.there}.heartbeat.interval.ms": 1000,
@@ -119,8 +121,15 @@ class Suite:
         resource = ConfigResource(ResourceType.TOPIC, topic)
         return {name: entry.value for name, entry in self.target.describe_configs([resource])[resource].result(10).items()}
 
+    def acls(self, topic):
+        found = self.target.describe_acls(AclBindingFilter("topic", topic, "literal", None, None, "any", "any")).result(10)
+        return {(acl.principal, acl.operation.name, acl.permission_type.name) for acl in found}
+
     def run(self):
         for created in self.source.create_topics(list(self.topics.values())).values():
+            created.result(30)
+        acls = [("User:owner", "*", "all", "allow"), ("User:writer", "*", "write", "allow"), ("User:eve", "*", "read", "deny")]
+        for created in self.source.create_acls([AclBinding("topic", self.orders, "literal", *acl) for acl in acls]).values():
             created.result(30)
         self.write(1500)
         self.consume(self.options.source, self.orders, self.values())
@@ -149,6 +158,9 @@ class Suite:
         resource = ConfigResource(ResourceType.TOPIC, self.orders, incremental_configs=[change])
         self.source.incremental_alter_configs([resource])[resource].result(10)
         wait_for("a changed setting is there", lambda: self.config(copies[self.orders])["retention.ms"] == "10800000")
+        # Only MirrorMaker may write to a copy, so it drops or weakens the grants that allow that.
+        copied = {("User:owner", "READ", "ALLOW"), ("User:eve", "READ", "DENY")}
+        wait_for("the ACLs are there", lambda: self.acls(copies[self.orders]) == copied)
 
         # The group moves from the source to the target, where it gets the records that it has not read.
         first_new = self.count

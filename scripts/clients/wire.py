@@ -5,6 +5,8 @@ import socket
 import struct
 from typing import NamedTuple
 
+import login
+
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
@@ -18,6 +20,10 @@ class Batch(NamedTuple):
 
 def text(s):
     return struct.pack(">h", len(s)) + s.encode()
+
+
+def blob(data):
+    return struct.pack(">i", len(data)) + data
 
 
 class Reader:
@@ -42,6 +48,11 @@ class Broker:
         host, port = bootstrap.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout=30)
         self.correlation = 0
+        if login.USER:
+            self.socket = login.TLS.wrap_socket(self.socket, server_hostname=host)
+            self.ask(17, 1, text("PLAIN"))
+            reply = self.ask(36, 0, blob(f"\0{login.USER}\0{login.PASSWORD}".encode()))
+            assert reply.get("h") == 0, f"SaslAuthenticate: {reply.text()}"
 
     def ask(self, key, version, body):
         self.correlation += 1

@@ -122,6 +122,14 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             .map(|(key, value)| (key, value))
     }
 
+    /// The entries behind the leading ones whose keys satisfy `is_before`, in order.
+    pub fn iter_after(&self, is_before: impl Fn(&K) -> bool) -> impl Iterator<Item = (&K, &V)> {
+        let first = self.chunks.partition_point(|chunk| is_before(&chunk[chunk.len() - 1].0));
+        let chunks = &self.chunks[first..];
+        let at = chunks.first().map_or(0, |chunk| chunk.partition_point(|(key, _)| is_before(key)));
+        chunks.iter().flat_map(|chunk| chunk.iter()).skip(at).map(|(key, value)| (key, value))
+    }
+
     /// Calls `each` with every key on which `self` (before) and `after` differ, in order, with
     /// the value before and after. Values are compared with `same`; shared chunks are skipped.
     pub fn differences<'a>(

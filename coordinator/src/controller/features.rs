@@ -33,8 +33,15 @@ fn initial(ranges: &BTreeMap<String, FeatureRange>) -> impl Iterator<Item = (&'s
 
 /// Refuses an operation whose records the cluster has not enabled: older nodes cannot read them.
 pub(super) fn require(seen: Seen<'_, Controller>, what: &str, level: i16) -> Result<(), Refusal> {
-    let present = seen.hard.feature(METADATA_VERSION);
-    if present >= level || seen.config.mutant == Some(Mutant::FormatsUngated) {
+    match seen.config.mutant {
+        Some(Mutant::FormatsUngated) => Ok(()),
+        _ => require_of(seen.hard, what, level),
+    }
+}
+
+pub(super) fn require_of(cluster: &Cluster, what: &str, level: i16) -> Result<(), Refusal> {
+    let present = cluster.feature(METADATA_VERSION);
+    if present >= level {
         return Ok(());
     }
     let message = format!(

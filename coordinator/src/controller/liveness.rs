@@ -10,7 +10,7 @@ use engine::time::{Instant, Timestamp};
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::clocks::{Reading, agreed};
-use super::{Controller, Heartbeat, Mutant, Pulse, Refusal, brokers};
+use super::{Controller, Heartbeat, Mutant, Pulse, Refusal, access, brokers};
 use crate::cluster::{Broker, BrokerChange, Cluster, Incarnation};
 use crate::config::Config;
 use crate::machine::Seen;
@@ -19,6 +19,8 @@ use crate::records::Record;
 /// How long a broker that has left still counts in the vote on the time. A remaining broker may be
 /// the one whose clock is wrong.
 const AWAY_MAX: Duration = Duration::from_secs(60);
+/// How often expired delegation tokens are removed. A login checks the expiry itself.
+const TOKEN_SWEEP: Duration = Duration::from_secs(600);
 
 /// The time of the last contact with each broker. A newly active controller starts with none, and
 /// waits a whole session before it fences a broker.
@@ -32,6 +34,7 @@ pub struct Soft {
     /// When the first session ends if nothing more is heard.
     next_end: Option<Instant>,
     next_rebalance: Option<Instant>,
+    next_token_sweep: Option<Instant>,
     /// Runs of brokers that found their id taken, and since when.
     rivals: BTreeMap<BrokerId, (Incarnation, Instant)>,
 }
@@ -60,6 +63,14 @@ impl Soft {
             }
         }
         self.plan_rebalance(seen);
+        if !seen.hard.access().tokens.is_empty() {
+            self.plan_token_sweep(seen);
+        }
+    }
+
+    /// Schedules the removal of expired tokens. It repeats as long as there are tokens.
+    pub(super) fn plan_token_sweep(&mut self, seen: Seen<'_, Controller>) {
+        self.next_token_sweep.get_or_insert(seen.at.now.after(TOKEN_SWEEP));
     }
 
     /// Schedules a leader rebalance: after a change, some partition may not have its preferred
@@ -74,7 +85,7 @@ impl Soft {
     /// The next deadline. There is none before the first request: until a broker makes contact, no
     /// broker could take over from another.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        [self.next_end, self.next_rebalance].into_iter().flatten().min()
+        [self.next_end, self.next_rebalance, self.next_token_sweep].into_iter().flatten().min()
     }
 
     /// Notes contact with a broker in this session, with its metadata offset and clock if known.
@@ -244,7 +255,7 @@ fn changed(broker: &Broker, change: BrokerChange) -> Record {
 }
 
 /// Handles timed events. Ends sessions, one at a time so that each fencing sees the previous one,
-/// and elects preferred leaders.
+/// removes expired tokens, and elects preferred leaders.
 pub(super) fn expire(seen: Seen<'_, Controller>, soft: &mut Soft, records: &mut Vec<Record>) {
     soft.begin(seen);
     let now = seen.at.now;
@@ -253,6 +264,12 @@ pub(super) fn expire(seen: Seen<'_, Controller>, soft: &mut Soft, records: &mut 
     {
         end_session(seen, soft, timeout, now.since(end), records);
         return;
+    }
+    if soft.next_token_sweep.take_if(|due| now >= *due).is_some()
+        && !seen.hard.access().tokens.is_empty()
+    {
+        access::sweep(seen, records);
+        soft.plan_token_sweep(seen);
     }
     if soft.next_rebalance.is_some_and(|due| now >= due) {
         let all = rebalance(seen, records);

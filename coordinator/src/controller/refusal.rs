@@ -67,6 +67,16 @@ pub enum Why {
     EligibleLeadersNotAvailable,
     /// The partition is not being reassigned.
     NoReassignmentInProgress,
+    /// A SCRAM credential is invalid.
+    CredentialUnacceptable,
+    /// The user has no such SCRAM credential.
+    UnknownCredential,
+    /// No delegation token has this HMAC.
+    UnknownToken,
+    /// The principal may not renew or expire the token.
+    TokenOwnerMismatch,
+    /// The token has expired.
+    TokenExpired,
 }
 
 impl Refusal {

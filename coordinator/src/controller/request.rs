@@ -9,7 +9,7 @@ use engine::ids::{
 
 use engine::time::Timestamp;
 
-use super::Refusal;
+use super::{AccessEdit, Edited, Refusal};
 use crate::cluster::features::FeatureRange;
 use crate::cluster::{
     ClusterId, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Topic,
@@ -50,6 +50,13 @@ pub enum Request {
     AlterGroupConfigs {
         /// The change for each group.
         groups: Vec<ConfigChange>,
+        /// Only say what would happen.
+        validate_only: bool,
+    },
+    /// Change ACLs, SCRAM credentials, delegation tokens or quotas.
+    AlterAccess {
+        /// The changes. Each succeeds or fails by itself.
+        edits: Vec<AccessEdit>,
         /// Only say what would happen.
         validate_only: bool,
     },
@@ -144,6 +151,8 @@ pub enum Reply {
     /// To `AlterConfigs` and `AlterGroupConfigs`: one per distinct name, in the order of first
     /// mention.
     AlteredConfigs(Vec<(String, Result<(), Refusal>)>),
+    /// To `AlterAccess`: one per edit, in request order.
+    AlteredAccess(Vec<Result<Edited, Refusal>>),
     /// To `AllocateProducerIds`.
     AllocatedProducerIds(Result<ProducerIdBlock, Refusal>),
     /// To `Heartbeat`.

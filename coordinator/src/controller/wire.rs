@@ -21,7 +21,7 @@ use crate::quorum::SealError;
 use crate::quorum::layout::{after_seal, seal, unseal};
 use plain::Plain;
 
-mod plain;
+pub(crate) mod plain;
 mod reply;
 mod request;
 

@@ -136,7 +136,7 @@ pub enum FactsError {
         path: PathBuf,
         /// Its owner.
         owner: BrokerId,
-        /// The candidate that wants it.
+        /// The node that tries to open it.
         me: BrokerId,
     },
     /// It belongs to another cluster.

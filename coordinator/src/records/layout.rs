@@ -14,6 +14,7 @@ use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::Record;
+use super::layout_access::AccessChangeV1;
 use super::layout_v2::{
     BrokerChangedV1, BrokerRegisteredV2, BrokerUnregisteredV1, BrokerV2, FeatureChangedV1,
     PartitionV2, PartitionsAddedV2, PartitionsChangedV1, TopicCreatedV2, TopicV2,
@@ -22,6 +23,7 @@ use crate::cluster::{
     Broker, ClusterId, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Replicas,
     Topic,
 };
+use crate::controller::wire::plain::Plain;
 
 /// Declares the types: for each its number, its versions, the struct of each version, and the
 /// `metadata.version` from which on it may be written: that of the first release that reads it.
@@ -34,7 +36,10 @@ macro_rules! kinds {
             archive: &[u8],
         ) -> Result<Option<Record>, String> {
             match (kind, version) {
-                $(($kind, $version) => read::<$layout>(archive).map(|l| Some(l.into())),)*
+                $(($kind, $version) => {
+                    let record = Record::try_from(read::<$layout>(archive)?);
+                    record.map(Some).map_err(|error| error.to_string())
+                })*
                 _ => Ok(None),
             }
         }
@@ -71,6 +76,7 @@ kinds! {
     11 1 FeatureChangedV1 since 7;
     12 1 PartitionsChangedV1 since 7;
     13 1 GroupOverridesChangedV1 since 26;
+    14 1 AccessChangeV1 since 27;
 }
 
 /// A struct that stands in the log under a type and a version.
@@ -196,6 +202,7 @@ pub(super) fn archive(record: &Record) -> (u8, u16, AlignedVec) {
         Record::GroupOverridesChanged { group, changes } => {
             written(&GroupOverridesChangedV1 { group: group.clone(), changes: changes.clone() })
         }
+        Record::AccessChanged(change) => written(&change.plain()),
         Record::TopicDeleted { topic } => written(&TopicDeletedV1 { topic: *topic.bytes() }),
         Record::TopicPurged { topic, broker } => {
             written(&TopicPurgedV1 { topic: *topic.bytes(), broker: broker.0 })

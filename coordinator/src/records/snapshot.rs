@@ -18,14 +18,15 @@ use engine::ids::{BrokerEpoch, BrokerId, Offset, ProducerId, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::layout::{self, BrokerV1, TopicV1};
+use super::layout_access::AccessChangeV1;
 use super::layout_v2::{BrokerV2, TopicV2};
 use crate::cluster::features::{GROUP_SETTINGS, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DeletedTopic, Overrides, Parts, Topic};
+use crate::controller::wire::plain::Plain;
 
 const MAGIC: &[u8; 8] = b"ringmeta";
-/// The newest layout; all up to it are read. It is written when every node can read it, the one
-/// before until then.
-const VERSION: u32 = 3;
+/// The newest layout; all up to it are read. A layout is written only when every node can read it.
+const VERSION: u32 = 4;
 const HEADER_BYTES: usize = 32;
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -54,6 +55,12 @@ struct SnapshotV3 {
     rest: SnapshotV2,
     /// Groups with settings of their own.
     groups: Vec<(String, Vec<(String, String)>)>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+struct SnapshotV4 {
+    rest: SnapshotV3,
+    access: Vec<AccessChangeV1>,
 }
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -101,9 +108,14 @@ pub fn encode(cluster: &Cluster, offset: Offset) -> Vec<u8> {
     let groups: Vec<_> = groups;
     // An earlier release wrote settings of groups before the cluster had switched them on.
     let known = cluster.feature(METADATA_VERSION) >= GROUP_SETTINGS || !groups.is_empty();
+    // There is none before the cluster has switched it on.
+    let access: Vec<_> = cluster.access().changes().map(|change| change.plain()).collect();
     let (version, archive) = match known {
-        true => (VERSION, layout::write(&SnapshotV3 { rest, groups })),
-        false => (VERSION - 1, layout::write(&rest)),
+        _ if !access.is_empty() => {
+            (VERSION, layout::write(&SnapshotV4 { rest: SnapshotV3 { rest, groups }, access }))
+        }
+        true => (3, layout::write(&SnapshotV3 { rest, groups })),
+        false => (2, layout::write(&rest)),
     };
     let mut bytes = Vec::with_capacity(HEADER_BYTES + archive.len());
     bytes.extend_from_slice(MAGIC);
@@ -142,7 +154,9 @@ pub fn decode(bytes: &[u8]) -> Result<(Cluster, Offset), SnapshotError> {
     let parts = match version {
         1 => layout::read::<SnapshotV1>(archive).map(Parts::from),
         2 => layout::read::<SnapshotV2>(archive).map(Parts::from),
-        _ => layout::read::<SnapshotV3>(archive).map(Parts::from),
+        3 => layout::read::<SnapshotV3>(archive).map(Parts::from),
+        _ => layout::read::<SnapshotV4>(archive)
+            .and_then(|all| Ok(Parts { access: Plain::of(all.access)?, ..all.rest.into() })),
     };
     Ok((Cluster::restore(parts.map_err(SnapshotError::Corrupt)?, offset), offset))
 }
@@ -164,6 +178,7 @@ impl From<SnapshotV1> for Parts {
             topics: snapshot.topics.into_iter().map(Topic::from).collect(),
             deleted: deleted(snapshot.deleted),
             groups: Vec::new(),
+            access: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }
@@ -179,6 +194,7 @@ impl From<SnapshotV2> for Parts {
             topics: snapshot.topics.into_iter().map(Topic::from).collect(),
             deleted: deleted(snapshot.deleted),
             groups: Vec::new(),
+            access: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }

@@ -36,6 +36,7 @@ pub fn number_of_request(request: &Request) -> u8 {
         Request::NewTerms { .. } => 13,
         Request::AlterGroupConfigs { .. } => 14,
         Request::LostReplicas { .. } => 15,
+        Request::AlterAccess { .. } => unreachable!("src/controller/access/tests.rs has it"),
     }
 }
 
@@ -57,6 +58,7 @@ pub fn number_of_reply(reply: &Reply) -> u8 {
         Reply::PurgedTopics => 12,
         Reply::NewTerms(_) => 13,
         Reply::LostReplicas(_) => 14,
+        Reply::AlteredAccess(_) => unreachable!("src/controller/access/tests.rs has it"),
     }
 }
 

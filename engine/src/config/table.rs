@@ -104,7 +104,7 @@ settings! {
     /// How many replicas must be in sync for a produce request with acks=all to be accepted.
     min_insync_replicas: "min.insync.replicas", Int, "1", Range(1, INT_MAX),
         [same("min.insync.replicas")];
-    /// Has no effect: segments are always preallocated.
+    /// Has no effect: a segment grows as it is written.
     preallocate: "preallocate", Boolean, "false", Only(&["false", "true"]),
         [same("log.preallocate")];
     /// Has no effect without tiered storage.

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::{Deref, Range};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -78,6 +79,12 @@ pub struct Region {
 }
 
 impl Region {
+    /// Copies the file's bytes from `pos` on, for a connection that has to encrypt them.
+    pub fn read_at(&self, into: &mut [u8], pos: u64) -> io::Result<()> {
+        self.file.read_exact_at(into, pos)?;
+        self.file().map(drop)
+    }
+
     /// The file. An error if it was truncated since the region was created.
     pub fn file(&self) -> io::Result<&File> {
         match self.gone.get() {

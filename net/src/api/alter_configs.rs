@@ -7,16 +7,18 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use coordinator::cluster::acl::Operation;
 use coordinator::cluster::{NO_GROUP, broker_settings};
 use coordinator::controller::{Change, ConfigChange, Edit, Refusal, Reply, Request};
 use engine::config::Kind;
 use engine::ids::BrokerId;
 
-use super::admin::RequestContext;
+use super::context::RequestContext;
+use super::describe_configs::authorize;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
-use crate::config::dynamic;
+use crate::config::{connections, dynamic};
 use crate::env::NetEnv;
 use crate::wire::alter_configs::{
     APPEND, AlterConfigsRequest, AlterConfigsResponse, ChangedEntry, DELETE,
@@ -27,6 +29,10 @@ use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// How long the handler waits for the controller. These requests have no timeout of their own.
 const DECISION_WAIT_MS: i32 = 30_000;
+
+/// The advice for an operator who wants to change TLS or SASL settings, as Kafka allows.
+const RELOADED: &str = ". Keystores, truststores and JWKS are reloaded when their files change: \
+                        replace the files. Other TLS and SASL settings need a restart.";
 
 /// Why a change to a resource is refused.
 type Refused = (ErrorCode, String);
@@ -58,7 +64,7 @@ pub async fn alter_configs<E: NetEnv>(
             change: Ok(Change::Replace(overrides.collect())),
         }
     });
-    let responses = alter(shard, wanted.collect(), request.validate_only).await.into();
+    let responses = alter(shard, context, wanted.collect(), request.validate_only).await.into();
     Ok(context.encode(&AlterConfigsResponse { responses, ..Default::default() }))
 }
 
@@ -74,7 +80,7 @@ pub async fn incremental_alter_configs<E: NetEnv>(
         resource_name: resource.resource_name,
         change: resource.configs.iter().map(edit).collect::<Result<_, _>>().map(Change::Edit),
     });
-    let responses = alter(shard, wanted.collect(), request.validate_only).await.into();
+    let responses = alter(shard, context, wanted.collect(), request.validate_only).await.into();
     Ok(context.encode(&IncrementalAlterConfigsResponse { responses, ..Default::default() }))
 }
 
@@ -96,6 +102,7 @@ fn edit(entry: ChangedEntry<'_>) -> Result<(String, Edit), Refused> {
 /// each resource that was named, in that order.
 async fn alter<'a, E: NetEnv>(
     shard: &Shard<E>,
+    context: RequestContext<'_>,
     wanted: Vec<Wanted<'a>>,
     validate_only: bool,
 ) -> Vec<Outcome<'a>> {
@@ -111,8 +118,12 @@ async fn alter<'a, E: NetEnv>(
             let message = "Each resource must appear at most once.".to_owned();
             Some(Err((ErrorCode::InvalidRequest, message)))
         } else {
-            match one.change.and_then(|change| to_decide(shard, kind, name, change)) {
+            let allowed = authorize(context, Operation::AlterConfigs, kind, name);
+            match allowed.and(one.change).and_then(|change| to_decide(shard, kind, name, change)) {
                 Ok(change) => {
+                    if !validate_only {
+                        audit(context, name, &change.change);
+                    }
                     let changes = if kind == RESOURCE_TOPIC { &mut topics } else { &mut groups };
                     changes.push(change);
                     None
@@ -142,6 +153,15 @@ async fn alter<'a, E: NetEnv>(
         }
     });
     each.collect()
+}
+
+/// Writes the names of the settings to the audit trail. Their values may be secrets.
+fn audit(context: RequestContext<'_>, resource: &str, change: &Change) {
+    let (verb, names): (_, Vec<_>) = match change {
+        Change::Replace(values) => ("replace", values.iter().map(|(name, _)| name).collect()),
+        Change::Edit(edits) => ("edit", edits.iter().map(|(name, _)| name).collect()),
+    };
+    context.audit(format_args!("{verb} the settings of {resource:?}: {names:?}"));
 }
 
 /// Returns one outcome for each of the `count` requested changes. Their names are distinct.
@@ -233,8 +253,17 @@ fn of_broker<E: NetEnv>(
         given.iter().map(|(name, _)| *name).filter(|name| dynamic::kind(name).is_none()).collect();
     if !fixed.is_empty() {
         fixed.sort_unstable();
+        let mut words = fixed.iter().flat_map(|name| name.split('.'));
+        let hint = if words.any(|word| word == "ssl" || word == "sasl") { RELOADED } else { "" };
         let fixed = fixed.join(", ");
-        return invalid(format!("Cannot update these configs dynamically: [{fixed}]"));
+        return invalid(format!("Cannot update these configs dynamically: [{fixed}]{hint}"));
+    }
+    let value = |name| given.iter().find(|given| given.0 == name).map(|given| given.1.trim());
+    if value("max.connections.per.ip").is_some_and(|text| text.parse() == Ok(0))
+        && !value("max.connections.per.ip.overrides")
+            .map_or_else(|| shard.dynamic().connections.has_overrides(), |text| !text.is_empty())
+    {
+        return invalid(format!("max.connections.per.ip {}", connections::NO_ADDRESS));
     }
     for (name, text) in given {
         if broker.is_some() && dynamic::is_same_on_all(name) {

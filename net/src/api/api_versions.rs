@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use coordinator::cluster::features::FEATURES;
 use coordinator::image::Image;
 
-use super::admin::RequestContext;
+use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::api_versions::{

@@ -1,16 +1,17 @@
-//! The cluster as a whole: DescribeCluster, UnregisterBroker, ListConfigResources, DescribeAcls.
+//! The cluster as a whole: DescribeCluster, UnregisterBroker, ListConfigResources.
 
 use std::borrow::Cow;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{Reply, Request};
 use engine::ids::BrokerId;
 
-use super::admin::{self, RequestContext};
+use super::admin;
+use super::context::RequestContext;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 use crate::wire::describe_cluster::{
     BROKERS, Broker, CONTROLLERS, DescribeClusterRequest, DescribeClusterResponse,
 };
@@ -21,7 +22,6 @@ use crate::wire::describe_configs::{
 use crate::wire::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
-use crate::wire::metadata::OPERATIONS_UNKNOWN;
 use crate::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
@@ -42,7 +42,7 @@ pub fn describe_cluster<E: NetEnv>(
     let image = shard.image();
     let told = image.brokers().filter(|broker| request.include_fenced_brokers || !broker.fenced);
     let brokers = told.filter_map(|broker| {
-        let endpoint = admin::endpoint(broker, context.listener)?;
+        let endpoint = admin::endpoint(broker, &context.listener.name)?;
         Some(Broker {
             broker_id: broker.id.0,
             host: Cow::Borrowed(&endpoint.host),
@@ -54,26 +54,10 @@ pub fn describe_cluster<E: NetEnv>(
     Ok(context.encode(&DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: Cow::Borrowed(image.cluster_id().map_or("", |id| id.as_str())),
-        controller_id: admin::controller_id(&image, context.listener),
+        controller_id: admin::controller_id(&image, &context.listener.name),
         brokers: brokers.collect(),
-        cluster_authorized_operations: match request.include_cluster_authorized_operations {
-            true => admin::CLUSTER_OPERATIONS,
-            false => OPERATIONS_UNKNOWN,
-        },
-        ..Default::default()
-    }))
-}
-
-/// Answers DescribeAcls as Kafka does without an authorizer, so that tools which copy permissions
-/// (MirrorMaker 2) know that there are none.
-pub fn describe_acls(
-    context: RequestContext<'_>,
-    mut body: Reader<'_>,
-) -> Result<Encoded, DecodeError> {
-    DescribeAclsRequest::decode(&mut body, context.version)?;
-    Ok(context.encode(&DescribeAclsResponse {
-        error_code: ErrorCode::SecurityDisabled,
-        error_message: Some(Cow::Borrowed("No Authorizer is configured.")),
+        cluster_authorized_operations: context
+            .operations_if(request.include_cluster_authorized_operations, Resource::Cluster),
         ..Default::default()
     }))
 }
@@ -89,6 +73,10 @@ pub async fn unregister_broker<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = UnregisterBrokerRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = context.authorize(Operation::Alter, Resource::Cluster) {
+        return Ok(context.encode(&UnregisterBrokerResponse { error_code, ..Default::default() }));
+    }
+    context.audit(format_args!("unregister broker {}", request.broker_id));
     let decision = Request::UnregisterBroker { broker: BrokerId(request.broker_id) };
     let (error_code, error_message) =
         match deadline::decide(shard, decision, DECISION_WAIT_MS).await {
@@ -116,7 +104,7 @@ fn of_endpoint_type(endpoint_type: i8) -> Option<(ErrorCode, String)> {
     }
 }
 
-/// Kinds of resources that may be listed. Only topics and brokers have a configuration here.
+/// Kinds of resources that may be listed. Topics, brokers and groups have settings here.
 const RESOURCES: [i8; 5] = [
     RESOURCE_TOPIC,
     RESOURCE_BROKER,
@@ -132,6 +120,11 @@ pub fn list_config_resources<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = ListConfigResourcesRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = context.authorize(Operation::DescribeConfigs, Resource::Cluster) {
+        return Ok(
+            context.encode(&ListConfigResourcesResponse { error_code, ..Default::default() })
+        );
+    }
     let asked = request.resource_types;
     if asked.iter().any(|kind| !RESOURCES.contains(&kind)) {
         return Ok(context.encode(&ListConfigResourcesResponse {

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::features::GROUP_VERSION;
 use coordinator::group::assignor::Partitions;
 use coordinator::group::consumer::Fault;
@@ -12,8 +13,8 @@ use coordinator::group::request::{ConsumerHeartbeat, GroupFault, Reply, Request}
 use coordinator::image::Image;
 use engine::ids::PartitionIndex;
 
-use super::admin::RequestContext;
-use super::describe_groups::{ANSWER_BYTES_MAX, by_home, named, operations};
+use super::context::RequestContext;
+use super::describe_groups::{ANSWER_BYTES_MAX, by_home, named};
 use super::groups::{ENTRIES_MAX, host, view};
 use crate::broker::errors::{of_consumer, of_group};
 use crate::broker::shard::Shard;
@@ -66,6 +67,9 @@ pub async fn heartbeat<E: NetEnv>(
     if !is_on(shard, &shard.image()) {
         return Ok(context.encode(&failed(ErrorCode::UnsupportedVersion, None)));
     }
+    if let Err(code) = authorize(context, &request) {
+        return Ok(context.encode(&failed(code, None)));
+    }
     // From version 1 on the member chooses its id itself (KIP-1082).
     if context.version >= 1 && request.member_id.is_empty() {
         let message = Some("MemberId can't be empty.".to_owned());
@@ -75,7 +79,7 @@ pub async fn heartbeat<E: NetEnv>(
         let message = Some("A subscribed topic name can't be empty.".to_owned());
         return Ok(context.encode(&failed(ErrorCode::InvalidRequest, message)));
     }
-    let (mut topics, mut searches) = (view(shard), 0);
+    let (mut topics, mut searches) = (view(shard, context), 0);
     let answer = loop {
         let (group, beat) = (request.group_id.to_owned(), beat(&context, &request));
         let asked = Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat { group, beat, topics }));
@@ -84,7 +88,7 @@ pub async fn heartbeat<E: NetEnv>(
                 let text = request.subscribed_topic_regex.expect("it was brought");
                 searches += 1;
                 let found = patterns::search(shard, text).await;
-                topics = view(shard).with(text.into(), found);
+                topics = view(shard, context).with(text.into(), found);
             }
             answer => break answer,
         }
@@ -106,6 +110,17 @@ pub async fn heartbeat<E: NetEnv>(
         Err(code) => failed(code, None),
     };
     Ok(context.encode(&answer))
+}
+
+/// Checks the group, and the topics that the member names. The group itself filters the matches of a
+/// regular expression, with the rights that [`view`] carries.
+fn authorize(
+    context: RequestContext<'_>,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<(), ErrorCode> {
+    context.authorize(Operation::Read, Resource::Group(request.group_id))?;
+    let mut names = request.subscribed_topic_names.iter().flatten();
+    names.try_for_each(|name| context.authorize(Operation::Describe, Resource::Topic(name)))
 }
 
 fn beat(context: &RequestContext<'_>, request: &ConsumerGroupHeartbeatRequest<'_>) -> Heartbeat {
@@ -153,7 +168,6 @@ pub async fn describe<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let groups: Vec<&str> = request.group_ids.iter().collect();
-    let operations = operations(request.include_authorized_operations);
     let failed = |at: usize, error_code, message: Option<String>| DescribedGroup {
         error_code,
         error_message: message.map(Cow::Owned),
@@ -161,13 +175,12 @@ pub async fn describe<E: NetEnv>(
         ..Default::default()
     };
     let image = shard.image();
-    let unserved = match is_on(shard, &image) {
-        true => ErrorCode::NotCoordinator,
-        false => ErrorCode::UnsupportedVersion,
+    let (here, codes) = match is_on(shard, &image) {
+        true => by_home(shard, context, Operation::Describe, &groups),
+        false => (Default::default(), vec![ErrorCode::UnsupportedVersion; groups.len()]),
     };
     let mut told: Vec<DescribedGroup<'_>> =
-        (0..groups.len()).map(|at| failed(at, unserved, None)).collect();
-    let here = if is_on(shard, &image) { by_home(shard, &groups).0 } else { Default::default() };
+        (0..groups.len()).map(|at| failed(at, codes[at], None)).collect();
     let mut left = ANSWER_BYTES_MAX;
     for (partition, places) in here {
         if left == 0 {
@@ -182,7 +195,16 @@ pub async fn describe<E: NetEnv>(
                 left = left.saturating_sub(found.map(Described::size).sum());
                 for (at, (name, described)) in places.into_iter().zip(all) {
                     told[at] = match described {
-                        Ok(described) => told_group(&image, name, described, operations),
+                        Ok(described) if has_hidden_topic(context, &image, &described) => {
+                            let message = "The group has topics that the client may not describe.";
+                            failed(at, ErrorCode::TopicAuthorizationFailed, Some(message.into()))
+                        }
+                        Ok(described) => {
+                            let is_asked = request.include_authorized_operations;
+                            let operations =
+                                context.operations_if(is_asked, Resource::Group(&name));
+                            told_group(&image, name, described, operations)
+                        }
                         Err(fault) => {
                             let message = match fault {
                                 GroupFault::GroupIdNotFound => format!("Group {name} not found."),
@@ -202,6 +224,14 @@ pub async fn describe<E: NetEnv>(
     }
     let response = ConsumerGroupDescribeResponse { groups: told.into(), ..Default::default() };
     Ok(context.encode(&response))
+}
+
+/// Whether a member has, or is to have, partitions of a topic that the client may not describe.
+fn has_hidden_topic(context: RequestContext<'_>, image: &Image, group: &Described) -> bool {
+    let ids = group.members.iter().flat_map(|one| one.assignment.keys().chain(one.target.keys()));
+    let mut topics = ids.filter_map(|id| image.topic_by_id(*id));
+    topics
+        .any(|topic| context.authorize(Operation::Describe, Resource::Topic(&topic.name)).is_err())
 }
 
 fn told_group(

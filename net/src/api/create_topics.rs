@@ -4,12 +4,14 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use coordinator::cluster::Topic;
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{Assignment, NewTopic, Refusal, Reply, Request};
 use engine::ids::{BrokerId, PartitionIndex};
 
-use super::admin::RequestContext;
+use super::admin;
+use super::context::RequestContext;
 use super::describe_configs;
-use crate::broker::deadline::{self, NoReply};
+use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -25,29 +27,43 @@ pub async fn create_topics<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = CreateTopicsRequest::decode(&mut body, context.version)?;
-    let decision = Request::CreateTopics {
-        topics: request.topics.iter().map(new_topic).collect(),
-        validate_only: request.validate_only,
+    let check = |topic: &RequestTopic<'_>| {
+        context.authorize_topic_or_cluster(Operation::Create, topic.name)?;
+        let count = match (topic.assignments.len(), topic.num_partitions) {
+            _ if request.validate_only || shard.image().topic(topic.name).is_some() => 0,
+            (0, -1) => shard.options().broker.topics.num_partitions,
+            (0, count) => count,
+            (assigned, _) => assigned as i32,
+        };
+        admin::charge_partitions(shard, context, count, context.version >= 6)
     };
-    let topics = match deadline::decide(shard, decision, request.timeout_ms).await {
-        Ok(Reply::CreatedTopics(created)) => {
-            let mut topics = Vec::with_capacity(created.len());
-            for (name, outcome) in created {
-                topics.push(match outcome {
-                    Ok(created) => described(shard, context, &created.topic),
-                    Err(refusal) => refused(name, refusal),
-                });
-                shard.env().turn().await;
+    let (admitted, denied) = admin::admit(request.topics.iter(), |topic| topic.name, check);
+    let mut topics: Vec<_> = denied.into_iter().map(|(name, code)| failed(name, code)).collect();
+    if !admitted.is_empty() {
+        let decision = Request::CreateTopics {
+            topics: admitted.iter().map(new_topic).collect(),
+            validate_only: request.validate_only,
+        };
+        match deadline::decide(shard, decision, request.timeout_ms).await {
+            Ok(Reply::CreatedTopics(created)) => {
+                for (name, outcome) in created {
+                    topics.push(match outcome {
+                        Ok(created) => described(shard, context, &created.topic),
+                        Err(refusal) => refused(name, refusal),
+                    });
+                    shard.env().turn().await;
+                }
             }
-            topics
+            Ok(_) => unreachable!("a reply is of its request's kind"),
+            Err(why) => {
+                topics.extend(admitted.iter().map(|one| failed(one.name, errors::of_no_reply(why))))
+            }
         }
-        Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(why) => request.topics.iter().map(|topic| unanswered(topic.name, why)).collect(),
-    };
+    }
     Ok(context.encode(&CreateTopicsResponse { topics: topics.into(), ..Default::default() }))
 }
 
-fn new_topic(topic: RequestTopic<'_>) -> NewTopic {
+fn new_topic(topic: &RequestTopic<'_>) -> NewTopic {
     let assignments = topic.assignments.iter().map(|assignment| Assignment {
         partition: PartitionIndex(assignment.partition_index),
         replicas: assignment.broker_ids.iter().map(BrokerId).collect(),
@@ -69,6 +85,15 @@ fn described<E: NetEnv>(
     context: RequestContext<'_>,
     topic: &Arc<Topic>,
 ) -> ResponseTopic<'static> {
+    if !context.may(Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
+        return ResponseTopic {
+            name: Cow::Owned(topic.name.to_string()),
+            topic_id: topic.id,
+            topic_config_error_code: ErrorCode::TopicAuthorizationFailed,
+            configs: Some(Array::new()),
+            ..Default::default()
+        };
+    }
     // Versions before 5 have no field for the configuration.
     let configs = if context.version < 5 { Vec::new() } else { configs(shard, topic) };
     ResponseTopic {
@@ -102,8 +127,7 @@ fn refused(name: String, refusal: Refusal) -> ResponseTopic<'static> {
     }
 }
 
-fn unanswered(name: &str, why: NoReply) -> ResponseTopic<'_> {
-    let error_code: ErrorCode = errors::of_no_reply(why);
+fn failed(name: &str, error_code: ErrorCode) -> ResponseTopic<'_> {
     let name = Cow::Borrowed(name);
     ResponseTopic { name, error_code, configs: Some(Array::new()), ..Default::default() }
 }

@@ -7,17 +7,18 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::{Overrides, Topic};
 use coordinator::controller::check_topic_name;
 use coordinator::group::consumer::times::{self, Own};
 use engine::config::{Kind, SETTINGS, Setting, Valid};
 
-use super::admin::RequestContext;
+use super::context::RequestContext;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::config::dynamic::{self, Dynamic};
 use crate::config::topic as topic_config;
-use crate::config::{Shown, Source, log, settings};
+use crate::config::{Shown, Source, log, settings, trust};
 use crate::env::NetEnv;
 use crate::wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, Entry, RESOURCE_BROKER, RESOURCE_GROUP,
@@ -224,7 +225,9 @@ fn of_broker(shown: &Shown, dynamic: &Dynamic) -> QueryResult {
         let first = property.setting.synonyms[0].name == shown.name;
         first.then_some(property.setting.default)
     };
-    let default = settings::find(shown.name).map(|row| row.default).or_else(of_topics);
+    let row =
+        settings::find(shown.name).or_else(|| trust::rows().find(|row| row.name == shown.name));
+    let default = row.map(|row| row.default).or_else(of_topics);
     origins.extend(default.filter(|text| !text.is_empty()).map(|text| Origin {
         name: shown.name,
         value: Some(text.to_owned()),
@@ -254,7 +257,9 @@ pub async fn describe_configs<E: NetEnv>(
     let mut left = ANSWER_BYTES_MAX;
     let mut results = Vec::with_capacity(request.resources.len());
     for resource in request.resources.iter() {
-        let found = find(shard, &resource).and_then(|found| {
+        let (kind, name) = (resource.resource_type, resource.resource_name);
+        let allowed = authorize(context, Operation::DescribeConfigs, kind, name);
+        let found = allowed.and_then(|()| find(shard, &resource)).and_then(|found| {
             let wanted = wanted(&resource);
             let entries: Vec<Entry<'_>> = found
                 .into_iter()
@@ -285,6 +290,24 @@ pub async fn describe_configs<E: NetEnv>(
     }
     let results = results.into();
     Ok(context.encode(&DescribeConfigsResponse { results, ..Default::default() }))
+}
+
+/// Checks an operation on the settings of a resource. Those of neither a topic nor a group belong to
+/// the cluster (Kafka's `ConfigHelper`).
+pub(super) fn authorize(
+    context: RequestContext<'_>,
+    operation: Operation,
+    kind: i8,
+    name: &str,
+) -> Result<(), (ErrorCode, String)> {
+    let resource = match kind {
+        RESOURCE_TOPIC => Resource::Topic(name),
+        RESOURCE_GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
+    };
+    context
+        .authorize(operation, resource)
+        .map_err(|code| (code, "Authorization failed.".to_owned()))
 }
 
 fn find<E: NetEnv>(
@@ -326,7 +349,9 @@ fn wanted<'a>(resource: &RequestResource<'a>) -> Option<BTreeSet<&'a str>> {
 }
 
 fn entry(told: QueryResult, request: &DescribeConfigsRequest<'_>) -> Entry<'static> {
-    let config_source = told.source();
+    /// Kafka's `ConfigType.PASSWORD`.
+    const PASSWORD: i8 = 9;
+    let (config_source, is_sensitive) = (told.source(), trust::is_secret(told.name));
     let origins = if request.include_synonyms { told.origins } else { Vec::new() };
     let synonyms = origins.into_iter().map(|origin| Synonym {
         name: Cow::Borrowed(origin.name),
@@ -339,9 +364,9 @@ fn entry(told: QueryResult, request: &DescribeConfigsRequest<'_>) -> Entry<'stat
         value: told.value.map(Cow::Owned),
         read_only: told.read_only,
         config_source,
-        is_sensitive: false,
+        is_sensitive,
         synonyms: synonyms.collect(),
-        config_type: told.kind.code(),
+        config_type: if is_sensitive { PASSWORD } else { told.kind.code() },
         documentation: documentation.map(Cow::Borrowed),
     }
 }

@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::group::request::{Described, GroupFault, List, Listed, Reply, Request};
 use engine::ids::{PartitionIndex, TopicPartition};
 
-use super::admin::RequestContext;
+use super::context::RequestContext;
 use super::groups::ENTRIES_MAX;
 use crate::broker::errors::of_group;
 use crate::broker::shard::Shard;
@@ -19,14 +20,9 @@ use crate::wire::describe_groups::{
 use crate::wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
-/// The operations that any client may perform on a group, as bits of Kafka's `AclOperation`: read,
-/// delete, describe, describe and alter its configuration.
-const GROUP_OPERATIONS: i32 = 0x0d48;
 /// Most states, or types, in a ListGroups filter: far more than exist. A client that sends more
 /// loses its connection, because each group is compared with each entry.
 pub(super) const FILTERS_MAX: usize = 100;
-/// Operations that were not asked for.
-const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 
 /// Approximate limit on the bytes of one response about groups, across all partitions.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -36,29 +32,32 @@ pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// it.
 pub(super) const LIST_BYTES_MAX: usize = 32 << 20;
 
-/// Sorts groups by the partition that stores them, if this broker leads it. Returns those groups,
-/// and the indexes of the others.
+/// The indexes of a request's groups, by the partition that stores them.
+type Homes = BTreeMap<TopicPartition, Vec<usize>>;
+
+/// Sorts the groups that this broker coordinates, and on which the client may do the operation. Also
+/// returns for each group the error that it gets if it is not among them.
 pub(super) fn by_home<E: NetEnv>(
     shard: &Shard<E>,
+    context: RequestContext<'_>,
+    operation: Operation,
     groups: &[&str],
-) -> (BTreeMap<TopicPartition, Vec<usize>>, Vec<usize>) {
-    let (mut here, mut elsewhere) = (BTreeMap::<_, Vec<usize>>::new(), Vec::new());
+) -> (Homes, Vec<ErrorCode>) {
+    let (mut here, mut codes) = (Homes::new(), vec![ErrorCode::NotCoordinator; groups.len()]);
     for (at, group) in groups.iter().enumerate() {
-        match locate(shard, group).filter(|home| home.leader == Some(shard.options().me)) {
-            Some(home) => here.entry(home.partition).or_default().push(at),
-            None => elsewhere.push(at),
+        if let Err(code) = context.authorize(operation, Resource::Group(group)) {
+            codes[at] = code;
+        } else if let Some(home) = locate(shard, group)
+            && home.leader == Some(shard.options().me)
+        {
+            here.entry(home.partition).or_default().push(at);
         }
     }
-    (here, elsewhere)
+    (here, codes)
 }
 
 pub(super) fn named(groups: &[&str], places: &[usize]) -> Vec<String> {
     places.iter().map(|&at| groups[at].to_owned()).collect()
-}
-
-/// The authorized operations to report for a group.
-pub(super) fn operations(are_asked_for: bool) -> i32 {
-    if are_asked_for { GROUP_OPERATIONS } else { OPERATIONS_UNKNOWN }
 }
 
 /// Answers DescribeGroups.
@@ -72,16 +71,16 @@ pub async fn describe<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let groups: Vec<&str> = request.groups.iter().collect();
-    let operations = operations(request.include_authorized_operations);
+    let (here, codes) = by_home(shard, context, Operation::Describe, &groups);
     let failed = |at: usize, error_code| DescribedGroup {
         error_code,
         group_id: Cow::Borrowed(groups[at]),
         ..Default::default()
     };
     let mut told: Vec<DescribedGroup<'_>> =
-        (0..groups.len()).map(|at| failed(at, ErrorCode::NotCoordinator)).collect();
+        (0..groups.len()).map(|at| failed(at, codes[at])).collect();
     let mut left = ANSWER_BYTES_MAX;
-    for (partition, places) in by_home(shard, &groups).0 {
+    for (partition, places) in here {
         if left == 0 {
             let full = ErrorCode::CoordinatorLoadInProgress;
             places.into_iter().for_each(|at| told[at] = failed(at, full));
@@ -92,7 +91,8 @@ pub async fn describe<E: NetEnv>(
             Ok(Reply::Described(all)) => {
                 left = left.saturating_sub(all.iter().map(Described::size).sum());
                 for (at, described) in places.into_iter().zip(all) {
-                    told[at] = told_group(context.version, described, operations);
+                    told[at] =
+                        told_group(context, described, request.include_authorized_operations);
                 }
             }
             Ok(_) => unreachable!("a reply is of its request's kind"),
@@ -102,15 +102,21 @@ pub async fn describe<E: NetEnv>(
     Ok(context.encode(&DescribeGroupsResponse { groups: told.into(), ..Default::default() }))
 }
 
-fn told_group(version: i16, group: Described, operations: i32) -> DescribedGroup<'static> {
+fn told_group(
+    context: RequestContext<'_>,
+    group: Described,
+    with_operations: bool,
+) -> DescribedGroup<'static> {
     // Before version 6, a group that does not exist is reported as dead.
     let is_gone = |fault| matches!(fault, GroupFault::GroupIdNotFound | GroupFault::OtherType);
-    let fault = group.fault.filter(|fault| version >= 6 || !is_gone(*fault));
+    let fault = group.fault.filter(|fault| context.version >= 6 || !is_gone(*fault));
     let message = fault.map(|fault| match fault {
         GroupFault::GroupIdNotFound => format!("Group {} not found.", group.group),
         GroupFault::OtherType => format!("Group {} is not a classic group.", group.group),
         fault => fault.to_string(),
     });
+    let operations =
+        context.operations_if(with_operations && fault.is_none(), Resource::Group(&group.group));
     let members = group.members.into_iter().map(|member| DescribedGroupMember {
         member_id: member.id.into(),
         group_instance_id: member.instance.map(Cow::Owned),
@@ -160,7 +166,12 @@ pub async fn list<E: NetEnv>(
             return Ok(context.encode(&ListGroupsResponse { error_code, ..Default::default() }));
         }
         match ask_partition(shard, id, Request::List(wanted.clone())).await {
-            Ok(Reply::Listed(some)) => {
+            Ok(Reply::Listed(mut some)) => {
+                if !context.may(Operation::Describe, Resource::Cluster) {
+                    some.retain(|one| {
+                        context.may(Operation::Describe, Resource::Group(&one.group))
+                    });
+                }
                 left = left.saturating_sub(some.iter().map(Listed::size).sum());
                 all.extend(some);
             }
@@ -194,12 +205,12 @@ pub async fn delete<E: NetEnv>(
     let mut groups: Vec<&str> = request.groups_names.iter().collect();
     groups.sort_unstable();
     groups.dedup();
-    let (here, elsewhere) = by_home(shard, &groups);
-    let mut told: BTreeMap<String, ErrorCode> = BTreeMap::new();
+    let (here, codes) = by_home(shard, context, Operation::Delete, &groups);
+    let mut told: BTreeMap<String, ErrorCode> =
+        groups.iter().map(|&name| name.to_owned()).zip(codes).collect();
     let fail = |told: &mut BTreeMap<String, ErrorCode>, places: &[usize], code| {
         told.extend(named(&groups, places).into_iter().map(|name| (name, code)));
     };
-    fail(&mut told, &elsewhere, ErrorCode::NotCoordinator);
     for (partition, places) in here {
         let asked = Request::Delete(named(&groups, &places));
         match ask_partition(shard, partition, asked).await {

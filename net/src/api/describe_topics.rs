@@ -5,10 +5,13 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use coordinator::cluster::Topic;
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::image::Image;
 
-use super::admin::{self, RequestContext};
-use super::metadata::{self, Placed};
+use super::admin;
+use super::context::RequestContext;
+use super::metadata::Placed;
+use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::describe_topic_partitions::{
@@ -39,14 +42,19 @@ pub async fn describe_topic_partitions<E: NetEnv>(
     let mut page = Page { image: &image, context, cursor, left, topics: Vec::new(), next: None };
     if all {
         for topic in image.cluster().topics_from(from) {
-            if !page.push(&topic.name, Some(topic)) {
+            if context.may(Operation::Describe, Resource::Topic(&topic.name))
+                && !page.push(&topic.name, Some(topic))
+            {
                 break;
             }
             shard.env().turn().await;
         }
     } else {
         for name in named {
-            if !page.push(name, image.topic(name).map(|topic| &**topic)) {
+            if let Err(error_code) = context.authorize(Operation::Describe, Resource::Topic(name)) {
+                let name = Some(Cow::Borrowed(name));
+                page.topics.push(ResponseTopic { error_code, name, ..Default::default() });
+            } else if !page.push(name, image.topic(name).map(|topic| &**topic)) {
                 break;
             }
             shard.env().turn().await;
@@ -99,11 +107,11 @@ impl<'i> Page<'i, '_> {
         let mut described = ResponseTopic {
             name: Some(Cow::Borrowed(name)),
             is_internal: admin::is_internal(name),
-            topic_authorized_operations: admin::TOPIC_OPERATIONS,
+            topic_authorized_operations: self.context.operations(Resource::Topic(name)),
             ..Default::default()
         };
         let Some(topic) = topic else {
-            described.error_code = metadata::of_absence(name);
+            described.error_code = errors::of_absence(name);
             self.topics.push(described);
             return true;
         };

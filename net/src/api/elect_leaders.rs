@@ -2,10 +2,12 @@
 
 use std::borrow::Cow;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{ElectionKind, Refusal, Reply, Request};
 use engine::ids::PartitionIndex;
 
-use super::admin::{self, RequestContext};
+use super::admin;
+use super::context::RequestContext;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
@@ -30,6 +32,9 @@ pub async fn elect_leaders<E: NetEnv>(
     let Some(partitions) = request.topic_partitions.as_ref().map_or(Some(None), named) else {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     };
+    if let Err(error_code) = context.authorize(Operation::Alter, Resource::Cluster) {
+        return Ok(context.encode(&refused(&request, error_code, "Authorization failed.")));
+    }
     let kind = match request.election_type {
         PREFERRED => ElectionKind::Preferred,
         UNCLEAN => ElectionKind::Unclean,

@@ -2,9 +2,11 @@
 
 use std::borrow::Cow;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, UpgradeKind};
 
-use super::admin::{self, RequestContext};
+use super::admin;
+use super::context::RequestContext;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
@@ -23,6 +25,9 @@ pub async fn update_features<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = UpdateFeaturesRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = context.authorize(Operation::Alter, Resource::Cluster) {
+        return Ok(context.encode(&UpdateFeaturesResponse { error_code, ..Default::default() }));
+    }
     let mut cost = admin::Cost::default();
     let mut updates = Vec::new();
     for update in request.feature_updates.iter() {
@@ -39,6 +44,9 @@ pub async fn update_features<E: NetEnv>(
         };
         let (name, level) = (update.feature.to_owned(), update.max_version_level);
         updates.push(FeatureUpdate { name, level, kind });
+    }
+    if !request.validate_only {
+        context.audit(format_args!("{updates:?}"));
     }
     let decision = Request::UpdateFeatures { updates, validate_only: request.validate_only };
     let response = match deadline::decide(shard, decision, request.timeout_ms).await {

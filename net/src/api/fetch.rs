@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::TOPIC_NAME_BYTES_MAX;
 use coordinator::image::Image;
 use engine::env::Piece;
@@ -22,10 +23,11 @@ use engine::wait::Watch;
 use futures_lite::future;
 use replication::Isolation;
 
+use super::context::RequestContext;
 use super::leaders::Leaders;
 use crate::broker::deadline;
 use crate::broker::errors;
-use crate::broker::fetch_session::{Key, Plan, Seen, SessionError, TopicKey, Want};
+use crate::broker::fetch_session::{Key, Plan, Seen, TopicKey, Want};
 use crate::broker::partitions::Unavailable;
 use crate::broker::read::{self, Fault, Found, Growth, ReadPart, ReadSpec};
 use crate::broker::shard::Shard;
@@ -59,6 +61,8 @@ pub struct Fetch {
     bytes_max: usize,
     isolation: Isolation,
     plan: Result<Plan, (ErrorCode, String)>,
+    /// For each partition of the plan, whether the client may read it. Empty without an authorizer.
+    allowed: Vec<Result<(), ErrorCode>>,
 }
 
 /// One partition's outcome.
@@ -76,7 +80,7 @@ struct Part {
 
 /// Brings the request's session to this shard, if any shard has it. The client may have created the
 /// session over a connection of another shard.
-pub async fn find_session<E: NetEnv>(shard: &Shard<E>, request: &FetchRequest<'_>) {
+async fn find_session<E: NetEnv>(shard: &Shard<E>, request: &FetchRequest<'_>) {
     let id = request.session_id;
     if id == 0 || shard.0.sessions.borrow().has(id) {
         return;
@@ -88,23 +92,44 @@ pub async fn find_session<E: NetEnv>(shard: &Shard<E>, request: &FetchRequest<'_
     }
 }
 
-/// Starts the request; synchronous.
-pub fn start<E: NetEnv>(
+/// Takes a Fetch in: applies it to its session, and authorizes all partitions of that session.
+pub async fn start<E: NetEnv>(
     shard: &Shard<E>,
+    context: RequestContext<'_>,
     request: &FetchRequest<'_>,
-    version: i16,
-    correlation_id: i32,
 ) -> Fetch {
-    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
+    find_session(shard, request).await;
+    let plan = plan(shard, request, context.version);
+    let bytes_max = shard.options().broker.fetch_bytes_max.min(context.quotas().fetch_bytes_max());
     Fetch {
-        version,
-        correlation_id,
+        version: context.version,
+        correlation_id: context.correlation_id,
         max_wait: deadline::patience(request.max_wait_ms),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
-        bytes_max: bytes_max.min(shard.options().broker.fetch_bytes_max),
+        bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
         isolation: read::isolation(request.isolation_level),
-        plan: plan(shard, request, version),
+        allowed: match &plan {
+            Ok(plan) if context.has_authorizer() => authorize(context, &shard.image(), plan),
+            _ => Vec::new(),
+        },
+        plan,
     }
+}
+
+fn authorize(
+    context: RequestContext<'_>,
+    image: &Image,
+    plan: &Plan,
+) -> Vec<Result<(), ErrorCode>> {
+    let of_topic = |key: &TopicKey| {
+        let name = match key {
+            TopicKey::Name(name) => name,
+            TopicKey::Id(id) => &image.topic_by_id(*id).ok_or(ErrorCode::UnknownTopicId)?.name,
+        };
+        context.authorize(Operation::Read, Resource::Topic(name))
+    };
+    let topics = plan.wants.chunk_by(|(one, _), (next, _)| one.0 == next.0);
+    topics.flat_map(|wants| std::iter::repeat_n(of_topic(&wants[0].0.0), wants.len())).collect()
 }
 
 fn plan<E: NetEnv>(
@@ -152,14 +177,9 @@ fn plan<E: NetEnv>(
     let (now, random) = (shard.env().now(), shard.env().random());
     let session = (request.session_id, request.session_epoch);
     let mut sessions = shard.0.sessions.borrow_mut();
-    sessions.plan(now, session, wants, forgotten, random).map_err(|error| {
-        let code = match error {
-            SessionError::Unknown(_) => ErrorCode::FetchSessionIdNotFound,
-            SessionError::Epoch { .. } => ErrorCode::InvalidFetchSessionEpoch,
-            SessionError::TopicIds => ErrorCode::FetchSessionTopicIdError,
-        };
-        (code, error.to_string())
-    })
+    sessions
+        .plan(now, session, wants, forgotten, random)
+        .map_err(|error| (errors::of_fetch_session(&error), error.to_string()))
 }
 
 impl Fetch {
@@ -262,8 +282,11 @@ impl Fetch {
         bytes_max: usize,
     ) -> (Vec<Option<TopicPartition>>, Vec<Part>) {
         let image = shard.image();
-        let find = |(key, want): &(Key, Want)| find(&image, shard, key, want, self.isolation);
-        let wanted: Vec<_> = plan.wants.iter().map(find).collect();
+        let find = |(at, (key, want)): (usize, &(Key, Want))| {
+            self.allowed.get(at).copied().transpose()?;
+            find(&image, shard, key, want, self.isolation)
+        };
+        let wanted: Vec<_> = plan.wants.iter().enumerate().map(find).collect();
         let read = async move |shard: &Shard<E>, specs: Vec<ReadSpec>| {
             read::read(shard, &specs, bytes_max).await
         };

@@ -3,11 +3,13 @@
 use std::borrow::Cow;
 
 use coordinator::cluster::Topic;
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::group::Groups;
 use coordinator::image::Image;
 use coordinator::transaction::Transactions;
 
-use super::admin::{self, RequestContext};
+use super::admin;
+use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
@@ -35,7 +37,22 @@ pub async fn find_coordinator<E: NetEnv>(
     }
     let missing =
         || (ErrorCode::CoordinatorNotAvailable, "the coordinator's topic does not exist yet");
+    let authorize = |key: &str| {
+        let resource = match request.key_type {
+            GROUP => Resource::Group(key),
+            TRANSACTION => Resource::TransactionalId(key),
+            _ => return Ok(()),
+        };
+        context
+            .authorize(Operation::Describe, resource)
+            .map_err(|code| (code, "Authorization failed."))
+    };
+    let mut keys =
+        request.coordinator_keys.iter().chain((context.version < 4).then_some(request.key));
+    let is_wanted = keys.any(|key| authorize(key).is_ok());
     let topic = match request.key_type {
+        // A client without rights creates no topic.
+        _ if !is_wanted => Err(missing()),
         GROUP => hosted::topic::<E, Groups>(shard).await.ok_or_else(missing),
         TRANSACTION => hosted::topic::<E, Transactions>(shard).await.ok_or_else(missing),
         SHARE => {
@@ -44,8 +61,8 @@ pub async fn find_coordinator<E: NetEnv>(
         _ => Err((ErrorCode::InvalidRequest, "no such kind of coordinator")),
     };
     let image = shard.image();
-    let one = |key: &'_ str| match &topic {
-        Ok(topic) => found(&image, topic, key, context.listener),
+    let one = |key: &'_ str| match authorize(key).as_ref().and(topic.as_ref()) {
+        Ok(topic) => found(&image, topic, key, &context.listener.name),
         Err(nobody) => Err(*nobody),
     };
     if context.version >= 4 {

@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinator::cluster::Topic;
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::group::request::{
-    CommitOffsets, DeleteOffsets, FetchOffsets, Fetched, FetchedOffset, GroupFault, OffsetOf,
-    Outcomes, Reply, Request,
+    CommitOffsets, DeleteOffsets, FetchOffsets, Fetched, FetchedOffset, OffsetOf, Outcomes, Reply,
+    Request,
 };
 use coordinator::image::Image;
 use engine::ids::{LeaderEpoch, PartitionIndex, TopicId};
 
-use super::admin::RequestContext;
+use super::context::RequestContext;
 use super::describe_groups::ANSWER_BYTES_MAX;
 use super::groups::ENTRIES_MAX;
-use crate::broker::errors::of_group;
+use crate::broker::errors::{of_group, of_offset_commit};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition, locate};
@@ -40,13 +41,30 @@ pub(super) struct Named<'a> {
 }
 
 impl<'a> Named<'a> {
-    /// The topic, if it exists.
-    pub(super) fn known(&self, image: &'a Image, by_id: bool) -> Result<&'a Topic, ErrorCode> {
-        let topic = match by_id {
-            true => image.topic_by_id(self.id).ok_or(ErrorCode::UnknownTopicId),
-            false => image.topic(self.name).ok_or(ErrorCode::UnknownTopicOrPartition),
+    /// The topic's name, if the client may do the operation. A topic that is named by id must exist.
+    fn authorized(
+        &self,
+        context: RequestContext<'_>,
+        operation: Operation,
+        image: &'a Image,
+        by_id: bool,
+    ) -> Result<&'a str, ErrorCode> {
+        let name = match by_id {
+            true => &*image.topic_by_id(self.id).ok_or(ErrorCode::UnknownTopicId)?.name,
+            false => self.name,
         };
-        topic.map(|topic| &**topic)
+        context.authorize(operation, Resource::Topic(name)).map(|()| name)
+    }
+
+    /// The topic, if the client may read it and it exists.
+    pub(super) fn readable(
+        &self,
+        context: RequestContext<'_>,
+        image: &'a Image,
+        by_id: bool,
+    ) -> Result<&'a Topic, ErrorCode> {
+        let name = self.authorized(context, Operation::Read, image, by_id)?;
+        image.topic(name).map(|topic| &**topic).ok_or(ErrorCode::UnknownTopicOrPartition)
     }
 }
 
@@ -87,9 +105,10 @@ pub async fn commit<E: NetEnv>(
     }
     let image = shard.image();
     let by_id = context.version >= BY_ID;
+    let allowed = context.authorize(Operation::Read, Resource::Group(request.group_id));
     let named = request.topics.iter().map(|of| Named { name: of.name, id: of.topic_id });
     let known: Vec<Result<&Topic, ErrorCode>> =
-        named.map(|topic| topic.known(&image, by_id)).collect();
+        named.map(|topic| allowed.and_then(|()| topic.readable(context, &image, by_id))).collect();
     let topics = request.topics.iter().zip(&known).filter_map(|(topic, known)| {
         let there = topic.partitions.iter();
         let there = there.filter(|one| check_partition(*known, one.partition_index).is_ok());
@@ -117,15 +136,9 @@ pub async fn commit<E: NetEnv>(
     let answered = match commit.topics.is_empty() {
         true => Ok(Vec::new()),
         false => match ask(shard, request.group_id, Request::CommitOffsets(commit)).await {
-            Ok(Reply::OffsetsCommitted(outcomes)) => outcomes.map_err(|fault| {
-                // Kafka returns this code to clients that are too old to know the other one.
-                match fault {
-                    GroupFault::GroupIdNotFound if context.version < MEMBER_EPOCHS => {
-                        ErrorCode::IllegalGeneration
-                    }
-                    fault => of_group(fault),
-                }
-            }),
+            Ok(Reply::OffsetsCommitted(outcomes)) => {
+                outcomes.map_err(|fault| of_offset_commit(fault, context.version < MEMBER_EPOCHS))
+            }
             Ok(_) => unreachable!("a reply is of its request's kind"),
             Err(ErrorCode::UnknownServerError) => Err(ErrorCode::InvalidCommitOffsetSize),
             Err(code) => Err(code),
@@ -228,32 +241,37 @@ pub async fn fetch<E: NetEnv>(
     let questions = questions(&request, context.version);
     let image = shard.image();
     let by_id = context.version >= BY_ID;
-    let fetches = questions.iter().map(|question| FetchOffsets {
+    let fetch = |question: &Question<'_>| FetchOffsets {
         group: question.group.to_owned(),
         member: question.member.clone(),
         topics: question.topics.as_ref().map(|topics| {
             let known = topics.iter().filter_map(|(topic, partitions)| {
                 // A query by name returns every committed offset, even for a deleted topic.
-                let name = if by_id { &*topic.known(&image, true).ok()?.name } else { topic.name };
+                let name = topic.authorized(context, Operation::Describe, &image, by_id).ok()?;
                 Some((name.to_owned(), partitions.clone()))
             });
             known.collect()
         }),
         require_stable: request.require_stable,
+    };
+    let fetches = questions.iter().map(|question| {
+        context
+            .authorize(Operation::Describe, Resource::Group(question.group))
+            .map(|()| fetch(question))
     });
-    let fetched = fetch_all(shard, fetches.collect()).await;
+    let fetched = fetch_all(shard, fetches.collect()).await.into_iter().zip(&questions);
+    let mut fetched =
+        fetched.map(|(topics, question)| Ok(topics_of(context, &image, question, topics?)));
     if context.version < 8 {
-        let one = fetched.into_iter().next().expect("one was asked");
+        let one = fetched.next().expect("one was asked");
         return Ok(context.encode(&of_one(&questions[0], context.version, one)));
     }
     let groups = questions.iter().zip(fetched).map(|(question, fetched)| {
         let group_id = Cow::Borrowed(question.group);
         match fetched {
-            Ok(topics) => OffsetFetchResponseGroup {
-                group_id,
-                topics: topics_of(&image, question, topics, by_id).into(),
-                ..Default::default()
-            },
+            Ok(topics) => {
+                OffsetFetchResponseGroup { group_id, topics: topics.into(), ..Default::default() }
+            }
             Err(error_code) => {
                 OffsetFetchResponseGroup { group_id, error_code, ..Default::default() }
             }
@@ -268,12 +286,15 @@ type Committed = Vec<(String, Vec<FetchedOffset>)>;
 /// Queries several groups, with one message for each partition that stores some of them.
 async fn fetch_all<E: NetEnv>(
     shard: &Shard<E>,
-    fetches: Vec<FetchOffsets>,
+    fetches: Vec<Result<FetchOffsets, ErrorCode>>,
 ) -> Vec<Result<Committed, ErrorCode>> {
-    let mut answers: Vec<Result<Committed, ErrorCode>> =
-        fetches.iter().map(|_| Err(ErrorCode::NotCoordinator)).collect();
+    let mut answers: Vec<Result<Committed, ErrorCode>> = fetches
+        .iter()
+        .map(|fetch| Err(fetch.as_ref().err().map_or(ErrorCode::NotCoordinator, |code| *code)))
+        .collect();
     let mut by_home = BTreeMap::new();
     for (at, fetch) in fetches.into_iter().enumerate() {
+        let Ok(fetch) = fetch else { continue };
         let here = locate(shard, &fetch.group);
         let here = here.filter(|home| home.leader == Some(shard.options().me));
         if let Some(home) = here {
@@ -337,13 +358,13 @@ fn nothing(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePa
 fn of_one<'a>(
     question: &Question<'a>,
     version: i16,
-    fetched: Result<Committed, ErrorCode>,
+    fetched: Result<Vec<OffsetFetchResponseTopics<'a>>, ErrorCode>,
 ) -> OffsetFetchResponse<'a> {
     match fetched {
         Ok(topics) => {
-            let topics = topics.into_iter().map(|(name, all)| OffsetFetchResponseTopic {
-                name: name.into(),
-                partitions: all.into_iter().map(told).collect(),
+            let topics = topics.into_iter().map(|topic| OffsetFetchResponseTopic {
+                name: topic.name,
+                partitions: topic.partitions,
             });
             OffsetFetchResponse { topics: topics.collect(), ..Default::default() }
         }
@@ -361,19 +382,23 @@ fn of_one<'a>(
     }
 }
 
-/// One group's topics in the response: the requested ones in order, or all of them.
+/// One group's topics in the response: the requested ones in order, or all that the client may
+/// describe.
 fn topics_of<'a>(
+    context: RequestContext<'_>,
     image: &Image,
     question: &Question<'a>,
     fetched: Committed,
-    by_id: bool,
 ) -> Vec<OffsetFetchResponseTopics<'a>> {
+    let by_id = context.version >= BY_ID;
     let id_of = |name: &str| image.topic(name).map(|topic| topic.id);
     let Some(asked) = &question.topics else {
         let each = fetched.into_iter().filter_map(|(name, all)| {
             // A topic that is gone has no id.
             let topic_id = id_of(&name);
-            if by_id && topic_id.is_none() {
+            if by_id && topic_id.is_none()
+                || !context.may(Operation::Describe, Resource::Topic(&name))
+            {
                 return None;
             }
             Some(OffsetFetchResponseTopics {
@@ -386,10 +411,9 @@ fn topics_of<'a>(
     };
     let mut fetched = fetched.into_iter();
     let each = asked.iter().map(|(topic, partitions)| {
-        let unknown = by_id && topic.known(image, true).is_err();
-        let all = match unknown {
-            true => partitions.iter().map(|&i| nothing(i, ErrorCode::UnknownTopicId)).collect(),
-            false => {
+        let all = match topic.authorized(context, Operation::Describe, image, by_id) {
+            Err(code) => partitions.iter().map(|&index| nothing(index, code)).collect(),
+            Ok(_) => {
                 fetched.next().map_or_else(Vec::new, |(_, all)| all.into_iter().map(told).collect())
             }
         };
@@ -414,22 +438,25 @@ pub async fn delete<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let image = shard.image();
-    let check = |name, index| {
-        check_partition(Named { name, id: TopicId::ZERO }.known(&image, false), index)
-    };
+    let failed = |error_code| OffsetDeleteResponse { error_code, ..Default::default() };
+    if let Err(code) = context.authorize(Operation::Delete, Resource::Group(request.group_id)) {
+        return Ok(context.encode(&failed(code)));
+    }
+    let find = |name| Named { name, id: TopicId::ZERO }.readable(context, &image, false);
     let topics = request.topics.iter().map(|topic| {
+        let known = find(topic.name);
         let each = topic.partitions.iter().map(|one| one.partition_index);
-        (topic.name.to_owned(), each.filter(|index| check(topic.name, *index).is_ok()).collect())
+        (topic.name.to_owned(), each.filter(|at| check_partition(known, *at).is_ok()).collect())
     });
     let delete = DeleteOffsets { group: request.group_id.to_owned(), topics: topics.collect() };
-    let failed = |error_code| OffsetDeleteResponse { error_code, ..Default::default() };
     let answer = match ask(shard, request.group_id, Request::DeleteOffsets(delete)).await {
         Ok(Reply::OffsetsDeleted(Ok(outcomes))) => {
             let mut codes = codes(outcomes);
             let topics = request.topics.iter().map(|topic| {
+                let known = find(topic.name);
                 let each = topic.partitions.iter().map(|one| {
                     let partition_index = one.partition_index;
-                    let error_code = match check(topic.name, partition_index) {
+                    let error_code = match check_partition(known, partition_index) {
                         Err(code) => code,
                         Ok(()) => codes.next().expect("one for each"),
                     };

@@ -3,16 +3,17 @@
 
 use std::borrow::Cow;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{
     GroupFault, Heartbeat, Join, Joined, Leave, Leaver, Protocol, Reply, Request, Sync,
 };
 
-use super::admin::RequestContext;
+use super::context::RequestContext;
 use crate::broker::errors::of_group;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::hosted::groups::ask;
+use crate::hosted;
 use crate::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use crate::wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
 use crate::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
@@ -22,6 +23,17 @@ use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 /// Most protocols, assignments or members in one request. A client that sends more loses its
 /// connection.
 pub(super) const ENTRIES_MAX: usize = 100_000;
+
+/// Passes a member's request to its group, if the client may read that group.
+async fn ask<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    group: &str,
+    request: Request,
+) -> Result<Reply, ErrorCode> {
+    context.authorize(Operation::Read, Resource::Group(group))?;
+    hosted::groups::ask(shard, group, request).await
+}
 
 /// Answers JoinGroup.
 pub async fn join<E: NetEnv>(
@@ -52,10 +64,10 @@ pub async fn join<E: NetEnv>(
         reason: request.reason.map(str::to_owned),
         takes_member_id: context.version >= 4,
         may_skip_assignment: context.version >= 9,
-        topics: view(shard),
+        topics: view(shard, context),
     };
     let member = request.member_id.to_owned();
-    let joined = match ask(shard, request.group_id, Request::Join(join)).await {
+    let joined = match ask(shard, context, request.group_id, Request::Join(join)).await {
         Ok(Reply::Joined(joined)) => joined,
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(code) => return Ok(context.encode(&not_joined(context.version, member, code))),
@@ -64,8 +76,8 @@ pub async fn join<E: NetEnv>(
 }
 
 /// The topics as this broker knows them, for groups whose members the broker assigns.
-pub(super) fn view<E: NetEnv>(shard: &Shard<E>) -> View {
-    View::new(shard.image())
+pub(super) fn view<E: NetEnv>(shard: &Shard<E>, context: RequestContext<'_>) -> View {
+    View::new(shard.image()).limited_to(context.visible_topics(&shard.0.options))
 }
 
 /// A client's address in Kafka's format (`InetAddress.toString`).
@@ -134,9 +146,9 @@ pub async fn sync<E: NetEnv>(
         protocol_type: request.protocol_type.map(str::to_owned),
         protocol: request.protocol_name.map(str::to_owned),
         assignments: given.map(|one| (one.member_id.to_owned(), one.assignment.to_vec())).collect(),
-        topics: view(shard),
+        topics: view(shard, context),
     };
-    let answer = match ask(shard, request.group_id, Request::Sync(sync)).await {
+    let answer = match ask(shard, context, request.group_id, Request::Sync(sync)).await {
         Ok(Reply::Synced(Ok(synced))) => SyncGroupResponse {
             protocol_type: synced.protocol_type.map(Cow::Owned),
             protocol_name: synced.protocol.map(Cow::Owned),
@@ -162,9 +174,9 @@ pub async fn heartbeat<E: NetEnv>(
         member: request.member_id.to_owned(),
         instance: request.group_instance_id.map(str::to_owned),
         generation: request.generation_id,
-        topics: view(shard),
+        topics: view(shard, context),
     };
-    let error_code = match ask(shard, request.group_id, Request::Heartbeat(beat)).await {
+    let error_code = match ask(shard, context, request.group_id, Request::Heartbeat(beat)).await {
         Ok(Reply::Heartbeat(Ok(()))) => ErrorCode::None,
         Ok(Reply::Heartbeat(Err(fault))) => of_group(fault),
         Ok(_) => unreachable!("a reply is of its request's kind"),
@@ -198,8 +210,8 @@ pub async fn leave<E: NetEnv>(
         }
     };
     let failed = |error_code| LeaveGroupResponse { error_code, ..Default::default() };
-    let leave = Leave { group: request.group_id.to_owned(), members, topics: view(shard) };
-    let left = match ask(shard, request.group_id, Request::Leave(leave)).await {
+    let leave = Leave { group: request.group_id.to_owned(), members, topics: view(shard, context) };
+    let left = match ask(shard, context, request.group_id, Request::Leave(leave)).await {
         Ok(Reply::Left(Ok(left))) => left,
         Ok(Reply::Left(Err(fault))) => return Ok(context.encode(&failed(of_group(fault)))),
         Ok(_) => unreachable!("a reply is of its request's kind"),

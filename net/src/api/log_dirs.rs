@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use coordinator::cluster::Topic;
+use coordinator::cluster::acl::{Operation, Resource};
 use engine::ids::{PartitionIndex, TopicPartition};
 
-use super::admin::RequestContext;
+use super::context::RequestContext;
 use super::groups::ENTRIES_MAX;
 use crate::broker::errors;
-use crate::broker::partitions::Unavailable;
 use crate::broker::query::{Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -32,6 +32,9 @@ pub async fn describe_log_dirs<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = DescribeLogDirsRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = context.authorize(Operation::Describe, Resource::Cluster) {
+        return Ok(context.encode(&DescribeLogDirsResponse { error_code, ..Default::default() }));
+    }
     let topics = request.topics.iter().flatten();
     if topics.map(|topic| topic.partitions.len() + 1).sum::<usize>() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
@@ -127,6 +130,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let image = shard.image();
+    let allowed = context.authorize(Operation::Alter, Resource::Cluster);
     let mut told: BTreeMap<&str, BTreeMap<i32, ErrorCode>> = BTreeMap::new();
     let (mut asks, mut of) = (Vec::new(), Vec::new());
     for dir in request.dirs.iter() {
@@ -135,7 +139,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
             std::path::absolute(&one.path).is_ok_and(|path| path == Path::new(dir.path))
         };
         let to = dirs.iter().position(is_it).ok_or(ErrorCode::LogDirNotFound);
-        let to = to.and_then(|to| match dirs[to].has_failed() {
+        let to = allowed.and(to).and_then(|to| match dirs[to].has_failed() {
             true => Err(ErrorCode::KafkaStorageError),
             false => Ok(to),
         });
@@ -165,12 +169,9 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
         let QueryResult::Moving(answer) = answer else {
             unreachable!("what is told is of its question's kind")
         };
-        let code = match answer {
-            Ok(()) => continue,
-            Err(Unavailable::NotLeader) => ErrorCode::ReplicaNotAvailable,
-            Err(error) => errors::of_unavailable(&error),
-        };
-        told.entry(name).or_default().insert(index, code);
+        if let Err(error) = answer {
+            told.entry(name).or_default().insert(index, errors::of_move(&error));
+        }
     }
     let results = told.into_iter().map(|(name, partitions)| {
         let each = partitions.into_iter();

@@ -7,17 +7,20 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::{Partition, Topic};
-use coordinator::controller::{NewTopic, Refusal, Reply, Request, Why, check_topic_name};
+use coordinator::controller::{NewTopic, Reply, Request, check_topic_name};
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicId};
 
-use super::admin::{self, RequestContext};
+use super::admin;
+use super::context::RequestContext;
 use crate::broker::deadline;
+use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::metadata::{
-    Broker, MetadataRequest, MetadataResponse, OPERATIONS_UNKNOWN, ResponsePartition, ResponseTopic,
+    Broker, MetadataRequest, MetadataResponse, ResponsePartition, ResponseTopic,
 };
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
@@ -49,22 +52,21 @@ pub async fn metadata<E: NetEnv>(
         && request.allow_auto_topic_creation
         && shard.options().broker.auto_create_topics
     {
-        failures = create_missing(shard, names).await;
+        failures = create_missing(shard, context, names).await;
     }
     let image = shard.image();
     let describe = Describe {
         image: &image,
         context,
-        operations: match request.include_topic_authorized_operations {
-            true => admin::TOPIC_OPERATIONS,
-            false => OPERATIONS_UNKNOWN,
-        },
+        with_operations: request.include_topic_authorized_operations,
     };
     let mut topics = Vec::new();
     match wanted {
         Wanted::All => {
             for topic in image.topics() {
-                topics.push(describe.topic(topic));
+                if context.may(Operation::Describe, Resource::Topic(&topic.name)) {
+                    topics.push(describe.topic(topic));
+                }
                 shard.env().turn().await;
             }
         }
@@ -84,12 +86,10 @@ pub async fn metadata<E: NetEnv>(
     let response = MetadataResponse {
         brokers: describe.brokers().collect(),
         cluster_id: image.cluster_id().map(|id| Cow::Borrowed(id.as_str())),
-        controller_id: admin::controller_id(&image, context.listener),
+        controller_id: admin::controller_id(&image, &context.listener.name),
         topics: topics.into(),
-        cluster_authorized_operations: match request.include_cluster_authorized_operations {
-            true => admin::CLUSTER_OPERATIONS,
-            false => OPERATIONS_UNKNOWN,
-        },
+        cluster_authorized_operations: context
+            .operations_if(request.include_cluster_authorized_operations, Resource::Cluster),
         ..Default::default()
     };
     Ok(context.encode(&response))
@@ -133,17 +133,32 @@ fn refused<'a>(request: &MetadataRequest<'a>) -> MetadataResponse<'a> {
 }
 
 /// Creates the missing topics that may be auto-created.
-async fn create_missing<'a, E: NetEnv>(shard: &Shard<E>, names: &[&'a str]) -> Refused<'a> {
+async fn create_missing<'a, E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    names: &[&'a str],
+) -> Refused<'a> {
     let image = shard.image();
     // Internal topics are created by the coordinators that write them.
     let creatable = |name: &str| !admin::is_internal(name) && check_topic_name(name).is_ok();
-    let missing: Vec<&'a str> = names
-        .iter()
-        .filter(|name| image.topic(name).is_none() && creatable(name))
-        .copied()
-        .collect();
+    let partitions = shard.options().broker.topics.num_partitions;
+    let (mut missing, mut failures) = (Vec::new(), Refused::new());
+    for &name in names {
+        if image.topic(name).is_some() || !context.may(Operation::Describe, Resource::Topic(name)) {
+            continue;
+        }
+        if let Err(code) = context.authorize_topic_or_cluster(Operation::Create, name) {
+            failures.insert(name, code);
+        } else if creatable(name)
+            && admin::charge_partitions(shard, context, partitions, true).is_ok()
+        {
+            // A topic beyond the quota stays unknown, and the client asks again.
+            missing.push(name);
+        }
+        shard.env().turn().await;
+    }
     if missing.is_empty() {
-        return Refused::new();
+        return failures;
     }
     let topics = missing.iter().map(|name| NewTopic {
         name: (*name).to_owned(),
@@ -156,7 +171,7 @@ async fn create_missing<'a, E: NetEnv>(shard: &Shard<E>, names: &[&'a str]) -> R
     let created = match deadline::decide(shard, request, CREATION_WAIT_MS).await {
         Ok(Reply::CreatedTopics(created)) => created,
         Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(_) => return Refused::new(),
+        Err(_) => return failures,
     };
     // Each name has one result, because the names are distinct.
     let each = missing.into_iter().zip(created);
@@ -164,49 +179,15 @@ async fn create_missing<'a, E: NetEnv>(shard: &Shard<E>, names: &[&'a str]) -> R
     if let Some((topic, refusal)) = refused.first() {
         tracing::info!(count = refused.len(), topic, %refusal, "topics were not created");
     }
-    refused.into_iter().map(|(name, refusal)| (name, of_creation(&refusal))).collect()
-}
-
-/// The error for a topic that could not be created. It is fatal if only another name would help.
-/// Otherwise it is retriable, the only kind that Kafka returns here.
-fn of_creation(refusal: &Refusal) -> ErrorCode {
-    match refusal.why {
-        Why::TopicNameInvalid => ErrorCode::InvalidTopic,
-        // Another client was faster.
-        Why::TopicExists => ErrorCode::LeaderNotAvailable,
-        Why::UnknownTopic
-        | Why::UnknownTopicId
-        | Why::PartitionsInvalid
-        | Why::ReplicationFactorInvalid
-        | Why::AssignmentInvalid
-        | Why::ConfigInvalid
-        | Why::RequestInvalid
-        | Why::DeletionDisabled
-        | Why::LimitReached
-        | Why::StaleBrokerEpoch
-        | Why::UnknownBroker
-        | Why::ForeignCluster
-        | Why::DuplicateBroker
-        | Why::RegistrationInvalid
-        | Why::FeatureUnsupported
-        | Why::FeatureUpdateInvalid
-        | Why::NotController
-        | Why::FencedLeaderEpoch
-        | Why::InvalidUpdateVersion
-        | Why::IneligibleReplica
-        | Why::NewLeaderElected
-        | Why::ElectionNotNeeded
-        | Why::PreferredLeaderNotAvailable
-        | Why::EligibleLeadersNotAvailable
-        | Why::NoReassignmentInProgress => ErrorCode::UnknownTopicOrPartition,
-    }
+    failures.extend(refused.iter().map(|(name, one)| (*name, errors::of_auto_creation(one.why))));
+    failures
 }
 
 /// Describes the topics of one response.
 struct Describe<'i, 'c> {
     image: &'i Image,
     context: RequestContext<'c>,
-    operations: i32,
+    with_operations: bool,
 }
 
 impl<'i> Describe<'i, '_> {
@@ -214,7 +195,7 @@ impl<'i> Describe<'i, '_> {
     fn brokers(&self) -> impl Iterator<Item = Broker<'i>> {
         let alive = self.image.brokers().filter(|broker| !broker.fenced);
         alive.filter_map(|broker| {
-            let endpoint = admin::endpoint(broker, self.context.listener)?;
+            let endpoint = admin::endpoint(broker, &self.context.listener.name)?;
             Some(Broker {
                 node_id: broker.id.0,
                 host: Cow::Borrowed(&endpoint.host),
@@ -224,6 +205,10 @@ impl<'i> Describe<'i, '_> {
         })
     }
 
+    fn operations(&self, name: &str) -> i32 {
+        self.context.operations_if(self.with_operations, Resource::Topic(name))
+    }
+
     fn topic(&self, topic: &'i Topic) -> ResponseTopic<'i> {
         let partitions = topic.partitions();
         ResponseTopic {
@@ -231,7 +216,7 @@ impl<'i> Describe<'i, '_> {
             topic_id: topic.id,
             is_internal: admin::is_internal(&topic.name),
             partitions: partitions.map(|(index, found)| self.partition(index, found)).collect(),
-            topic_authorized_operations: self.operations,
+            topic_authorized_operations: self.operations(&topic.name),
             ..Default::default()
         }
     }
@@ -240,27 +225,30 @@ impl<'i> Describe<'i, '_> {
     where
         'i: 'a,
     {
+        let denied = self.context.authorize(Operation::Describe, Resource::Topic(name)).err();
+        let failure = denied.or(failures.get(name).copied());
+        if let Some(error_code @ ErrorCode::TopicAuthorizationFailed) = failure {
+            return ResponseTopic { error_code, name: Some(name.into()), ..Default::default() };
+        }
         match self.image.topic(name) {
             Some(topic) => self.topic(topic),
             None => ResponseTopic {
-                error_code: failures.get(name).copied().unwrap_or_else(|| of_absence(name)),
+                error_code: failure.unwrap_or_else(|| errors::of_absence(name)),
                 name: Some(Cow::Borrowed(name)),
                 is_internal: admin::is_internal(name),
-                topic_authorized_operations: self.operations,
+                topic_authorized_operations: self.operations(name),
                 ..Default::default()
             },
         }
     }
 
     fn id(&self, topic_id: TopicId) -> ResponseTopic<'i> {
-        match self.image.topic_by_id(topic_id) {
-            Some(topic) => self.topic(topic),
-            None => ResponseTopic {
-                error_code: ErrorCode::UnknownTopicId,
-                topic_id,
-                ..Default::default()
-            },
-        }
+        let nameless = |error_code| ResponseTopic { error_code, topic_id, ..Default::default() };
+        let Some(topic) = self.image.topic_by_id(topic_id) else {
+            return nameless(ErrorCode::UnknownTopicId);
+        };
+        let allowed = self.context.authorize(Operation::Describe, Resource::Topic(&topic.name));
+        allowed.map_or_else(nameless, |()| self.topic(topic))
     }
 
     fn partition(&self, index: PartitionIndex, found: &Partition) -> ResponsePartition<'i> {
@@ -278,14 +266,6 @@ impl<'i> Describe<'i, '_> {
             isr_nodes: isr.into(),
             offline_replicas: offline.into(),
         }
-    }
-}
-
-/// Why a topic of this name is not there.
-pub(super) fn of_absence(name: &str) -> ErrorCode {
-    match check_topic_name(name) {
-        Ok(()) => ErrorCode::UnknownTopicOrPartition,
-        Err(_) => ErrorCode::InvalidTopic,
     }
 }
 
@@ -308,7 +288,7 @@ impl Placed {
     pub fn of(image: &Image, context: RequestContext<'_>, partition: &Partition) -> Placed {
         let reached = |id| {
             let broker = image.broker(id);
-            broker.is_some_and(|broker| admin::is_reached(broker, context.listener))
+            broker.is_some_and(|broker| admin::is_reached(broker, &context.listener.name))
         };
         let alive = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
         let (leader_id, error_code) = match partition.leader {
@@ -419,7 +399,7 @@ mod tests {
     fn clients_are_told_of_brokers_that_are_alive() {
         let image = image();
         let context = RequestContext::of_test(9);
-        let describe = Describe { image: &image, context, operations: 0 };
+        let describe = Describe { image: &image, context, with_operations: false };
         let told: Vec<i32> = describe.brokers().map(|broker| broker.node_id).collect();
         assert_eq!(told, [1, 2]);
         // The broker with the active controller is fenced, and any other takes its requests.

@@ -7,14 +7,15 @@
 
 use std::borrow::Cow;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::image::Image;
 use engine::ids::{LeaderEpoch, Offset, TopicId};
 use engine::time::Timestamp;
 
-use super::admin::{self, RequestContext};
+use super::admin;
+use super::context::RequestContext;
 use crate::broker::errors;
 use crate::broker::query::{Found, Point, Query, QueryResult};
-use crate::broker::read::Fault;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
@@ -91,11 +92,13 @@ pub async fn list_offsets<E: NetEnv>(
         |partition| partition.partition_index,
     );
     for topic in request.topics.iter() {
+        let denied = context.authorize(Operation::Describe, Resource::Topic(topic.name)).err();
         for partition in topic.partitions.iter() {
             let index = partition.partition_index;
             let wanted = Wanted::of(partition.timestamp, context.version);
             let found = admin::led(shard, &image, topic.name, index);
             answers.push(match (wanted, found) {
+                _ if denied.is_some() => denied.map(Err),
                 (_, Ok(id)) if twice.binary_search(&(id.topic, index)).is_ok() => {
                     Some(Err(ErrorCode::InvalidRequest))
                 }
@@ -116,7 +119,7 @@ pub async fn list_offsets<E: NetEnv>(
         Some(answer) => answer,
         None => match told.next().expect("each is told") {
             QueryResult::FoundOffset(found) => {
-                found.map_err(|fault| of_fault(&fault, context.version))
+                found.map_err(|fault| errors::of_list_offsets(&fault, context.version))
             }
             _ => unreachable!("what is told is of its question's kind"),
         },
@@ -131,15 +134,6 @@ pub async fn list_offsets<E: NetEnv>(
     });
     let topics = topics.collect();
     Ok(context.encode(&ListOffsetsResponse { topics, ..Default::default() }))
-}
-
-/// Clients understand `OFFSET_NOT_AVAILABLE` from version 5 on. Older ones get an error that makes
-/// them look up the leader again, so they retry as well.
-fn of_fault(fault: &Fault, version: i16) -> ErrorCode {
-    match errors::of_fetch(fault) {
-        ErrorCode::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
-        error_code => error_code,
-    }
 }
 
 fn listed(
@@ -167,11 +161,18 @@ pub async fn offset_for_leader_epoch<E: NetEnv>(
 ) -> Result<Encoded, DecodeError> {
     let request = OffsetForLeaderEpochRequest::decode(&mut body, context.version)?;
     let image = shard.image();
+    let is_broker = context.may(Operation::ClusterAction, Resource::Cluster);
     let asks = request.topics.iter().flat_map(|topic| {
+        let allowed = match is_broker {
+            true => Ok(()),
+            false => context.authorize(Operation::Describe, Resource::Topic(topic.topic)),
+        };
         let each = topic.partitions.iter().map(|partition| {
             let leader_epoch = epoch_of(partition.current_leader_epoch);
             let epoch = LeaderEpoch(partition.leader_epoch);
-            let id = admin::led(shard, &image, topic.topic, partition.partition)?;
+            allowed?;
+            let id = admin::led(shard, &image, topic.topic, partition.partition)
+                .map_err(|error| errors::of_unavailable(&error))?;
             Ok(Query::EndOfEpoch { id, leader_epoch, epoch })
         });
         each.collect::<Vec<_>>()
@@ -181,7 +182,7 @@ pub async fn offset_for_leader_epoch<E: NetEnv>(
         let end = match told.next().expect("as many as were asked") {
             Ok(QueryResult::EndOfEpoch(end)) => end.map_err(|error| errors::of_fetch(&error)),
             Ok(_) => unreachable!("what is told is of its question's kind"),
-            Err(error) => Err(errors::of_unavailable(&error)),
+            Err(code) => Err(code),
         };
         let nothing = epochs::ResponsePartition { partition, ..Default::default() };
         match end {
@@ -220,11 +221,13 @@ pub async fn delete_records<E: NetEnv>(
     let mut answers = Vec::new();
     let mut asks = Vec::new();
     for topic in request.topics.iter() {
+        let denied = context.authorize(Operation::Delete, Resource::Topic(topic.name)).err();
         let is_kept = image.topic(topic.name).is_some_and(|topic| !shard.log_config(topic).deletes);
         for partition in topic.partitions.iter() {
             let found = admin::led(shard, &image, topic.name, partition.partition_index);
             let to = Offset::from_wire(partition.offset);
             answers.push(match found {
+                _ if denied.is_some() => denied,
                 _ if admin::is_internal(topic.name) => Some(ErrorCode::InvalidTopic),
                 Err(error) => Some(errors::of_unavailable(&error)),
                 Ok(_) if is_kept => Some(ErrorCode::PolicyViolation),
@@ -279,6 +282,7 @@ fn deleted(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::broker::read::Fault;
 
     #[test]
     fn special_timestamps_mean_something_from_their_version_on() {
@@ -293,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_is_not_settled_is_told_in_words_that_the_client_knows() {
-        assert_eq!(of_fault(&Fault::Unsettled, 4), ErrorCode::LeaderNotAvailable);
-        assert_eq!(of_fault(&Fault::Unsettled, 5), ErrorCode::OffsetNotAvailable);
+        assert_eq!(errors::of_list_offsets(&Fault::Unsettled, 4), ErrorCode::LeaderNotAvailable);
+        assert_eq!(errors::of_list_offsets(&Fault::Unsettled, 5), ErrorCode::OffsetNotAvailable);
     }
 }

@@ -15,12 +15,15 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::image::Image;
+use engine::batch::Header;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use replication::mutant::Mutant;
 use replication::{Acks, Ticket};
 
 use super::admin;
+use super::context::RequestContext;
 use super::leaders::Leaders;
 use super::refusals::Refusals;
 use crate::broker::append::{self, Appended, Appending, Failure, Outcome, Part, ProduceCall, done};
@@ -31,10 +34,10 @@ use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
 use crate::broker::topic_of;
 use crate::env::NetEnv;
-use crate::hosted::verification::Verified;
+use crate::hosted::verification::{self, Verified};
 use crate::transport::frame::Frame;
 use crate::wire::produce::{
-    ProduceRequest, ProduceResponse, RecordError, ResponsePartition, ResponseTopic,
+    ProduceRequest, ProduceResponse, RecordError, RequestTopic, ResponsePartition, ResponseTopic,
 };
 use crate::wire::{Encoded, ErrorCode, encode_response};
 
@@ -63,16 +66,47 @@ struct Topic {
 /// One shard's part of a request: where its outcomes belong, and what to append.
 type Share = (Vec<(usize, usize)>, Vec<Part>);
 
-/// The request's partitions on this shard. They must be open before `start`.
-pub fn own_partitions<E: NetEnv>(
-    shard: &Shard<E>,
+/// For each topic of the request, the error if the client may not write to it. Empty without an
+/// authorizer.
+fn authorize(
+    context: RequestContext<'_>,
+    image: &Image,
     request: &ProduceRequest<'_>,
+) -> Vec<Option<ErrorCode>> {
+    if !context.has_authorizer() {
+        return Vec::new();
+    }
+    let write = |resource| context.authorize(Operation::Write, resource).err();
+    let is_transactional = request.topics.iter().any(|topic| {
+        let mut headers =
+            topic.partitions.iter().filter_map(|part| Header::peek(part.records?.bytes()).ok());
+        headers.any(|header| header.attributes().is_transactional())
+    });
+    let transaction = match request.transactional_id {
+        _ if !is_transactional => None,
+        Some(id) => write(Resource::TransactionalId(id)),
+        // Without this, any writer of a topic could add records to another client's transaction.
+        None => Some(ErrorCode::TransactionalIdAuthorizationFailed),
+    };
+    let each = request.topics.iter().map(|asked| {
+        transaction.or_else(|| match topic_of(image, asked.name, asked.topic_id) {
+            Some(topic) => write(Resource::Topic(&topic.name)),
+            None if context.version >= 13 => Some(ErrorCode::UnknownTopicId),
+            None => write(Resource::Topic(asked.name)),
+        })
+    });
+    each.collect()
+}
+
+/// The partitions of these topics that this shard owns and has not opened yet.
+fn unopened<'r, E: NetEnv>(
+    shard: &Shard<E>,
+    topics: impl Iterator<Item = RequestTopic<'r>>,
 ) -> Vec<TopicPartition> {
     let image = shard.image();
     let mut own = Vec::new();
-    for topic in request.topics.iter() {
-        let found = topic_of(&image, topic.name, topic.topic_id);
-        let Some(found) = found else { continue };
+    for topic in topics {
+        let Some(found) = topic_of(&image, topic.name, topic.topic_id) else { continue };
         for partition in topic.partitions.iter() {
             let id = TopicPartition { topic: found.id, partition: PartitionIndex(partition.index) };
             if shard.owns(id) && shard.0.partitions.opened(id).is_none() {
@@ -87,12 +121,23 @@ pub fn own_partitions<E: NetEnv>(
 /// of the request's connection.
 pub async fn start<E: NetEnv>(
     shard: &Shard<E>,
+    context: RequestContext<'_>,
     connection: u64,
     frame: &Frame,
     request: &ProduceRequest<'_>,
-    (version, correlation_id): (i16, i32),
-    verified: &Verified,
 ) -> Produce<E> {
+    let RequestContext { version, correlation_id, .. } = context;
+    let denied = authorize(context, &shard.image(), request);
+    let allowed = || {
+        let each = request.topics.iter().enumerate();
+        each.filter(|(at, _)| denied.get(*at).is_none_or(Option::is_none)).map(|(_, topic)| topic)
+    };
+    append::open_all(shard, unopened(shard, allowed()).into_iter()).await;
+    // Boxed, so that connections without transactions do not pay for its state.
+    let verified = match request.transactional_id {
+        Some(id) => Box::pin(verification::verify(shard, allowed(), id, version)).await,
+        None => Verified::new(),
+    };
     let (acks, refused) = match request.acks {
         0 => (Acks::None, None),
         1 => (Acks::Leader, None),
@@ -108,8 +153,10 @@ pub async fn start<E: NetEnv>(
         own: None,
         calls: Vec::new(),
     };
+    let refused =
+        |topic: usize| denied.get(topic).copied().flatten().map(|code| (code, DENIED)).or(refused);
     let mut shares = BTreeMap::new();
-    produce.resolve(shard, frame, request, (refused, verified), &mut shares);
+    produce.resolve(shard, frame, request, (refused, &verified), &mut shares);
     let own = shares.remove(&shard.0.index);
     let connection = (shard.0.index, connection);
     let call = |parts| ProduceCall { connection, frame: frame.clone(), version, acks, parts };
@@ -126,6 +173,7 @@ pub async fn start<E: NetEnv>(
 }
 
 const UNVERIFIED: &str = "the partition could not be added to the transaction";
+const DENIED: &str = "the client may not write to this topic, or not with this transactional id";
 
 /// The partitions that a request names more than once.
 fn named_twice(image: &Image, request: &ProduceRequest<'_>) -> Vec<(TopicId, i32)> {
@@ -167,7 +215,7 @@ impl<E: NetEnv> Produce<E> {
         shard: &Shard<E>,
         frame: &Frame,
         request: &ProduceRequest<'_>,
-        (refused, verified): (Option<(ErrorCode, &'static str)>, &Verified),
+        (refused, verified): (impl Fn(usize) -> Option<(ErrorCode, &'static str)>, &Verified),
         shares: &mut BTreeMap<usize, Share>,
     ) {
         let image = shard.image();
@@ -180,7 +228,7 @@ impl<E: NetEnv> Produce<E> {
             for part in asked.partitions.iter() {
                 let index = PartitionIndex(part.index);
                 let known = found.and_then(|topic| Some((topic.id, topic.partition(index)?)));
-                let failure = match (refused, known, part.records) {
+                let failure = match (refused(at), known, part.records) {
                     (Some((code, why)), ..) => Failure::Request(code, why),
                     (None, None, _) if found.is_none() && self.version >= 13 => {
                         Failure::Request(ErrorCode::UnknownTopicId, "no topic has this id")

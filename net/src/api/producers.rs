@@ -12,6 +12,7 @@ use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{ProducerIdBlock, Reply, Request, check_topic_name};
 use coordinator::transaction::request::{Fault, InitProducerId, Producer};
 use coordinator::transaction::{self, Transactions};
@@ -20,7 +21,8 @@ use engine::ids::{ProducerEpoch, ProducerId};
 use engine::producers::ActiveProducer;
 use engine::wait::Watch;
 
-use super::admin::{self, RequestContext};
+use super::admin;
+use super::context::RequestContext;
 use super::groups::ENTRIES_MAX;
 use super::transactions;
 use crate::broker::errors;
@@ -144,7 +146,7 @@ async fn transactional<E: NetEnv>(
             _ => unreachable!("a reply is of its request's kind"),
         }
     });
-    given.await?.map_err(|fault| transactions::code(fault, version, FENCED_VERSION_MIN))
+    given.await?.map_err(|fault| errors::of_transaction_in(fault, version, FENCED_VERSION_MIN))
 }
 
 /// Answers InitProducerId (Kafka's `KafkaApis.handleInitProducerIdRequest` and
@@ -157,11 +159,17 @@ pub async fn init_producer_id<E: NetEnv>(
 ) -> Result<Encoded, DecodeError> {
     let request = InitProducerIdRequest::decode(&mut body, context.version)?;
     let (id, epoch) = (request.producer_id, request.producer_epoch);
-    let given = match request.transactional_id {
+    let allowed = match request.transactional_id {
+        Some(id) => context.authorize(Operation::Write, Resource::TransactionalId(id)),
+        None if context.may_any_topic(Operation::Write) => Ok(()),
+        None => context.authorize(Operation::IdempotentWrite, Resource::Cluster),
+    };
+    let given = match (allowed, request.transactional_id) {
+        (Err(code), _) => Err(code),
         _ if (id == -1) != (epoch == -1) => Err(ErrorCode::InvalidRequest),
-        Some(id) => transactional(shard, id, &request, context.version).await,
+        (_, Some(id)) => transactional(shard, id, &request, context.version).await,
         // Kafka returns this error while it waits for a block; clients retry.
-        None => match next_id(shard).await {
+        (_, None) => match next_id(shard).await {
             Some(id) => Ok(Producer { id, epoch: ProducerEpoch(0) }),
             None => Err(ErrorCode::CoordinatorLoadInProgress),
         },
@@ -197,6 +205,8 @@ pub async fn describe_producers<E: NetEnv>(
     for topic in request.topics.iter() {
         let named = check_topic_name(topic.name)
             .map_err(|refusal| (errors::of_refusal(refusal.why), refusal.message));
+        let allowed = context.authorize(Operation::Read, Resource::Topic(topic.name));
+        let named = named.and(allowed.map_err(|code| (code, "Authorization failed.".to_owned())));
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes.iter() {
             let found = named.clone().and_then(|()| {

@@ -7,11 +7,12 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::quorum::{Progress, Status};
 use engine::ids::{BrokerId, Offset};
 use engine::time::Timestamp;
 
-use super::admin::RequestContext;
+use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::describe_quorum::{
@@ -37,6 +38,9 @@ pub async fn describe_quorum<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = DescribeQuorumRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = context.authorize(Operation::Describe, Resource::Cluster) {
+        return Ok(context.encode(&DescribeQuorumResponse { error_code, ..Default::default() }));
+    }
     let asked: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     if asked > PARTITIONS_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));

@@ -5,10 +5,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::cluster::Topic;
-use coordinator::controller::{Reassignment, Refusal, Reply, Request};
+use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::controller::{Reassignment, Reply, Request};
 use engine::ids::{BrokerId, PartitionIndex};
 
-use super::admin::{self, RequestContext};
+use super::admin;
+use super::context::RequestContext;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
@@ -21,10 +23,7 @@ use crate::wire::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, Reader};
-
-/// The outcome of the request to move one partition.
-type Altered = (String, PartitionIndex, Result<(), Refusal>);
+use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Answers AlterPartitionReassignments. Success means only that a move has begun: the replicas must
 /// catch up first.
@@ -44,9 +43,18 @@ pub async fn alter<E: NetEnv>(
         allow_replication_factor_change,
         ..Default::default()
     };
+    if let Err(error_code) = context.authorize(Operation::Alter, Resource::Cluster) {
+        let responses = by_topic(&request, std::iter::repeat((error_code, None))).into();
+        return Ok(context.encode(&AlterPartitionReassignmentsResponse {
+            error_code,
+            responses,
+            ..empty
+        }));
+    }
     let response = match deadline::decide(shard, decision, request.timeout_ms).await {
         Ok(Reply::AlteredReassignments(altered)) => {
-            let responses = by_topic(&request, altered);
+            let responses =
+                by_topic(&request, altered.into_iter().map(|(_, _, one)| admin::outcome(one)));
             AlterPartitionReassignmentsResponse { responses: responses.into(), ..empty }
         }
         Ok(_) => unreachable!("a reply is of its request's kind"),
@@ -82,13 +90,11 @@ fn reassignments(request: &AlterPartitionReassignmentsRequest<'_>) -> Option<Vec
 /// Groups the outcomes by topic. They are in request order.
 fn by_topic<'a>(
     request: &AlterPartitionReassignmentsRequest<'a>,
-    altered: Vec<Altered>,
+    mut outcomes: impl Iterator<Item = (ErrorCode, Option<Cow<'static, str>>)>,
 ) -> Vec<ReassignableTopicResponse<'a>> {
-    let mut altered = altered.into_iter();
     let topics = request.topics.iter().map(|topic| {
         let each = topic.partitions.iter().map(|partition| {
-            let (_, _, altered) = altered.next().expect("one for each that was asked");
-            let (error_code, error_message) = admin::outcome(altered);
+            let (error_code, error_message) = outcomes.next().expect("one for each that was asked");
             let partition_index = partition.partition_index;
             ReassignablePartitionResponse { partition_index, error_code, error_message }
         });
@@ -105,6 +111,10 @@ pub async fn list<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = ListPartitionReassignmentsRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = context.authorize(Operation::Describe, Resource::Cluster) {
+        return Ok(context
+            .encode(&ListPartitionReassignmentsResponse { error_code, ..Default::default() }));
+    }
     let image = shard.image();
     let mut topics = Vec::new();
     match &request.topics {

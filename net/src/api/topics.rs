@@ -2,17 +2,20 @@
 
 use std::borrow::Cow;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{Deletion, MorePartitions, Refusal, Reply, Request, TopicRef};
+use coordinator::image::Image;
 use engine::ids::{BrokerId, TopicId};
 
-use super::admin::RequestContext;
-use crate::broker::deadline::{self, NoReply};
+use super::admin;
+use super::context::RequestContext;
+use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::create_partitions::{self, CreatePartitionsRequest, CreatePartitionsResponse};
 use crate::wire::delete_topics::{self, DeleteTopicsRequest, DeleteTopicsResponse};
-use crate::wire::{DecodeError, Encoded, Reader};
+use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// Answers DeleteTopics. When the response reports a topic as deleted, no shard serves it any more.
 /// Its files are removed afterwards.
@@ -24,23 +27,68 @@ pub async fn delete_topics<E: NetEnv>(
     let request = DeleteTopicsRequest::decode(&mut body, context.version)?;
     let by_name = request.topic_names.iter().map(|name| (Some(name), TopicId::ZERO));
     let by_either = request.topics.iter().map(|topic| (topic.name, topic.topic_id));
-    let topics: Vec<TopicRef> = by_name
-        .chain(by_either)
-        .map(|(name, id)| TopicRef {
+    let image = shard.image();
+    let check = |topic: &Named<'_>| check_deletion(context, &image, *topic);
+    let (admitted, denied) = admin::admit(by_name.chain(by_either), |topic| *topic, check);
+    let denied = denied.into_iter().map(|((name, id), code)| {
+        let behind_id = image.topic_by_id(id).map(|topic| &*topic.name);
+        let visible =
+            behind_id.filter(|name| context.may(Operation::Describe, Resource::Topic(name)));
+        not_deleted((name.or(visible), id), code)
+    });
+    let mut topics: Vec<_> = denied.collect();
+    if !admitted.is_empty() {
+        let each = admitted.iter().map(|&(name, id)| TopicRef {
             name: name.map(str::to_owned),
             id: (id != TopicId::ZERO).then_some(id),
-        })
-        .collect();
-    let decision = Request::DeleteTopics { topics: topics.clone() };
-    let topics = match deadline::decide(shard, decision, request.timeout_ms).await {
-        Ok(Reply::DeletedTopics(deletions)) => deletions.into_iter().map(deleted).collect(),
-        Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(why) => topics.into_iter().map(|topic| not_deleted(topic, why)).collect(),
-    };
-    Ok(context.encode(&DeleteTopicsResponse { topics, ..Default::default() }))
+        });
+        let decision = Request::DeleteTopics { topics: each.collect() };
+        match deadline::decide(shard, decision, request.timeout_ms).await {
+            Ok(Reply::DeletedTopics(all)) => topics.extend(all.into_iter().map(deleted)),
+            Ok(_) => unreachable!("a reply is of its request's kind"),
+            Err(why) => topics
+                .extend(admitted.iter().map(|one| not_deleted(*one, errors::of_no_reply(why)))),
+        }
+    }
+    Ok(context.encode(&DeleteTopicsResponse { topics: topics.into(), ..Default::default() }))
 }
 
-fn deleted(deletion: Deletion) -> delete_topics::ResponseTopic<'static> {
+/// A topic's name and id, of which a request must give exactly one.
+type Named<'a> = (Option<&'a str>, TopicId);
+
+/// Checks the client's rights and quota (Kafka's `ControllerApis.deleteTopics`).
+fn check_deletion(
+    context: RequestContext<'_>,
+    image: &Image,
+    named: Named<'_>,
+) -> Result<(), ErrorCode> {
+    let may_all = context.may(Operation::Delete, Resource::Cluster);
+    let name = match named {
+        (Some(name), TopicId::ZERO) if may_all => name,
+        (Some(name), TopicId::ZERO) => {
+            context.authorize(Operation::Describe, Resource::Topic(name))?;
+            if image.topic(name).is_none() && !context.may(Operation::Delete, Resource::Topic(name))
+            {
+                return Err(ErrorCode::UnknownTopicOrPartition);
+            }
+            name
+        }
+        // The controller refuses both, and neither.
+        (Some(_), _) | (None, TopicId::ZERO) => return Ok(()),
+        // The controller may know an id that this broker cannot check yet.
+        (None, id) => match image.topic_by_id(id) {
+            Some(topic) => &topic.name,
+            None if may_all => return context.authorize(Operation::Delete, Resource::Cluster),
+            None => return Err(ErrorCode::UnknownTopicId),
+        },
+    };
+    context.authorize_topic_or_cluster(Operation::Delete, name)?;
+    image
+        .topic(name)
+        .map_or(Ok(()), |topic| context.mutate(topic.partitions.len(), context.version >= 5))
+}
+
+fn deleted<'a>(deletion: Deletion) -> delete_topics::ResponseTopic<'a> {
     let of = delete_topics::ResponseTopic {
         name: deletion.name.map(Cow::Owned),
         topic_id: deletion.id.unwrap_or(TopicId::ZERO),
@@ -56,13 +104,12 @@ fn deleted(deletion: Deletion) -> delete_topics::ResponseTopic<'static> {
     }
 }
 
-fn not_deleted(topic: TopicRef, why: NoReply) -> delete_topics::ResponseTopic<'static> {
-    delete_topics::ResponseTopic {
-        name: topic.name.map(Cow::Owned),
-        topic_id: topic.id.unwrap_or(TopicId::ZERO),
-        error_code: errors::of_no_reply(why),
-        ..Default::default()
-    }
+fn not_deleted(
+    (name, topic_id): Named<'_>,
+    error_code: ErrorCode,
+) -> delete_topics::ResponseTopic<'_> {
+    let name = name.map(Cow::Borrowed);
+    delete_topics::ResponseTopic { name, topic_id, error_code, ..Default::default() }
 }
 
 /// Answers CreatePartitions.
@@ -72,49 +119,47 @@ pub async fn create_partitions<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = CreatePartitionsRequest::decode(&mut body, context.version)?;
-    let decision = Request::CreatePartitions {
-        topics: request.topics.iter().map(more_partitions).collect(),
-        validate_only: request.validate_only,
+    let image = shard.image();
+    let check = |topic: &create_partitions::RequestTopic<'_>| {
+        context.authorize(Operation::Alter, Resource::Topic(topic.name))?;
+        let known = image.topic(topic.name).filter(|_| !request.validate_only);
+        let more =
+            known.map_or(0, |known| topic.count.saturating_sub(known.partitions.len() as i32));
+        admin::charge_partitions(shard, context, more, context.version >= 3)
     };
-    let topics = match deadline::decide(shard, decision, request.timeout_ms).await {
-        Ok(Reply::CreatedPartitions(outcomes)) => outcomes
-            .into_iter()
-            .map(|(name, outcome)| {
-                let of = create_partitions::ResponseTopic {
-                    name: Cow::Owned(name),
-                    ..Default::default()
-                };
-                match outcome {
-                    Ok(()) => of,
-                    Err(Refusal { why, message }) => create_partitions::ResponseTopic {
-                        error_code: errors::of_refusal(why),
-                        error_message: Some(Cow::Owned(message)),
-                        ..of
-                    },
-                }
-            })
-            .collect(),
-        Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(why) => request
-            .topics
-            .iter()
-            .map(|topic| create_partitions::ResponseTopic {
-                name: Cow::Borrowed(topic.name),
-                error_code: errors::of_no_reply(why),
-                ..Default::default()
-            })
-            .collect(),
+    let (admitted, denied) = admin::admit(request.topics.iter(), |topic| topic.name, check);
+    let result = |name, (error_code, error_message)| create_partitions::ResponseTopic {
+        name: Cow::Owned(name),
+        error_code,
+        error_message,
     };
-    Ok(context.encode(&CreatePartitionsResponse { topics, ..Default::default() }))
+    let failed = |name: &str, code| result(name.to_owned(), (code, None));
+    let mut topics: Vec<_> = denied.into_iter().map(|(name, code)| failed(name, code)).collect();
+    if !admitted.is_empty() {
+        let decision = Request::CreatePartitions {
+            topics: admitted.iter().map(more_partitions).collect(),
+            validate_only: request.validate_only,
+        };
+        match deadline::decide(shard, decision, request.timeout_ms).await {
+            Ok(Reply::CreatedPartitions(all)) => {
+                topics.extend(all.into_iter().map(|(name, one)| result(name, admin::outcome(one))))
+            }
+            Ok(_) => unreachable!("a reply is of its request's kind"),
+            Err(why) => {
+                topics.extend(admitted.iter().map(|one| failed(one.name, errors::of_no_reply(why))))
+            }
+        }
+    }
+    Ok(context.encode(&CreatePartitionsResponse { topics: topics.into(), ..Default::default() }))
 }
 
-fn more_partitions(topic: create_partitions::RequestTopic<'_>) -> MorePartitions {
+fn more_partitions(topic: &create_partitions::RequestTopic<'_>) -> MorePartitions {
     let brokers = |assignment: create_partitions::Assignment<'_>| {
         assignment.broker_ids.iter().map(BrokerId).collect()
     };
     MorePartitions {
         name: topic.name.to_owned(),
         count: topic.count,
-        assignments: topic.assignments.map(|all| all.iter().map(brokers).collect()),
+        assignments: topic.assignments.as_ref().map(|all| all.iter().map(brokers).collect()),
     }
 }

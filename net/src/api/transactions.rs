@@ -6,15 +6,17 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::image::Image;
 use coordinator::transaction::Transactions;
 use coordinator::transaction::request::{
-    AddPartitions, Described, EndTxn, Fault, List, Listed, Missing, Producer, Reply, Request,
+    AddPartitions, Described, EndTxn, List, Listed, Missing, Producer, Reply, Request,
 };
 use coordinator::transaction::state::State;
 use engine::ids::{PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
 
-use super::admin::RequestContext;
+use super::admin;
+use super::context::RequestContext;
 use super::describe_groups::{ANSWER_BYTES_MAX, FILTERS_MAX, LIST_BYTES_MAX};
 use super::groups::ENTRIES_MAX;
 use super::producers;
@@ -50,16 +52,6 @@ const BATCHED_VERSION_MIN: i16 = 4;
 /// First version of EndTxn after which the producer has another epoch (KIP-890).
 const BUMPING_VERSION_MIN: i16 = 5;
 
-/// The code of a refusal, in a version that may not know PRODUCER_FENCED.
-pub(super) fn code(fault: Fault, version: i16, fenced_version_min: i16) -> ErrorCode {
-    match errors::of_transaction(fault) {
-        ErrorCode::ProducerFenced if version < fenced_version_min => {
-            ErrorCode::InvalidProducerEpoch
-        }
-        code => code,
-    }
-}
-
 pub(super) fn producer(id: i64, epoch: i16) -> Producer {
     Producer { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }
@@ -72,6 +64,12 @@ pub async fn add_partitions<E: NetEnv>(
 ) -> Result<Encoded, DecodeError> {
     let request = AddPartitionsToTxnRequest::decode(&mut body, context.version)?;
     let batched = context.version >= BATCHED_VERSION_MIN;
+    // Only brokers send the batched versions. They have checked the rights of the producer.
+    if batched
+        && let Err(error_code) = context.authorize(Operation::ClusterAction, Resource::Cluster)
+    {
+        return Ok(context.encode(&AddPartitionsToTxnResponse { error_code, ..Default::default() }));
+    }
     let transactions = match batched {
         true => request.transactions.clone(),
         false => Array::from(vec![AddPartitionsToTxnTransaction {
@@ -91,10 +89,10 @@ pub async fn add_partitions<E: NetEnv>(
     let image = shard.image();
     let mut results = Vec::with_capacity(transactions.len());
     for transaction in transactions.iter() {
-        let added = add(shard, &image, &transaction, context.version).await;
+        let added = add(shard, context, &image, &transaction).await;
         results.push(AddPartitionsToTxnResult {
             transactional_id: Cow::Borrowed(transaction.transactional_id),
-            topic_results: topic_results(&image, &transaction.topics, &added),
+            topic_results: topic_results(context, &image, &transaction.topics, &added),
         });
     }
     let response = match batched {
@@ -116,8 +114,8 @@ enum Added {
     But(Missing),
     /// None was added for this reason.
     Refused(ErrorCode),
-    /// None was added because some do not exist.
-    Unknown,
+    /// None was added because some do not exist or are denied.
+    Failed,
 }
 
 /// Whether the partition exists and may join a transaction. The transaction coordinator's own log
@@ -127,17 +125,45 @@ fn exists(image: &Image, topic: &str, index: i32) -> bool {
         && image.topic(topic).is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some())
 }
 
+/// Checks that the client may add the partitions of a topic.
+fn authorize_topic(context: RequestContext<'_>, topic: &str) -> Result<(), ErrorCode> {
+    if context.version >= BATCHED_VERSION_MIN || !context.has_authorizer() {
+        return Ok(());
+    }
+    if admin::is_internal(topic) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
+    context.authorize(Operation::Write, Resource::Topic(topic))
+}
+
+/// Checks that the client may commit offsets of a group in a transaction.
+pub(super) fn authorize_offsets(
+    context: RequestContext<'_>,
+    transactional_id: &str,
+    group: &str,
+) -> Result<(), ErrorCode> {
+    context.authorize(Operation::Write, Resource::TransactionalId(transactional_id))?;
+    context.authorize(Operation::Read, Resource::Group(group))
+}
+
 async fn add<E: NetEnv>(
     shard: &Shard<E>,
+    context: RequestContext<'_>,
     image: &Image,
     transaction: &AddPartitionsToTxnTransaction<'_>,
-    version: i16,
 ) -> Added {
+    let (version, id) = (context.version, Resource::TransactionalId(transaction.transactional_id));
+    if version < BATCHED_VERSION_MIN
+        && let Err(code) = context.authorize(Operation::Write, id)
+    {
+        return Added::Refused(code);
+    }
     let known = |topic: AddPartitionsToTxnTopic<'_>| {
-        topic.partitions.iter().all(|index| exists(image, topic.name, index))
+        authorize_topic(context, topic.name).is_ok()
+            && topic.partitions.iter().all(|index| exists(image, topic.name, index))
     };
     if !transaction.topics.iter().all(known) {
-        return Added::Unknown;
+        return Added::Failed;
     }
     let topics = transaction.topics.iter();
     let add = AddPartitions {
@@ -152,7 +178,9 @@ async fn add<E: NetEnv>(
     match ask::<E, Transactions>(shard, transaction.transactional_id, request).await {
         Ok(Reply::PartitionsAdded(all)) => match all.into_iter().next().expect("one was asked").1 {
             Ok(missing) => Added::But(missing),
-            Err(fault) => Added::Refused(code(fault, version, FENCED_VERSION_MIN)),
+            Err(fault) => {
+                Added::Refused(errors::of_transaction_in(fault, version, FENCED_VERSION_MIN))
+            }
         },
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(code) => Added::Refused(code),
@@ -160,6 +188,7 @@ async fn add<E: NetEnv>(
 }
 
 fn topic_results<'a>(
+    context: RequestContext<'_>,
     image: &Image,
     topics: &Array<'a, AddPartitionsToTxnTopic<'a>>,
     added: &Added,
@@ -172,12 +201,16 @@ fn topic_results<'a>(
         Added::But(_) if missing.contains(&(topic, index)) => ErrorCode::TransactionAbortable,
         Added::But(_) => ErrorCode::None,
         Added::Refused(code) => *code,
-        Added::Unknown if exists(image, topic, index) => ErrorCode::OperationNotAttempted,
-        Added::Unknown => ErrorCode::UnknownTopicOrPartition,
+        Added::Failed if exists(image, topic, index) => ErrorCode::OperationNotAttempted,
+        Added::Failed => ErrorCode::UnknownTopicOrPartition,
     };
     let each = topics.iter().map(|topic| {
+        let denied = match added {
+            Added::Failed => authorize_topic(context, topic.name).err(),
+            _ => None,
+        };
         let partitions = topic.partitions.iter().map(|partition_index| {
-            let partition_error_code = code(topic.name, partition_index);
+            let partition_error_code = denied.unwrap_or_else(|| code(topic.name, partition_index));
             AddPartitionsToTxnPartitionResult { partition_index, partition_error_code }
         });
         AddPartitionsToTxnTopicResult {
@@ -195,6 +228,10 @@ pub async fn add_offsets<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = AddOffsetsToTxnRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = authorize_offsets(context, request.transactional_id, request.group_id)
+    {
+        return Ok(context.encode(&AddOffsetsToTxnResponse { error_code, ..Default::default() }));
+    }
     let error_code = match hosted::topic::<E, coordinator::group::Groups>(shard).await {
         None => ErrorCode::CoordinatorNotAvailable,
         Some(topic) => {
@@ -210,7 +247,9 @@ pub async fn add_offsets<E: NetEnv>(
                 Ok(Reply::PartitionsAdded(all)) => {
                     let (_, added) = all.into_iter().next().expect("one was asked");
                     added.map_or_else(
-                        |fault| code(fault, context.version, FENCED_VERSION_MIN),
+                        |fault| {
+                            errors::of_transaction_in(fault, context.version, FENCED_VERSION_MIN)
+                        },
                         |_| ErrorCode::None,
                     )
                 }
@@ -238,6 +277,7 @@ pub async fn end<E: NetEnv>(
         new_id,
     };
     let ended = producers::with_new_id(shard, async |new_id| {
+        context.authorize(Operation::Write, Resource::TransactionalId(id))?;
         match ask::<E, Transactions>(shard, id, Request::EndTxn(end(new_id))).await? {
             Reply::Ended(ended) => Ok(ended),
             _ => unreachable!("a reply is of its request's kind"),
@@ -250,7 +290,7 @@ pub async fn end<E: NetEnv>(
             ..Default::default()
         },
         Ok(Err(fault)) => EndTxnResponse {
-            error_code: code(fault, context.version, FENCED_VERSION_MIN),
+            error_code: errors::of_transaction_in(fault, context.version, FENCED_VERSION_MIN),
             ..Default::default()
         },
         Err(error_code) => EndTxnResponse { error_code, ..Default::default() },
@@ -273,22 +313,25 @@ pub async fn write_markers<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let image = shard.image();
+    let is_broker = context.may(Operation::ClusterAction, Resource::Cluster);
+    let allowed =
+        if is_broker { Ok(()) } else { context.authorize(Operation::Alter, Resource::Cluster) };
     let find = |topic: &str, index: i32| {
-        let topic = image.topic(topic)?;
+        allowed?;
         let partition = PartitionIndex(index);
-        topic.partition(partition)?;
-        Some(TopicPartition { topic: topic.id, partition })
+        let topic = image.topic(topic).filter(|topic| topic.partition(partition).is_some());
+        Ok(TopicPartition { topic: topic.ok_or(ErrorCode::UnknownTopicOrPartition)?.id, partition })
     };
     let mut wanted = Vec::new();
-    let quorum = shard.options().quorum.as_ref();
-    let is_of_peers = quorum.is_some_and(|quorum| quorum.peer_listener == context.listener);
+    let is_of_peers = is_broker && context.listener.role == super::context::Role::Replica;
     for marker in request.markers.iter() {
         let written = match is_of_peers {
             true => markers::of_request(&marker),
             false => markers::of_operator(&marker),
         };
         for topic in marker.topics.iter() {
-            let found = topic.partition_indexes.iter().filter_map(|index| find(topic.name, index));
+            let found =
+                topic.partition_indexes.iter().filter_map(|index| find(topic.name, index).ok());
             wanted.extend(found.map(|id| (id, written)));
         }
     }
@@ -297,8 +340,8 @@ pub async fn write_markers<E: NetEnv>(
         let topics = marker.topics.iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().map(|partition_index| {
                 let error_code = match find(topic.name, partition_index) {
-                    Some(_) => written.next().expect("one for each"),
-                    None => ErrorCode::UnknownTopicOrPartition,
+                    Ok(_) => written.next().expect("one for each"),
+                    Err(code) => code,
                 };
                 WritableTxnMarkerPartitionResult { partition_index, error_code }
             });
@@ -326,12 +369,16 @@ pub async fn describe<E: NetEnv>(
     // Describe each id once. Kafka's clients send no duplicates.
     let ids: BTreeSet<&str> = request.transactional_ids.iter().collect();
     for id in ids {
+        if let Err(code) = context.authorize(Operation::Describe, Resource::TransactionalId(id)) {
+            states.push(state(id, Err(code)));
+            continue;
+        }
         if left == 0 {
             states.push(state(id, Err(ErrorCode::CoordinatorLoadInProgress)));
             continue;
         }
         let asked = Request::Describe(vec![id.to_owned()]);
-        let described = match ask::<E, Transactions>(shard, id, asked).await {
+        let mut described = match ask::<E, Transactions>(shard, id, asked).await {
             Ok(Reply::Described(all)) => {
                 let (_, described) = all.into_iter().next().expect("one was asked");
                 described.map_err(errors::of_transaction)
@@ -340,6 +387,9 @@ pub async fn describe<E: NetEnv>(
             Err(code) => Err(code),
         };
         left = left.saturating_sub(described.as_ref().map_or(0, Described::size));
+        if let Ok(Described { partitions, .. }) = &mut described {
+            partitions.retain(|(name, _)| context.may(Operation::Describe, Resource::Topic(name)));
+        }
         states.push(state(id, described));
     }
     let transaction_states = states.into();
@@ -399,6 +449,9 @@ pub async fn list<E: NetEnv>(
         Ok(listed) => listed,
         Err(code) => return Ok(context.encode(&failed(code))),
     };
+    listed.retain(|one| {
+        context.may(Operation::Describe, Resource::TransactionalId(&one.transactional_id))
+    });
     if let Some(pattern) = pattern {
         let all = Arc::new(listed);
         let found = patterns::among(shard, pattern, all.clone(), |all| {

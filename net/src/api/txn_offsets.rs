@@ -6,10 +6,10 @@ use coordinator::cluster::Topic;
 use coordinator::group::request::{CommitOffsets, OffsetOf, Reply};
 use engine::ids::LeaderEpoch;
 
-use super::admin::RequestContext;
+use super::context::RequestContext;
 use super::group_offsets::{Named, check_partition, codes};
 use super::groups::ENTRIES_MAX;
-use super::transactions::producer;
+use super::transactions::{authorize_offsets, producer};
 use crate::broker::errors::of_group;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -43,11 +43,10 @@ pub async fn commit<E: NetEnv>(
     }
     let image = shard.image();
     let by_id = context.version >= BY_ID;
-    let known: Vec<Result<&Topic, ErrorCode>> = request
-        .topics
-        .iter()
-        .map(|topic| Named { name: topic.name, id: topic.topic_id }.known(&image, by_id))
-        .collect();
+    let allowed = authorize_offsets(context, request.transactional_id, request.group_id);
+    let named = request.topics.iter().map(|of| Named { name: of.name, id: of.topic_id });
+    let known: Vec<Result<&Topic, ErrorCode>> =
+        named.map(|topic| allowed.and_then(|()| topic.readable(context, &image, by_id))).collect();
     let topics = request.topics.iter().zip(&known).filter_map(|(topic, known)| {
         let there = topic.partitions.iter();
         let there = there.filter(|one| check_partition(*known, one.partition_index).is_ok());

@@ -1,9 +1,13 @@
 //! The one place that maps failures to Kafka error codes. Every match is exhaustive: a new variant
 //! does not compile until its meaning to clients is decided.
 
-use coordinator::controller::Why;
+use coordinator::cluster::acl::Resource;
+use coordinator::controller::{Why, check_topic_name};
 use coordinator::group::consumer;
 use coordinator::group::request::GroupFault;
+use coordinator::journal::ProposeError;
+use coordinator::quorum::{self, ChangeError};
+use coordinator::runtime::RequestError;
 use coordinator::transaction::request::Fault;
 use engine::batch::{BatchError, NotTaken};
 use engine::log::retention::DeleteError;
@@ -14,6 +18,7 @@ use replication::partition::{Lost, Refused};
 
 use crate::broker::append::Failure;
 use crate::broker::deadline::NoReply;
+use crate::broker::fetch_session::SessionError;
 use crate::broker::partitions::Unavailable;
 use crate::broker::query::NotDeleted;
 use crate::broker::read;
@@ -169,6 +174,11 @@ pub fn of_refusal(why: Why) -> ErrorCode {
         Why::PreferredLeaderNotAvailable => ErrorCode::PreferredLeaderNotAvailable,
         Why::EligibleLeadersNotAvailable => ErrorCode::EligibleLeadersNotAvailable,
         Why::NoReassignmentInProgress => ErrorCode::NoReassignmentInProgress,
+        Why::CredentialUnacceptable => ErrorCode::UnacceptableCredential,
+        Why::UnknownCredential => ErrorCode::ResourceNotFound,
+        Why::UnknownToken => ErrorCode::DelegationTokenNotFound,
+        Why::TokenOwnerMismatch => ErrorCode::DelegationTokenOwnerMismatch,
+        Why::TokenExpired => ErrorCode::DelegationTokenExpired,
     }
 }
 
@@ -248,5 +258,121 @@ pub fn of_producer(error: &ProducerError) -> ErrorCode {
         ProducerError::InTransaction { .. } => ErrorCode::InvalidTxnState,
         ProducerError::OldCoordinator { .. } => ErrorCode::TransactionCoordinatorFenced,
         ProducerError::TooManyOpen { .. } => ErrorCode::ConcurrentTransactions,
+    }
+}
+
+/// The code for an operation that the authorizer denies.
+pub fn of_denial(resource: Resource<'_>) -> ErrorCode {
+    match resource {
+        Resource::Topic(_) => ErrorCode::TopicAuthorizationFailed,
+        Resource::Group(_) => ErrorCode::GroupAuthorizationFailed,
+        Resource::Cluster => ErrorCode::ClusterAuthorizationFailed,
+        Resource::TransactionalId(_) => ErrorCode::TransactionalIdAuthorizationFailed,
+        Resource::DelegationToken(_) | Resource::User(_) => {
+            ErrorCode::DelegationTokenAuthorizationFailed
+        }
+    }
+}
+
+/// The code for a Fetch that does not fit its session.
+pub(crate) fn of_fetch_session(error: &SessionError) -> ErrorCode {
+    match error {
+        SessionError::Unknown(_) => ErrorCode::FetchSessionIdNotFound,
+        SessionError::Epoch { .. } => ErrorCode::InvalidFetchSessionEpoch,
+        SessionError::TopicIds => ErrorCode::FetchSessionTopicIdError,
+    }
+}
+
+/// The code for a refused change of the quorum's voters.
+pub fn of_quorum_change(error: &ChangeError) -> ErrorCode {
+    match error {
+        ChangeError::Propose(quorum::ProposeError::NotLeader { .. }) => ErrorCode::NotController,
+        ChangeError::Propose(_) | ChangeError::Slow(_) | ChangeError::Busy(_) => {
+            ErrorCode::CoordinatorNotAvailable
+        }
+        ChangeError::Member(_) => ErrorCode::DuplicateVoter,
+        ChangeError::NotMember(_) => ErrorCode::VoterNotFound,
+        ChangeError::Voters { .. }
+        | ChangeError::Unwilling(..)
+        | ChangeError::NoDirectory(_)
+        | ChangeError::NotIntroduced(_) => ErrorCode::InvalidRequest,
+    }
+}
+
+/// The error code for a request that got no reply. The client finds the coordinator again or
+/// retries (Kafka's `GroupCoordinatorService.handleOperationException`).
+pub(crate) fn of_hosted(error: &RequestError) -> ErrorCode {
+    match error {
+        RequestError::Loading => ErrorCode::CoordinatorLoadInProgress,
+        RequestError::Busy
+        | RequestError::Lost
+        | RequestError::Refused(ProposeError::NoSpace | ProposeError::NotEnoughReplicas) => {
+            ErrorCode::CoordinatorNotAvailable
+        }
+        RequestError::Refused(ProposeError::NoTransaction) => ErrorCode::InvalidTxnState,
+        RequestError::Refused(ProposeError::TooLarge { .. } | ProposeError::Ahead { .. }) => {
+            ErrorCode::UnknownServerError
+        }
+        RequestError::Refused(ProposeError::Producer(refused)) => of_producer(refused),
+        RequestError::NotCoordinator
+        | RequestError::NotController { .. }
+        | RequestError::Ended(_)
+        | RequestError::Refused(ProposeError::NotLeader | ProposeError::Ended(_)) => {
+            ErrorCode::NotCoordinator
+        }
+    }
+}
+
+/// The code for a topic that Metadata could not create. It is fatal if only another name would help.
+/// Otherwise it is retriable, the only kind that Kafka returns here.
+pub fn of_auto_creation(why: Why) -> ErrorCode {
+    match of_refusal(why) {
+        ErrorCode::InvalidTopic => ErrorCode::InvalidTopic,
+        // Another client was faster.
+        ErrorCode::TopicAlreadyExists => ErrorCode::LeaderNotAvailable,
+        _ => ErrorCode::UnknownTopicOrPartition,
+    }
+}
+
+/// The code for a name that no topic has.
+pub fn of_absence(name: &str) -> ErrorCode {
+    of_refusal(check_topic_name(name).err().map_or(Why::UnknownTopic, |refusal| refusal.why))
+}
+
+/// The code for a replica that cannot move to another log directory.
+pub fn of_move(error: &Unavailable) -> ErrorCode {
+    match error {
+        Unavailable::NotLeader => ErrorCode::ReplicaNotAvailable,
+        error => of_unavailable(error),
+    }
+}
+
+/// The code for a refused OffsetCommit. A client from before KIP-848 (`is_old`) does not expect
+/// GROUP_ID_NOT_FOUND.
+pub fn of_offset_commit(fault: GroupFault, is_old: bool) -> ErrorCode {
+    match fault {
+        GroupFault::GroupIdNotFound if is_old => ErrorCode::IllegalGeneration,
+        fault => of_group(fault),
+    }
+}
+
+/// The code for one partition of a ListOffsets.
+///
+/// Clients understand `OFFSET_NOT_AVAILABLE` from version 5 on. Older ones get an error that makes
+/// them look up the leader again, so they retry as well.
+pub fn of_list_offsets(fault: &read::Fault, version: i16) -> ErrorCode {
+    match of_fetch(fault) {
+        ErrorCode::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
+        error_code => error_code,
+    }
+}
+
+/// The code for a refusal by the transaction coordinator, in a version that may not know PRODUCER_FENCED.
+pub fn of_transaction_in(fault: Fault, version: i16, fenced_version_min: i16) -> ErrorCode {
+    match of_transaction(fault) {
+        ErrorCode::ProducerFenced if version < fenced_version_min => {
+            ErrorCode::InvalidProducerEpoch
+        }
+        code => code,
     }
 }

@@ -28,7 +28,7 @@ const OPEN_AGAIN: Duration = Duration::from_secs(1);
 
 /// Opens the shard's partitions in the background. A request for an unopened partition opens it at
 /// once. New topics follow as the image changes.
-pub(crate) async fn open_own<E: NetEnv>(shard: Shard<E>) {
+pub async fn open_own<E: NetEnv>(shard: Shard<E>) {
     let unopened = &shard.0.unopened;
     loop {
         let seen = shard.0.metadata.image_offset.value();

@@ -39,7 +39,8 @@ impl<E: NetEnv> Peers<E> {
             Some(link) => link,
             None => {
                 let address = shard.peer_address(to).ok_or(LinkError::Closed)?;
-                Link::connect(shard.env(), &address, within).await?
+                Link::connect(shard.env(), &shard.options().security.to_brokers(), &address, within)
+                    .await?
             }
         };
         let answer = link.call(request, version, within).await?;

@@ -75,7 +75,7 @@ struct Sent {
 
 /// Sends the ISR changes of this shard's leaders to the controller until the shard stops. `noted`
 /// are partitions that may have a change; every other leader is checked once per tick.
-pub(crate) async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
+pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
     let (mut begun, ended) = (0, Watch::new(0));
     // Kept until it is due. A busy broker gets notices all the time, so a tick that restarted with
     // each notice would never fire.

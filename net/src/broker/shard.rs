@@ -29,6 +29,7 @@ use engine::wait::{Gate, Turns, Watch};
 use nix::sys::resource::{Resource, getrlimit};
 use replication::config::ReplicationConfig;
 use replication::partition::Notices;
+use security::Security;
 
 use crate::broker::append::Lines;
 use crate::broker::calls::{self, ShardEnds, ShardMesh};
@@ -40,6 +41,7 @@ use crate::broker::peers::Peers;
 use crate::broker::query::{self, Query, QueryResult};
 use crate::broker::roles;
 use crate::broker::throttle::{Throttle, Throttled};
+use crate::broker::usage::Usage;
 use crate::config::dynamic::Dynamic;
 use crate::config::topic as topic_config;
 use crate::config::{BrokerConfig, Resolved, Shown};
@@ -87,6 +89,10 @@ pub struct Options {
     pub throttle: Arc<Throttle>,
     /// The shards' metrics.
     pub metrics: Arc<Metrics>,
+    /// The certificates and SASL mechanisms of the listeners, and of links to other nodes.
+    pub security: Arc<Security>,
+    /// How much of their quotas the clients of all shards have used.
+    pub usage: Arc<Usage>,
     /// All of the operator's settings.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
@@ -143,6 +149,8 @@ impl Options {
             cluster,
             quorum: None,
             throttle: Arc::default(),
+            security: Arc::default(),
+            usage: Arc::default(),
             metrics: Arc::new(Metrics::new(shards)),
             broker,
             settings,
@@ -270,7 +278,8 @@ impl<E: NetEnv> Shard<E> {
         }
         let stores = Stores::new(options.dirs.clone(), options.bounds);
         let none = Overrides::new;
-        let dynamic = Dynamic::new(&options.log, &options.limits, none(), none());
+        let connections = &options.broker.connections;
+        let dynamic = Dynamic::new(&options.log, &options.limits, connections, none(), none());
         let shard = Shard(Rc::new(Inner {
             env: env.clone(),
             index,
@@ -367,6 +376,21 @@ impl<E: NetEnv> Shard<E> {
     /// Whether this shard owns it.
     pub fn owns(&self, partition: TopicPartition) -> bool {
         self.owner(partition) == self.0.index
+    }
+
+    /// A partition of this shard, if it is open.
+    pub fn opened(&self, id: TopicPartition) -> Option<replication::Partition<E>> {
+        self.0.partitions.opened(id)
+    }
+
+    /// On shard 0: the offset of the image that every shard has.
+    pub fn published(&self) -> &Watch {
+        &self.0.metadata.published
+    }
+
+    /// On shard 0: sets the way to the controller.
+    pub fn set_control(&self, control: Control) {
+        self.0.metadata.control.replace(Some(control));
     }
 
     pub(crate) fn mesh(&self) -> ShardMesh<E> {
@@ -477,8 +501,8 @@ impl<E: NetEnv> Shard<E> {
         if (&own, &all) == (&before.own, &before.all) {
             return;
         }
-        let Options { log, limits, .. } = self.options();
-        let dynamic = Dynamic::new(log, limits, own, all);
+        let Options { log, limits, broker, .. } = self.options();
+        let dynamic = Dynamic::new(log, limits, &broker.connections, own, all);
         let changed = (&dynamic.log, &dynamic.limits) != (&before.log, &before.limits);
         self.0.metadata.dynamic.replace(Rc::new(dynamic));
         if changed {

@@ -2,12 +2,14 @@
 //! committed metadata.
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::controller::{Reply, Request};
 use coordinator::quorum::since::Since;
 use coordinator::runtime::Answer;
 use engine::ids::{BrokerId, Offset};
+use security::Connector;
 
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
@@ -36,6 +38,7 @@ const IDLE_LINKS_MAX: usize = 8;
 /// The client for the controllers.
 pub struct Controllers<E: NetEnv> {
     env: E,
+    connector: Arc<Connector>,
     me: BrokerId,
     /// Ids and addresses: first the configured controllers, then those that they name. The list
     /// only grows. A controller that has moved is found at its new address.
@@ -58,10 +61,15 @@ pub enum Undecided {
 
 impl<E: NetEnv> Controllers<E> {
     /// The client of a broker that uses these voters.
-    pub fn new(env: &E, me: BrokerId, voters: Vec<(BrokerId, String)>) -> Controllers<E> {
+    pub fn new(
+        env: &E,
+        connector: Arc<Connector>,
+        me: BrokerId,
+        voters: Vec<(BrokerId, String)>,
+    ) -> Controllers<E> {
         assert!(!voters.is_empty(), "a cluster has coordinators");
         let (env, voters) = (env.clone(), RefCell::new(voters));
-        Controllers { env, me, voters, leader: Cell::new(0), idle: RefCell::default() }
+        Controllers { env, connector, me, voters, leader: Cell::new(0), idle: RefCell::default() }
     }
 
     fn position(&self, id: BrokerId) -> Option<usize> {
@@ -185,7 +193,7 @@ impl<E: NetEnv> Controllers<E> {
             // A connection that died while idle fails on use, which leaves the request's outcome
             // unknown. So it is checked first.
             Some(link) if link.is_quiet().await => Ok(link),
-            _ => Link::connect(&self.env, &self.address(at), CONNECT_MAX).await,
+            _ => Link::connect(&self.env, &self.connector, &self.address(at), CONNECT_MAX).await,
         }
     }
 
@@ -209,7 +217,8 @@ impl<E: NetEnv> Controllers<E> {
             Some(open) => open,
             None => {
                 let address = self.address(nth % self.voters.borrow().len());
-                let mut open = Link::connect(&self.env, &address, CONNECT_MAX).await?;
+                let mut open =
+                    Link::connect(&self.env, &self.connector, &address, CONNECT_MAX).await?;
                 self.learn(&mut open).await?;
                 open
             }

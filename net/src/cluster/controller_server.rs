@@ -6,25 +6,34 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::IoSlice;
+use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::features::FEATURES;
 use coordinator::controller::Request;
 use coordinator::metadata::Metadata;
 use coordinator::quorum::outbox::Outbound;
 use coordinator::quorum::types::{self, Directory};
-use coordinator::quorum::{ChangeError, Progress, ProposeError};
+use coordinator::quorum::{Progress, ProposeError};
 use coordinator::runtime::RequestError;
 use engine::env::Queue;
 use engine::ids::{BrokerId, Offset};
-use engine::wait::{Gate, Watch};
+use engine::time::Instant;
+use engine::wait::{Gate, Turns, Watch};
 use futures_lite::future;
+use security::Connector;
 
+use crate::api::context::{Client, Policy, RequestContext, Role};
 use crate::api::quorum;
+use crate::broker::errors;
+use crate::broker::shard::Options;
 use crate::cluster::upgrade;
 use crate::env::{Listener, NetEnv, Stream};
+use crate::server::authentication::{Authentication, Intercepted, STRANGER_TIME_MAX};
+use crate::transport::channel::Channel;
 use crate::transport::frame::Frame;
 use crate::transport::inbox::Inbox;
 use crate::transport::link::{Link, LinkError};
@@ -51,24 +60,35 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The state that the conversations share.
-struct Voter<E: NetEnv> {
+struct Server<E: NetEnv> {
     env: E,
     metadata: Metadata<E>,
     stopping: Watch,
     gate: Gate,
+    options: Arc<Options>,
+    /// The queue of TLS handshakes.
+    handshakes: Turns,
 }
 
 /// Accepts other nodes until `stopping` is raised to 1, then waits for pending responses.
 pub async fn serve<E: NetEnv>(
     env: E,
+    options: Arc<Options>,
     listener: E::Listener,
     metadata: Metadata<E>,
     stopping: Watch,
 ) {
-    let voter = Rc::new(Voter { env, metadata, stopping, gate: Gate::default() });
+    let server = Rc::new(Server {
+        env,
+        metadata,
+        stopping,
+        gate: Gate::default(),
+        options,
+        handshakes: Turns::default(),
+    });
     loop {
         let stopped = async {
-            let _ = voter.stopping.reach(1).await;
+            let _ = server.stopping.reach(1).await;
             None
         };
         let stream = match future::or(stopped, async { Some(listener.accept().await) }).await {
@@ -76,60 +96,124 @@ pub async fn serve<E: NetEnv>(
             Some(Ok(stream)) => stream,
             Some(Err(error)) => {
                 tracing::warn!(%error, "a node was not accepted");
-                voter.env.sleep_until(voter.env.now().after(ACCEPT_PAUSE)).await;
+                server.env.sleep_until(server.env.now().after(ACCEPT_PAUSE)).await;
                 continue;
             }
         };
-        if voter.gate.inside() >= CONVERSATIONS_MAX {
+        if server.gate.inside() >= CONVERSATIONS_MAX {
             tracing::warn!(peer = %stream.peer(), "too many nodes; this one is closed");
             continue;
         }
-        let Some(pass) = voter.gate.enter() else { break };
-        let talking = voter.clone();
-        voter.env.spawn(Queue::Replication, async move {
+        let Some(pass) = server.gate.enter() else { break };
+        let talking = server.clone();
+        server.env.spawn(Queue::Replication, async move {
             let peer = stream.peer();
-            if let Err(why) = talking.converse(&stream).await {
+            if let Err(why) = talking.converse(&Channel::new(stream)).await {
                 tracing::debug!(%peer, why, "the conversation with a node ended");
             }
             drop(pass);
         });
-        voter.env.turn().await;
+        server.env.turn().await;
     }
-    voter.gate.close().await;
+    server.gate.close().await;
 }
 
-impl<E: NetEnv> Voter<E> {
-    async fn converse(&self, stream: &E::Stream) -> Result<(), String> {
+impl<E: NetEnv> Server<E> {
+    /// Serves one connection, a request at a time, until it ends.
+    async fn converse(&self, channel: &Channel<E>) -> Result<(), String> {
+        let Options { broker, security, .. } = &*self.options;
+        let listener = broker.cluster.as_ref().and_then(|cluster| cluster.control.as_ref());
+        let name = &listener.ok_or("this node has no controller listener")?.name;
+        let mut authentication =
+            Authentication::new(security, name, Role::Controller, channel.socket.peer());
+        let stranger_until = self.env.now().after(STRANGER_TIME_MAX);
+        let handshake = authentication.handshake(&self.env, channel, &self.handshakes);
+        self.before(Some(stranger_until), handshake).await?;
         let mut inbox = Inbox::new(REQUEST_BYTES_MAX);
         loop {
+            let deadline = authentication.is_stranger().then_some(stranger_until);
+            inbox.limit(authentication.frame_bytes_max(REQUEST_BYTES_MAX));
             let frame = loop {
                 if let Some(frame) = inbox.take().map_err(|error| error.to_string())? {
                     break frame;
                 }
-                let stopped = async {
-                    let _ = self.stopping.reach(1).await;
-                    Ok(0)
-                };
-                let read = future::or(stream.read(inbox.room()), stopped).await;
-                match read.map_err(|error| error.to_string())? {
+                match self.before(deadline, channel.read(inbox.room())).await? {
                     0 => return Ok(()),
                     count => inbox.filled(count),
                 }
             };
-            let answer = self.answer(&frame).await?;
-            if answer.is_too_large() {
-                return Err(format!("an answer of {} bytes is too large", answer.len()));
+            let (now, wall) = (self.env.now(), || self.env.wall());
+            let intercepted = authentication.intercept(&frame, &self.metadata.image(), now, &wall);
+            let is_last = matches!(intercepted, Some(Intercepted::Close(_)));
+            let response = match intercepted {
+                None => self.answer(authentication.client(), &frame).await?,
+                Some(intercepted) => {
+                    frame.wipe();
+                    inbox.wipe();
+                    match intercepted {
+                        Intercepted::Respond(response) | Intercepted::Close(Some(response)) => {
+                            response
+                        }
+                        Intercepted::Close(None) => return Ok(()),
+                    }
+                }
+            };
+            if is_last {
+                self.env.sleep_until(now.after(broker.security.failed_authentication_delay)).await;
             }
-            let answer = answer.into_bytes();
-            stream.write_all(&[IoSlice::new(&answer)]).await.map_err(|error| error.to_string())?;
+            if response.is_too_large() {
+                return Err(format!("a response of {} bytes is too large", response.len()));
+            }
+            self.before(deadline, channel.write_frames(&[response.into()])).await?;
+            if is_last {
+                return Ok(());
+            }
             self.env.turn().await;
         }
     }
 
-    async fn answer(&self, frame: &Frame) -> Result<Encoded, String> {
+    /// Waits for the socket, until the node stops or a stranger's time is over.
+    async fn before<T>(
+        &self,
+        deadline: Option<Instant>,
+        work: impl Future<Output = io::Result<T>>,
+    ) -> Result<T, String> {
+        let stopped = async {
+            let _ = self.stopping.reach(1).await;
+            Err("the node is stopping".to_owned())
+        };
+        let late = async {
+            let Some(deadline) = deadline else { return future::pending().await };
+            self.env.sleep_until(deadline).await;
+            Err("the peer did not authenticate in time".to_owned())
+        };
+        future::or(
+            async { work.await.map_err(|error| error.to_string()) },
+            future::or(stopped, late),
+        )
+        .await
+    }
+
+    /// Everything here except ApiVersions needs ClusterAction on the cluster.
+    fn authorize(&self, client: &Client, header: &RequestHeader<'_>) -> Result<(), String> {
+        let policy = Policy::new(&self.options, self.metadata.image());
+        let context = RequestContext::new(header, client, &policy, self.env.now());
+        if header.api.key != API_VERSIONS {
+            context
+                .authorize(Operation::ClusterAction, Resource::Cluster)
+                .map_err(|code| format!("{code:?}"))?;
+        }
+        if header.api.key == QuorumChangeRequest::KEY {
+            context.audit(format_args!("asks to change the quorum's voters"));
+        }
+        Ok(())
+    }
+
+    async fn answer(&self, client: &Client, frame: &Frame) -> Result<Encoded, String> {
         let mut reader = Reader::new(frame);
         let header =
             RequestHeader::decode_from_peer(&mut reader).map_err(|error| error.to_string())?;
+        self.authorize(client, &header)?;
         let (version, number) = (header.version, header.correlation_id);
         let malformed = |error: crate::wire::DecodeError| format!("{}: {error}", header.api.name);
         match header.api.key {
@@ -174,7 +258,14 @@ impl<E: NetEnv> Voter<E> {
             }
         };
         let failed = |error_code| ControlResponse { error_code, ..Default::default() };
-        match upgrade::decide(&self.env, &self.metadata, request).await {
+        match upgrade::decide(
+            &self.env,
+            &self.options.security.to_controllers(),
+            &self.metadata,
+            request,
+        )
+        .await
+        {
             Ok(answer) => ControlResponse {
                 error_code: ErrorCode::None,
                 leader_id: self.leader(),
@@ -218,21 +309,7 @@ impl<E: NetEnv> Voter<E> {
         if let Err(error) = &changed {
             tracing::info!(%error, ?remove, "the voters stay as they are");
         }
-        let error_code = match &changed {
-            Ok(()) => ErrorCode::None,
-            Err(ChangeError::Propose(ProposeError::NotLeader { .. })) => ErrorCode::NotController,
-            Err(ChangeError::Propose(_) | ChangeError::Slow(_) | ChangeError::Busy(_)) => {
-                ErrorCode::CoordinatorNotAvailable
-            }
-            Err(ChangeError::Member(_)) => ErrorCode::DuplicateVoter,
-            Err(ChangeError::NotMember(_)) => ErrorCode::VoterNotFound,
-            Err(
-                ChangeError::Voters { .. }
-                | ChangeError::Unwilling(..)
-                | ChangeError::NoDirectory(_)
-                | ChangeError::NotIntroduced(_),
-            ) => ErrorCode::InvalidRequest,
-        };
+        let error_code = changed.as_ref().err().map_or(ErrorCode::None, errors::of_quorum_change);
         QuorumChangeResponse {
             error_code,
             error_message: changed.err().map(|error| error.to_string().into()),
@@ -302,26 +379,31 @@ fn api_versions(header: &RequestHeader<'_>) -> Encoded {
 type Idle<E> = RefCell<BTreeMap<String, Vec<Link<E>>>>;
 
 /// Delivers the quorum's messages until it has ended. Messages do not wait for each other.
-pub async fn deliver_all<E: NetEnv>(env: E, metadata: Metadata<E>) {
+pub async fn deliver_all<E: NetEnv>(env: E, connector: Arc<Connector>, metadata: Metadata<E>) {
     let idle: Rc<Idle<E>> = Rc::default();
     let outbox = metadata.outbox();
     while let Some(outbound) = outbox.next().await {
-        let (env, idle) = (env.clone(), idle.clone());
+        let (env, connector, idle) = (env.clone(), connector.clone(), idle.clone());
         env.clone().spawn(Queue::Replication, async move {
             let to = outbound.to;
-            if let Err(error) = deliver(&env, &idle, outbound).await {
+            if let Err(error) = deliver(&env, &connector, &idle, outbound).await {
                 tracing::debug!(%to, %error, "a controller is unreachable");
             }
         });
     }
 }
 
-async fn deliver<E: NetEnv>(env: &E, idle: &Idle<E>, outbound: Outbound) -> Result<(), LinkError> {
+async fn deliver<E: NetEnv>(
+    env: &E,
+    connector: &Connector,
+    idle: &Idle<E>,
+    outbound: Outbound,
+) -> Result<(), LinkError> {
     let Outbound { endpoint, message, reply, .. } = outbound;
     let known = idle.borrow_mut().get_mut(&endpoint).and_then(Vec::pop);
     let mut link = match known {
         Some(link) => link,
-        None => Link::connect(env, &endpoint, DELIVERY_MAX).await?,
+        None => Link::connect(env, connector, &endpoint, DELIVERY_MAX).await?,
     };
     let request = QuorumRequest { message: &message };
     let answer = match link.call(&request, 0, DELIVERY_MAX).await {

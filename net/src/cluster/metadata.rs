@@ -22,6 +22,7 @@ use engine::env::{Env, Queue};
 use engine::ids::Offset;
 use engine::wait::{Closed, Watch};
 use futures_lite::future;
+use security::Connector;
 
 use crate::broker::maintenance;
 use crate::broker::shard::{Options, QuorumOptions, Shard};
@@ -62,6 +63,7 @@ impl<E: NetEnv> Clone for ControllerAccess<E> {
 
 struct Inner<E: NetEnv> {
     env: E,
+    connector: Arc<Connector>,
     /// Present if this node holds a vote.
     voter: Option<Metadata<E>>,
     /// The controllers of a cluster of several nodes.
@@ -79,9 +81,13 @@ impl<E: NetEnv> ControllerAccess<E> {
             Some(quorum) if !quorum.votes => None,
             _ => Some(join(env, options).await?),
         };
-        let others = quorum.map(|quorum| Controllers::new(env, options.me, quorum.voters.clone()));
+        let connector = options.security.to_controllers();
+        let others = quorum.map(|quorum| {
+            Controllers::new(env, connector.clone(), options.me, quorum.voters.clone())
+        });
         let access = ControllerAccess(Rc::new(Inner {
             env: env.clone(),
+            connector: connector.clone(),
             voter,
             others,
             seen: RefCell::new(Arc::new(Image::empty())),
@@ -91,7 +97,7 @@ impl<E: NetEnv> ControllerAccess<E> {
             Some(metadata) if quorum.is_some() => {
                 env.spawn(
                     Queue::Replication,
-                    controller_server::deliver_all(env.clone(), metadata.clone()),
+                    controller_server::deliver_all(env.clone(), connector, metadata.clone()),
                 );
             }
             _ => {}
@@ -110,7 +116,8 @@ impl<E: NetEnv> ControllerAccess<E> {
     /// Sends a request to the controller, wherever it is. `None`: the outcome is unknown.
     pub async fn request(&self, request: Request) -> Option<Answer<Reply>> {
         if let Some(metadata) = &self.0.voter {
-            let decided = upgrade::decide(&self.0.env, metadata, request.clone()).await;
+            let decided =
+                upgrade::decide(&self.0.env, &self.0.connector, metadata, request.clone()).await;
             match (decided, &self.0.others) {
                 (Ok(answer), _) => return Some(answer),
                 (Err(RequestError::NotController { leader }), Some(others)) => others.hint(leader),

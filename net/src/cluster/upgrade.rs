@@ -7,6 +7,7 @@ use coordinator::cluster::features::{FeatureRange, SILENT};
 use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, Why};
 use coordinator::metadata::Metadata;
 use coordinator::runtime::{Answer, RequestError};
+use security::Connector;
 
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
@@ -20,13 +21,14 @@ const VERSION: i16 = 4;
 /// Passes a request to this node's controller, if all controllers support it.
 pub async fn decide<E: NetEnv>(
     env: &E,
+    connector: &Connector,
     metadata: &Metadata<E>,
     request: Request,
 ) -> Result<Answer<Reply>, RequestError> {
     if let Request::UpdateFeatures { updates, .. } = &request
         && metadata.status().leader == Some(metadata.status().me)
         && let Some(update) = updates.iter().find(|update| !can(&silent(&update.name), update))
-        && let Err(message) = ask_all(env, metadata, update).await
+        && let Err(message) = ask_all(env, connector, metadata, update).await
     {
         let refusal = Refusal { why: Why::FeatureUpdateInvalid, message };
         let reply = Reply::UpdatedFeatures(Err((update.name.clone(), refusal)));
@@ -48,6 +50,7 @@ fn can(range: &FeatureRange, update: &FeatureUpdate) -> bool {
 /// The reason to refuse the update, if another controller does not support it or does not respond.
 async fn ask_all<E: NetEnv>(
     env: &E,
+    connector: &Connector,
     metadata: &Metadata<E>,
     update: &FeatureUpdate,
 ) -> Result<(), String> {
@@ -55,7 +58,7 @@ async fn ask_all<E: NetEnv>(
     let FeatureUpdate { name, level, .. } = update;
     for voter in status.voters.iter().filter(|voter| voter.id != status.me) {
         let id = voter.id;
-        let range = ask(env, &voter.endpoint, name).await.map_err(|error| {
+        let range = ask(env, connector, &voter.endpoint, name).await.map_err(|error| {
             format!(
                 "Invalid update version {level} for feature {name}. Controller {id} cannot be \
                  asked whether it supports it: {error}"
@@ -71,8 +74,13 @@ async fn ask_all<E: NetEnv>(
     Ok(())
 }
 
-async fn ask<E: NetEnv>(env: &E, endpoint: &str, name: &str) -> Result<FeatureRange, LinkError> {
-    let mut link = Link::connect(env, endpoint, ANSWER_MAX).await?;
+async fn ask<E: NetEnv>(
+    env: &E,
+    connector: &Connector,
+    endpoint: &str,
+    name: &str,
+) -> Result<FeatureRange, LinkError> {
+    let mut link = Link::connect(env, connector, endpoint, ANSWER_MAX).await?;
     let request = ApiVersionsRequest {
         client_software_name: "ringbolt",
         client_software_version: env!("CARGO_PKG_VERSION"),

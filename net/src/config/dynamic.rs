@@ -9,6 +9,7 @@
 use coordinator::cluster::Overrides;
 use engine::config::{EngineLimits, Kind, LogOverrides};
 
+use super::connections::{self, ConnectionLimits};
 use super::settings::{self, Apply, Setting, Values};
 use super::{BrokerConfig, log};
 
@@ -18,8 +19,15 @@ pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
 /// Rows of [`settings::SETTINGS`] that change at any time.
-const OF_THE_TABLE: [&str; 3] =
-    ["log.cleaner.backoff.ms", "log.cleaner.dedupe.buffer.size", "producer.id.expiration.ms"];
+const OF_THE_TABLE: [&str; 7] = [
+    "log.cleaner.backoff.ms",
+    "log.cleaner.dedupe.buffer.size",
+    connections::MAX.name,
+    connections::OVERRIDES.name,
+    connections::PER_IP.name,
+    connections::RATE.name,
+    "producer.id.expiration.ms",
+];
 
 /// The controller uses these settings, so they must be the same on all brokers.
 const SAME_ON_ALL: [&str; 3] =
@@ -68,10 +76,6 @@ static ONLY_HERE: &[Setting] = &[
     unused("log.cleaner.io.buffer.size", Values::Number(0, INT_MAX)),
     unused("log.cleaner.io.max.bytes.per.second", Values::Text),
     unused("log.cleaner.threads", Values::Number(0, INT_MAX)),
-    unused("max.connection.creation.rate", Values::Number(0, INT_MAX)),
-    unused("max.connections", Values::Number(0, INT_MAX)),
-    unused("max.connections.per.ip", Values::Number(0, INT_MAX)),
-    unused("max.connections.per.ip.overrides", Values::Text),
     unused("metric.reporters", Values::List),
     unused("num.io.threads", Values::Number(1, INT_MAX)),
     unused("num.network.threads", Values::Number(1, INT_MAX)),
@@ -119,12 +123,24 @@ pub struct Dynamic {
     pub log: LogOverrides,
     /// Limits of the engine of each shard.
     pub limits: EngineLimits,
+    /// Limits on connections.
+    pub connections: ConnectionLimits,
 }
 
 impl Dynamic {
-    /// The effective settings of a broker that was started with `log` and `limits`.
-    pub fn new(log: &LogOverrides, limits: &EngineLimits, own: Overrides, all: Overrides) -> Self {
-        let mut config = BrokerConfig { engine: *limits, ..BrokerConfig::default() };
+    /// The effective settings of a broker that was started with `log`, `limits` and `connections`.
+    pub fn new(
+        log: &LogOverrides,
+        limits: &EngineLimits,
+        connections: &ConnectionLimits,
+        own: Overrides,
+        all: Overrides,
+    ) -> Self {
+        let mut config = BrokerConfig {
+            engine: *limits,
+            connections: connections.clone(),
+            ..BrokerConfig::default()
+        };
         let mut log = log.clone();
         for (name, text) in all.iter().filter(|(name, _)| !own.contains_key(*name)).chain(&own) {
             let applied = match row(name) {
@@ -135,7 +151,7 @@ impl Dynamic {
                 tracing::warn!(name, error, "a dynamic setting of the cluster is ignored");
             }
         }
-        Dynamic { own, all, log, limits: config.engine }
+        Dynamic { own, all, log, limits: config.engine, connections: config.connections }
     }
 
     /// A setting's dynamic value, if any.
@@ -175,18 +191,39 @@ mod tests {
     }
 
     #[test]
+    fn dynamic_connection_limits_count_before_static_ones() {
+        let mut started = BrokerConfig::default();
+        connections::MAX.apply(&mut started, "9").unwrap();
+        connections::PER_IP.apply(&mut started, "0").unwrap();
+        assert!(started.connections.check().is_err() && started.connections.rate.is_none());
+        let own = given(&[(connections::OVERRIDES.name, "10.0.0.1:2, [::1]:3")]);
+        let all = given(&[(connections::PER_IP.name, "5"), (connections::RATE.name, "0")]);
+        let BrokerConfig { log, engine, connections, .. } = &started;
+        let limits = Dynamic::new(log, engine, connections, own, all).connections;
+        let of = ["::ffff:10.0.0.1", "::1", "::2"].map(|ip| limits.max_of(ip.parse().unwrap()));
+        assert_eq!((limits.max, limits.rate, of), (9, Some(1.0), [2, 3, 5]));
+        assert!(check(connections::OVERRIDES.name, "localhost:1").is_err());
+    }
+
+    #[test]
     fn what_the_broker_was_given_counts_before_what_all_were() {
         let mut started = LogOverrides::from_broker([("log.retention.hours", "1")]).unwrap();
         let all = given(&[("log.retention.ms", "7"), ("message.max.bytes", "100")]);
         let own = given(&[("log.retention.ms", "5"), ("log.cleaner.backoff.ms", "9")]);
         let limits = EngineLimits::default();
-        let both = Dynamic::new(&started, &limits, own, all.clone());
+        let both = Dynamic::new(&started, &limits, &Default::default(), own, all.clone());
         assert_eq!(both.log.text("retention.ms").as_deref(), Some("5"));
         assert_eq!(both.log.text("max.message.bytes").as_deref(), Some("100"));
         assert_eq!(both.limits, EngineLimits { compaction_check_ms: 9, ..limits });
-        let one = Dynamic::new(&started, &limits, Overrides::new(), all);
+        let one = Dynamic::new(&started, &limits, &Default::default(), Overrides::new(), all);
         assert_eq!(one.log.text("retention.ms").as_deref(), Some("7"));
-        let none = Dynamic::new(&started, &limits, Overrides::new(), Overrides::new());
+        let none = Dynamic::new(
+            &started,
+            &limits,
+            &Default::default(),
+            Overrides::new(),
+            Overrides::new(),
+        );
         assert_eq!(none.log, started);
         started.clear("retention.ms").unwrap();
         assert_ne!(none.log, started);

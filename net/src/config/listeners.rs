@@ -89,7 +89,6 @@ pub(super) struct Given<'a> {
     pub listeners: &'a str,
     pub advertised: Option<&'a str>,
     pub controller_names: &'a str,
-    pub protocol_map: &'a str,
 }
 
 /// The resolved listeners.
@@ -147,7 +146,6 @@ fn bound(given: &Given<'_>) -> Result<(Vec<Listener>, Vec<Listener>), Wrong> {
     let mut control: Vec<Listener> = Vec::new();
     for address in parse(given.listeners).map_err(&wrong)? {
         let name = address.name.unwrap_or_else(|| DEFAULT_NAME.to_string());
-        check_protocol(&name, given.protocol_map)?;
         if bound.iter().chain(&control).any(|other| other.name == name) {
             return Err(wrong(format!("two listeners are called {name}")));
         }
@@ -165,29 +163,6 @@ fn bound(given: &Given<'_>) -> Result<(Vec<Listener>, Vec<Listener>), Wrong> {
         if is_control { control.push(listener) } else { bound.push(listener) }
     }
     Ok((bound, control))
-}
-
-/// Refuses a listener whose protocol is not plain text.
-fn check_protocol(name: &str, protocol_map: &str) -> Result<(), Wrong> {
-    let mut protocol = match name {
-        "SSL" | "SASL_PLAINTEXT" | "SASL_SSL" => name.to_string(),
-        _ => DEFAULT_NAME.to_string(),
-    };
-    for pair in protocol_map.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
-        let Some((listener, mapped)) = pair.split_once(':') else {
-            let reason = format!("`{pair}` is not NAME:PROTOCOL");
-            return Err(wrong("listener.security.protocol.map")(reason));
-        };
-        if listener.trim().eq_ignore_ascii_case(name) {
-            protocol = mapped.trim().to_ascii_uppercase();
-        }
-    }
-    if protocol == "PLAINTEXT" {
-        return Ok(());
-    }
-    Err(wrong("listeners")(format!(
-        "listener {name} speaks {protocol}, which this release does not; only PLAINTEXT"
-    )))
 }
 
 fn advertised(text: &str, bound: &[Listener], given: &Given<'_>) -> Result<Vec<Endpoint>, String> {
@@ -225,7 +200,7 @@ fn advertised(text: &str, bound: &[Listener], given: &Given<'_>) -> Result<Vec<E
 }
 
 /// Listener names, in upper case.
-fn names(text: &str) -> Vec<String> {
+pub(super) fn names(text: &str) -> Vec<String> {
     text.split(',')
         .map(|name| name.trim().to_ascii_uppercase())
         .filter(|name| !name.is_empty())
@@ -267,7 +242,6 @@ mod tests {
         let two = "inside://10.0.0.1:9092, OUTSIDE://[2001:db8::1]:9093";
         let all = Given {
             advertised: Some("OUTSIDE://kafka.example:443,INSIDE://10.0.0.1:9092"),
-            protocol_map: "INSIDE:PLAINTEXT,outside:plaintext",
             ..given(two)
         };
         let found = resolve(&all, "box").unwrap();
@@ -302,15 +276,12 @@ mod tests {
             ("A://h:1,A://h:2", "two listeners are called A"),
             ("A://h:1,B://h:1", "want the same port"),
             ("A://h:1,B://:1", "want the same port"),
-            ("SSL://h:1", "speaks SSL"),
         ] {
             let reason = reason(&given(text));
             assert!(reason.contains(expected), "{text}: {reason}");
         }
         let many: Vec<String> = (0..=LISTENERS_MAX).map(|n| format!("L{n}://h:{n}")).collect();
         assert!(reason(&given(&many.join(","))).contains("more than 16"));
-        let mapped = Given { protocol_map: "IN:SASL_SSL", ..given("IN://h:1") };
-        assert!(reason(&mapped).contains("speaks SASL_SSL"));
         let only = Given { controller_names: "C", ..given("C://h:1") };
         assert_eq!(resolve(&only, "box").map(|found| found.bound), Ok(Vec::new()));
         for (advertised, expected) in [

@@ -35,14 +35,18 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, Malformed> {
         if first.is_empty() || first.starts_with(['#', '!']) {
             continue;
         }
-        let mut logical = first.to_string();
+        let mut logical = security::zeroize::Zeroizing::new(first.to_string());
         while continues(&logical) {
             logical.pop();
             let Some((next, _)) = lines.next() else { break };
             logical.push_str(next.trim_start_matches(BLANKS));
         }
         let (key, value) = split(&logical);
-        let unescape = |part| unescape(part).map_err(|reason| Malformed { line, reason });
+        let malformed = |reason| match super::trust::is_secret(key) {
+            true => Malformed { line, reason: format!("write a backslash in {key} twice") },
+            false => Malformed { line, reason },
+        };
+        let unescape = |part| unescape(part).map_err(malformed);
         entries.push(Entry { line, key: unescape(key)?, value: unescape(value)? });
     }
     Ok(entries)

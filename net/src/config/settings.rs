@@ -123,7 +123,7 @@ pub(super) fn flag(text: &str) -> Result<bool, String> {
 
 const I32_MAX: i64 = i32::MAX as i64;
 
-const fn row(
+pub(super) const fn row(
     name: &'static str,
     values: Values,
     default: &'static str,
@@ -198,7 +198,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::List,
         "",
         "",
-        "Which protocol each listener speaks, NAME:PROTOCOL; only PLAINTEXT in this release.",
+        "NAME:PROTOCOL for each listener: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.",
         Apply::Together,
     ),
     row(
@@ -240,7 +240,8 @@ pub static SETTINGS: &[Setting] = &[
         "",
         "The listener on which brokers fetch from each other, separate from client listeners.",
         Apply::Together,
-    ),
+    )
+    .or("security.inter.broker.protocol"),
     row(
         "broker.heartbeat.interval.ms",
         Values::Number(10, I32_MAX),
@@ -627,6 +628,10 @@ pub static SETTINGS: &[Setting] = &[
         "Longest request that is read; the sender of a longer one is disconnected.",
         Apply::Number(|config, n| config.request_bytes_max = n as usize),
     ),
+    super::connections::MAX,
+    super::connections::PER_IP,
+    super::connections::OVERRIDES,
+    super::connections::RATE,
     row(
         "connections.max.idle.ms",
         Values::Number(-1, i64::MAX),
@@ -720,7 +725,7 @@ pub static SETTINGS: &[Setting] = &[
 ];
 
 /// `n` milliseconds, which are not negative.
-fn millis(n: i64) -> Duration {
+pub(super) fn millis(n: i64) -> Duration {
     Duration::from_millis(n as u64)
 }
 
@@ -819,14 +824,14 @@ fn migration(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::names;
+    use crate::config::{names, trust};
     use std::collections::BTreeSet;
 
     #[test]
     fn every_row_is_whole_and_its_default_is_allowed() {
         let mut names = BTreeSet::new();
         let mut config = BrokerConfig::default();
-        for row in SETTINGS {
+        for row in SETTINGS.iter().chain(trust::rows()) {
             assert!(names.insert(row.name), "{} twice", row.name);
             assert!(row.alias.is_none_or(|alias| names.insert(alias)), "{} twice", row.name);
             assert!(row.sentence.ends_with('.'), "{}: a sentence", row.name);
@@ -850,7 +855,7 @@ mod tests {
     #[test]
     fn the_defaults_of_the_rows_are_the_defaults_of_the_tree() {
         let mut config = BrokerConfig::default();
-        for row in SETTINGS {
+        for row in SETTINGS.iter().chain(trust::rows()) {
             row.apply(&mut config, row.default).unwrap();
         }
         assert_eq!(config, BrokerConfig::default());

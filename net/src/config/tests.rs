@@ -172,7 +172,7 @@ fn variables_that_are_no_settings_are_said_and_do_not_stop_the_broker() {
         &[
             ("RINGBOLT_NUM_PARTITONS", "3"),
             ("RINGBOLT_NUM_IO_THREADS", "3"),
-            ("RINGBOLT_LOG", "debug"),
+            ("RINGBOLT_LOG_FILTER", "debug"),
             ("RINGBOLT_PORT", "tcp://10.0.0.1:9092"),
             ("RINGBOLT_PORT_9092_TCP_ADDR", "10.0.0.1"),
             ("RINGBOLT_SERVICE_HOST", "10.0.0.1"),
@@ -193,6 +193,7 @@ fn every_name_has_a_variable_of_its_own_and_one_meaning() {
     let ours = settings::SETTINGS.iter().flat_map(|row| [Some(row.name), row.alias]).flatten();
     let all = ours
         .chain(log::properties().map(|property| property.synonym.name))
+        .chain(trust::rows().map(|row| row.name))
         .chain(names::all_ignored());
     for name in all {
         let earlier = variables.insert(variable_name(name), name);

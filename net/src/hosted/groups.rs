@@ -11,8 +11,9 @@ use engine::ids::TopicPartition;
 use replication::partition::Verification;
 
 use super::transactions::Confirm;
-use super::{Host, Hosted, InternalTopic, Location, code_of, machine, patterns};
+use super::{Host, Hosted, InternalTopic, Location, machine, patterns};
 use crate::broker::deadline;
+use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::verification;
@@ -137,7 +138,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
     let runtime = machine::<E, Groups>(shard, id).await?;
     let Producer { id: producer, epoch } = by.producer;
     let verification = runtime.verification(producer, epoch, by.bumps);
-    let guard = match verification.map_err(|error| code_of(&error))? {
+    let guard = match verification.map_err(|error| errors::of_hosted(&error))? {
         Verification::Ongoing => None,
         Verification::Needed(guard) => {
             let ask = Confirm {
@@ -157,7 +158,9 @@ pub(crate) async fn commit_here<E: NetEnv>(
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
     let answer = runtime.request_for(writer, Request::CommitOffsets(commit));
     match deadline::in_time(shard, Some(deadline), answer).await {
-        Some(answer) => answer.map(|answer| answer.reply).map_err(|error| code_of(&error)),
+        Some(answer) => {
+            answer.map(|answer| answer.reply).map_err(|error| errors::of_hosted(&error))
+        }
         None => Err(ErrorCode::CoordinatorNotAvailable),
     }
 }

@@ -20,7 +20,7 @@ use replication::Marker;
 
 use super::groups::OFFSETS_TOPIC;
 use super::transactions::TRANSACTIONS_TOPIC;
-use super::{Hosted, ask_partition, code_of, machine};
+use super::{Hosted, ask_partition, machine};
 use crate::broker::concurrency::together;
 use crate::broker::deadline;
 use crate::broker::errors;
@@ -268,7 +268,9 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
     if name == Some(OFFSETS_TOPIC) {
         // Offsets committed in the transaction take effect when the group machine sees the marker.
         let ended = match machine::<E, Groups>(shard, id).await {
-            Ok(groups) => groups.end_transaction(marker).await.map_err(|error| code_of(&error)),
+            Ok(groups) => {
+                groups.end_transaction(marker).await.map_err(|error| errors::of_hosted(&error))
+            }
             Err(code) => Err(code),
         };
         return ended.map_or_else(of_partition, |()| ErrorCode::None);

@@ -127,6 +127,10 @@ async fn confirm_there<E: NetEnv>(
     })?;
     let response: AddPartitionsToTxnResponse<'_> =
         answer.decode(VERSION).map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+    if response.error_code == ErrorCode::ClusterAuthorizationFailed {
+        // This broker lacks the right, not the producer (Kafka's `AddPartitionsToTxnManager`).
+        return Err(ErrorCode::InvalidTxnState);
+    }
     if response.error_code != ErrorCode::None {
         return Err(response.error_code);
     }

@@ -19,7 +19,7 @@ use crate::broker::topic_of;
 use crate::env::NetEnv;
 use crate::hosted::transactions::{Confirm, confirm};
 use crate::wire::ErrorCode;
-use crate::wire::produce::ProduceRequest;
+use crate::wire::produce::RequestTopic;
 
 /// First version of Produce whose clients leave it to the leader to add partitions to transactions
 /// (`transaction.version` 2).
@@ -50,14 +50,14 @@ pub type Verified = BTreeMap<TopicPartition, Result<Guard, ErrorCode>>;
 
 /// Verifies the batches of a request with a transactional id. Errors in a batch itself are found
 /// when it is appended.
-pub async fn verify<E: NetEnv>(
+pub async fn verify<'r, E: NetEnv>(
     shard: &Shard<E>,
-    request: &ProduceRequest<'_>,
+    topics: impl Iterator<Item = RequestTopic<'r>>,
     transactional_id: &str,
     version: i16,
 ) -> Verified {
     let bumps = version >= ADDING_VERSION_MIN;
-    let (begins, names) = begins(shard, request, bumps);
+    let (begins, names) = begins(shard, topics, bumps);
     let mut verified = Verified::new();
     let mut needed: Vec<(TopicPartition, batch::Producer, Guard)> = Vec::new();
     for (Begin { id, producer, .. }, found) in look_all(shard, begins).await {
@@ -137,14 +137,14 @@ fn code_for(code: ErrorCode, version: i16) -> ErrorCode {
 }
 
 /// The transactional batches of a request for partitions that exist, and the names of their topics.
-fn begins<E: NetEnv>(
+fn begins<'r, E: NetEnv>(
     shard: &Shard<E>,
-    request: &ProduceRequest<'_>,
+    topics: impl Iterator<Item = RequestTopic<'r>>,
     bumps: bool,
 ) -> (Vec<Begin>, BTreeMap<TopicPartition, String>) {
     let image = shard.image();
     let (mut begins, mut names) = (Vec::new(), BTreeMap::new());
-    for asked in request.topics.iter() {
+    for asked in topics {
         let Some(topic) = topic_of(&image, asked.name, asked.topic_id) else { continue };
         if coordinator::controller::is_internal(&topic.name) {
             // The batch will be refused, and must not bring its partition into the transaction.

@@ -7,10 +7,11 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
+use security::settings::Outbound;
 
 use crate::config::properties::escape;
 use crate::config::settings::SETTINGS;
-use crate::config::{ConfigError, Inputs, Resolved, Source, log, resolve, variable_name};
+use crate::config::{ConfigError, Inputs, Resolved, Source, log, resolve, trust, variable_name};
 
 #[derive(Parser, Debug)]
 #[command(
@@ -31,7 +32,13 @@ enum Command {
     /// Run a broker (the default).
     Broker(Flags),
     /// Run a controller: it votes in the metadata quorum and holds no partitions.
-    Coordinator(Flags),
+    #[command(alias = "coordinator")]
+    Controller(Flags),
+    /// Examine the settings without starting a node.
+    Check {
+        #[command(subcommand)]
+        subject: Subject,
+    },
     /// Show or change the metadata quorum, through the controllers named in the settings.
     Quorum {
         #[command(subcommand)]
@@ -45,6 +52,12 @@ enum Command {
         #[command(flatten)]
         flags: Flags,
     },
+}
+
+#[derive(Subcommand, Debug)]
+enum Subject {
+    /// Tell what is open to whom. The exit code is 1 if there is a danger.
+    Security(Flags),
 }
 
 #[derive(Subcommand, Debug)]
@@ -120,7 +133,9 @@ pub enum Action {
     /// Run a broker.
     Broker(Box<Resolved>),
     /// Show or change the quorum of these controllers, each `host:port`.
-    Quorum(Vec<String>, QuorumTask),
+    Quorum(Vec<String>, QuorumTask, Box<Outbound>),
+    /// Report on the security of these settings.
+    CheckSecurity(Box<Resolved>),
     /// Print this and exit successfully.
     Print(String),
 }
@@ -177,9 +192,12 @@ pub fn decide(
     match line.command {
         None => broker(line.broker, variables, hostname),
         Some(Command::Broker(flags)) => broker(flags, variables, hostname),
-        Some(Command::Coordinator(flags)) => {
-            let role = ("coordinator", "process.roles", "controller".to_string());
+        Some(Command::Controller(flags)) => {
+            let role = ("controller", "process.roles", "controller".to_string());
             Ok(Action::Broker(Box::new(configure(flags, &[role], variables, hostname)?)))
+        }
+        Some(Command::Check { subject: Subject::Security(flags) }) => {
+            Ok(Action::CheckSecurity(of_any_node(flags, variables, hostname)?.into()))
         }
         Some(Command::Quorum { verb }) => quorum(verb, variables, hostname),
         Some(Command::Config { docs: true, .. }) => Ok(Action::Print(docs())),
@@ -211,17 +229,23 @@ fn quorum(
             (flags, QuorumTask::Change { add: Vec::new(), remove: ids })
         }
     };
-    // The file may be a broker's or a controller's; only the node's command says which.
-    let role = ("quorum", "process.roles", "controller".to_string());
-    let as_broker = configure(flags.clone(), &[], variables.clone(), hostname.clone());
-    let resolved = as_broker.or_else(|_| configure(flags, &[role], variables, hostname))?;
-    let voters = resolved.config.cluster.map(|cluster| cluster.voters).unwrap_or_default();
-    match voters.is_empty() {
-        true => Err(CliError::NoVoters),
-        false => {
-            Ok(Action::Quorum(voters.into_iter().map(|(_, endpoint)| endpoint).collect(), task))
-        }
-    }
+    let config = of_any_node(flags, variables, hostname)?.config;
+    let voters = config.cluster.ok_or(CliError::NoVoters)?.voters;
+    let voters = voters.into_iter().map(|(_, endpoint)| endpoint).collect();
+    Ok(Action::Quorum(voters, task, config.security.to_controllers.into()))
+}
+
+/// The file may be a broker's or a controller's; only the node's command says which.
+fn of_any_node(
+    flags: Flags,
+    variables: Vec<(String, String)>,
+    hostname: String,
+) -> Result<Resolved, CliError> {
+    let role = ("controller", "process.roles", "controller".to_string());
+    configure(flags.clone(), &[], variables.clone(), hostname.clone()).or_else(|error| {
+        let as_controller = configure(flags, &[role], variables, hostname).ok();
+        as_controller.filter(|resolved| resolved.config.listeners.is_empty()).ok_or(error)
+    })
 }
 
 fn configure(
@@ -249,7 +273,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 fn read(path: &Path) -> Result<String, CliError> {
     let read = || {
-        let mut text = String::new();
+        // A text that grows leaves copies of its secrets behind.
+        let mut text = String::with_capacity(path.metadata()?.len().min(FILE_BYTES_MAX) as usize);
         let read = File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
         if read as u64 > FILE_BYTES_MAX {
             let message = format!("longer than {FILE_BYTES_MAX} bytes, the limit for settings");
@@ -268,6 +293,9 @@ fn effective(resolved: &Resolved) -> String {
         // Comments stand on lines of their own: what follows a value would be part of it.
         match &shown.source {
             Source::Default => _ = writeln!(text, "# {} = {value}", shown.name),
+            source if trust::is_secret(shown.name) => {
+                _ = writeln!(text, "# from {source}\n# {} = [hidden]", shown.name);
+            }
             source => _ = writeln!(text, "# from {source}\n{} = {value}", shown.name),
         }
     }
@@ -280,7 +308,7 @@ fn effective(resolved: &Resolved) -> String {
 /// Every setting, explained.
 fn docs() -> String {
     let mut text = String::new();
-    for row in SETTINGS {
+    for row in SETTINGS.iter().chain(trust::rows()) {
         let unit = if row.unit.is_empty() { String::new() } else { format!(" {}", row.unit) };
         let default = if row.default.is_empty() { "none" } else { row.default };
         let default = format!("{default}{unit}");
@@ -309,6 +337,9 @@ fn docs() -> String {
 fn explain(text: &mut String, name: &str, sentence: &str, values: &str, default: &str) {
     let variable = variable_name(name);
     _ = writeln!(text, "{name}\n    {sentence}");
+    if trust::is_per_listener(name) {
+        _ = writeln!(text, "    for one listener: listener.name.LISTENER.{name}");
+    }
     _ = writeln!(text, "    values: {values}; default: {default}\n    variable: {variable}\n");
 }
 
@@ -402,7 +433,7 @@ mod tests {
         let path = path.to_str().unwrap();
         let asked = |arguments: &[&str]| match run(&[arguments, &["--config", path]].concat(), &[])
         {
-            Ok(Action::Quorum(voters, task)) => (voters.join(" "), task),
+            Ok(Action::Quorum(voters, task, _)) => (voters.join(" "), task),
             other => panic!("{other:?}"),
         };
         let voters = "a:1 b:2 c:3".to_string();
@@ -448,7 +479,7 @@ mod tests {
     #[test]
     fn the_docs_name_every_setting() {
         let text = printed(&["config", "--docs"], &[]);
-        for row in SETTINGS {
+        for row in SETTINGS.iter().chain(trust::rows()) {
             assert!(text.contains(&format!("{}\n    {}", row.name, row.sentence)));
         }
         for property in log::properties() {

@@ -2,9 +2,19 @@
 //! chose, so their length and rate are bounded. No client can fill a disk with them, or keep a
 //! shard waiting for the program that reads them.
 
-use std::io::{self, Write};
-use std::sync::{Mutex, PoisonError};
+use std::fs::{File, OpenOptions};
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
+
+use tracing::Level;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, fmt};
+
+use crate::api::authorizer::{AUDIT_CHANGE, AUDIT_DENIED};
 
 /// Longest line, in bytes. The rest is cut off.
 const LINE_BYTES_MAX: usize = 4 << 10;
@@ -12,6 +22,47 @@ const LINE_BYTES_MAX: usize = 4 << 10;
 const BURST_LINES_MAX: u64 = 10_000;
 /// Sustained rate, in lines per second.
 const STEADY_LINES_MAX: u64 = 200;
+
+static AUDIT_FILE: OnceLock<File> = OnceLock::new();
+
+/// Sends the log to standard error. `RINGBOLT_LOG_FILTER` chooses its lines, but not those of the audit
+/// trail. The log, denials and changes each have their own rate limit.
+pub fn init() {
+    let wanted =
+        std::env::var("RINGBOLT_LOG_FILTER").unwrap_or_else(|_| "info,openraft=warn".into());
+    // Colours are for people, not for a file, a pipe or the journal.
+    let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    let log = fmt::layer()
+        .with_ansi(io::stderr().is_terminal() && !plain)
+        .with_writer(Arc::new(Lines::new(io::stderr())));
+    let audit = [AUDIT_DENIED, AUDIT_CHANGE].map(|target| {
+        let layer = fmt::layer().with_ansi(false).with_writer(Arc::new(Lines::new(AuditTrail)));
+        layer.with_filter(Targets::new().with_target(target, Level::INFO))
+    });
+    let [denied, change] = audit;
+    let log = log.with_filter(EnvFilter::new(format!("{wanted},audit=off")));
+    tracing_subscriber::registry().with(log.and_then(denied).and_then(change)).init();
+}
+
+/// Appends the audit trail to a file from now on. Only its owner can read a new file.
+pub fn audit_to(path: &Path) -> io::Result<()> {
+    let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
+    AUDIT_FILE.set(file).map_err(|_| io::ErrorKind::AlreadyExists.into())
+}
+
+/// The audit file, or standard error if there is none or it takes no more.
+struct AuditTrail;
+
+impl Write for AuditTrail {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let written = AUDIT_FILE.get().and_then(|mut file| file.write(line).ok());
+        written.map_or_else(|| io::stderr().write(line), Ok)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// Writes lines to `W`; threads share it.
 pub struct Lines<W: Write>(Mutex<State<W>>);

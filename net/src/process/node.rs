@@ -2,7 +2,6 @@
 //! last turn. Generic over the environment; the process around it is `process.rs`.
 
 use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,15 +22,13 @@ use crate::broker::shard::{Options, Shard};
 use crate::cluster::controller_server;
 use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::metadata::{self, ControllerAccess, StartError};
-use crate::env::{Listener, NetEnv};
+use crate::env::NetEnv;
 use crate::hosted;
 use crate::replica;
 use crate::server;
 
 /// How long connections may take to end when the broker stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// Pause after an accept that failed.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Why a shard could not begin, or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -118,7 +115,13 @@ pub async fn run_shard<E: NetEnv>(
                 let stopping = shard.0.phase.released.clone();
                 env.spawn(
                     Queue::Replication,
-                    controller_server::serve(env.clone(), listener, metadata, stopping),
+                    controller_server::serve(
+                        env.clone(),
+                        shard.0.options.clone(),
+                        listener,
+                        metadata,
+                        stopping,
+                    ),
                 );
             }
             let joining = async { join(&shard, &access, &process).await.map(Some) };
@@ -195,7 +198,7 @@ pub async fn run_shard<E: NetEnv>(
 }
 
 /// Restores the log data of all shards that a crash has lost.
-pub(crate) async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
+pub async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
     let stores = &shard.0.stores;
     for (at, dir) in stores.dirs.all.iter().enumerate().filter(|(_, dir)| !dir.has_failed()) {
         let mutant = shard.options().journal.mutant;
@@ -214,7 +217,7 @@ pub(crate) async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError
 }
 
 /// Takes a log directory offline when its device fails. A failure of the first ends the process.
-pub(crate) async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) {
+pub async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) {
     let stores = &shard.0.stores;
     let each = (1..stores.dirs.all.len()).map(|at| async move {
         let why = stores.shared(at).disk.failure().await;
@@ -274,13 +277,13 @@ async fn join<E: NetEnv>(
 }
 
 /// Opens the listeners for clients and brokers.
-pub(crate) async fn listen<E: NetEnv>(
+pub async fn listen<E: NetEnv>(
     shard: &Shard<E>,
     doors: Vec<(String, E::Door)>,
 ) -> Result<(), NodeError> {
     for (name, door) in doors {
         let listener = shard.env().listen(door).await.map_err(NodeError::Listen)?;
-        let accepting = accept_all(shard.clone(), listener, name.as_str().into());
+        let accepting = server::accept::run(shard.clone(), listener, name);
         shard.env().spawn(Queue::Request, accepting);
     }
     Ok(())
@@ -295,11 +298,23 @@ pub async fn run_coordinator<E: NetEnv>(
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
     let metadata = metadata::join(&env, &options).await?;
-    env.spawn(Queue::Replication, controller_server::deliver_all(env.clone(), metadata.clone()));
+    env.spawn(
+        Queue::Replication,
+        controller_server::deliver_all(
+            env.clone(),
+            options.security.to_controllers(),
+            metadata.clone(),
+        ),
+    );
     let listener = env.listen(door).await.map_err(NodeError::Listen)?;
     let stopping = Watch::new(0);
-    let serving =
-        controller_server::serve(env.clone(), listener, metadata.clone(), stopping.clone());
+    let serving = controller_server::serve(
+        env.clone(),
+        options,
+        listener,
+        metadata.clone(),
+        stopping.clone(),
+    );
     env.spawn(Queue::Replication, serving);
     ready();
     let stopped = async {
@@ -313,7 +328,7 @@ pub async fn run_coordinator<E: NetEnv>(
 
 impl<E: NetEnv> Shard<E> {
     /// Opens the journals, after which logs may be opened. Runs after shard 0's crash recovery.
-    pub(crate) async fn prepare(&self) -> Result<(), NodeError> {
+    pub async fn prepare(&self) -> Result<(), NodeError> {
         let (env, stores, index) = (self.env(), &self.0.stores, self.0.index);
         for (at, dir) in stores.dirs.all.iter().enumerate() {
             let disk = &stores.shared(at).disk;
@@ -381,32 +396,5 @@ impl<E: NetEnv> Shard<E> {
             journal.close().await.map_err(NodeError::Journal)?;
         }
         Ok(())
-    }
-}
-
-/// Takes connections until the shard stops.
-async fn accept_all<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name: Rc<str>) {
-    loop {
-        let stopping = async {
-            let _ = shard.0.phase.stopping.reach(1).await;
-            None
-        };
-        let accepted = async { Some(listener.accept().await) };
-        let stream = match future::or(stopping, accepted).await {
-            None => return,
-            Some(Ok(stream)) => stream,
-            Some(Err(error)) => {
-                tracing::warn!(%error, "a connection was not accepted");
-                shard.env().sleep_until(shard.env().now().after(ACCEPT_PAUSE)).await;
-                continue;
-            }
-        };
-        if shard.connections().len() >= shard.options().connections_max {
-            shard.connections().make_way();
-        }
-        let Some(pass) = shard.0.phase.gate.enter() else { return };
-        let serving = server::serve(shard.clone(), stream, name.clone(), pass, None);
-        shard.env().spawn(Queue::Request, serving);
-        shard.env().turn().await;
     }
 }

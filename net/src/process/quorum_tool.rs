@@ -3,6 +3,9 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use security::Connector;
+use security::settings::Outbound;
+
 use crate::client::{Client, ClientError};
 use crate::process::cli::QuorumTask;
 use crate::wire::ErrorCode;
@@ -70,18 +73,23 @@ struct Member {
 }
 
 /// Runs a task and returns the text to print.
-pub fn run(voters: &[String], task: &QuorumTask) -> Result<String, QuorumToolError> {
+pub fn run(
+    way: &Outbound,
+    voters: &[String],
+    task: &QuorumTask,
+) -> Result<String, QuorumToolError> {
+    let way = &Connector::load(way).map_err(QuorumToolError::Refused)?;
     match task {
-        QuorumTask::Status => Ok(show(&leaders_view(voters)?)),
+        QuorumTask::Status => Ok(show(&leaders_view(way, voters)?)),
         QuorumTask::Change { add, remove } => {
-            change(voters, add, remove)?;
-            Ok(show(&leaders_view(voters)?))
+            change(way, voters, add, remove)?;
+            Ok(show(&leaders_view(way, voters)?))
         }
     }
 }
 
 /// The leader's view or, without a leader, that of the first controller to respond.
-fn leaders_view(voters: &[String]) -> Result<View, QuorumToolError> {
+fn leaders_view(way: &Connector, voters: &[String]) -> Result<View, QuorumToolError> {
     let mut seen: Option<View> = None;
     let mut failed = String::new();
     let mut asked: Vec<String> = Vec::new();
@@ -91,7 +99,7 @@ fn leaders_view(voters: &[String]) -> Result<View, QuorumToolError> {
             continue;
         }
         asked.push(endpoint.clone());
-        match view(&endpoint) {
+        match view(way, &endpoint) {
             Ok(view) => {
                 let leads = |member: &&Member| member.id == view.leader && member.votes;
                 let leader = view.members.iter().find(leads);
@@ -111,13 +119,17 @@ fn leaders_view(voters: &[String]) -> Result<View, QuorumToolError> {
     seen.ok_or(QuorumToolError::Unreached(failed))
 }
 
-fn view(endpoint: &str) -> Result<View, ClientError> {
-    let mut client = Client::connect(endpoint, "ringbolt-quorum", ANSWER_MAX)?;
+fn view(way: &Connector, endpoint: &str) -> Result<View, ClientError> {
+    let mut client = Client::connect_over(way, endpoint, "ringbolt-quorum", ANSWER_MAX)?;
     let partitions = [RequestPartition { partition_index: 0 }];
     let topics =
         [RequestTopic { topic_name: "__cluster_metadata", partitions: (&partitions).into() }];
     let request = DescribeQuorumRequest { topics: (&topics).into() };
-    Ok(read(endpoint, &client.call_in(&request, 2)?))
+    let response = client.call_in(&request, 2)?;
+    if response.error_code == ErrorCode::ClusterAuthorizationFailed {
+        return Err(ClientError::Login("this principal may not describe the cluster".into()));
+    }
+    Ok(read(endpoint, &response))
 }
 
 fn read(endpoint: &str, response: &DescribeQuorumResponse<'_>) -> View {
@@ -145,11 +157,16 @@ fn read(endpoint: &str, response: &DescribeQuorumResponse<'_>) -> View {
     view
 }
 
-fn change(voters: &[String], add: &[String], remove: &[i32]) -> Result<(), QuorumToolError> {
+fn change(
+    way: &Connector,
+    voters: &[String],
+    add: &[String],
+    remove: &[i32],
+) -> Result<(), QuorumToolError> {
     let mut newcomers = Vec::with_capacity(add.len());
     for endpoint in add {
         let failed = |error| QuorumToolError::Newcomer { endpoint: endpoint.clone(), error };
-        let view = view(endpoint).map_err(failed)?;
+        let view = view(way, endpoint).map_err(failed)?;
         // A controller that waits to join lists only itself.
         let member = match &view.members[..] {
             [member] if !member.votes => member,
@@ -173,13 +190,13 @@ fn change(voters: &[String], add: &[String], remove: &[i32]) -> Result<(), Quoru
         .collect();
     let request = QuorumChangeRequest { add: (&add[..]).into(), remove: remove.into() };
     for _ in 0..LEADERS_MAX {
-        let view = leaders_view(voters)?;
+        let view = leaders_view(way, voters)?;
         let leader = view.members.iter().find(|member| member.id == view.leader);
         let Some(endpoint) = leader.and_then(|leader| leader.endpoint.clone()) else {
             std::thread::sleep(PAUSE);
             continue;
         };
-        let mut client = Client::connect(&endpoint, "ringbolt-quorum", ANSWER_MAX)
+        let mut client = Client::connect_over(way, &endpoint, "ringbolt-quorum", ANSWER_MAX)
             .map_err(|error| QuorumToolError::Unreached(format!("{endpoint}: {error}")))?;
         let patient = client.set_timeout(Some(CHANGE_MAX)).map_err(ClientError::from);
         patient.map_err(QuorumToolError::Unknown)?;
@@ -208,7 +225,7 @@ fn show(view: &View) -> String {
         view.committed,
         view.endpoint,
         "node",
-        "answers coordinators at",
+        "controller listener",
         "role",
         "log end",
         "lag"

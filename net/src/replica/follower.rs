@@ -173,7 +173,9 @@ impl<E: NetEnv> Upstream<E> {
             };
             future::or(stopping, self.registered_anew()).await;
         });
-        let connecting = async { Some(Link::connect(env, &address, CONNECT_MAX).await) };
+        let connector = self.shard.options().security.to_brokers();
+        let connecting =
+            async { Some(Link::connect(env, &connector, &address, CONNECT_MAX).await) };
         let given_up = async {
             over.as_mut().await;
             None

@@ -8,7 +8,8 @@
 use engine::env::Queue;
 use engine::ids::{PartitionIndex, TopicPartition};
 
-use super::{Connection, serve};
+use super::authentication::Authentication;
+use super::{Arrival, Connection, serve};
 use crate::broker::shard::Shard;
 use crate::broker::topic_of;
 use crate::env::{NetEnv, Stream};
@@ -99,41 +100,48 @@ impl<E: NetEnv> Connection<E> {
         affinity.on_request(shard, frame).filter(|&to| to != shard.0.index)
     }
 
-    /// Moves to shard `to`, with the bytes that have `arrived`. Returns whether it moved.
-    pub(super) async fn move_to(&self, to: usize, arrived: impl FnOnce() -> Vec<u8>) -> bool {
-        // A shard keeps half of its capacity for the new connections that are assigned to it.
+    /// Waits until all started requests are answered, and duplicates the socket for shard `to`. `None`: the
+    /// connection has to stay.
+    pub(super) async fn detach_for(&self, to: usize) -> Option<<E::Stream as Stream>::Detached> {
         let has_room = |shard: &Shard<E>| {
             shard.connections().len() < shard.options().connections_max / 2
                 && shard.0.budget.left() > shard.0.budget.bytes_max() / 2
                 && shard.0.phase.stopping.value() == 0
         };
-        if self.answered.reach(self.started.value()).await.is_err()
-            // A batch that timed out may still wait at its owner, and later ones would overtake it.
- || !self.refusals.borrow().is_empty()
-            || !self.shard.call_now(to, has_room).answer().await
-        {
-            return false;
+        self.answered.reach(self.started.value()).await.ok()?;
+        let has_refusals = !self.refusals.borrow().is_empty();
+        if has_refusals || !self.shard.call_now(to, has_room).answer().await {
+            return None;
         }
-        let Ok(detached) = self.stream.detach() else { return false };
+        self.channel.socket.detach().ok()
+    }
+
+    /// Hands the connection to shard `to`, with the bytes that are read and `unhandled`.
+    pub(super) fn move_to(
+        &self,
+        to: usize,
+        detached: <E::Stream as Stream>::Detached,
+        authentication: Authentication,
+        unhandled: Vec<u8>,
+    ) {
         self.has_moved.set(true);
         self.shard.connections().leave(self.number);
-        let (listener, arrived) = (self.listener.to_string(), arrived());
-        self.shard.call_now(to, move |shard| take_over(shard, detached, &listener, arrived));
-        true
+        let (counted, tls) = (self.counted.take(), self.channel.set_tls(None));
+        let arrival = Arrival { authentication, counted, tls, unhandled: Some(unhandled) };
+        self.shard.call_now(to, move |shard| take_over(shard, detached, arrival));
     }
 }
 
 fn take_over<E: NetEnv>(
     shard: &Shard<E>,
     detached: <E::Stream as Stream>::Detached,
-    listener: &str,
-    arrived: Vec<u8>,
+    arrival: Arrival,
 ) {
     let Some(pass) = shard.0.phase.gate.enter() else { return };
     match shard.env().attach(detached) {
         Ok(stream) => {
             tracing::debug!(peer = %stream.peer(), shard = shard.0.index, "a connection has moved");
-            let serving = serve(shard.clone(), stream, listener.into(), pass, Some(arrived));
+            let serving = serve(shard.clone(), stream, arrival, pass);
             shard.env().spawn(Queue::Request, serving);
         }
         Err(error) => tracing::debug!(%error, "a connection was lost while it moved"),

@@ -13,9 +13,12 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use engine::time::Instant;
+use engine::wait::Turns;
 use futures_lite::future;
 
 use super::Connection;
+use super::authentication::STRANGER_TIME_MAX;
+use crate::api::context::Role;
 use crate::broker::shard::Shard;
 use crate::env::{NetEnv, Stream};
 
@@ -44,11 +47,18 @@ pub(crate) struct Connections<E: NetEnv> {
     next: Cell<u64>,
     /// Complaints since the last check.
     complaints: Cell<u64>,
+    /// The queues of TLS handshakes: for clients, and for other brokers.
+    handshakes: [Turns; 2],
 }
 
 impl<E: NetEnv> Default for Connections<E> {
     fn default() -> Connections<E> {
-        Connections { open: RefCell::default(), next: Cell::new(0), complaints: Cell::new(0) }
+        Connections {
+            open: RefCell::default(),
+            next: Cell::new(0),
+            complaints: Cell::new(0),
+            handshakes: Default::default(),
+        }
     }
 }
 
@@ -74,6 +84,11 @@ impl<E: NetEnv> Connections<E> {
         self.open.borrow_mut().remove(&number);
     }
 
+    /// The queue of a listener's TLS handshakes. A flood of clients does not delay a follower's.
+    pub(super) fn handshakes(&self, role: Role) -> &Turns {
+        &self.handshakes[usize::from(role != Role::Client)]
+    }
+
     fn all(&self) -> Vec<Rc<Connection<E>>> {
         self.open.borrow().values().filter_map(Weak::upgrade).collect()
     }
@@ -90,17 +105,17 @@ impl<E: NetEnv> Connections<E> {
     pub fn make_way(&self) {
         let all = self.all();
         let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
-        let host = |one: &Connection<E>| host_of(one.stream.peer().ip());
+        let host = |one: &Connection<E>| host_of(one.channel.socket.peer().ip());
         for connection in &all {
             *counts.entry(host(connection)).or_default() += 1;
         }
         let most = counts.into_iter().max_by_key(|(_, count)| *count).map(|(ip, _)| ip);
         let is_of_most = |one: &&Rc<Connection<E>>| {
-            Some(host(one)) == most && one.left.value() == 0 && one.follower.borrow().is_none()
+            Some(host(one)) == most && !one.is_ended.get() && one.follower.borrow().is_none()
         };
         let mut silent: Vec<_> = all.iter().filter(is_of_most).collect();
-        silent.sort_by_key(|connection| connection.times.asked.get());
-        silent.truncate(ENDED_TOGETHER);
+        silent.sort_by_key(|one| (!one.is_stranger.get(), one.times.asked.get()));
+        silent.truncate(ENDED_TOGETHER.max(all.len() / 128));
         for connection in silent {
             connection.end("there are too many connections, and this one was silent for longest");
         }
@@ -117,6 +132,8 @@ fn host_of(ip: IpAddr) -> IpAddr {
 
 /// When each current activity of a connection began.
 pub(super) struct Times {
+    /// When the connection came to this shard.
+    opened: Instant,
     /// When the last request arrived, or when the connection opened if there was none.
     pub asked: Cell<Instant>,
     /// When bytes last came or went.
@@ -133,6 +150,7 @@ impl Times {
     pub fn new(now: Instant) -> Times {
         let (asked, nothing) = (Cell::new(now), || Cell::new(None));
         Times {
+            opened: now,
             asked,
             active: Cell::new(now),
             arrives: nothing(),
@@ -167,24 +185,27 @@ impl<E: NetEnv> Connection<E> {
 
     /// Closes the connection from outside its tasks.
     fn end(&self, why: &str) {
-        if self.has_moved.get() {
+        if self.has_moved.get() || self.is_ended.replace(true) {
             return;
         }
-        let peer = self.stream.peer();
+        let peer = self.channel.socket.peer();
         match self.shard.connections().may_complain() {
             true => tracing::warn!(%peer, held = self.account.held(), "connection closed: {why}"),
             false => tracing::debug!(%peer, "connection closed: {why}"),
         }
         self.left.raise(1);
-        self.stream.shutdown(Shutdown::Both);
+        self.channel.socket.shutdown(Shutdown::Both);
     }
 
     /// Detects a client that has left or stopped reading, if no response went out since the last
     /// check.
     fn look(&self, now: Instant) {
+        if self.is_stranger.get() && now.after(EVERY).since(self.times.opened) > STRANGER_TIME_MAX {
+            return self.end("its client did not authenticate in time");
+        }
         let answered = self.answered.value();
         let waits = self.is_busy() && self.looked_at.replace(answered) == answered;
-        if waits && self.left.value() == 0 && self.stream.is_left() {
+        if waits && self.left.value() == 0 && self.channel.socket.is_left() {
             self.left.raise(1);
         }
         let idle_max = self.shard.options().broker.connection_idle_max;
@@ -195,8 +216,8 @@ impl<E: NetEnv> Connection<E> {
         // A connection that waits for a response is not idle.
         let is_silent = idle_max.is_some_and(|max| now.since(self.times.active.get()) > max);
         if is_silent && self.started.value() == answered {
-            tracing::debug!(peer = %self.stream.peer(), "connection closed: it was idle for too long");
-            self.stream.shutdown(Shutdown::Both);
+            tracing::debug!(peer = %self.channel.socket.peer(), "connection closed: it was idle for too long");
+            self.channel.socket.shutdown(Shutdown::Both);
         }
     }
 }

@@ -4,6 +4,8 @@
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
+use security::zeroize::Zeroize;
+
 use crate::transport::budget::Held;
 
 /// The bytes of one request, without its 4-byte length. Cloning shares them; they count as held
@@ -15,6 +17,13 @@ pub struct Frame {
 }
 
 impl Frame {
+    /// Overwrites a frame that held a secret, unless a clone of it exists.
+    pub fn wipe(mut self) {
+        if let Some((bytes, _)) = Arc::get_mut(&mut self.bytes) {
+            bytes.zeroize();
+        }
+    }
+
     /// Takes over a buffer whose request begins at `from`. `held` counts its memory, if given.
     pub fn new(bytes: Vec<u8>, from: usize, held: Option<Held>) -> Frame {
         assert!(from <= bytes.len());

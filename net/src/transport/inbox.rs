@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use security::zeroize::Zeroize;
+
 use crate::transport::budget::{Account, Held};
 use crate::transport::frame::Frame;
 
@@ -96,6 +98,17 @@ impl Inbox {
     /// Whether nothing of another frame has arrived.
     pub fn is_empty(&self) -> bool {
         self.start == self.end
+    }
+
+    /// Sets the length of the longest frame that is accepted from now on, in bytes.
+    pub fn limit(&mut self, frame_bytes_max: usize) {
+        self.frame_bytes_max = frame_bytes_max;
+    }
+
+    /// Overwrites the frames that were taken, because one of them held a secret.
+    pub fn wipe(&mut self) {
+        self.buffer[..self.start].zeroize();
+        self.buffer[self.end..].zeroize();
     }
 
     /// How many bytes of space the next read needs. A sender that has not filled the initial buffer

@@ -8,12 +8,22 @@ use std::io::{self, IoSlice};
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_lite::future;
+use engine::time::Instant;
+use engine::wait::Turns;
+use futures_lite::{FutureExt, future};
+use security::zeroize::Zeroizing;
+use security::{Connector, sasl};
 
-use crate::env::{NetEnv, Stream};
+use crate::env::NetEnv;
+use crate::transport::channel::Channel;
 use crate::transport::frame::Frame;
 use crate::transport::inbox::{Inbox, InboxError};
-use crate::wire::{DecodeError, Encoded, Message, Request, decode_response, encode_request};
+use crate::wire::sasl::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use crate::wire::{
+    DecodeError, Encoded, ErrorCode, Message, Request, decode_response, encode_request,
+};
 
 /// Longest response, in bytes. A snapshot of a large cluster fits.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
@@ -21,7 +31,9 @@ const ANSWER_BYTES_MAX: usize = 512 << 20;
 /// A connection to another node.
 pub struct Link<E: NetEnv> {
     env: E,
-    stream: E::Stream,
+    stream: Channel<E>,
+    /// When the SASL session is about to expire. Links do not authenticate again; their users open new ones.
+    stale_at: Option<Instant>,
     inbox: Inbox,
     next: i32,
 }
@@ -52,17 +64,75 @@ pub enum LinkError {
     /// The timeout expired.
     #[error("no response within {0:?}")]
     TimedOut(Duration),
+    /// The SASL exchange failed.
+    #[error("authentication failed: {0}")]
+    Authentication(String),
 }
 
 impl<E: NetEnv> Link<E> {
-    /// Connects to `host:port`, a name or an address.
-    pub async fn connect(env: &E, address: &str, within: Duration) -> Result<Link<E>, LinkError> {
+    /// Connects to `HOST:PORT`, with the TLS and the SASL that `connector` asks for.
+    pub async fn connect(
+        env: &E,
+        connector: &Connector,
+        address: &str,
+        within: Duration,
+    ) -> Result<Link<E>, LinkError> {
         let connecting = async {
-            let address = env.resolve(address).await?;
-            Ok(env.connect(address).await?)
+            let stream = Channel::new(env.connect(env.resolve(address).await?).await?);
+            let inbox = Inbox::new(ANSWER_BYTES_MAX);
+            let mut link = Link { env: env.clone(), stream, stale_at: None, inbox, next: 0 };
+            let secured = link.secure(connector, address).await;
+            secured.inspect_err(
+                |error| tracing::warn!(address, %error, "no secure connection to a node"),
+            )?;
+            Ok(link)
         };
-        let stream = in_time(env, within, connecting).await?;
-        Ok(Link { env: env.clone(), stream, inbox: Inbox::new(ANSWER_BYTES_MAX), next: 0 })
+        in_time(env, within, connecting.boxed_local()).await
+    }
+
+    async fn secure(&mut self, connector: &Connector, address: &str) -> Result<(), LinkError> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        if let Some(tls) = connector.tls(host.trim_matches(['[', ']']))? {
+            let tls = self.stream.handshake(&self.env, tls.into(), &Turns::default()).await?;
+            self.stream.set_tls(Some(tls));
+        }
+        match connector.sasl() {
+            Some(client) => self.authenticate(client).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn authenticate(&mut self, mut client: sasl::Client) -> Result<(), LinkError> {
+        let mechanism = client.mechanism();
+        let number = self.send(&SaslHandshakeRequest { mechanism }, 1).await?;
+        let frame = self.receive(number).await?;
+        if frame.decode::<SaslHandshakeResponse<'_>>(1)?.error_code != ErrorCode::None {
+            return Err(LinkError::Authentication(format!(
+                "the listener does not offer {mechanism}"
+            )));
+        }
+        let mut challenge = Vec::new();
+        loop {
+            // SCRAM derives its key here, which takes milliseconds.
+            let token;
+            (token, client) = self.env.apart(move || (client.step(&challenge), client)).await;
+            let Some(token) = token.map_err(LinkError::Authentication)? else { return Ok(()) };
+            let request = SaslAuthenticateRequest { auth_bytes: &token }.encode(2, number, None);
+            self.stream
+                .write_all(&mut [IoSlice::new(&Zeroizing::new(request.into_bytes()))])
+                .await?;
+            let frame = self.receive(number).await?;
+            let response: SaslAuthenticateResponse<'_> = frame.decode(2)?;
+            if response.error_code != ErrorCode::None {
+                return Err(LinkError::Authentication(
+                    response.error_message.unwrap_or_default().into(),
+                ));
+            }
+            if let Ok(millis @ 1..) = u64::try_from(response.session_lifetime_ms) {
+                self.stale_at = Some(self.env.now().after(Duration::from_millis(millis / 2)));
+            }
+            challenge = response.auth_bytes.into_owned();
+        }
     }
 
     /// Sends a request and waits for its response.
@@ -85,7 +155,9 @@ impl<E: NetEnv> Link<E> {
         let mut byte = [0];
         let mut read = std::pin::pin!(self.stream.read(&mut byte));
         // A read that is dropped has taken nothing.
-        future::poll_once(&mut read).await.is_none() && self.inbox.is_empty()
+        future::poll_once(&mut read).await.is_none()
+            && self.inbox.is_empty()
+            && self.stale_at.is_none_or(|at| self.env.now() < at)
     }
 
     /// Sends a request. Responses arrive in request order.
@@ -97,7 +169,7 @@ impl<E: NetEnv> Link<E> {
         let number = self.next;
         self.next = self.next.wrapping_add(1);
         let frame: Encoded = encode_request(request, version, number, Some("ringbolt"));
-        self.stream.write_all(&[IoSlice::new(&frame.into_bytes())]).await?;
+        self.stream.write_all(&mut [IoSlice::new(&frame.into_bytes())]).await?;
         Ok(number)
     }
 
@@ -111,14 +183,14 @@ impl<E: NetEnv> Link<E> {
 
 /// The sending side of a link.
 pub struct Sending<E: NetEnv> {
-    stream: Rc<E::Stream>,
+    stream: Rc<Channel<E>>,
     next: i32,
 }
 
 /// The receiving side of a link.
 pub struct Receiving<E: NetEnv> {
     env: E,
-    stream: Rc<E::Stream>,
+    stream: Rc<Channel<E>>,
     inbox: Inbox,
 }
 
@@ -141,7 +213,7 @@ impl<E: NetEnv> Sending<E> {
 
     /// Sends a request that was encoded with such a correlation id.
     pub async fn send(&mut self, frame: Encoded) -> Result<(), LinkError> {
-        Ok(self.stream.write_all(&[IoSlice::new(&frame.into_bytes())]).await?)
+        Ok(self.stream.write_all(&mut [IoSlice::new(&frame.into_bytes())]).await?)
     }
 }
 
@@ -164,7 +236,7 @@ impl<E: NetEnv> Receiving<E> {
 }
 
 /// Reads until a whole frame is there.
-async fn read_frame<S: Stream>(stream: &S, inbox: &mut Inbox) -> Result<Frame, LinkError> {
+async fn read_frame<E: NetEnv>(stream: &Channel<E>, inbox: &mut Inbox) -> Result<Frame, LinkError> {
     loop {
         if let Some(frame) = inbox.take()? {
             return Ok(frame);

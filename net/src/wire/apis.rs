@@ -24,6 +24,19 @@ pub struct Api {
     pub flexible_min: i16,
     /// A one-sentence description of the API on this broker.
     pub about: &'static str,
+    /// How the pipeline treats the handler.
+    pub handling: Handling,
+}
+
+/// How the pipeline treats the handler of an API.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Handling {
+    /// The handler needs nothing special.
+    Plain,
+    /// The handler may gather much more than the request holds. The pipeline reserves memory first.
+    Gathers,
+    /// The response depends on other clients. The pipeline drops the handler when its client hangs up.
+    Waits,
 }
 
 impl Api {
@@ -57,7 +70,7 @@ pub fn lookup_private(key: i16) -> Option<&'static Api> {
 macro_rules! apis {
     ($(#[$meta:meta])* $table:ident:
         $($key:literal $name:ident $min:literal..=$max:literal flexible $flexible:literal
-        $(advertise $advertised:literal)?: $about:literal)*) => {
+        $(advertise $advertised:literal)? $(, $handling:ident)?: $about:literal)*) => {
         $(#[$meta])*
         pub static $table: &[Api] = &[$(Api {
             key: $key,
@@ -66,6 +79,7 @@ macro_rules! apis {
             version_min: $min,
             version_max: $max,
             flexible_min: $flexible,
+            handling: [$(Handling::$handling,)? Handling::Plain][0],
             about: $about,
         }),*];
     };
@@ -78,28 +92,30 @@ apis! {
         "Appends record batches, one set per partition, and responds once the acks are satisfied."
     1 Fetch 4..=18 flexible 12:
         "Reads record batches; waits for new ones; keeps incremental sessions (KIP-227)."
-    2 ListOffsets 1..=11 flexible 6:
+    2 ListOffsets 1..=11 flexible 6, Gathers:
         "Finds offsets: earliest, latest, by timestamp, of the largest timestamp."
     3 Metadata 0..=13 flexible 9:
         "Returns brokers, topics, partitions and their leaders; may create a topic."
     8 OffsetCommit 2..=10 flexible 8:
         "Commits the offsets of a consumer group."
-    9 OffsetFetch 1..=10 flexible 6:
+    9 OffsetFetch 1..=10 flexible 6, Gathers:
         "Returns the committed offsets of consumer groups."
     10 FindCoordinator 0..=6 flexible 3:
         "Finds the broker that coordinates a group or a transactional id."
-    11 JoinGroup 0..=9 flexible 6:
+    11 JoinGroup 0..=9 flexible 6, Waits:
         "Adds a consumer to a group and to its next generation."
     12 Heartbeat 0..=4 flexible 4:
         "Keeps a group member alive and notifies it of rebalances."
     13 LeaveGroup 0..=5 flexible 4:
         "Lets members leave a group."
-    14 SyncGroup 0..=5 flexible 4:
+    14 SyncGroup 0..=5 flexible 4, Waits:
         "Delivers the leader's assignments to the members of a group."
-    15 DescribeGroups 0..=6 flexible 5:
+    15 DescribeGroups 0..=6 flexible 5, Gathers:
         "Describes groups with their members and assignments."
-    16 ListGroups 0..=5 flexible 3:
+    16 ListGroups 0..=5 flexible 3, Gathers:
         "Lists the groups that this broker coordinates."
+    17 SaslHandshake 0..=1 flexible 32_767:
+        "Chooses the SASL mechanism of a connection."
     18 ApiVersions 0..=5 flexible 3:
         "Lists supported APIs and versions; checks that the client reached the intended broker."
     19 CreateTopics 2..=7 flexible 5:
@@ -110,7 +126,7 @@ apis! {
         "Deletes the records of partitions below an offset."
     22 InitProducerId 0..=5 flexible 2:
         "Hands out the identity of an idempotent or transactional producer."
-    23 OffsetForLeaderEpoch 2..=4 flexible 4:
+    23 OffsetForLeaderEpoch 2..=4 flexible 4, Gathers:
         "Returns the end offset of a leader epoch, so that a reader can detect a truncated log."
     24 AddPartitionsToTxn 0..=5 flexible 3:
         "Adds partitions to a transaction."
@@ -122,18 +138,32 @@ apis! {
         "Writes commit or abort markers to partitions."
     28 TxnOffsetCommit 0..=6 flexible 3:
         "Commits the offsets of a group as part of a transaction."
-    29 DescribeAcls 1..=3 flexible 2:
-        "Reports that there are no ACLs: every client may do everything."
-    32 DescribeConfigs 1..=4 flexible 4:
+    29 DescribeAcls 1..=3 flexible 2, Gathers:
+        "Lists the ACLs that a filter selects."
+    30 CreateAcls 1..=3 flexible 2:
+        "Creates ACLs."
+    31 DeleteAcls 1..=3 flexible 2:
+        "Deletes the ACLs that filters select."
+    32 DescribeConfigs 1..=4 flexible 4, Gathers:
         "Returns the configuration of topics, groups and brokers, with source and documentation."
     33 AlterConfigs 0..=2 flexible 2:
         "Replaces the whole configuration of topics, groups and brokers."
     34 AlterReplicaLogDirs 1..=2 flexible 2:
         "Moves replicas to other log directories of this broker."
-    35 DescribeLogDirs 1..=5 flexible 2:
+    35 DescribeLogDirs 1..=5 flexible 2, Gathers:
         "Lists log directories and the size of each partition in them."
+    36 SaslAuthenticate 0..=2 flexible 2:
+        "Authenticates a client, and again before its session expires (KIP-368)."
     37 CreatePartitions 0..=3 flexible 2:
         "Adds partitions to topics."
+    38 CreateDelegationToken 1..=3 flexible 2:
+        "Creates a token with which a client logs in as its owner (KIP-48)."
+    39 RenewDelegationToken 1..=2 flexible 2:
+        "Extends the life of a delegation token."
+    40 ExpireDelegationToken 1..=2 flexible 2:
+        "Shortens or ends the life of a delegation token."
+    41 DescribeDelegationToken 1..=3 flexible 2, Gathers:
+        "Lists the delegation tokens that the client may see."
     42 DeleteGroups 0..=3 flexible 2:
         "Deletes groups without members, and their committed offsets."
     43 ElectLeaders 0..=2 flexible 2:
@@ -142,27 +172,35 @@ apis! {
         "Changes single entries of the configuration of topics, groups and brokers."
     45 AlterPartitionReassignments 0..=1 flexible 0:
         "Moves partitions to other replicas, or stops such a move."
-    46 ListPartitionReassignments 0..=0 flexible 0:
+    46 ListPartitionReassignments 0..=0 flexible 0, Gathers:
         "Lists the reassignments in progress."
     47 OffsetDelete 0..=0 flexible 32_767:
         "Deletes a group's offsets for partitions that it does not consume."
+    48 DescribeClientQuotas 0..=1 flexible 1, Gathers:
+        "Lists the quotas of users, client ids and addresses."
+    49 AlterClientQuotas 0..=1 flexible 1:
+        "Sets and removes quotas."
+    50 DescribeUserScramCredentials 0..=0 flexible 0, Gathers:
+        "Lists SCRAM users and their mechanisms."
+    51 AlterUserScramCredentials 0..=0 flexible 0:
+        "Sets and deletes SCRAM credentials."
     55 DescribeQuorum 0..=2 flexible 0:
         "Describes the members of the metadata quorum and their progress."
     57 UpdateFeatures 0..=2 flexible 0:
         "Raises or lowers the cluster's feature levels."
     60 DescribeCluster 0..=2 flexible 0:
         "Returns the cluster's id, controller and brokers."
-    61 DescribeProducers 0..=0 flexible 0:
+    61 DescribeProducers 0..=0 flexible 0, Gathers:
         "Lists the producers that are known to partitions."
     64 UnregisterBroker 0..=0 flexible 0:
         "Removes a permanently stopped broker from the cluster."
-    65 DescribeTransactions 0..=0 flexible 0:
+    65 DescribeTransactions 0..=0 flexible 0, Gathers:
         "Returns the state of transactions."
-    66 ListTransactions 0..=2 flexible 0:
+    66 ListTransactions 0..=2 flexible 0, Gathers:
         "Lists the transactions that this broker coordinates."
     68 ConsumerGroupHeartbeat 0..=1 flexible 0:
         "Keeps a consumer group member alive, takes its subscription and returns its assignment."
-    69 ConsumerGroupDescribe 0..=1 flexible 0:
+    69 ConsumerGroupDescribe 0..=1 flexible 0, Gathers:
         "Describes consumer groups, their members, and current and target assignments."
     74 ListConfigResources 0..=1 flexible 0:
         "Lists the resources that have a configuration."
@@ -209,7 +247,7 @@ mod tests {
 
     /// Key, advertised minimum, maximum and first flexible version in Kafka 4.4 (`*Request.json`),
     /// of every API that is served, written down a second time.
-    const KAFKA: [(i16, i16, i16, i16); 47] = [
+    const KAFKA: &[(i16, i16, i16, i16)] = &[
         (0, 0, 13, 9),
         (1, 4, 18, 12),
         (2, 1, 11, 6),
@@ -223,6 +261,7 @@ mod tests {
         (14, 0, 5, 4),
         (15, 0, 6, 5),
         (16, 0, 5, 3),
+        (17, 0, 1, 32_767),
         (18, 0, 5, 3),
         (19, 2, 7, 5),
         (20, 1, 6, 4),
@@ -235,17 +274,28 @@ mod tests {
         (27, 1, 2, 1),
         (28, 0, 6, 3),
         (29, 1, 3, 2),
+        (30, 1, 3, 2),
+        (31, 1, 3, 2),
         (32, 1, 4, 4),
         (33, 0, 2, 2),
         (34, 1, 2, 2),
         (35, 1, 5, 2),
+        (36, 0, 2, 2),
         (37, 0, 3, 2),
+        (38, 1, 3, 2),
+        (39, 1, 2, 2),
+        (40, 1, 2, 2),
+        (41, 1, 3, 2),
         (42, 0, 3, 2),
         (43, 0, 2, 2),
         (44, 0, 1, 1),
         (45, 0, 1, 0),
         (46, 0, 0, 0),
         (47, 0, 0, 32_767),
+        (48, 0, 1, 1),
+        (49, 0, 1, 1),
+        (50, 0, 0, 0),
+        (51, 0, 0, 0),
         (55, 0, 2, 0),
         (57, 0, 2, 0),
         (60, 0, 2, 0),
@@ -262,7 +312,7 @@ mod tests {
     #[test]
     fn ranges_are_those_of_kafka() {
         let of = |api: &Api| (api.key, api.advertised_min, api.version_max, api.flexible_min);
-        for wanted in KAFKA {
+        for &wanted in KAFKA {
             assert_eq!(lookup(wanted.0).map(of), Some(wanted));
         }
     }

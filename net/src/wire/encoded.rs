@@ -1,6 +1,8 @@
 //! A message ready to be sent: its own bytes, and the positions at which record bytes belong.
 //! Record bytes are sent from where they are (shared blocks, disk reads), without a copy.
 
+use std::time::Duration;
+
 use engine::env::{Piece, Region};
 
 use super::header::{read_response_header, write_request_header, write_response_header};
@@ -22,6 +24,8 @@ pub struct Encoded {
     cuts: Vec<Cut>,
     /// Length of the whole frame, records and the 4-byte length included.
     len: usize,
+    /// The position of `throttle_time_ms` in `bytes`.
+    throttle_at: Option<usize>,
 }
 
 /// A piece of an [`Encoded`].
@@ -55,7 +59,12 @@ impl Encoded {
         let mut measure = Measure { total: FRAME_LEN_BYTES, ..Measure::default() };
         write(message, version, correlation_id, head, &mut measure);
         if matches!(head, Head::Response) && measure.total > RESPONSE_BYTES_MAX {
-            return Encoded { bytes: Vec::new(), cuts: Vec::new(), len: measure.total };
+            return Encoded {
+                bytes: Vec::new(),
+                cuts: Vec::new(),
+                len: measure.total,
+                throttle_at: None,
+            };
         }
         let len = i32::try_from(measure.total - FRAME_LEN_BYTES);
         let len = len.expect("limits keep every frame below 2 GiB");
@@ -63,9 +72,15 @@ impl Encoded {
         let mut writer = Writer::with_room(measure);
         writer.put(&len.to_be_bytes());
         write(message, version, correlation_id, head, &mut writer);
-        let Writer { bytes, cuts } = writer;
+        let Writer { bytes, cuts, throttle_at } = writer;
         assert_eq!(bytes.len(), measure.total - measure.elsewhere, "measured what was written");
-        Encoded { bytes, cuts, len: measure.total }
+        Encoded { bytes, cuts, len: measure.total, throttle_at }
+    }
+
+    /// A frame without a header: a SASL token after SaslHandshake version 0.
+    pub fn bare(token: &[u8]) -> Encoded {
+        let bytes = [&(token.len() as u32).to_be_bytes(), token].concat();
+        Encoded { len: bytes.len(), bytes, cuts: Vec::new(), throttle_at: None }
     }
 
     /// Bytes of the whole frame, its 4-byte length and records elsewhere included.
@@ -148,6 +163,14 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
+    /// Sets `throttle_time_ms`, if this version of the response has it.
+    pub fn set_throttle_time(&mut self, time: Duration) {
+        if let Some(at) = self.encoded.throttle_at {
+            let millis = i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
+            self.encoded.bytes[at..at + 4].copy_from_slice(&millis.to_be_bytes());
+        }
+    }
+
     /// Bytes of the whole frame, its 4-byte length included.
     #[allow(clippy::len_without_is_empty)]
     pub const fn len(&self) -> usize {

@@ -109,6 +109,28 @@ macro_rules! integers {
 }
 integers!(i8, i16, i32, i64, u16);
 
+/// Kafka's `float64`. Two are equal if their bits are, so a message with a NaN equals itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Float(pub f64);
+
+impl PartialEq for Float {
+    fn eq(&self, other: &Float) -> bool {
+        self.0.to_bits() == other.0.to_bits()
+    }
+}
+
+impl Field<'_> for Float {
+    const SHAPE: Shape = Shape::Int { bytes: 8 };
+
+    fn read(reader: &mut Reader<'_>, _: Version) -> Result<Self, DecodeError> {
+        reader.i64().map(|bits| Float(f64::from_bits(bits.cast_unsigned())))
+    }
+
+    fn write<S: Sink>(&self, sink: &mut S, _: Version) {
+        sink.put(&self.0.to_be_bytes());
+    }
+}
+
 impl Field<'_> for bool {
     const SHAPE: Shape = Shape::Bool;
 
@@ -438,6 +460,7 @@ macro_rules! message {
             fn write<S: $crate::wire::Sink>(&self, sink: &mut S, version: $crate::wire::Version) {
                 $(
                     if message!(@in_order version $versions $tag) {
+                        message!(@mark sink $field);
                         $crate::wire::Field::write(&self.$field, sink, version);
                     }
                 )*
@@ -540,6 +563,8 @@ macro_rules! message {
         }
     };
 
+    (@mark $sink:ident throttle_time_ms) => { $sink.mark_throttle_time() };
+    (@mark $sink:ident $field:ident) => {};
     (@default []) => { Default::default() };
     (@default [$given:expr]) => { $given };
     // Whether a version number is in a range; no range means every version.

@@ -23,7 +23,7 @@ message! {
         member_id: &'a str,
         /// Its instance id, if it is static.
         group_instance_id: Option<&'a str> [7..],
-        /// Milliseconds to keep the offsets; -1 for the broker's own time. Ignored since KIP-211.
+        /// Milliseconds to keep the offsets; -1 for the broker's own time. KIP-211 removed it.
         retention_time_ms: i64 [..=4] = -1,
         /// By topic.
         topics: Array<'a, OffsetCommitRequestTopic<'a>>,

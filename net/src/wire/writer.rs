@@ -14,6 +14,9 @@ pub trait Sink {
     /// `len` bytes which are not here: those that the sender keeps under the number `slot`.
     fn put_elsewhere(&mut self, slot: u32, len: usize);
 
+    /// The next four bytes are the `throttle_time_ms` of a response.
+    fn mark_throttle_time(&mut self) {}
+
     /// Kafka's `unsigned varint`.
     fn put_uvarint(&mut self, mut value: u32) {
         let mut bytes = [0; 5];
@@ -97,6 +100,8 @@ pub struct Writer {
     pub bytes: Vec<u8>,
     /// The positions of bytes from elsewhere, in order.
     pub cuts: Vec<Cut>,
+    /// The position of `throttle_time_ms` in `bytes`, if the message has that field.
+    pub throttle_at: Option<usize>,
 }
 
 impl Writer {
@@ -105,11 +110,16 @@ impl Writer {
         Writer {
             bytes: Vec::with_capacity(measure.total - measure.elsewhere),
             cuts: Vec::with_capacity(measure.cuts),
+            throttle_at: None,
         }
     }
 }
 
 impl Sink for Writer {
+    fn mark_throttle_time(&mut self) {
+        self.throttle_at = Some(self.bytes.len());
+    }
+
     fn put(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }

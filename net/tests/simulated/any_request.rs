@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use engine::env::sim::Random;
 use futures_lite::future;
 use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
 use net::wire::metadata::{self, MetadataRequest, MetadataResponse};
@@ -11,9 +12,9 @@ use net::wire::{ErrorCode, FRAME_LEN_BYTES, Version};
 
 use crate::broker::{Broker, Client};
 use crate::entries::{CLIENT_ID, Entry, REQUESTS};
-use crate::frames::{self, Random};
+use crate::frames::{self, below, seeded};
 
-/// Seeds of the normal test run; `ANY_REQUEST_SEEDS` tries more, from `ANY_REQUEST_FIRST` on.
+/// Seeds of the normal test run.
 const SEEDS: u64 = 12;
 /// Requests of one client.
 const REQUESTS_EACH: usize = 400;
@@ -23,19 +24,15 @@ const CLIENTS: u64 = 3;
 /// client may want to wait for [`net::api::admin`]'s longest time.
 const ANSWER_MAX: Duration = Duration::from_secs(1_000);
 
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-}
-
 /// A frame of any API that clients may call; and which it is.
-fn any(random: &mut Random) -> (&'static Entry, i16, Vec<u8>) {
+fn any(random: &Random) -> (&'static Entry, i16, Vec<u8>) {
     // If the only broker is unregistered, no other can lead its partitions.
     let served = |entry: &&Entry| {
         entry.key < net::wire::apis::PRIVATE_KEY_MIN && entry.name != "UnregisterBrokerRequest"
     };
     let served: Vec<&'static Entry> = REQUESTS.iter().filter(served).collect();
-    let entry = served[random.below(served.len())];
-    let number = entry.min + random.below((entry.max - entry.min + 1) as usize) as i16;
+    let entry = served[below(random, served.len())];
+    let number = entry.min + below(random, (entry.max - entry.min + 1) as usize) as i16;
     let version: Version = entry.version(number);
     let mut frame = vec![0; FRAME_LEN_BYTES];
     frame.extend_from_slice(&entry.key.to_be_bytes());
@@ -53,10 +50,10 @@ fn any(random: &mut Random) -> (&'static Entry, i16, Vec<u8>) {
 }
 
 /// Sends one request after another. Returns how many got a response.
-async fn talk(client: &Client, mut random: Random) -> usize {
+async fn talk(client: &Client, random: Random) -> usize {
     let (mut on, mut answered) = (client.connect().await, 0);
     for _ in 0..REQUESTS_EACH {
-        let (entry, version, frame) = any(&mut random);
+        let (entry, version, frame) = any(&random);
         let late = async {
             client.sleep(ANSWER_MAX).await;
             panic!("{} {version} is not answered: {frame:02x?}", entry.name);
@@ -80,9 +77,7 @@ async fn talk(client: &Client, mut random: Random) -> usize {
 
 #[test]
 fn any_request_is_answered_or_costs_its_sender_the_connection() {
-    let first = number("ANY_REQUEST_FIRST", 0);
-    for seed in first..first + number("ANY_REQUEST_SEEDS", SEEDS) {
-        println!("seed {seed}");
+    crate::each_seed(SEEDS, |seed| {
         let broker = Broker::start(seed, 1 + seed as usize % 3, &[]);
         let answered = broker.client(async |client| {
             let on = client.connect().await;
@@ -97,7 +92,7 @@ fn any_request_is_answered_or_costs_its_sender_the_connection() {
             let created: CreateTopicsResponse<'_> = answer.read();
             assert!(created.topics.iter().all(|topic| topic.error_code == ErrorCode::None));
 
-            let talks = (0..CLIENTS).map(|n| talk(&client, Random(seed << 8 | n)));
+            let talks = (0..CLIENTS).map(|n| talk(&client, seeded(seed << 8 | n)));
             let [one, two, three] = talks.collect::<Vec<_>>().try_into().ok().expect("three");
             let (one, (two, three)) = future::zip(one, future::zip(two, three)).await;
 
@@ -115,5 +110,5 @@ fn any_request_is_answered_or_costs_its_sender_the_connection() {
         });
         let asked = CLIENTS as usize * REQUESTS_EACH;
         assert!(answered > asked / 2, "only {answered} of {asked} were answered");
-    }
+    });
 }

@@ -9,15 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::ClusterId;
+use engine::env::Env;
 use engine::env::sim::{End, Fault, Node, Sim, SimEnv};
-use engine::env::{Env, Queue};
-use net::broker::mesh::Ends;
+use engine::wait::Watch;
 use net::broker::shard::Options;
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
-use net::env::{LANE_LEN_MAX, NetEnv, Stream, mesh};
-use net::process::node::run_shard;
+use net::env::{NetEnv, Stream};
 use net::wire::{FRAME_LEN_BYTES, Message, Request, decode_response, encode_request};
+
+use crate::sim_cluster::machine::start_shards;
 
 /// Its port.
 const PORT: u16 = 9092;
@@ -66,22 +67,10 @@ impl Broker {
         let options = Arc::new(options);
         let net = SimNet::of(self.sim.executor());
         let doors = net.bind(&self.machine, PORT, self.shards).expect("the port is free");
-        let calls = mesh::<SimEnv, _>(self.shards, LANE_LEN_MAX);
-        let answers = mesh::<SimEnv, _>(self.shards, LANE_LEN_MAX);
-        for (index, ((calls, answers), door)) in
-            calls.into_iter().zip(answers).zip(doors).enumerate()
-        {
-            let env = self.machine.env();
-            let (at, options) = ((index, self.shards), options.clone());
-            let doors = vec![("PLAINTEXT".to_owned(), door)];
-            let ends = Ends { calls, answers };
-            let (spawning, may_fail) = (env.clone(), self.may_fail.clone());
-            spawning.spawn(Queue::Request, async move {
-                let stop = std::future::pending();
-                let ended = run_shard(env, at, options, ends, doors, || {}, stop).await;
-                assert!(may_fail.get(), "shard {index} ended: {ended:?}");
-            });
-        }
+        let doors = doors.into_iter().map(|door| vec![("PLAINTEXT".to_owned(), door)]).collect();
+        let may_fail = self.may_fail.clone();
+        let on_end = Rc::new(move |why| assert!(may_fail.get(), "a shard ended: {why:?}"));
+        start_shards(&self.machine, &options, doors, &Rc::default(), &Watch::new(0), on_end);
     }
 
     /// Ends the broker's process like this, and starts it again.

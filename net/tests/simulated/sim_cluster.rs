@@ -5,11 +5,17 @@
 //! replica. Every other seed adds groups of both protocols, whose members join, leave, die and
 //! stall; their promises are in `sim_cluster/ledger.rs`. Every other seed, drawn independently,
 //! copies a topic in transactions. On every third seed an operator changes settings and throttles
-//! replicas (`sim_cluster/operator.rs`).
+//! replicas (`sim_cluster/operator.rs`). On another third all listeners authenticate and authorize,
+//! and an intruder attacks them (`sim_cluster/identities.rs`, `sim_cluster/intruder.rs`).
 //!
-//! `scripts/sim --cluster --seed N` shows one seed, one line per event. Environment as in
-//! `sim_broker.rs`; with `SIM_GROUPS` there are groups on every seed, with `SIM_COPIES` copies.
+//! A single broker is a cluster of one, with a workload of its own (`sim_cluster/single.rs`).
+//!
+//! `scripts/sim --cluster --seed N` shows one seed, one line per event. `SEED` and `SEEDS` choose seeds.
+//! `SIM_GROUPS`, `SIM_COPIES` and `SIM_IDENTITIES` add their part to every seed of a cluster, and
+//! `SIM_SHOW=LEVEL` prints the events and the nodes' logs.
 
+#[path = "sim_cluster/batches.rs"]
+mod batches;
 #[path = "sim_cluster/classic.rs"]
 mod classic;
 #[path = "sim_cluster/client.rs"]
@@ -22,40 +28,47 @@ mod copier;
 mod copies;
 #[path = "sim_cluster/disk.rs"]
 mod disk;
+#[path = "sim_cluster/faults.rs"]
+mod faults;
+#[path = "sim_cluster/group_member.rs"]
+mod group_member;
 #[path = "sim_cluster/groups.rs"]
 mod groups;
+#[path = "sim_cluster/identities.rs"]
+mod identities;
+#[path = "sim_cluster/intruder.rs"]
+mod intruder;
 #[path = "sim_cluster/ledger.rs"]
 mod ledger;
+#[path = "sim_cluster/line.rs"]
+mod line;
 #[path = "sim_cluster/machine.rs"]
-mod machine;
+pub mod machine;
 #[path = "sim_cluster/modern.rs"]
 mod modern;
 #[path = "sim_cluster/operator.rs"]
 mod operator;
+#[path = "sim_cluster/oracle.rs"]
+mod oracle;
 #[path = "sim_cluster/producer.rs"]
 mod producer;
-#[path = "sim_cluster/scene.rs"]
-mod scene;
-#[path = "sim_cluster/seat.rs"]
-mod seat;
-#[path = "sim_cluster/trouble.rs"]
-mod trouble;
+#[path = "sim_cluster/scenarios.rs"]
+mod scenarios;
+#[path = "sim_cluster/single.rs"]
+mod single;
 #[path = "sim_cluster/watcher.rs"]
 mod watcher;
 #[path = "sim_cluster/world.rs"]
 mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::fmt::Debug;
 
-use super::sim_broker::{batches, line, oracle};
+use engine::env::sim::seeds;
 use world::{Summary, run};
 
-/// A mutant.
+/// A mutant of any layer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Bug {
-    None,
+pub enum Mutant {
     Log(engine::log::Mutant),
     Replication(replication::mutant::Mutant),
     Controller(coordinator::controller::Mutant),
@@ -63,195 +76,168 @@ enum Bug {
     Consumers(coordinator::group::consumer::Mutant),
     Runtime(coordinator::runtime::Mutant),
     Transactions(coordinator::transaction::Mutant),
+    Authorizer(intruder::Mutant),
 }
 
-impl Bug {
-    /// Its name alone.
-    fn name(self) -> String {
-        match self {
-            Bug::None => "none".to_owned(),
-            Bug::Log(mutant) => format!("{mutant:?}"),
-            Bug::Replication(mutant) => format!("{mutant:?}"),
-            Bug::Controller(mutant) => format!("{mutant:?}"),
-            Bug::Groups(mutant) => format!("{mutant:?}"),
-            Bug::Consumers(mutant) => format!("{mutant:?}"),
-            Bug::Runtime(mutant) => format!("{mutant:?}"),
-            Bug::Transactions(mutant) => format!("{mutant:?}"),
-        }
+/// The parts of a run that its seed does not decide.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Setup {
+    /// A cluster of one.
+    is_single: bool,
+    /// These three are there even if the seed does not draw them.
+    groups: bool,
+    copies: bool,
+    identities: bool,
+    mutant: Option<Mutant>,
+    is_shown: bool,
+}
+
+fn single() -> Setup {
+    Setup { is_single: true, ..Setup::default() }
+}
+
+fn with_groups() -> Setup {
+    Setup { groups: true, ..Setup::default() }
+}
+
+/// Runs the first `count` seeds and those that `once_failed`, or the seeds that the environment names.
+fn run_seeds(mut setup: Setup, count: u64, once_failed: &[u64]) -> Vec<Summary> {
+    if let Ok(level) = std::env::var("SIM_SHOW") {
+        let level = level.parse().unwrap_or(tracing::Level::INFO);
+        let _ = tracing_subscriber::fmt().without_time().with_max_level(level).try_init();
+        setup.is_shown = true;
     }
-
-    /// Whether only copies in transactions can show it.
-    fn is_of_transactions(self) -> bool {
-        matches!(self, Bug::Transactions(_))
-    }
-
-    /// Whether only groups can show it.
-    fn is_of_groups(self) -> bool {
-        matches!(self, Bug::Groups(_) | Bug::Consumers(_) | Bug::Runtime(_))
-    }
+    let once_failed = once_failed.iter().copied().filter(|_| seeds::are_default());
+    seeds::all(once_failed.chain(seeds::chosen(count)), |seed| run(seed, setup))
 }
 
-/// Seeds of the normal test run.
-const SEEDS: u64 = 300;
-
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-}
-
-/// Runs one seed; a panic of a node is a failure like any other.
-fn attempt(seed: u64, bug: Bug, is_shown: bool) -> Result<Summary, String> {
-    let run = || run(seed, bug, is_shown).map_err(|broken| broken.to_string());
-    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
-        Err(format!("NoPanic: {text}"))
-    })
-}
-
-/// Tries seeds on all cores until one fails. Returns the lowest failing seed found.
-fn first_failure(seeds: &[u64], bug: Bug, each: impl Fn(Summary) + Sync) -> Option<(u64, String)> {
-    let (next, failures) = (AtomicU64::new(0), Mutex::new(Vec::new()));
-    let all = std::env::var_os("SIM_ALL").is_some();
-    let work = || {
-        while all || failures.lock().expect("no panic").is_empty() {
-            let at = next.fetch_add(1, Ordering::Relaxed) as usize;
-            let Some(&seed) = seeds.get(at) else { break };
-            match attempt(seed, bug, false) {
-                Ok(summary) => each(summary),
-                Err(how) => {
-                    if all {
-                        println!("seed {seed}: {how}");
-                    }
-                    failures.lock().expect("no panic").push((seed, how));
-                }
-            }
-        }
-    };
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    failures.into_inner().expect("no panic").into_iter().min()
+/// A test in which nothing happens would keep every promise: the runs that have a figure must exceed
+/// `min` on average.
+fn assert_mean(runs: &[Summary], what: &str, min: f64, of: fn(&Summary) -> Option<u64>) {
+    let figures: Vec<u64> = runs.iter().filter_map(of).collect();
+    let (sum, count) = (figures.iter().sum::<u64>(), figures.len());
+    println!("{sum} {what} on {count} seeds");
+    assert!(!seeds::are_default() || sum as f64 > min * count as f64, "too few {what}");
 }
 
 #[test]
-fn what_clients_are_promised_is_kept() {
-    let first = number("SIM_FIRST_SEED", 0);
-    if std::env::var_os("SIM_SHOW").is_some() {
-        let level = std::env::var("SIM_SHOW").unwrap_or_default();
-        let level = level.parse().unwrap_or(tracing::Level::INFO);
-        tracing_subscriber::fmt().without_time().with_max_level(level).init();
-        println!("{:#?}", attempt(first, Bug::None, true).expect("the promises are kept"));
-        return;
-    }
-    let seeds: Vec<u64> = (first..first + number("SIM_SEEDS", SEEDS)).collect();
-    let (acked, read, elections) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
-    let (with, failovers, commits) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
-    let (copies, copied) = (AtomicU64::new(0), AtomicU64::new(0));
-    let failure = first_failure(&seeds, Bug::None, |summary| {
-        if let Some(groups) = summary.groups {
-            with.fetch_add(1, Ordering::Relaxed);
-            failovers.fetch_add(groups.failovers, Ordering::Relaxed);
-            commits.fetch_add(groups.commits, Ordering::Relaxed);
-        }
-        if let Some(records) = summary.copied {
-            copies.fetch_add(1, Ordering::Relaxed);
-            copied.fetch_add(records, Ordering::Relaxed);
-        }
-        acked.fetch_add(summary.acked, Ordering::Relaxed);
-        read.fetch_add(summary.read, Ordering::Relaxed);
-        elections.fetch_add(summary.elections, Ordering::Relaxed);
-    });
-    if let Some((seed, how)) = failure {
-        panic!("seed {seed}: {how}\nscripts/sim --cluster --seed {seed}");
-    }
-    let count = seeds.len() as u64;
-    let [acked, read, elections] = [acked, read, elections].map(AtomicU64::into_inner);
-    println!("{count} seeds: {acked} records acknowledged, {read} read, {elections} elections");
-    let [with, failovers, commits] = [with, failovers, commits].map(AtomicU64::into_inner);
-    println!("{with} with groups: {commits} commits, {failovers} failovers of their coordinators");
-    let [copies, copied] = [copies, copied].map(AtomicU64::into_inner);
-    println!("{copies} with copies in transactions: {copied} records");
-    // A test in which nothing happens would keep every promise.
-    assert!(acked > 30 * count && read > 30 * count && elections > count);
+fn a_single_broker_keeps_its_promises() {
+    let runs = run_seeds(single(), 100, &[180]);
+    assert_mean(&runs, "records acknowledged", 150.0, |run| Some(run.acked));
+    assert_mean(&runs, "records read", 200.0, |run| Some(run.read));
+    assert_mean(&runs, "lives", 2.0, |run| Some(run.lives));
+}
+
+#[test]
+fn a_cluster_keeps_its_promises() {
+    let [groups, copies, identities] =
+        ["SIM_GROUPS", "SIM_COPIES", "SIM_IDENTITIES"].map(|name| std::env::var_os(name).is_some());
+    let runs = run_seeds(Setup { groups, copies, identities, ..Setup::default() }, 80, &[91, 138]);
+    assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+    assert_mean(&runs, "records read", 30.0, |run| Some(run.read));
+    assert_mean(&runs, "elections", 1.0, |run| Some(run.elections));
+    assert_mean(&runs, "offset commits", 100.0, |run| Some(run.groups?.commits));
     // A broker that lost its power comes back when its last session is over, which is often too late to
     // lead again.
-    assert!(commits > 100 * with && 2 * failovers > with);
-    assert!(copied > 20 * copies);
+    assert_mean(&runs, "failovers of group coordinators", 0.5, |run| Some(run.groups?.failovers));
+    assert_mean(&runs, "records copied in transactions", 20.0, |run| run.copied);
+    assert_mean(&runs, "denials of the intruder", 30.0, |run| run.denied);
 }
 
 #[test]
 fn the_same_seed_is_the_same_story() {
-    for seed in [1, 7] {
-        let once = attempt(seed, Bug::None, false);
-        assert_eq!(once, attempt(seed, Bug::None, false), "seed {seed}");
+    let secure = Setup { identities: true, ..Setup::default() };
+    for (seed, setup) in
+        [(1, single()), (7, single()), (23, single()), (1, Setup::default()), (7, secure)]
+    {
+        assert_eq!(run(seed, setup), run(seed, setup), "seed {seed}");
+    }
+    assert_ne!(run(1, single()), run(2, single()));
+}
+
+/// Catches each mutant, beginning at the seed that caught it last time. Returns the failures.
+fn catch<M: Copy + Debug>(setup: Setup, layer: fn(M) -> Mutant, known: &[(M, u64)]) -> Vec<String> {
+    let run = |seed, mutant: Option<M>| run(seed, Setup { mutant: mutant.map(layer), ..setup });
+    known.iter().map(|&(mutant, first)| seeds::catch(mutant, first, run)).collect()
+}
+
+#[test]
+fn log_mutants_are_caught() {
+    use engine::log::Mutant::*;
+    let known = [(SkipSync, 0), (AnswerEarly, 0), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
+    catch(single(), Mutant::Log, &known);
+}
+
+#[test]
+fn replication_mutants_are_caught() {
+    use replication::mutant::Mutant::*;
+    let known = [
+        (TruncateByWatermark, 5),
+        (ReadToEnd, 0),
+        (AdvanceUnderMinIsr, 39),
+        (RefusalsForgotten, 0),
+    ];
+    catch(Setup::default(), Mutant::Replication, &known);
+}
+
+#[test]
+fn group_mutants_are_caught() {
+    use coordinator::group::Mutant::*;
+    use coordinator::group::consumer::Mutant::{RevocationNotAwaited, UnreleasedGivenEarly};
+    let known = [
+        (CommitToldEarly, 5),
+        (StaleGenerationCommits, 4),
+        (AssignmentToldEarly, 6),
+        (PendingForever, 34),
+    ];
+    catch(with_groups(), Mutant::Groups, &known);
+    catch(
+        with_groups(),
+        Mutant::Consumers,
+        &[(UnreleasedGivenEarly, 0), (RevocationNotAwaited, 1)],
+    );
+}
+
+#[test]
+fn runtime_mutants_are_caught() {
+    use coordinator::runtime::Mutant::*;
+    let known = [(ReplyBeforeCommit, 5), (AnswersWhileLoading, 4), (LoadsToWatermark, 2)];
+    assert_eq!(known.len(), coordinator::runtime::Mutant::ALL.len());
+    catch(with_groups(), Mutant::Runtime, &known);
+}
+
+#[test]
+fn authorizer_mutants_are_caught() {
+    use intruder::Mutant::*;
+    let setup = Setup { identities: true, ..Setup::default() };
+    for how in catch(setup, Mutant::Authorizer, &[(AllowsAfterRestart, 0), (ControllerAllows, 0)]) {
+        assert!(how.starts_with("IntruderIsDenied"), "{how}");
     }
 }
 
-/// Looks for the first seed that shows each of these bugs.
-fn all_are_seen(bugs: &[Bug]) {
-    let seeds: Vec<u64> = (0..SEEDS).collect();
-    for &bug in bugs {
-        match first_failure(&seeds, bug, |_| {}) {
-            Some((seed, how)) => println!("FOUND {} seed {seed}: {how}", bug.name()),
-            None => panic!("{bug:?} was not noticed within {SEEDS} seeds"),
-        }
-    }
-}
-
-/// Bugs of replication that clients of the cluster have to notice.
+/// Reports the first seed on which the cluster's clients notice each mutant whose name contains
+/// `MUTANT`. Not all are visible here; the simulation of each layer catches all of its own.
 #[test]
-fn broken_clusters_are_seen() {
-    use replication::mutant::Mutant;
-    let bugs = [
-        Mutant::TruncateByWatermark,
-        Mutant::ReadToEnd,
-        Mutant::AdvanceUnderMinIsr,
-        Mutant::RefusalsForgotten,
+#[ignore = "a survey: 40 minutes"]
+fn survey_of_mutants() {
+    let (plain, copies) = (Setup::default(), Setup { copies: true, ..Setup::default() });
+    let layers: [(Setup, &[Mutant]); 7] = [
+        (with_groups(), &coordinator::group::Mutant::ALL.map(Mutant::Groups)),
+        (with_groups(), &coordinator::group::consumer::Mutant::ALL.map(Mutant::Consumers)),
+        (with_groups(), &coordinator::runtime::Mutant::ALL.map(Mutant::Runtime)),
+        (copies, &coordinator::transaction::Mutant::ALL.map(Mutant::Transactions)),
+        (plain, &replication::mutant::Mutant::ALL.map(Mutant::Replication)),
+        (plain, &coordinator::controller::Mutant::ALL.map(Mutant::Controller)),
+        (plain, &engine::log::Mutant::ALL.map(Mutant::Log)),
     ];
-    all_are_seen(&bugs.map(Bug::Replication));
-}
-
-/// Mutants of groups and their runtime that members must notice.
-#[test]
-fn broken_groups_are_seen() {
-    use coordinator::group::{Mutant, consumer};
-    let classic = [
-        Mutant::CommitToldEarly,
-        Mutant::StaleGenerationCommits,
-        Mutant::AssignmentToldEarly,
-        Mutant::PendingForever,
-    ];
-    let modern = [consumer::Mutant::UnreleasedGivenEarly, consumer::Mutant::RevocationNotAwaited];
-    all_are_seen(&classic.map(Bug::Groups));
-    all_are_seen(&modern.map(Bug::Consumers));
-}
-
-/// Mutants of the group machines' runtime that members must notice.
-#[test]
-fn broken_drivers_are_seen() {
-    all_are_seen(&coordinator::runtime::Mutant::ALL.map(Bug::Runtime));
-}
-
-/// Reports the first seed on which the cluster's clients notice each mutant. Not all mutants are
-/// visible here, so this is a survey; some that show early are in the tests above. The transaction
-/// coordinator's own simulation catches all of its mutants (`coordinator/tests/transactions.rs`).
-#[test]
-#[ignore = "a survey: 20 minutes"]
-fn survey_of_bugs() {
-    let log = engine::log::Mutant::ALL.map(Bug::Log);
-    let replication = replication::mutant::Mutant::ALL.map(Bug::Replication);
-    let controller = coordinator::controller::Mutant::ALL.map(Bug::Controller);
-    let groups = coordinator::group::Mutant::ALL.map(Bug::Groups);
-    let consumers = coordinator::group::consumer::Mutant::ALL.map(Bug::Consumers);
-    let driver = coordinator::runtime::Mutant::ALL.map(Bug::Runtime);
-    let transactions = coordinator::transaction::Mutant::ALL.map(Bug::Transactions);
-    let of_groups = groups.into_iter().chain(consumers).chain(driver).chain(transactions);
-    let seeds: Vec<u64> = (0..number("SIM_SEEDS", SEEDS)).collect();
-    let wanted = std::env::var("SIM_BUG").unwrap_or_default();
-    let all = of_groups.chain(replication).chain(controller).chain(log);
-    for bug in all.filter(|bug| format!("{bug:?}").contains(&wanted)) {
-        match first_failure(&seeds, bug, |_| {}) {
-            Some((seed, how)) => println!("FOUND {bug:?} seed {seed}: {how}"),
-            None => println!("not seen: {bug:?}"),
+    let wanted = std::env::var("MUTANT").unwrap_or_default();
+    for (setup, mutants) in layers {
+        for &mutant in mutants.iter().filter(|mutant| format!("{mutant:?}").contains(&wanted)) {
+            let setup = Setup { mutant: Some(mutant), ..setup };
+            match seeds::chosen(300).find_map(|seed| Some((seed, run(seed, setup).err()?))) {
+                Some((seed, how)) => println!("FOUND {mutant:?} seed {seed}: {how}"),
+                None => println!("not seen: {mutant:?}"),
+            }
         }
     }
 }

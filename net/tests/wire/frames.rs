@@ -1,30 +1,17 @@
 //! Makes valid message bodies from a [`Shape`], with an encoder of its own: nothing here calls the
 //! codec under test, so a frame that both codecs agree on was not made by either.
 
+use engine::env::sim::{Random, Stream};
 use net::wire::{Shape, Version};
 
-/// SplitMix64: small, seeded, good enough to choose test values.
-pub struct Random(pub u64);
+/// The test values of a seed.
+pub fn seeded(seed: u64) -> Random {
+    Random::new(seed, Stream::Workload, 0)
+}
 
-impl Random {
-    /// The next 64 bits.
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// A number below `bound`.
-    pub fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound as u64) as usize
-    }
-
-    /// True once in `n` times.
-    pub fn once_in(&mut self, n: usize) -> bool {
-        self.below(n) == 0
-    }
+/// An index or a length below `bound`.
+pub fn below(random: &Random, bound: usize) -> usize {
+    random.below(bound as u64) as usize
 }
 
 fn uvarint(mut value: usize, out: &mut Vec<u8>) {
@@ -64,12 +51,12 @@ const WORDS: [&str; 16] = [
     "__consumer_offsets",
 ];
 
-fn text(random: &mut Random) -> String {
-    if random.once_in(2) {
-        return WORDS[random.below(WORDS.len())].to_owned();
+fn text(random: &Random) -> String {
+    if random.chance(1, 2) {
+        return WORDS[below(random, WORDS.len())].to_owned();
     }
-    let len = if random.once_in(20) { 120 + random.below(20) } else { random.below(9) };
-    (0..len).map(|_| b"abcdefghijklmnopqrstuvwxyz-0123456789"[random.below(37)] as char).collect()
+    let len = if random.chance(1, 20) { 120 + below(random, 20) } else { below(random, 9) };
+    (0..len).map(|_| b"abcdefghijklmnopqrstuvwxyz-0123456789"[below(random, 37)] as char).collect()
 }
 
 fn null(shape: &Shape, version: Version, out: &mut Vec<u8>) {
@@ -82,21 +69,21 @@ fn null(shape: &Shape, version: Version, out: &mut Vec<u8>) {
 }
 
 /// Appends a random value of this form.
-pub fn body(shape: &Shape, version: Version, random: &mut Random, out: &mut Vec<u8>) {
+pub fn body(shape: &Shape, version: Version, random: &Random, out: &mut Vec<u8>) {
     field(shape, version, true, random, out);
 }
 
-fn field(shape: &Shape, version: Version, nullable: bool, random: &mut Random, out: &mut Vec<u8>) {
+fn field(shape: &Shape, version: Version, nullable: bool, random: &Random, out: &mut Vec<u8>) {
     match shape {
-        Shape::Bool => out.push(random.below(2) as u8),
+        Shape::Bool => out.push(below(random, 2) as u8),
         Shape::Int { bytes } => {
-            let value = if random.once_in(3) { random.below(5) as u64 } else { random.next() };
+            let value = if random.chance(1, 3) { below(random, 5) as u64 } else { random.next() };
             out.extend_from_slice(&value.to_be_bytes()[8 - bytes..]);
         }
         Shape::ErrorCode => {
-            out.extend_from_slice(&(random.below(135) as i16 - 1).to_be_bytes());
+            out.extend_from_slice(&(below(random, 135) as i16 - 1).to_be_bytes());
         }
-        Shape::Uuid if random.once_in(3) => out.extend_from_slice(&[0; 16]),
+        Shape::Uuid if random.chance(1, 3) => out.extend_from_slice(&[0; 16]),
         Shape::Uuid => {
             out.extend_from_slice(&random.next().to_be_bytes());
             out.extend_from_slice(&random.next().to_be_bytes());
@@ -107,12 +94,12 @@ fn field(shape: &Shape, version: Version, nullable: bool, random: &mut Random, o
             out.extend_from_slice(text.as_bytes());
         }
         Shape::Bytes | Shape::Records => {
-            let len = random.below(200);
+            let len = below(random, 200);
             length(Some(len), 4, version, out);
             // No punctuation, because debug output is compared, too.
             out.extend((0..len).map(|_| random.next() as u8 & 0x1f));
         }
-        Shape::Nullable { of } if nullable && random.once_in(4) => null(of, version, out),
+        Shape::Nullable { of } if nullable && random.chance(1, 4) => null(of, version, out),
         Shape::Nullable { of } => {
             if matches!(of, Shape::Struct { .. }) {
                 out.push(1);
@@ -120,7 +107,7 @@ fn field(shape: &Shape, version: Version, nullable: bool, random: &mut Random, o
             field(of, version, false, random, out);
         }
         Shape::Array { of } => {
-            let len = random.below(4);
+            let len = below(random, 4);
             length(Some(len), 4, version, out);
             for _ in 0..len {
                 field(of, version, false, random, out);
@@ -136,7 +123,7 @@ fn field(shape: &Shape, version: Version, nullable: bool, random: &mut Random, o
                 let mut section = Vec::new();
                 for f in existing() {
                     let Some(tag) = f.tag else { continue };
-                    if random.once_in(2) {
+                    if random.chance(1, 2) {
                         continue;
                     }
                     let mut value = Vec::new();

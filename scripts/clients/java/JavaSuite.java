@@ -11,6 +11,7 @@ import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
+import java.util.Properties;
 import java.util.TreeMap;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
@@ -56,8 +57,18 @@ public class JavaSuite {
         return new Content(key, ("java/" + run + "/" + i + "/" + LARGE.substring(0, length)).getBytes(), headers);
     }
 
+    /** Adds the broker's address, and the login of scripts/clients/login.py. */
+    static Properties connected(Map<String, Object> config) throws Exception {
+        var all = new Properties();
+        var login = System.getenv("LOGIN_PROPERTIES");
+        if (login != null) all.load(Files.newBufferedReader(Path.of(login)));
+        all.putAll(config);
+        all.put("bootstrap.servers", bootstrap);
+        return all;
+    }
+
     static void create() throws Exception {
-        try (var admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
+        try (var admin = Admin.create(connected(Map.of()))) {
             admin.createTopics(List.of(new NewTopic(topic, PARTITIONS, (short) 1))).all().get(30, TimeUnit.SECONDS);
             int found = 0;
             while (found != PARTITIONS)
@@ -68,14 +79,13 @@ public class JavaSuite {
 
     static void produce(Run run, PrintWriter reports) throws Exception {
         Map<String, Object> config = Map.of(
-            "bootstrap.servers", bootstrap,
             "acks", run.acks,
             "enable.idempotence", run.idempotent,
             "compression.type", run.codec,
             "linger.ms", 10,
             "batch.size", 64 * 1024);
         var sent = new ArrayList<Future<RecordMetadata>>(run.count);
-        try (var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer())) {
+        try (var producer = new KafkaProducer<>(connected(config), new ByteArraySerializer(), new ByteArraySerializer())) {
             for (int i = 0; i < run.count; i++) {
                 var c = content(run.name, i);
                 sent.add(producer.send(new ProducerRecord<>(topic, null, base + run.first + i, c.key, c.value, c.headers)));
@@ -138,11 +148,10 @@ public class JavaSuite {
         }
 
         Map<String, Object> config = Map.of(
-            "bootstrap.servers", bootstrap,
             "enable.auto.commit", false,
             "auto.offset.reset", "none",
             "max.poll.records", 5000);
-        try (var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+        try (var consumer = new KafkaConsumer<>(connected(config), new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
             var partitions = new ArrayList<TopicPartition>();
             for (int p = 0; p < PARTITIONS; p++) partitions.add(new TopicPartition(topic, p));
             consumer.assign(partitions);

@@ -5,13 +5,13 @@
 import { openSync, writeSync } from 'node:fs'
 import kafkajs from 'kafkajs'
 import './kafkajs_codecs.mjs'
-import { base, bootstrap, chunks, out, partitions, plan, produced, record, topic } from './record.mjs'
+import { base, bootstrap, chunks, login, out, partitions, plan, produced, record, topic } from './record.mjs'
 
 const { CompressionTypes, Kafka, Partitioners, logLevel } = kafkajs
 
 const codecs = { none: CompressionTypes.None, gzip: CompressionTypes.GZIP, snappy: CompressionTypes.Snappy, lz4: CompressionTypes.LZ4, zstd: CompressionTypes.ZSTD }
 
-const kafka = new Kafka({ clientId: 'ringbolt-kafkajs', brokers: [bootstrap], logLevel: logLevel.ERROR })
+const kafka = new Kafka({ clientId: 'ringbolt-kafkajs', brokers: [bootstrap], ...login('ssl'), logLevel: logLevel.ERROR })
 
 const admin = kafka.admin()
 await admin.connect()

@@ -4,11 +4,11 @@
 
 import kafkajs from 'kafkajs'
 import './kafkajs_codecs.mjs'
-import { bootstrap, partitions, topic } from './record.mjs'
+import { bootstrap, login, partitions, topic } from './record.mjs'
 import { Tail, starts, total, when } from './tails.mjs'
 
 const { Kafka, logLevel } = kafkajs
-const kafka = new Kafka({ clientId: 'ringbolt-kafkajs', brokers: [bootstrap], logLevel: logLevel.ERROR })
+const kafka = new Kafka({ clientId: 'ringbolt-kafkajs', brokers: [bootstrap], ...login('ssl'), logLevel: logLevel.ERROR })
 const admin = kafka.admin()
 await admin.connect()
 

@@ -4,9 +4,9 @@
 
 import { openSync, writeSync } from 'node:fs'
 import { Admin, Producer } from '@platformatic/kafka'
-import { base, bootstrap, chunks, out, partitions, plan, produced, record, topic } from './record.mjs'
+import { base, bootstrap, chunks, login, out, partitions, plan, produced, record, topic } from './record.mjs'
 
-const shared = { clientId: 'ringbolt-platformatic', bootstrapBrokers: [bootstrap] }
+const shared = { clientId: 'ringbolt-platformatic', bootstrapBrokers: [bootstrap], ...login('tls') }
 
 const admin = new Admin(shared)
 await admin.createTopics({ topics: [topic], partitions, replicas: 1 })

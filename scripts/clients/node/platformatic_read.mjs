@@ -3,10 +3,10 @@
 //   node platformatic_read.mjs BOOTSTRAP TOPIC BASE OUT
 
 import { Consumer, ListOffsetTimestamps } from '@platformatic/kafka'
-import { bootstrap, partitions, topic } from './record.mjs'
+import { bootstrap, login, partitions, topic } from './record.mjs'
 import { Tail, starts, total, when } from './tails.mjs'
 
-const consumer = groupId => new Consumer({ clientId: 'ringbolt-platformatic', bootstrapBrokers: [bootstrap], groupId, maxWaitTime: 500, autocommit: 500 })
+const consumer = groupId => new Consumer({ clientId: 'ringbolt-platformatic', bootstrapBrokers: [bootstrap], ...login('tls'), groupId, maxWaitTime: 500, autocommit: 500 })
 
 // offsets: where the group begins, by partition; none: at the beginning. They are committed first, and then found.
 async function read (name, offsets, count) {

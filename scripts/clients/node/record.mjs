@@ -5,6 +5,10 @@ import { readFileSync } from 'node:fs'
 export const [bootstrap, topic, baseText, out] = process.argv.slice(2)
 export const base = Number(baseText)
 export const partitions = 6
+// See scripts/clients/login.py. kafkajs reads `ssl`, @platformatic/kafka reads `tls`.
+const { LOGIN_USER: username, LOGIN_PASSWORD: password, SSL_CERT_FILE: authority } = process.env
+const tls = username && { ca: readFileSync(authority) }
+export const login = name => username ? { [name]: tls, sasl: { mechanism: 'SCRAM-SHA-256', username, password } } : {}
 const large = 'abcdefghijklmnopqrstuvwxyz'.repeat(1154)
 
 export const plan = readFileSync(`${out}/plan.tsv`, 'utf8').trim().split('\n').map(line => {

@@ -17,7 +17,7 @@ use crate::cluster::{
 use crate::records::{PartitionV2, TopicV2};
 
 /// A value with a plain counterpart.
-pub(super) trait Plain: Sized {
+pub(crate) trait Plain: Sized {
     /// Numbers, strings, lists, and structs of them.
     type Plain;
 
@@ -184,7 +184,7 @@ macro_rules! layout {
         $($field:ident: $type:ty,)*
     } beside { $($later:ident),* } $($rest:tt)*) => {
         #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-        pub(in crate::controller::wire) struct $layout {
+        pub(crate) struct $layout {
             $($field: $type,)*
         }
 
@@ -212,7 +212,7 @@ macro_rules! layout {
         $variant:ident $(($value:ident: $of:ty))? $({ $($field:ident: $type:ty,)* })?,
     )*} $($rest:tt)*) => {
         #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-        pub(in crate::controller::wire) enum $layout {
+        pub(crate) enum $layout {
             $($variant $(($of))? $({ $($field: $type,)* })?,)*
         }
 
@@ -241,4 +241,4 @@ macro_rules! layout {
     };
 }
 
-pub(super) use layout;
+pub(crate) use {layout, wraps};

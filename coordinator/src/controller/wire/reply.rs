@@ -1,9 +1,10 @@
 //! Layouts of replies, version 1.
 
 use super::super::{
-    CreatedTopic, Deletion, ProducerIdBlock, Pulse, Refusal, Registered, Reply, Why,
+    CreatedTopic, Deletion, Edited, ProducerIdBlock, Pulse, Refusal, Registered, Reply, Why,
 };
 use super::plain::{Plain, layout};
+use crate::records::layout_access::AclV1;
 use crate::records::{PartitionV2, TopicV2};
 
 type Named = Vec<(String, Result<(), RefusalV1>)>;
@@ -27,6 +28,12 @@ layout! {
         PurgedTopics,
         NewTerms(done: Result<(), RefusalV1>),
         LostReplicas(partitions: Result<Vec<([u8; 16], i32)>, RefusalV1>),
+        AlteredAccess(edits: Vec<Result<EditedV1, RefusalV1>>),
+    }
+
+    struct EditedV1 of Edited {
+        deleted: Vec<AclV1>,
+        token: Option<(String, i64)>,
     }
 
     struct RegisteredV1 of Registered {
@@ -88,5 +95,10 @@ layout! {
         PreferredLeaderNotAvailable,
         EligibleLeadersNotAvailable,
         NoReassignmentInProgress,
+        CredentialUnacceptable,
+        UnknownCredential,
+        UnknownToken,
+        TokenOwnerMismatch,
+        TokenExpired,
     }
 }

@@ -1,10 +1,13 @@
 //! Layouts of requests, version 1.
 
 use super::super::{
-    Assignment, Change, ConfigChange, Edit, ElectionKind, FeatureUpdate, Heartbeat, IsrChange,
-    Loss, MorePartitions, NewTopic, Reassignment, Registration, Request, TopicRef, UpgradeKind,
+    AccessEdit, Assignment, Change, ConfigChange, Edit, ElectionKind, FeatureUpdate, Heartbeat,
+    IsrChange, Loss, MorePartitions, NewTopic, Reassignment, Registration, Request, TopicRef,
+    UpgradeKind,
 };
 use super::plain::{Plain, layout};
+use crate::cluster::acl::Filter;
+use crate::records::layout_access::{AclV1, CredentialV1, EntityV1, TokenV1};
 
 layout! {
     enum RequestV1 of Request {
@@ -24,6 +27,27 @@ layout! {
         NewTerms { broker: i32, epoch: i64, partitions: Vec<(([u8; 16], i32), i32)>, },
         AlterGroupConfigs { groups: Vec<ConfigChangeV1>, validate_only: bool, },
         LostReplicas { broker: i32, epoch: i64, partitions: Vec<([u8; 16], i32)>, },
+        AlterAccess { edits: Vec<AccessEditV1>, validate_only: bool, },
+    }
+
+    enum AccessEditV1 of AccessEdit {
+        CreateAcl(acl: AclV1),
+        DeleteAcls(filter: FilterV1),
+        Scram { user: String, mechanism: i8, credential: Option<CredentialV1>, },
+        CreateToken(token: Box<TokenV1>),
+        ExpireToken { digest: Vec<u8>, by: String, after_ms: i64, },
+        Quotas { entity: EntityV1, values: Vec<(String, Option<f64>)>, },
+    }
+
+    struct FilterV1 of Filter {
+        principal: Option<String>,
+        name: Option<String>,
+        host: Option<String>,
+        resource_type: Option<i8>,
+        pattern: Option<i8>,
+        covering: bool,
+        operation: Option<i8>,
+        permission: Option<i8>,
     }
 
     struct RegistrationV1 of Registration {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::convert::{ClassicConsumer, ClassicGroup};
 use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
@@ -127,8 +128,9 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Stores the known matches of the members' patterns, as far as there is room.
-    fn resolve_patterns(&mut self, soft: &mut Soft) {
+    /// Stores the known matches of the members' patterns, as far as there is room. `has_news`: topics
+    /// or matches have changed since the last call.
+    fn resolve_patterns(&mut self, soft: &mut Soft, has_news: bool) {
         let patterns = self.group().members().filter_map(|(_, member)| member.pattern.clone());
         let used: BTreeSet<Rc<str>> = patterns.collect();
         for text in used {
@@ -137,6 +139,14 @@ impl<'a> Draft<'a> {
                 continue;
             };
             let before = self.group().patterns.get(&text).cloned();
+            let topics = match self.scene.topics.visible() {
+                None => topics,
+                // Each name costs an ACL check, which is too much for every member that joins.
+                Some(_) if before.is_some() && !has_news => continue,
+                Some((visible, image)) => {
+                    Arc::new(topics.iter().filter(|name| visible(image, name)).cloned().collect())
+                }
+            };
             let is_known =
                 |before: &Rc<PatternValue>| before.version >= version || before.topics == topics;
             if before.as_ref().is_some_and(is_known) {
@@ -166,7 +176,7 @@ impl<'a> Draft<'a> {
     pub(super) fn advance(&mut self, soft: &mut Soft, bump: bool) {
         let seen = Some((self.scene.topics.changed(), self.scene.topics.looks()));
         if bump || soft.topics_seen != seen {
-            self.resolve_patterns(soft);
+            self.resolve_patterns(soft, soft.topics_seen != seen);
             let hash = self.group().hash_of_topics(self.scene.topics);
             if bump || hash != self.group().topics_hash {
                 let value = GroupValue::next(self.group(), hash, self.scene.at.wall);

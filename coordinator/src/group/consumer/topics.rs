@@ -34,7 +34,20 @@ pub trait Topics {
     fn looks(&self) -> u64 {
         0
     }
+    /// The metadata image, if the topics come from one.
+    fn image(&self) -> Option<&Image> {
+        None
+    }
+    /// The test for topics that the client of the current request may describe, with the ACLs to
+    /// apply it to. `None`: all topics.
+    fn visible(&self) -> Option<(&Visible, &Image)> {
+        None
+    }
 }
+
+/// Whether a client may describe the topic of this name. A regular expression matches only such
+/// topics (Kafka's `TopicRegexResolver`).
+pub type Visible = dyn Fn(&Image, &str) -> bool + Send + Sync;
 
 /// The topics that were found, by expression.
 pub type Matches = BTreeMap<Arc<str>, Found>;
@@ -49,6 +62,8 @@ pub struct View {
     looks: u64,
     /// The result for the expression that a request brings.
     brought: Option<(Arc<str>, Found)>,
+    /// The rights of that request's client.
+    visible: Option<Arc<Visible>>,
 }
 
 /// The version of a view in which nothing is known.
@@ -65,9 +80,15 @@ impl View {
         View { brought: Some((pattern, found)), ..self }
     }
 
-    /// Takes the matches that a request brings, replacing those brought before.
+    /// Limits regular expressions to the topics that a client may describe.
+    pub fn limited_to(self, visible: Option<Arc<Visible>>) -> View {
+        View { visible, ..self }
+    }
+
+    /// Takes the matches and rights that a request brings, replacing those brought before.
     pub(crate) fn take_brought(&mut self, from: &mut View) {
         self.brought = from.brought.take();
+        self.visible = from.visible.take();
     }
 
     /// Switches to the topics of `newer` and keeps the matches of regular expressions.
@@ -124,9 +145,17 @@ impl Topics for View {
     fn looks(&self) -> u64 {
         self.looks
     }
+
+    fn visible(&self) -> Option<(&Visible, &Image)> {
+        Some((self.visible.as_deref()?, self.topics.as_ref()?.image()?))
+    }
 }
 
 impl Topics for Image {
+    fn image(&self) -> Option<&Image> {
+        Some(self)
+    }
+
     fn version(&self) -> i64 {
         self.offset().to_wire()
     }

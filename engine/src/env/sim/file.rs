@@ -15,7 +15,7 @@ use super::executor::Group;
 use super::node::Node;
 use crate::env::{BLOCK_ALIGN, Block, File, Gone, Paged, Persist, Piece, Slice, align_up};
 
-/// Zeroed memory that begins at a multiple of [`BLOCK_ALIGN`], as a device would want it.
+/// Memory that begins at a multiple of [`BLOCK_ALIGN`], as a device would want it.
 pub struct SimBlock {
     memory: Vec<u8>,
     start: usize,

@@ -18,17 +18,17 @@ use net::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdenti
 use net::wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
 use net::wire::{Array, ErrorCode};
 
+use super::group_member::{Answered, GroupMember};
 use super::groups::{HEARTBEAT, MAX_WAIT, Mishap, REBALANCE, between, mishap};
 use super::line::Come;
 use super::oracle::{Broken, Invariant, Place};
-use super::seat::{Answered, Seat};
 use super::world::{TOPICS, places};
 
 const KIND: &str = "consumer";
 const PROTOCOL: &str = "range";
 
 struct Classic {
-    seat: Rc<Seat>,
+    consumer: Rc<GroupMember>,
     /// Empty while it has none.
     id: String,
     generation: i32,
@@ -39,10 +39,10 @@ struct Classic {
 }
 
 /// Runs a member until `finish` is raised. It may misbehave until `calm` is raised.
-pub async fn attend(seat: Rc<Seat>, calm: Watch, finish: Watch) {
-    let now = seat.now();
+pub async fn attend(consumer: Rc<GroupMember>, calm: Watch, finish: Watch) {
+    let now = consumer.now();
     let mut member = Classic {
-        seat,
+        consumer,
         id: String::new(),
         generation: -1,
         owned: None,
@@ -54,19 +54,19 @@ pub async fn attend(seat: Rc<Seat>, calm: Watch, finish: Watch) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => member.on_error(error),
             Err(stop) => {
-                member.seat.lose();
-                if !member.seat.member.again(&stop).await {
+                member.consumer.lose();
+                if !member.consumer.member.again(&stop).await {
                     return;
                 }
             }
         }
-        let client = &member.seat.member.client;
+        let client = &member.consumer.member.client;
         client.sleep(Duration::from_millis(client.random.between(20, 120))).await;
         if calm.value() == 0
             && let Err(stop) = member.perhaps_a_mishap().await
         {
-            member.seat.lose();
-            if !member.seat.member.again(&stop).await {
+            member.consumer.lose();
+            if !member.consumer.member.again(&stop).await {
                 return;
             }
         }
@@ -77,31 +77,32 @@ impl Classic {
     /// Does the work that is due. Returns the coordinator's error, if any.
     async fn turn(&mut self) -> Answered {
         let Some(owned) = self.owned.clone() else { return self.join().await };
-        let now = self.seat.now();
+        let now = self.consumer.now();
         if now >= self.next_beat {
             self.next_beat = now.after(HEARTBEAT);
             if let Err(error) = self.beat().await? {
                 return Ok(Err(error));
             }
         }
-        if let Err(error) = self.seat.begin(None, &owned).await? {
+        if let Err(error) = self.consumer.begin(None, &owned).await? {
             return Ok(Err(error));
         }
-        if !self.seat.read().await {
+        if !self.consumer.read().await {
             return Ok(Ok(()));
         }
-        if self.seat.now() >= self.next_commit {
-            self.next_commit = self.seat.now().after(between(&self.seat.member.client, 50, 400));
-            return self.seat.commit(&self.id, self.generation, &owned).await;
+        if self.consumer.now() >= self.next_commit {
+            self.next_commit =
+                self.consumer.now().after(between(&self.consumer.member.client, 50, 400));
+            return self.consumer.commit(&self.id, self.generation, &owned).await;
         }
         Ok(Ok(()))
     }
 
     /// As Kafka's consumer does (`ConsumerCoordinator`, `AbstractCoordinator`).
     fn on_error(&mut self, error: ErrorCode) {
-        self.seat.event(format_args!("{} is told {error}", self.id));
+        self.consumer.event(format_args!("{} is told {error}", self.id));
         match error {
-            ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => self.seat.lose(),
+            ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => self.consumer.lose(),
             ErrorCode::RebalanceInProgress => {
                 self.commit_late();
                 self.let_go();
@@ -120,51 +121,53 @@ impl Classic {
     }
 
     fn fenced(&mut self) {
-        self.seat.ledger.fenced.set(self.seat.ledger.fenced.get() + 1);
+        self.consumer.ledger.fenced.set(self.consumer.ledger.fenced.get() + 1);
         (self.id, self.generation) = (String::new(), -1);
     }
 
     fn let_go(&mut self) {
         self.owned = None;
-        self.seat.positions.borrow_mut().clear();
+        self.consumer.positions.borrow_mut().clear();
     }
 
     /// A commit on a separate connection, which may arrive after the generation is over.
     fn commit_late(&self) {
-        let (Some(owned), random) = (&self.owned, &self.seat.member.client.random) else { return };
+        let (Some(owned), random) = (&self.owned, &self.consumer.member.client.random) else {
+            return;
+        };
         if self.id.is_empty() || !random.chance(1, 3) {
             return;
         }
-        let (seat, id, generation) = (self.seat.clone(), self.id.clone(), self.generation);
-        let read = seat.read_of(owned);
-        let pause = between(&seat.member.client, 0, 700);
-        self.seat.member.client.env.spawn(Queue::Request, async move {
+        let (consumer, id, generation) = (self.consumer.clone(), self.id.clone(), self.generation);
+        let read = consumer.read_of(owned);
+        let pause = between(&consumer.member.client, 0, 700);
+        self.consumer.member.client.env.spawn(Queue::Request, async move {
             let late = async {
-                let coordinator = seat.aside().await?;
-                seat.member.client.sleep(pause).await;
-                seat.commit_to(&coordinator, &id, generation, &read).await
+                let coordinator = consumer.aside().await?;
+                consumer.member.client.sleep(pause).await;
+                consumer.commit_to(&coordinator, &id, generation, &read).await
             };
             match late.await {
-                Ok(answer) => seat.event(format_args!("a late commit is answered {answer:?}")),
-                Err(stop) => _ = seat.member.client.ended(&stop),
+                Ok(answer) => consumer.event(format_args!("a late commit is answered {answer:?}")),
+                Err(stop) => _ = consumer.member.client.ended(&stop),
             }
         });
     }
 
     async fn join(&mut self) -> Answered {
-        let coordinator = self.seat.coordinator().await?;
+        let coordinator = self.consumer.coordinator().await?;
         let subscription = subscription();
         let protocols = [JoinGroupRequestProtocol { name: PROTOCOL, metadata: &subscription }];
         let message = JoinGroupRequest {
-            group_id: self.seat.ledger.group,
-            session_timeout_ms: self.seat.ledger.session().as_millis() as i32,
+            group_id: self.consumer.ledger.group,
+            session_timeout_ms: self.consumer.ledger.session().as_millis() as i32,
             rebalance_timeout_ms: REBALANCE.as_millis() as i32,
             member_id: &self.id,
             protocol_type: KIND,
             protocols: (&protocols).into(),
             ..Default::default()
         };
-        let version = self.seat.member.client.random.between(5, 9) as i16;
+        let version = self.consumer.member.client.random.between(5, 9) as i16;
         let answer = coordinator.line.call_within(MAX_WAIT, &message, version).await?;
         let response: JoinGroupResponse<'_> = answer.read()?;
         match response.error_code {
@@ -174,7 +177,7 @@ impl Classic {
                 return Ok(Ok(()));
             }
             error if is_expected(error) => return Ok(Err(error)),
-            error => return self.seat.unexpected("JoinGroup", error),
+            error => return self.consumer.unexpected("JoinGroup", error),
         }
         self.id = response.member_id.to_string();
         self.generation = response.generation_id;
@@ -186,12 +189,12 @@ impl Classic {
     }
 
     async fn sync(&mut self, gives: BTreeMap<String, Vec<u8>>) -> Answered {
-        let coordinator = self.seat.coordinator().await?;
+        let coordinator = self.consumer.coordinator().await?;
         let each = gives
             .iter()
             .map(|(member_id, assignment)| SyncGroupRequestAssignment { member_id, assignment });
         let message = SyncGroupRequest {
-            group_id: self.seat.ledger.group,
+            group_id: self.consumer.ledger.group,
             generation_id: self.generation,
             member_id: &self.id,
             protocol_type: Some(KIND),
@@ -199,13 +202,13 @@ impl Classic {
             assignments: each.collect(),
             ..Default::default()
         };
-        let version = self.seat.member.client.random.between(3, 5) as i16;
+        let version = self.consumer.member.client.random.between(3, 5) as i16;
         let answer = coordinator.line.call_within(MAX_WAIT, &message, version).await?;
         let response: SyncGroupResponse<'_> = answer.read()?;
         match response.error_code {
             ErrorCode::None => {}
             error if is_expected(error) => return Ok(Err(error)),
-            error => return self.seat.unexpected("SyncGroup", error),
+            error => return self.consumer.unexpected("SyncGroup", error),
         }
         let Ok(all) = embedded::read_assignment(&response.assignment) else {
             let how = format!("{:?} is no assignment", response.assignment);
@@ -216,9 +219,9 @@ impl Classic {
             of_topic.is_some_and(|of| of.contains(&PartitionIndex(place.partition)))
         };
         let owned: Vec<Place> = places().filter(has).collect();
-        let (now, generation) = (self.seat.now(), self.generation);
-        self.seat.event(format_args!("{} has {owned:?} in generation {generation}", self.id));
-        let ledger = &self.seat.ledger;
+        let (now, generation) = (self.consumer.now(), self.generation);
+        self.consumer.event(format_args!("{} has {owned:?} in generation {generation}", self.id));
+        let ledger = &self.consumer.ledger;
         ledger.on_assigned(now, &self.id.as_str().into(), generation, &owned)?;
         self.owned = Some(owned);
         self.next_beat = now.after(HEARTBEAT);
@@ -226,9 +229,9 @@ impl Classic {
     }
 
     async fn beat(&mut self) -> Answered {
-        let coordinator = self.seat.coordinator().await?;
+        let coordinator = self.consumer.coordinator().await?;
         let message = HeartbeatRequest {
-            group_id: self.seat.ledger.group,
+            group_id: self.consumer.ledger.group,
             generation_id: self.generation,
             member_id: &self.id,
             ..Default::default()
@@ -240,18 +243,18 @@ impl Classic {
             ErrorCode::RebalanceInProgress => {
                 // The member commits its positions before it gives up its partitions.
                 let owned = self.owned.clone().unwrap_or_default();
-                if let Err(error) = self.seat.commit(&self.id, self.generation, &owned).await? {
+                if let Err(error) = self.consumer.commit(&self.id, self.generation, &owned).await? {
                     return Ok(Err(error));
                 }
                 Ok(Err(ErrorCode::RebalanceInProgress))
             }
             error if is_expected(error) => Ok(Err(error)),
-            error => self.seat.unexpected("Heartbeat", error),
+            error => self.consumer.unexpected("Heartbeat", error),
         }
     }
 
     async fn perhaps_a_mishap(&mut self) -> Come {
-        let client = &self.seat.member.client;
+        let client = &self.consumer.member.client;
         match mishap(client) {
             None => {}
             Some(Mishap::Leaves(pause)) => {
@@ -260,25 +263,25 @@ impl Classic {
                 }
                 self.fenced();
                 self.let_go();
-                self.seat.member.client.sleep(pause).await;
+                self.consumer.member.client.sleep(pause).await;
             }
             Some(Mishap::Dies(pause)) => {
-                self.seat.event(format_args!("{} dies", self.id));
+                self.consumer.event(format_args!("{} dies", self.id));
                 (self.id, self.generation) = (String::new(), -1);
                 self.let_go();
-                self.seat.lose();
-                self.seat.member.lose_all();
-                self.seat.member.client.sleep(pause).await;
+                self.consumer.lose();
+                self.consumer.member.lose_all();
+                self.consumer.member.client.sleep(pause).await;
             }
             Some(Mishap::Dawdles(pause)) => {
-                self.seat.event(format_args!("{} dawdles for {pause:?}", self.id));
+                self.consumer.event(format_args!("{} dawdles for {pause:?}", self.id));
                 client.sleep(pause).await;
                 let Some(owned) = self.owned.clone() else { return Ok(()) };
                 // It does not know yet what has happened meanwhile.
-                if !self.seat.read().await {
+                if !self.consumer.read().await {
                     return Ok(());
                 }
-                let answer = self.seat.commit(&self.id, self.generation, &owned).await?;
+                let answer = self.consumer.commit(&self.id, self.generation, &owned).await?;
                 answer.unwrap_or_else(|error| self.on_error(error));
             }
         }
@@ -287,21 +290,21 @@ impl Classic {
 
     async fn leave(&mut self) -> Come {
         if let Some(owned) = self.owned.clone() {
-            let _ = self.seat.commit(&self.id, self.generation, &owned).await?;
+            let _ = self.consumer.commit(&self.id, self.generation, &owned).await?;
         }
-        let coordinator = self.seat.coordinator().await?;
+        let coordinator = self.consumer.coordinator().await?;
         let members = [MemberIdentity { member_id: &self.id, ..Default::default() }];
         let message = LeaveGroupRequest {
-            group_id: self.seat.ledger.group,
+            group_id: self.consumer.ledger.group,
             members: (&members).into(),
             ..Default::default()
         };
-        self.seat.event(format_args!("{} leaves", self.id));
+        self.consumer.event(format_args!("{} leaves", self.id));
         let answer = coordinator.line.call(&message, 5).await?;
         let response: LeaveGroupResponse<'_> = answer.read()?;
         let of_member = response.members.first().map_or(ErrorCode::None, |one| one.error_code);
         match [response.error_code, of_member].into_iter().find(|error| !error.is_none()) {
-            Some(error) if !is_expected(error) => self.seat.unexpected("LeaveGroup", error),
+            Some(error) if !is_expected(error) => self.consumer.unexpected("LeaveGroup", error),
             // The member is gone, whatever the response.
             _ => Ok(()),
         }

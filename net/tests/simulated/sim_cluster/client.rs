@@ -15,7 +15,7 @@ use super::watcher::Registry;
 use super::world::TOPICS;
 
 /// A client.
-pub struct Member {
+pub struct ClusterClient {
     pub client: Client,
     pub registry: Rc<Registry>,
     pub history: Rc<RefCell<History>>,
@@ -28,14 +28,14 @@ pub struct Member {
     topics: RefCell<BTreeMap<TopicId, usize>>,
 }
 
-impl Member {
+impl ClusterClient {
     pub fn new(
         client: Client,
         registry: Rc<Registry>,
         history: Rc<RefCell<History>>,
         bootstrap: Vec<SocketAddr>,
-    ) -> Member {
-        Member {
+    ) -> ClusterClient {
+        ClusterClient {
             client,
             registry,
             history,

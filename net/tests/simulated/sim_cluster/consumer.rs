@@ -13,7 +13,7 @@ use net::wire::list_offsets::{
 };
 
 use super::batches::read_batches;
-use super::client::Member;
+use super::client::ClusterClient;
 use super::line::{Come, gone};
 use super::oracle::{Broken, Invariant, Place, Tag, WholeLog};
 use super::world::{TOPICS, places};
@@ -21,7 +21,7 @@ use super::world::{TOPICS, places};
 const VERSION: i16 = 12;
 
 /// Reads whatever comes until `finish` is raised.
-pub async fn consume(member: Member, finish: Watch) {
+pub async fn consume(member: ClusterClient, finish: Watch) {
     let mut positions: BTreeMap<Place, u64> = places().map(|place| (place, 0)).collect();
     // High watermarks, by epoch: a new leader may know of less than the one before (KIP-207).
     let mut watermarks = BTreeMap::new();
@@ -43,7 +43,7 @@ pub async fn consume(member: Member, finish: Watch) {
 }
 
 async fn read(
-    member: &Member,
+    member: &ClusterClient,
     place: Place,
     positions: &mut BTreeMap<Place, u64>,
     watermarks: &mut BTreeMap<(Place, i32), u64>,
@@ -74,7 +74,7 @@ async fn read(
 
 /// Reads one partition from its leader; its epoch and high watermark.
 pub async fn fetch(
-    member: &Member,
+    member: &ClusterClient,
     place: Place,
     from: u64,
     each: &mut impl FnMut(u64, Tag, Option<(i64, i32, u32)>),
@@ -122,7 +122,7 @@ pub async fn fetch(
 }
 
 /// The high watermark as ListOffsets tells it, which never falls.
-pub async fn list(member: &Member, place: Place) -> Come<i64> {
+pub async fn list(member: &ClusterClient, place: Place) -> Come<i64> {
     let Some((epoch, leader)) = member.leader(place) else { return gone("no leader") };
     let line = member.line(leader).await?;
     let partitions = [AskedPartition {
@@ -147,7 +147,7 @@ pub async fn list(member: &Member, place: Place) -> Come<i64> {
 }
 
 /// Reads a whole partition from its leader.
-pub async fn read_whole(member: &Member, place: Place) -> Come<WholeLog> {
+pub async fn read_whole(member: &ClusterClient, place: Place) -> Come<WholeLog> {
     let mut log = WholeLog::default();
     loop {
         let (records, sequences) = (&mut log.records, &mut log.sequences);

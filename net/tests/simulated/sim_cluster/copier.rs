@@ -31,7 +31,7 @@ use net::wire::txn_offset_commit::{
 };
 use net::wire::{ErrorCode, Records};
 
-use super::client::Member;
+use super::client::ClusterClient;
 use super::consumer::fetch;
 use super::line::{Client, Come, Line, gone};
 use super::oracle::{Broken, Invariant, Place, Tag};
@@ -40,7 +40,7 @@ use super::world::TOPICS;
 /// The topic that is copied to; its partitions are those of the first topic of the run.
 pub const COPY: &str = "copy";
 /// The group whose offsets say how far it is copied.
-const GROUP_ID: &str = "copiers";
+pub const GROUP_ID: &str = "copiers";
 /// Records of one transaction.
 const RECORDS_MAX: u64 = 5;
 /// The time that its records bear: young enough to be kept.
@@ -57,7 +57,7 @@ struct Identity {
 }
 
 struct Copier {
-    member: Member,
+    member: ClusterClient,
     partition: i32,
     transactional_id: String,
     /// Speaks `transaction.version` 2.
@@ -76,7 +76,7 @@ enum Step<T> {
 }
 
 /// Copies until `finish` is raised.
-pub async fn copy(member: Member, partition: i32, finish: Watch) {
+pub async fn copy(member: ClusterClient, partition: i32, finish: Watch) {
     let bumps = member.client.random.chance(1, 2);
     let mut copier = Copier {
         member,
@@ -206,7 +206,7 @@ impl Copier {
         let answer = line.call(&message, 4).await?;
         let response: InitProducerIdResponse = answer.read()?;
         let given = (response.producer_id, response.producer_epoch);
-        let given = self.judged("InitProducerId", response.error_code, given)?;
+        let given = self.classify("InitProducerId", response.error_code, given)?;
         Ok(given.map(|(id, epoch)| Identity { id, epoch, sequence: 0 }))
     }
 
@@ -226,7 +226,7 @@ impl Copier {
         let topic = response.results_by_topic_v3_and_below.first();
         let part = topic.and_then(|topic| topic.results_by_partition.first());
         let Some(part) = part else { return gone("nothing was answered") };
-        self.judged("AddPartitionsToTxn", part.partition_error_code, ())
+        self.classify("AddPartitionsToTxn", part.partition_error_code, ())
     }
 
     async fn produce(&self, by: Identity, tags: &[Tag]) -> Come<Step<()>> {
@@ -264,7 +264,7 @@ impl Copier {
         let response: ProduceResponse<'_> = answer.read()?;
         let part = response.topics.first().and_then(|topic| topic.partitions.first());
         let Some(part) = part else { return gone("nothing was answered") };
-        self.judged("Produce", part.error_code, ())
+        self.classify("Produce", part.error_code, ())
     }
 
     async fn add_offsets(&self, by: Identity) -> Come<Step<()>> {
@@ -277,7 +277,7 @@ impl Copier {
         };
         let answer = line.call(&message, 3).await?;
         let response: AddOffsetsToTxnResponse = answer.read()?;
-        self.judged("AddOffsetsToTxn", response.error_code, ())
+        self.classify("AddOffsetsToTxn", response.error_code, ())
     }
 
     async fn commit_offset(&self, by: Identity, next: u64) -> Come<Step<()>> {
@@ -304,7 +304,7 @@ impl Copier {
         let response: TxnOffsetCommitResponse<'_> = answer.read()?;
         let part = response.topics.first().and_then(|topic| topic.partitions.first());
         let Some(part) = part else { return gone("nothing was answered") };
-        self.judged("TxnOffsetCommit", part.error_code, ())
+        self.classify("TxnOffsetCommit", part.error_code, ())
     }
 
     /// Ends the transaction; the producer of the next one.
@@ -322,7 +322,7 @@ impl Copier {
             true => (response.producer_id, response.producer_epoch),
             false => (by.id, by.epoch),
         };
-        self.judged("EndTxn", response.error_code, next)
+        self.classify("EndTxn", response.error_code, next)
     }
 
     /// How far the partition is copied, by the last committed transaction.
@@ -346,15 +346,15 @@ impl Copier {
         let response: OffsetFetchResponse<'_> = answer.read()?;
         let Some(group) = response.groups.first() else { return gone("nothing was answered") };
         if !group.error_code.is_none() {
-            return self.judged("OffsetFetch", group.error_code, 0);
+            return self.classify("OffsetFetch", group.error_code, 0);
         }
         let part = group.topics.first().and_then(|topic| topic.partitions.first());
         let Some(part) = part else { return gone("nothing was answered") };
-        self.judged("OffsetFetch", part.error_code, part.committed_offset.max(0) as u64)
+        self.classify("OffsetFetch", part.error_code, part.committed_offset.max(0) as u64)
     }
 
     /// Classifies a response: done, start over, retry, or an error that no client can handle.
-    fn judged<T>(&self, what: &str, error: ErrorCode, done: T) -> Come<Step<T>> {
+    fn classify<T>(&self, what: &str, error: ErrorCode, done: T) -> Come<Step<T>> {
         match error {
             ErrorCode::None => Ok(Step::Done(done)),
             ErrorCode::ProducerFenced

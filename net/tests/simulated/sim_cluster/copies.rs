@@ -11,7 +11,7 @@ use net::wire::ErrorCode;
 use net::wire::fetch::{FetchRequest, FetchResponse, RequestPartition, RequestTopic};
 use net::wire::metadata::{self, MetadataRequest, MetadataResponse};
 
-use super::client::Member;
+use super::client::ClusterClient;
 use super::consumer::read_whole;
 use super::copier::{COPY, copy};
 use super::line::{Client, Come, gone};
@@ -55,7 +55,7 @@ impl Copies {
     pub async fn settle(&self, world: &World) -> Kept {
         let node = self.nodes.last().expect("one is nobody's");
         for partition in 0..TOPICS[0].partitions as i32 {
-            let member = world.member_on(node, 400 + partition as u32, "reader-of-copies");
+            let member = world.member_on(node, 400 + partition as u32, "auditor");
             let mut seen = Seen::default();
             let until = world.sim.now().after(HEALTHY_MAX);
             loop {
@@ -107,7 +107,7 @@ impl Copies {
 }
 
 /// Reads on, as a consumer with `isolation.level=read_committed` does.
-async fn read_committed(member: &Member, partition: i32, seen: &mut Seen) -> Come {
+async fn read_committed(member: &ClusterClient, partition: i32, seen: &mut Seen) -> Come {
     let line = member.any().await?;
     let topics = [metadata::RequestTopic { name: Some(COPY), ..Default::default() }];
     let message = MetadataRequest { topics: Some((&topics).into()), ..Default::default() };

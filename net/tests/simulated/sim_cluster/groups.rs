@@ -12,10 +12,10 @@ use net::wire::consumer_group_describe::{
 use net::wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
 
 use super::consumer::list;
+use super::group_member::GroupMember;
 use super::ledger::Ledger;
 use super::line::{Client, Come, gone};
 use super::oracle::{Invariant, Kept, broken};
-use super::seat::Seat;
 use super::world::{GroupSummary, HEALTHY_MAX, SpawnClient, World, places};
 use super::{classic, modern};
 
@@ -105,19 +105,20 @@ impl Groups {
                 let index = at as u32 * self.numbers.members + number;
                 let name = format!("{}-{number}", ledger.group);
                 let member = world.member_on(&self.nodes[index as usize], 100 + index, &name);
-                let (env, seat) = (member.client.env.clone(), Seat::new(member, ledger.clone()));
+                let (env, consumer) =
+                    (member.client.env.clone(), GroupMember::new(member, ledger.clone()));
                 let (calm, finish) = (calm.clone(), finish.clone());
                 match ledger.is_classic() {
-                    true => env.spawn_client(classic::attend(Rc::new(seat), calm, finish)),
-                    false => env.spawn_client(modern::attend(seat, calm, finish)),
+                    true => env.spawn_client(classic::attend(Rc::new(consumer), calm, finish)),
+                    false => env.spawn_client(modern::attend(consumer, calm, finish)),
                 }
             }
         }
     }
 
     /// Runs the checks that need the complete history of leaders.
-    pub fn judge(&self) -> Kept {
-        self.ledgers.iter().try_for_each(|ledger| ledger.judge())
+    pub fn check(&self) -> Kept {
+        self.ledgers.iter().try_for_each(|ledger| ledger.check())
     }
 
     /// The summary of all groups.
@@ -136,16 +137,16 @@ impl Groups {
         for (at, ledger) in self.ledgers.iter().enumerate() {
             let node = self.nodes.last().expect("one is nobody's");
             let number = 200 + at as u32;
-            let member = world.member_on(node, number, &format!("about-{}", ledger.group));
-            let seat = Seat::new(member, ledger.clone());
+            let member = world.member_on(node, number, &format!("{}-admin", ledger.group));
+            let consumer = GroupMember::new(member, ledger.clone());
             let until = world.sim.now().after(HEALTHY_MAX);
             loop {
-                let left = match self.is_settled(&seat).await {
+                let left = match self.is_settled(&consumer).await {
                     Ok(None) => break,
                     Ok(Some(left)) => left,
                     Err(stop) => {
-                        seat.lose();
-                        if !seat.member.again(&stop).await {
+                        consumer.lose();
+                        if !consumer.member.again(&stop).await {
                             return world.oracle.verdict();
                         }
                         continue;
@@ -155,28 +156,28 @@ impl Groups {
                 if world.sim.now() > until {
                     return broken(Invariant::GroupsSettle, format!("{}: {left}", ledger.group));
                 }
-                seat.member.client.sleep(Duration::from_millis(100)).await;
+                consumer.member.client.sleep(Duration::from_millis(100)).await;
             }
         }
         Ok(())
     }
 
     /// Why the group has not settled yet; `None` if it has.
-    async fn is_settled(&self, seat: &Seat) -> Come<Option<String>> {
-        let told = match seat.offsets(None, &Seat::all()).await? {
+    async fn is_settled(&self, consumer: &GroupMember) -> Come<Option<String>> {
+        let told = match consumer.offsets(None, &GroupMember::all()).await? {
             Ok(told) => told,
             Err(error) => return gone(format!("no offsets: {error}")),
         };
         for place in places() {
-            let end = list(&seat.member, place).await? as u64;
+            let end = list(&consumer.member, place).await? as u64;
             let committed = told.iter().find(|(of, _)| *of == place).map_or(0, |(_, at)| at.offset);
             if committed != end {
                 return Ok(Some(format!("{committed} of {end} of {place:?} are committed")));
             }
         }
-        let (error, state, members) = match seat.ledger.is_classic() {
-            true => describe_classic(seat).await?,
-            false => describe_modern(seat).await?,
+        let (error, state, members) = match consumer.ledger.is_classic() {
+            true => describe_classic(consumer).await?,
+            false => describe_modern(consumer).await?,
         };
         match error {
             ErrorCode::None if state != "Stable" => Ok(Some(format!("its state is {state}"))),
@@ -185,14 +186,14 @@ impl Groups {
             }
             ErrorCode::None => Ok(None),
             error if error.is_retriable() => gone(format!("not described: {error}")),
-            error => seat.unexpected("a description", error),
+            error => consumer.unexpected("a description", error),
         }
     }
 }
 
-async fn describe_classic(seat: &Seat) -> Come<(ErrorCode, String, usize)> {
-    let coordinator = seat.coordinator().await?;
-    let groups = [seat.ledger.group];
+async fn describe_classic(consumer: &GroupMember) -> Come<(ErrorCode, String, usize)> {
+    let coordinator = consumer.coordinator().await?;
+    let groups = [consumer.ledger.group];
     let message = DescribeGroupsRequest { groups: (&groups).into(), ..Default::default() };
     let answer = coordinator.line.call(&message, 6).await?;
     let response: DescribeGroupsResponse<'_> = answer.read()?;
@@ -200,9 +201,9 @@ async fn describe_classic(seat: &Seat) -> Come<(ErrorCode, String, usize)> {
     Ok((group.error_code, group.group_state.into_owned(), group.members.len()))
 }
 
-async fn describe_modern(seat: &Seat) -> Come<(ErrorCode, String, usize)> {
-    let coordinator = seat.coordinator().await?;
-    let groups = [seat.ledger.group];
+async fn describe_modern(consumer: &GroupMember) -> Come<(ErrorCode, String, usize)> {
+    let coordinator = consumer.coordinator().await?;
+    let groups = [consumer.ledger.group];
     let message =
         ConsumerGroupDescribeRequest { group_ids: (&groups).into(), ..Default::default() };
     let answer = coordinator.line.call(&message, 1).await?;

@@ -279,7 +279,7 @@ impl Ledger {
     }
 
     /// Checks the suspects again, now that the history of leaders is known.
-    pub fn judge(&self) -> Kept {
+    pub fn check(&self) -> Kept {
         let suspects = std::mem::take(&mut self.state.borrow_mut().suspects);
         let history = self.registry.history(OFFSETS_TOPIC, self.group);
         for Suspect { place, told, asked, by, epoch } in suspects {

@@ -18,19 +18,22 @@ use net::broker::mesh::Ends;
 use net::broker::shard::{Options, QuorumOptions};
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
-use net::env::{LANE_LEN_MAX, mesh};
+use net::env::{LANE_LEN_MAX, NetEnv, mesh};
 use net::process::node::{Process, run_coordinator, run_shard};
+use security::Security;
 
-use super::Bug;
+use super::Mutant;
 use super::groups::{ASSIGNMENT_INTERVAL, GroupNumbers, HEARTBEAT};
+use super::identities;
+use super::single::Limits;
 
 /// Where clients come in …
 pub const CLIENT_PORT: u16 = 9092;
 /// … other brokers …
-const PEER_PORT: u16 = 9093;
+pub const PEER_PORT: u16 = 9093;
 /// … and the clients of a controller.
 pub const CONTROL_PORT: u16 = 9090;
-/// Shards of each broker.
+/// Shards of each broker in a cluster of several.
 pub const SHARDS: usize = 2;
 /// The cluster's name.
 const CLUSTER: &str = "simulated";
@@ -41,6 +44,8 @@ pub enum Role {
     Coordinator,
     Broker,
     Both,
+    /// The only node: a broker without the settings of a quorum.
+    Single,
 }
 
 impl Role {
@@ -49,7 +54,7 @@ impl Role {
     }
 
     pub fn votes(self) -> bool {
-        self != Role::Broker
+        matches!(self, Role::Coordinator | Role::Both)
     }
 }
 
@@ -66,12 +71,16 @@ pub struct Numbers {
     maintain_every: Duration,
     /// The numbers for groups, if the run has any.
     pub groups: Option<GroupNumbers>,
-    pub bug: Bug,
+    /// The limits of a single broker, which replace the numbers above.
+    pub single: Option<Limits>,
+    /// Whether all listeners authenticate and authorize.
+    pub is_secure: bool,
+    pub mutant: Option<Mutant>,
 }
 
 impl Numbers {
     /// Small ones, so that limits are reached and elections do not take long.
-    pub fn draw(random: &Random, groups: Option<GroupNumbers>, bug: Bug) -> Numbers {
+    pub fn draw(random: &Random, groups: Option<GroupNumbers>, mutant: Option<Mutant>) -> Numbers {
         let millis = |low, high| Duration::from_millis(random.between(low, high));
         Numbers {
             session: millis(400, 900),
@@ -83,7 +92,9 @@ impl Numbers {
             snapshot_bytes: random.between(1_000, 20_000),
             maintain_every: millis(50, 1_000),
             groups,
-            bug,
+            single: None,
+            is_secure: false,
+            mutant,
         }
     }
 }
@@ -137,7 +148,7 @@ impl Machine {
     pub fn name(&self) -> String {
         match self.role {
             Role::Coordinator => format!("coord-{}", self.id),
-            Role::Broker => format!("broker-{}", self.id),
+            Role::Broker | Role::Single => format!("broker-{}", self.id),
             Role::Both => format!("node-{}", self.id),
         }
     }
@@ -152,11 +163,15 @@ impl Machine {
     }
 
     fn settings(&self) -> Vec<(&'static str, String)> {
+        if self.role == Role::Single {
+            let listener = format!("PLAINTEXT://{}", self.address(CLIENT_PORT));
+            return vec![("listeners", listener), ("log.dirs", self.data())];
+        }
         let voters: Vec<_> =
             self.voters.iter().map(|(id, address)| format!("{}@{address}", id.0)).collect();
         let mut listeners = Vec::new();
         if self.role.serves() {
-            listeners.push(format!("PLAINTEXT://{}", self.address(CLIENT_PORT)));
+            listeners.push(format!("{}://{}", self.client_listener(), self.address(CLIENT_PORT)));
             listeners.push(format!("REPLICATION://{}", self.address(PEER_PORT)));
         }
         if self.role.votes() {
@@ -165,7 +180,7 @@ impl Machine {
         let roles = match self.role {
             Role::Coordinator => "controller",
             Role::Broker => "broker",
-            Role::Both => "broker,controller",
+            Role::Both | Role::Single => "broker,controller",
         };
         let mut settings = vec![
             ("node.id", self.id.to_string()),
@@ -181,7 +196,18 @@ impl Machine {
         if self.role.serves() {
             settings.push(("inter.broker.listener.name", "REPLICATION".to_owned()));
         }
+        if self.numbers.is_secure {
+            settings.extend(identities::settings());
+        }
         settings
+    }
+
+    fn client_listener(&self) -> &'static str {
+        if self.numbers.is_secure { "SASL_PLAINTEXT" } else { "PLAINTEXT" }
+    }
+
+    fn shards(&self) -> usize {
+        self.numbers.single.as_ref().map_or(SHARDS, |limits| limits.shards)
     }
 
     fn resolved(&self) -> Resolved {
@@ -193,8 +219,38 @@ impl Machine {
     /// The options of the node's process.
     pub fn options(&self) -> Options {
         let numbers = &self.numbers;
-        let mut options = Options::new(self.resolved(), ClusterId::new(CLUSTER), SHARDS);
+        let mut options = Options::new(self.resolved(), ClusterId::new(CLUSTER), self.shards());
+        options.security = Arc::new(Security::load(&options.broker.security).expect("no files"));
         options.bounds.span_bytes_min = 1;
+        if let Some(mutant) = numbers.mutant {
+            self.mutate(&mut options, mutant);
+        }
+        match &numbers.single {
+            Some(limits) => limits.apply(&mut options),
+            None => self.join_cluster(&mut options),
+        }
+        options
+    }
+
+    fn mutate(&self, options: &mut Options, mutant: Mutant) {
+        let broker = &mut options.broker;
+        match mutant {
+            Mutant::Authorizer(mutant) => broker.security.authorizer = !mutant.affects(self),
+            Mutant::Groups(mutant) => broker.groups.mutant = Some(mutant),
+            Mutant::Consumers(mutant) => broker.groups.consumer.mutant = Some(mutant),
+            Mutant::Runtime(mutant) => broker.groups.runtime_mutant = Some(mutant),
+            Mutant::Transactions(mutant) => broker.transactions.machine.mutant = Some(mutant),
+            Mutant::Log(mutant) => {
+                options.bounds.mutant = Some(mutant);
+                options.journal.mutant = Some(mutant);
+            }
+            Mutant::Replication(mutant) => broker.replication.mutant = Some(mutant),
+            Mutant::Controller(mutant) => broker.topics.mutant = Some(mutant),
+        }
+    }
+
+    fn join_cluster(&self, options: &mut Options) {
+        let numbers = &self.numbers;
         options.bounds.unflushed_bytes_max = 40_000;
         options.journal.part_bytes = numbers.block_bytes as u64 * 4;
         options.journal.batch_bytes_max = numbers.block_bytes;
@@ -220,16 +276,6 @@ impl Machine {
                 assignment_interval: ASSIGNMENT_INTERVAL,
             };
         }
-        match numbers.bug {
-            Bug::None => {}
-            Bug::Groups(mutant) => broker.groups.mutant = Some(mutant),
-            Bug::Consumers(mutant) => broker.groups.consumer.mutant = Some(mutant),
-            Bug::Runtime(mutant) => broker.groups.runtime_mutant = Some(mutant),
-            Bug::Transactions(mutant) => broker.transactions.machine.mutant = Some(mutant),
-            Bug::Log(mutant) => options.bounds.mutant = Some(mutant),
-            Bug::Replication(mutant) => broker.replication.mutant = Some(mutant),
-            Bug::Controller(mutant) => broker.topics.mutant = Some(mutant),
-        }
         options.quorum = Some(QuorumOptions {
             voters: self.voters.clone(),
             votes: self.role.votes(),
@@ -242,7 +288,6 @@ impl Machine {
             heartbeat: numbers.heartbeat,
             replication: broker.replication,
         });
-        options
     }
 
     /// One life of its process, unless it runs.
@@ -262,7 +307,7 @@ impl Machine {
         let bind = |port, shards| net.bind(&self.node, port, shards).expect("the port is free");
         if !self.role.serves() {
             let door = bind(CONTROL_PORT, 1).remove(0);
-            let (env, stop) = (self.node.env(), self.stopped());
+            let (env, stop) = (self.node.env(), stopped(self.stop.borrow().clone()));
             let ended = self.ended.clone();
             env.clone().spawn(Queue::Request, async move {
                 make_durable(&env, &options.data).await;
@@ -271,40 +316,23 @@ impl Machine {
             });
             return true;
         }
-        let mut doors: Vec<Vec<_>> = bind(CLIENT_PORT, SHARDS)
-            .into_iter()
-            .zip(bind(PEER_PORT, SHARDS))
-            .map(|(client, peer)| {
-                vec![("PLAINTEXT".to_owned(), client), ("REPLICATION".to_owned(), peer)]
-            })
-            .collect();
+        let mut doors: Vec<Vec<_>> = (0..self.shards()).map(|_| Vec::new()).collect();
+        let mut listen = |name: &str, port, shards| {
+            for (of_shard, door) in doors.iter_mut().zip(bind(port, shards)) {
+                of_shard.push((name.to_owned(), door));
+            }
+        };
+        listen(self.client_listener(), CLIENT_PORT, self.shards());
+        if self.role != Role::Single {
+            listen("REPLICATION", PEER_PORT, SHARDS);
+        }
         if self.role.votes() {
-            doors[0].push(("CONTROLLER".to_owned(), bind(CONTROL_PORT, 1).remove(0)));
+            listen("CONTROLLER", CONTROL_PORT, 1);
         }
-        let calls = mesh::<SimEnv, _>(SHARDS, LANE_LEN_MAX);
-        let answers = mesh::<SimEnv, _>(SHARDS, LANE_LEN_MAX);
-        for (index, ((calls, answers), doors)) in
-            calls.into_iter().zip(answers).zip(doors).enumerate()
-        {
-            let (env, options, stop) = (self.node.env(), options.clone(), self.stopped());
-            let (ends, ended) = (Ends { calls, answers }, self.ended.clone());
-            let noting = Noting(self.past.clone());
-            env.clone().spawn(Queue::Request, async move {
-                let at = (index, SHARDS);
-                make_durable(&env, &options.data).await;
-                let end = run_shard(env, at, options, ends, doors, noting, stop).await;
-                let end = end.err().map(|error| format!("shard {index}: {error}"));
-                ended.borrow_mut().push(end);
-            });
-        }
+        let ended = self.ended.clone();
+        let on_end = Rc::new(move |why| ended.borrow_mut().push(why));
+        start_shards(&self.node, &options, doors, &self.past, &self.stop.borrow(), on_end);
         true
-    }
-
-    fn stopped(&self) -> impl Future<Output = ()> + use<> {
-        let stop = self.stop.borrow().clone();
-        async move {
-            let _ = stop.reach(1).await;
-        }
     }
 
     /// Asks the process to stop cleanly.
@@ -351,13 +379,45 @@ impl Machine {
         }
         let ended = self.ended.borrow();
         let failed: Vec<_> = ended.iter().flatten().cloned().collect();
-        let parts = if self.role.serves() { SHARDS } else { 1 };
+        let parts = if self.role.serves() { self.shards() } else { 1 };
         match failed.is_empty() {
             true if ended.len() == parts => Some(String::new()),
             true => None,
             false => Some(failed.join(", ")),
         }
     }
+}
+
+/// Starts the shards of one life of a broker. Each calls `on_end` when it ends, with its error if it has
+/// one. Not generic, so that the broker is compiled once.
+pub fn start_shards(
+    node: &Node,
+    options: &Arc<Options>,
+    doors: Vec<Vec<(String, <SimEnv as NetEnv>::Door)>>,
+    past: &Rc<RefCell<Past>>,
+    stop: &Watch,
+    on_end: Rc<dyn Fn(Option<String>)>,
+) {
+    let count = doors.len();
+    let calls = mesh::<SimEnv, _>(count, LANE_LEN_MAX);
+    let answers = mesh::<SimEnv, _>(count, LANE_LEN_MAX);
+    for (index, ((calls, answers), doors)) in calls.into_iter().zip(answers).zip(doors).enumerate()
+    {
+        let (env, options, stop) = (node.env(), options.clone(), stopped(stop.clone()));
+        let (ends, noting, on_end) =
+            (Ends { calls, answers }, Noting(past.clone()), on_end.clone());
+        env.clone().spawn(Queue::Request, async move {
+            for dir in &options.dirs.all {
+                make_durable(&env, &dir.path).await;
+            }
+            let end = run_shard(env, (index, count), options, ends, doors, noting, stop).await;
+            on_end(end.err().map(|error| format!("shard {index}: {error}")));
+        });
+    }
+}
+
+async fn stopped(stop: Watch) {
+    let _ = stop.reach(1).await;
 }
 
 /// Remembers what a real process notes in its directory.

@@ -13,10 +13,10 @@ use net::wire::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
 
+use super::group_member::{Answered, GroupMember};
 use super::groups::{Mishap, between, mishap};
 use super::line::{Come, Stop, gone};
 use super::oracle::{Broken, Invariant, Place};
-use super::seat::{Answered, Seat};
 use super::world::TOPICS;
 
 /// Epoch with which a member joins …
@@ -27,7 +27,7 @@ const LEAVE: i32 = -1;
 const REBALANCE_MS: i32 = 60_000;
 
 struct Modern {
-    seat: Seat,
+    consumer: GroupMember,
     id: Rc<str>,
     lives: u32,
     epoch: i32,
@@ -41,11 +41,11 @@ struct Modern {
 }
 
 /// Runs a member until `finish` is raised. It may misbehave until `calm` is raised.
-pub async fn attend(seat: Seat, calm: Watch, finish: Watch) {
-    let now = seat.now();
+pub async fn attend(consumer: GroupMember, calm: Watch, finish: Watch) {
+    let now = consumer.now();
     let mut member = Modern {
         id: "".into(),
-        seat,
+        consumer,
         lives: 0,
         epoch: JOIN,
         owned: BTreeSet::new(),
@@ -60,22 +60,22 @@ pub async fn attend(seat: Seat, calm: Watch, finish: Watch) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => member.on_error(error),
             Err(stop) => {
-                member.seat.lose();
+                member.consumer.lose();
                 // The last heartbeat may have been lost.
-                (member.told, member.next_beat) = (None, member.seat.now());
-                if !member.seat.member.again(&stop).await {
+                (member.told, member.next_beat) = (None, member.consumer.now());
+                if !member.consumer.member.again(&stop).await {
                     return;
                 }
             }
         }
-        let client = &member.seat.member.client;
+        let client = &member.consumer.member.client;
         client.sleep(Duration::from_millis(client.random.between(20, 120))).await;
         if calm.value() == 0
             && let Err(stop) = member.perhaps_a_mishap().await
         {
-            member.seat.lose();
+            member.consumer.lose();
             member.told = None;
-            if !member.seat.member.again(&stop).await {
+            if !member.consumer.member.again(&stop).await {
                 return;
             }
         }
@@ -86,26 +86,26 @@ impl Modern {
     /// Another process in its place.
     fn start(&mut self) {
         self.lives += 1;
-        self.id = format!("{}-life-{}", self.seat.name(), self.lives).into();
+        self.id = format!("{}-life-{}", self.consumer.name(), self.lives).into();
         self.epoch = JOIN;
         (self.owned, self.target, self.told) = Default::default();
-        self.seat.positions.borrow_mut().clear();
+        self.consumer.positions.borrow_mut().clear();
     }
 
     /// The member was fenced: its partitions now belong to other members.
     fn abandon(&mut self) {
         let all: BTreeSet<Place> = self.owned.union(&self.target).copied().collect();
-        self.seat.ledger.on_fenced(&self.id, &all);
+        self.consumer.ledger.on_fenced(&self.id, &all);
         self.epoch = JOIN;
         (self.owned, self.target, self.told) = Default::default();
-        self.seat.positions.borrow_mut().clear();
-        self.next_beat = self.seat.now();
+        self.consumer.positions.borrow_mut().clear();
+        self.next_beat = self.consumer.now();
     }
 
     /// Does the work that is due. Returns the coordinator's error, if any.
     async fn turn(&mut self) -> Answered {
         let changed = self.reconcile().await?;
-        if (changed || self.seat.now() >= self.next_beat)
+        if (changed || self.consumer.now() >= self.next_beat)
             && let Err(error) = self.beat().await?
         {
             return Ok(Err(error));
@@ -114,25 +114,26 @@ impl Modern {
             return Ok(Ok(()));
         }
         let owned: Vec<Place> = self.owned.iter().copied().collect();
-        if let Err(error) = self.seat.begin(Some((&self.id, self.epoch)), &owned).await? {
+        if let Err(error) = self.consumer.begin(Some((&self.id, self.epoch)), &owned).await? {
             return Ok(Err(error));
         }
-        if !self.seat.read().await {
+        if !self.consumer.read().await {
             return Ok(Ok(()));
         }
-        if self.seat.now() >= self.next_commit {
-            self.next_commit = self.seat.now().after(between(&self.seat.member.client, 50, 400));
-            return self.seat.commit(&self.id, self.epoch, &owned).await;
+        if self.consumer.now() >= self.next_commit {
+            self.next_commit =
+                self.consumer.now().after(between(&self.consumer.member.client, 50, 400));
+            return self.consumer.commit(&self.id, self.epoch, &owned).await;
         }
         Ok(Ok(()))
     }
 
     /// As Kafka's consumer does (`ConsumerHeartbeatRequestManager`, `CommitRequestManager`).
     fn on_error(&mut self, error: ErrorCode) {
-        self.seat.event(format_args!("{} in epoch {} is told {error}", self.id, self.epoch));
+        self.consumer.event(format_args!("{} in epoch {} is told {error}", self.id, self.epoch));
         match error {
             ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => {
-                self.seat.lose();
+                self.consumer.lose();
                 self.told = None;
             }
             // Nothing of a group that a replaced coordinator never knew.
@@ -140,7 +141,7 @@ impl Modern {
             | ErrorCode::FencedMemberEpoch
             | ErrorCode::GroupIdNotFound => self.abandon(),
             // It hears of its epoch with its next heartbeat.
-            ErrorCode::StaleMemberEpoch => self.next_beat = self.seat.now(),
+            ErrorCode::StaleMemberEpoch => self.next_beat = self.consumer.now(),
             // Retriable errors.
             _ => self.told = None,
         }
@@ -153,8 +154,8 @@ impl Modern {
             self.commit_once(&surplus).await?;
             for place in surplus {
                 self.owned.remove(&place);
-                self.seat.positions.borrow_mut().remove(&place);
-                self.seat.ledger.on_released(&self.id, place);
+                self.consumer.positions.borrow_mut().remove(&place);
+                self.consumer.ledger.on_released(&self.id, place);
             }
         }
         self.owned.extend(&self.target);
@@ -163,16 +164,16 @@ impl Modern {
 
     /// Tries once to commit the positions before giving up partitions.
     async fn commit_once(&self, places: &[Place]) -> Come {
-        let stop = match self.seat.commit(&self.id, self.epoch, places).await {
+        let stop = match self.consumer.commit(&self.id, self.epoch, places).await {
             Ok(_) => return Ok(()),
             Err(stop) => stop,
         };
-        self.seat.lose();
+        self.consumer.lose();
         if let Stop::Broken(_) = stop { Err(stop) } else { Ok(()) }
     }
 
     async fn beat(&mut self) -> Answered {
-        let coordinator = self.seat.coordinator().await?;
+        let coordinator = self.consumer.coordinator().await?;
         let says_all = self.told.is_none() || self.epoch == JOIN;
         let partitions: Vec<Vec<i32>> = (0..TOPICS.len())
             .map(|topic| {
@@ -182,8 +183,8 @@ impl Modern {
             .collect();
         let mut has = Vec::new();
         for (index, partitions) in partitions.iter().enumerate() {
-            let Some(topic_id) = self.seat.member.topic_id(index) else {
-                self.seat.member.refresh().await?;
+            let Some(topic_id) = self.consumer.member.topic_id(index) else {
+                self.consumer.member.refresh().await?;
                 return gone("not all topics are known yet");
             };
             if !partitions.is_empty() {
@@ -193,7 +194,7 @@ impl Modern {
         let names = TOPICS.each_ref().map(|topic| topic.name);
         let says_owned = says_all || self.told.as_ref() != Some(&self.owned);
         let message = ConsumerGroupHeartbeatRequest {
-            group_id: self.seat.ledger.group,
+            group_id: self.consumer.ledger.group,
             member_id: &self.id,
             member_epoch: self.epoch,
             rebalance_timeout_ms: if says_all { REBALANCE_MS } else { -1 },
@@ -201,13 +202,13 @@ impl Modern {
             topic_partitions: says_owned.then(|| (&has[..]).into()),
             ..Default::default()
         };
-        let sent = self.seat.now();
+        let sent = self.consumer.now();
         let answer = coordinator.line.call(&message, 1).await?;
         let response: ConsumerGroupHeartbeatResponse<'_> = answer.read()?;
         match response.error_code {
             ErrorCode::None => {}
             error if is_expected(error) => return Ok(Err(error)),
-            error => return self.seat.unexpected("ConsumerGroupHeartbeat", error),
+            error => return self.consumer.unexpected("ConsumerGroupHeartbeat", error),
         }
         self.told = Some(self.owned.clone());
         let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
@@ -228,12 +229,12 @@ impl Modern {
             let how = format!("{} goes from {} to {epoch}", self.id, self.epoch);
             return Err(Broken(Invariant::EpochsNeverRegress, how).into());
         }
-        self.seat.ledger.on_beat(&self.id, sent, by, epoch != self.epoch);
+        self.consumer.ledger.on_beat(&self.id, sent, by, epoch != self.epoch);
         self.epoch = epoch;
         let Some(Assignment { topic_partitions }) = response.assignment else { return Ok(()) };
         let mut target = BTreeSet::new();
         for topic in topic_partitions.iter() {
-            let known = |id: TopicId| self.seat.member.topic(id);
+            let known = |id: TopicId| self.consumer.member.topic(id);
             let Some(index) = known(topic.topic_id) else {
                 let how = format!("{} is given {:?}", self.id, topic.topic_id);
                 return Err(Broken(Invariant::ErrorsHaveCauses, how).into());
@@ -241,42 +242,42 @@ impl Modern {
             let each = topic.partitions.iter();
             target.extend(each.map(|partition| Place { topic: index, partition }));
         }
-        self.seat.event(format_args!("{} is to have {target:?} in epoch {epoch}", self.id));
-        let now = self.seat.now();
+        self.consumer.event(format_args!("{} is to have {target:?} in epoch {epoch}", self.id));
+        let now = self.consumer.now();
         for &place in target.difference(&self.owned) {
-            self.seat.ledger.on_taken(now, &self.id, place, sent, by)?;
+            self.consumer.ledger.on_taken(now, &self.id, place, sent, by)?;
         }
         self.target = target;
         Ok(())
     }
 
     async fn perhaps_a_mishap(&mut self) -> Come {
-        let client = &self.seat.member.client;
+        let client = &self.consumer.member.client;
         match mishap(client) {
             None => {}
             Some(Mishap::Leaves(pause)) => {
                 let left = self.leave().await;
                 self.start();
                 left?;
-                self.seat.member.client.sleep(pause).await;
+                self.consumer.member.client.sleep(pause).await;
             }
             Some(Mishap::Dies(pause)) => {
-                self.seat.event(format_args!("{} dies", self.id));
-                self.seat.lose();
-                self.seat.member.lose_all();
+                self.consumer.event(format_args!("{} dies", self.id));
+                self.consumer.lose();
+                self.consumer.member.lose_all();
                 // The dead member keeps its partitions until its session ends.
                 self.start();
-                self.seat.member.client.sleep(pause).await;
+                self.consumer.member.client.sleep(pause).await;
             }
             Some(Mishap::Dawdles(pause)) => {
-                self.seat.event(format_args!("{} dawdles for {pause:?}", self.id));
+                self.consumer.event(format_args!("{} dawdles for {pause:?}", self.id));
                 client.sleep(pause).await;
-                if self.epoch == JOIN || !self.seat.read().await {
+                if self.epoch == JOIN || !self.consumer.read().await {
                     return Ok(());
                 }
                 // It does not know yet what has happened meanwhile.
                 let owned: Vec<Place> = self.owned.iter().copied().collect();
-                let answer = self.seat.commit(&self.id, self.epoch, &owned).await?;
+                let answer = self.consumer.commit(&self.id, self.epoch, &owned).await?;
                 answer.unwrap_or_else(|error| self.on_error(error));
             }
         }
@@ -289,21 +290,24 @@ impl Modern {
         }
         let owned: Vec<Place> = self.owned.iter().copied().collect();
         self.commit_once(&owned).await?;
-        let coordinator = self.seat.coordinator().await?;
+        let coordinator = self.consumer.coordinator().await?;
         let message = ConsumerGroupHeartbeatRequest {
-            group_id: self.seat.ledger.group,
+            group_id: self.consumer.ledger.group,
             member_id: &self.id,
             member_epoch: LEAVE,
             ..Default::default()
         };
-        self.seat.event(format_args!("{} leaves", self.id));
-        owned.iter().chain(&self.target).for_each(|at| self.seat.ledger.on_released(&self.id, *at));
+        self.consumer.event(format_args!("{} leaves", self.id));
+        owned
+            .iter()
+            .chain(&self.target)
+            .for_each(|at| self.consumer.ledger.on_released(&self.id, *at));
         let answer = coordinator.line.call(&message, 1).await?;
         let response: ConsumerGroupHeartbeatResponse<'_> = answer.read()?;
         match response.error_code {
             ErrorCode::None => Ok(()),
             error if is_expected(error) => Ok(()),
-            error => self.seat.unexpected("ConsumerGroupHeartbeat", error),
+            error => self.consumer.unexpected("ConsumerGroupHeartbeat", error),
         }
     }
 }

@@ -20,7 +20,7 @@ use net::wire::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse, TopicP
 use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
 use net::wire::{ErrorCode, Records};
 
-use super::client::Member;
+use super::client::ClusterClient;
 use super::line::{Come, Stop, gone};
 use super::oracle::{Broken, Invariant, Kept, broken};
 use super::world::{HEALTHY_MAX, TOPICS, World};
@@ -40,7 +40,7 @@ const THROTTLED: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
 pub struct Operator {
-    pub member: Member,
+    pub member: ClusterClient,
     pub random: Random,
 }
 
@@ -218,7 +218,7 @@ impl World {
             }
         }
         self.sim.sleep(Duration::from_millis(500)).await;
-        let image = self.picture();
+        let image = self.image();
         let topic = image.topic(TOPIC).expect("it was created");
         let longest = topic.overrides.get(LONGEST).map(String::as_str);
         let expected = match longest {
@@ -228,7 +228,7 @@ impl World {
         let mut leaders = Vec::new();
         for (index, _) in topic.partitions() {
             let (leader, told) = loop {
-                let partition = self.picture().partition(topic.id, index).cloned();
+                let partition = self.image().partition(topic.id, index).cloned();
                 let leader = partition.and_then(|partition| partition.leader).map_or(-1, |of| of.0);
                 match operator.produce(leader, index.0).await {
                     Ok(told) => break (leader, told),

@@ -13,7 +13,7 @@ use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse}
 use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
 use net::wire::{ErrorCode, Records};
 
-use super::client::Member;
+use super::client::ClusterClient;
 use super::line::{Come, Line, gone};
 use super::oracle::{Asked, Broken, Invariant, Place, Tag};
 use super::world::TOPICS;
@@ -31,7 +31,7 @@ struct Sent {
 }
 
 struct Producing {
-    member: Member,
+    member: ClusterClient,
     number: u32,
     identity: Option<i64>,
     sequences: BTreeMap<Place, i32>,
@@ -42,7 +42,7 @@ struct Producing {
 }
 
 /// Produces until `calm` is raised and everything is acknowledged.
-pub async fn produce(member: Member, number: u32, is_idempotent: bool, calm: Watch) {
+pub async fn produce(member: ClusterClient, number: u32, is_idempotent: bool, calm: Watch) {
     let mut producing = Producing {
         member,
         number,

@@ -17,6 +17,7 @@ use engine::ids::{BrokerId, Offset, TopicId};
 use engine::time::Instant;
 use futures_lite::future;
 use net::cluster::controller_client::Controllers;
+use security::Connector;
 
 use super::oracle::{Broken, Invariant, Kept, Oracle, broken};
 
@@ -24,7 +25,7 @@ use super::oracle::{Broken, Invariant, Kept, Oracle, broken};
 pub struct Registry {
     oracle: Rc<Oracle>,
     /// Hash of the metadata image at each offset.
-    pictures: RefCell<BTreeMap<u64, u64>>,
+    images: RefCell<BTreeMap<u64, u64>>,
     /// The leader of each partition, by epoch.
     leaders: RefCell<BTreeMap<(TopicId, i32, i32), i32>>,
     newest: RefCell<Arc<Image>>,
@@ -45,7 +46,7 @@ impl Registry {
     pub fn new(oracle: Rc<Oracle>) -> Registry {
         Registry {
             oracle,
-            pictures: RefCell::default(),
+            images: RefCell::default(),
             leaders: RefCell::default(),
             newest: RefCell::new(Arc::new(Image::empty())),
             history: RefCell::default(),
@@ -80,13 +81,13 @@ impl Registry {
         Ok(())
     }
 
-    fn on_picture(&self, env: &SimEnv, of: BrokerId, image: Arc<Image>) -> Kept {
+    fn on_image(&self, env: &SimEnv, of: BrokerId, image: Arc<Image>) -> Kept {
         let offset = image.offset();
         let bytes = snapshot::encode(image.cluster(), offset);
         let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
             (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
         });
-        let known = *self.pictures.borrow_mut().entry(offset.value()).or_insert(hash);
+        let known = *self.images.borrow_mut().entry(offset.value()).or_insert(hash);
         if known != hash {
             let how = format!("coordinator {of} has another past below {offset}");
             return broken(Invariant::ImageIsPrefixOfMetadataLog, how);
@@ -150,9 +151,14 @@ impl Registry {
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Follows one controller for ever, from the beginning each time that the connection is lost.
-pub async fn watch(env: SimEnv, registry: Rc<Registry>, voter: (BrokerId, String)) {
+pub async fn watch(
+    env: SimEnv,
+    connector: Arc<Connector>,
+    registry: Rc<Registry>,
+    voter: (BrokerId, String),
+) {
     let of = voter.0;
-    let asking = Controllers::new(&env, BrokerId(900 + of.0), vec![voter]);
+    let asking = Controllers::new(&env, connector, BrokerId(900 + of.0), vec![voter]);
     let (mut observer, mut link) = (Observer::default(), None);
     loop {
         let from = observer.offset();
@@ -166,9 +172,9 @@ pub async fn watch(env: SimEnv, registry: Rc<Registry>, voter: (BrokerId, String
             env.sleep_until(env.now().after(Duration::from_millis(50))).await;
             continue;
         };
-        let mut pictures = Vec::new();
+        let mut images = Vec::new();
         let mut take = |since: &Since| {
-            observer.on_since(since).map(|image: Option<Arc<Image>>| pictures.extend(image))
+            observer.on_since(since).map(|image: Option<Arc<Image>>| images.extend(image))
         };
         let taken = match &since.news {
             News::Snapshot(_) => take(&since),
@@ -181,7 +187,7 @@ pub async fn watch(env: SimEnv, registry: Rc<Registry>, voter: (BrokerId, String
             }
         };
         let seen = match taken {
-            Ok(()) => pictures.into_iter().try_for_each(|p| registry.on_picture(&env, of, p)),
+            Ok(()) => images.into_iter().try_for_each(|p| registry.on_image(&env, of, p)),
             Err(error) => Err(Broken(
                 Invariant::ImageIsPrefixOfMetadataLog,
                 format!("coordinator {of}: {error}"),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coordinator::image::Image;
 use engine::env::Queue;
-use engine::env::sim::{End, Node, Random, Sim};
+use engine::env::sim::{End, Node, Random, Sim, seeds};
 use engine::ids::{BrokerId, TopicId};
 use engine::wait::Watch;
 use futures_lite::future;
@@ -20,18 +20,21 @@ use net::hosted::transactions::TRANSACTIONS_TOPIC;
 use net::wire::ErrorCode;
 use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
 
-use super::Bug;
-use super::client::Member;
+use super::Setup;
+use super::client::ClusterClient;
 use super::consumer::{consume, read_whole};
 use super::copier::COPY;
 use super::copies::Copies;
 use super::groups::{GroupNumbers, Groups};
+use super::identities::{NODE, connector, user_of};
+use super::intruder::Intruder;
 use super::ledger::Ledger;
 use super::line::{Client, Come, gone};
 use super::machine::{CLIENT_PORT, CONTROL_PORT, Machine, Numbers, Role};
 use super::operator::{self, Operator};
 use super::oracle::{Broken, Invariant, Kept, Oracle, Place, broken};
 use super::producer::produce;
+use super::single::Limits;
 use super::watcher::{Registry, is_whole, watch};
 
 /// A topic of the run.
@@ -52,14 +55,16 @@ pub fn places() -> impl Iterator<Item = Place> {
 }
 
 /// Producers: the first half of them idempotent.
-const PRODUCERS: u32 = 4;
-const CONSUMERS: u32 = 2;
+pub const PRODUCERS: u32 = 4;
+pub const CONSUMERS: u32 = 2;
 /// From which source of random numbers groups are drawn.
 const GROUP_STREAM: u64 = 1_000;
 /// … and whether there are copies.
 const COPY_STREAM: u64 = 1_001;
 /// The same for the operator.
 const OPERATOR_STREAM: u64 = 2_000;
+/// The same for whether the listeners authenticate.
+const IDENTITY_STREAM: u64 = 3_175;
 /// Within so long of virtual time everything is acknowledged when all is well again.
 pub const HEALTHY_MAX: Duration = Duration::from_secs(30);
 
@@ -77,6 +82,8 @@ pub struct Summary {
     pub groups: Option<GroupSummary>,
     /// Records that were copied in transactions; `None`: none were to be.
     pub copied: Option<u64>,
+    /// Requests of the intruder that were denied; `None`: there was no authorizer.
+    pub denied: Option<u64>,
 }
 
 /// The summary of a run's groups.
@@ -93,7 +100,7 @@ pub struct GroupSummary {
 /// A run.
 pub struct World {
     pub machines: Vec<Machine>,
-    clients: Vec<Node>,
+    pub clients: Vec<Node>,
     pub net: SimNet,
     pub random: Random,
     pub oracle: Rc<Oracle>,
@@ -105,21 +112,26 @@ pub struct World {
     copies: Option<Copies>,
     /// The client that changes settings, where there is one.
     pub operator: Option<Operator>,
+    /// The client without ACLs. There is one exactly if the listeners authenticate.
+    pub intruder: Option<Intruder>,
+    /// The faults and restarts so far, one a line.
+    faults: RefCell<String>,
     pub sim: Sim,
 }
 
-/// Runs a seed from its beginning to its verdict.
-pub fn run(seed: u64, bug: Bug, is_shown: bool) -> Kept<Summary> {
-    let world = World::new(seed, bug, is_shown);
-    world.begin();
-    let kept = world.sim.run_until(future::or(world.play(), world.supervise()));
-    let verdict = world.oracle.verdict().and(kept);
-    let text = match &verdict {
-        Ok(()) => "kept".to_owned(),
-        Err(broken) => broken.to_string(),
-    };
-    world.event("verdict", format_args!("{text}"));
-    verdict?;
+/// Runs a seed. A failure names the broken invariant, and then the faults that were drawn.
+pub fn run(seed: u64, setup: Setup) -> Result<Summary, String> {
+    let world = World::new(seed, setup);
+    let workload = Box::pin(async {
+        if world.is_single() { world.play_single().await } else { world.play().await }
+    });
+    let kept = seeds::attempt(|| {
+        world.begin();
+        Ok(world.sim.run_until(future::or(workload, world.supervise())))
+    });
+    kept.map_err(|panic| format!("NoPanic: {panic}"))
+        .and_then(|kept| world.oracle.verdict().and(kept).map_err(|broken| broken.to_string()))
+        .map_err(|how| format!("{how}\n{setup:?}, with these faults:{}", world.faults.borrow()))?;
     Ok(Summary {
         trace_hash: world.sim.trace_hash(),
         events_hash: world.oracle.events_hash(),
@@ -130,22 +142,25 @@ pub fn run(seed: u64, bug: Bug, is_shown: bool) -> Kept<Summary> {
         millis: world.sim.now().nanos() / 1_000_000,
         groups: world.groups.as_ref().map(Groups::summary),
         copied: world.copies.as_ref().map(|copies| copies.copied.get()),
+        denied: world.intruder.as_ref().map(|intruder| intruder.denied.get()),
     })
 }
 
 impl World {
-    pub fn new(seed: u64, bug: Bug, is_shown: bool) -> World {
+    pub fn new(seed: u64, setup: Setup) -> World {
         let sim = Sim::new(seed);
         let random = sim.workload(0);
         // From a source of their own: what else happens on a seed does not depend on them.
         let of_groups = sim.workload(GROUP_STREAM);
-        let always = bug.is_of_groups() || std::env::var_os("SIM_GROUPS").is_some();
-        let has_groups = of_groups.chance(1, 2) || always;
-        let groups = has_groups.then(|| GroupNumbers::draw(&of_groups));
-        let always = bug.is_of_transactions() || std::env::var_os("SIM_COPIES").is_some();
-        let copies = sim.workload(COPY_STREAM).chance(1, 2) || always;
-        let numbers = Numbers::draw(&random, groups.clone(), bug);
+        let has = |random: &Random, one_in| !setup.is_single && random.chance(1, one_in);
+        let groups = (has(&of_groups, 2) || setup.groups).then(|| GroupNumbers::draw(&of_groups));
+        let copies = has(&sim.workload(COPY_STREAM), 2) || setup.copies;
+        let is_secure = has(&sim.workload(IDENTITY_STREAM), 3) || setup.identities;
+        let mut numbers = Numbers::draw(&random, groups.clone(), setup.mutant);
+        numbers.single = setup.is_single.then(|| Limits::draw(&random));
+        numbers.is_secure = is_secure;
         let roles: Vec<(i32, Role)> = match random.chance(1, 3) {
+            _ if setup.is_single => vec![(1, Role::Single)],
             true => (1..=3).map(|id| (id, Role::Both)).collect(),
             false => {
                 let coordinators = (101..=103).map(|id| (id, Role::Coordinator));
@@ -165,12 +180,13 @@ impl World {
             machine.meet(voters.clone());
         }
         let clients: Vec<Node> = (0..PRODUCERS + CONSUMERS + 3).map(|_| sim.node()).collect();
-        let oracle = Rc::new(Oracle::new(is_shown));
+        let oracle = Rc::new(Oracle::new(setup.is_shown));
         let registry = Rc::new(Registry::new(oracle.clone()));
         let watching = clients.last().expect("the last one watches");
         for voter in voters {
             let env = watching.env();
-            env.executor().spawn(env.life(), watch(env.clone(), registry.clone(), voter));
+            let login = if is_secure { connector(NODE) } else { Arc::default() };
+            env.executor().spawn(env.life(), watch(env.clone(), login, registry.clone(), voter));
         }
         let groups = groups.map(|numbers| {
             let (session, registry) = (numbers.session, registry.clone());
@@ -190,31 +206,41 @@ impl World {
             groups,
             copies: copies.then(|| Copies::new(|| sim.node())),
             operator: None,
+            intruder: is_secure.then(|| Intruder::new(sim.node())),
+            faults: RefCell::default(),
             sim,
         };
         let of_operator = world.sim.workload(OPERATOR_STREAM);
-        if of_operator.chance(1, 3) {
+        if has(&of_operator, 3) {
             let member = world.member_on(&world.sim.node(), OPERATOR_STREAM as u32, "operator");
             world.operator = Some(Operator { member, random: of_operator });
         }
         world
     }
 
+    /// Whether it is a cluster of one.
+    pub fn is_single(&self) -> bool {
+        self.machines.len() == 1
+    }
+
+    /// Notes a fault or a restart.
     pub fn event(&self, who: &str, what: std::fmt::Arguments<'_>) {
+        let millis = self.sim.now().nanos() / 1_000_000;
+        self.faults.borrow_mut().push_str(&format!("\n{millis:>8} ms  {who:<10} {what}"));
         self.oracle.event(self.sim.now(), who, what);
     }
 
     /// The newest metadata image that any controller has shown.
-    pub fn picture(&self) -> Arc<Image> {
+    pub fn image(&self) -> Arc<Image> {
         self.registry.image()
     }
 
-    fn member(&self, number: u32, name: &str) -> Member {
+    pub fn member(&self, number: u32, name: &str) -> ClusterClient {
         self.member_on(&self.clients[number as usize], number, name)
     }
 
     /// A client on a node, with the random numbers of its own `stream`.
-    pub fn member_on(&self, node: &Node, stream: u32, name: &str) -> Member {
+    pub fn member_on(&self, node: &Node, stream: u32, name: &str) -> ClusterClient {
         let bootstrap: Vec<_> = self
             .machines
             .iter()
@@ -225,10 +251,11 @@ impl World {
             env: node.env(),
             broker: bootstrap[0],
             name: name.into(),
+            user: self.intruder.is_some().then(|| user_of(name)),
             oracle: self.oracle.clone(),
             random: Rc::new(self.sim.workload(1 + u64::from(stream))),
         };
-        Member::new(client, self.registry.clone(), self.history.clone(), bootstrap)
+        ClusterClient::new(client, self.registry.clone(), self.history.clone(), bootstrap)
     }
 
     /// Starts whatever does not run.
@@ -244,6 +271,7 @@ impl World {
 
     /// The whole story.
     async fn play(&self) -> Kept {
+        self.create_acls().await?;
         let admin = self.member(PRODUCERS + CONSUMERS, "admin");
         for topic in &TOPICS {
             self.create(&admin, topic.name, topic.partitions as i32).await?;
@@ -274,7 +302,11 @@ impl World {
             self.create(&admin, COPY, TOPICS[0].partitions as i32).await?;
             copies.begin(self, &finish);
         }
-        let trouble = future::zip(future::zip(self.trouble(), self.trouble()), self.operate());
+        if let Some(intruder) = &self.intruder {
+            intruder.begin(self, &finish);
+        }
+        let faults =
+            future::zip(future::zip(self.inject_faults(), self.inject_faults()), self.operate());
         let creating = async {
             for number in 0.. {
                 self.sim.sleep(Duration::from_millis(700)).await;
@@ -284,7 +316,7 @@ impl World {
         };
         future::or(
             async {
-                trouble.await;
+                faults.await;
                 Ok(())
             },
             creating,
@@ -293,21 +325,13 @@ impl World {
         self.heal();
         calm.raise(1);
         self.unthrottle().await?;
-        let all = async { produced.reach(u64::from(PRODUCERS)).await.is_ok() };
-        let late = async {
-            self.sim.sleep(HEALTHY_MAX).await;
-            false
-        };
-        if !future::or(all, late).await {
-            let how = format!("{} of {PRODUCERS} producers are done", produced.value());
-            return self.oracle.verdict().and(broken(Invariant::EverythingIsAcknowledged, how));
-        }
+        self.all_done(&produced, PRODUCERS, "producers").await?;
         self.settle().await?;
         self.check_settings().await?;
         finish.raise(1);
         self.oracle.verdict()?;
         if let Some(groups) = &self.groups {
-            groups.judge()?;
+            groups.check()?;
         }
         self.compare().await?;
         self.check_topics()?;
@@ -315,6 +339,18 @@ impl World {
         let report = std::mem::take(&mut *self.history.borrow_mut()).judge();
         if let Some((anomaly, found)) = report.anomalies().next() {
             return broken(Invariant::HistoryIsClean, format!("{}: {found:?}", anomaly.name()));
+        }
+        Ok(())
+    }
+
+    /// Waits until `count` clients have raised `done`.
+    pub async fn all_done(&self, done: &Watch, count: u32, who: &str) -> Kept {
+        let all = async { _ = done.reach(u64::from(count)).await };
+        let within = if self.is_single() { super::single::HEALTHY_MAX } else { HEALTHY_MAX };
+        future::or(all, self.sim.sleep(within)).await;
+        if done.value() < u64::from(count) {
+            let how = format!("{} of {count} {who} are done", done.value());
+            return broken(Invariant::EverythingIsAcknowledged, how);
         }
         Ok(())
     }
@@ -348,7 +384,7 @@ impl World {
     }
 
     /// Creates a topic, for as long as it takes.
-    async fn create(&self, admin: &Member, name: &str, partitions: i32) -> Kept {
+    async fn create(&self, admin: &ClusterClient, name: &str, partitions: i32) -> Kept {
         loop {
             match create_once(admin, name, partitions).await {
                 Ok(Some(id)) => {
@@ -455,16 +491,20 @@ impl World {
     }
 
     /// Starts processes again that have ended by themselves, as a supervisor would; for ever. A
-    /// machine whose device has failed is started anew (see `sim_broker`).
+    /// machine whose device has failed is rebooted: after a failed sync its page cache may show data that
+    /// the device lacks, which recovery would believe and a later power cut would take.
     async fn supervise(&self) -> Kept {
         loop {
-            self.sim.sleep(Duration::from_millis(20)).await;
+            self.sim.sleep(Duration::from_millis(if self.is_single() { 5 } else { 20 })).await;
             self.oracle.verdict()?;
             for machine in &self.machines {
                 let Some(why) = machine.over() else { continue };
                 let end = if why.is_empty() { End::Kill } else { End::PowerCut };
                 self.event(&machine.name(), format_args!("ended by itself: {why}"));
-                machine.end(end);
+                self.end(machine, end);
+                if self.is_single() {
+                    self.pause(20, 300).await;
+                }
                 machine.node.disk().heal();
                 self.begin_one(machine);
             }
@@ -473,7 +513,7 @@ impl World {
 }
 
 /// A topic's id; `None` if it was there.
-async fn create_once(admin: &Member, name: &str, partitions: i32) -> Come<Option<TopicId>> {
+async fn create_once(admin: &ClusterClient, name: &str, partitions: i32) -> Come<Option<TopicId>> {
     let line = admin.any().await?;
     let wanted = [RequestTopic {
         name,

@@ -6,11 +6,13 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"ringbolt/clients/record"
 )
@@ -21,6 +23,11 @@ var (
 )
 
 func client(options ...kgo.Opt) *kgo.Client {
+	// See scripts/clients/login.py.
+	if user := os.Getenv("LOGIN_USER"); user != "" {
+		login := scram.Auth{User: user, Pass: os.Getenv("LOGIN_PASSWORD")}
+		options = append(options, kgo.DialTLS(), kgo.SASL(login.AsSha512Mechanism()))
+	}
 	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(suite.Bootstrap))...)
 	suite.Must("connect", err)
 	return c

@@ -5,6 +5,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"sync"
 	"time"
 
@@ -15,8 +16,18 @@ import (
 
 var suite = record.Start("sarama")
 
-func produce(run record.Run, reports *record.File) {
+// newConfig has the login of scripts/clients/login.py, by PLAIN: sarama brings no SCRAM of its own.
+func newConfig() *sarama.Config {
 	config := sarama.NewConfig()
+	if user := os.Getenv("LOGIN_USER"); user != "" {
+		config.Net.TLS.Enable, config.Net.SASL.Enable = true, true
+		config.Net.SASL.User, config.Net.SASL.Password = user, os.Getenv("LOGIN_PASSWORD")
+	}
+	return config
+}
+
+func produce(run record.Run, reports *record.File) {
+	config := newConfig()
 	config.Producer.Compression = map[string]sarama.CompressionCodec{
 		"none": sarama.CompressionNone, "gzip": sarama.CompressionGZIP, "snappy": sarama.CompressionSnappy,
 		"lz4": sarama.CompressionLZ4, "zstd": sarama.CompressionZSTD,
@@ -127,7 +138,7 @@ func consume(client sarama.Client, name string, starts map[int32]int64, count in
 }
 
 func main() {
-	config := sarama.NewConfig()
+	config := newConfig()
 	config.Consumer.Return.Errors = true
 	client, err := sarama.NewClient([]string{suite.Bootstrap}, config)
 	suite.Must("connect", err)

@@ -135,6 +135,13 @@ impl Suite {
     fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", &self.bootstrap);
+        // See scripts/clients/login.py.
+        if let Ok(path) = std::env::var("KCAT_CONFIG") {
+            let login = std::fs::read_to_string(path).expect("the login's settings");
+            for (name, value) in login.lines().filter_map(|line| line.split_once('=')) {
+                config.set(name, value);
+            }
+        }
         config
     }
 

@@ -1,0 +1,280 @@
+//! All rules of a cluster, indexed for the check that each request pays.
+//!
+//! Each resource type has a radix tree of names. One walk along a resource's name passes all its
+//! prefixed rules and ends at its literal ones. The rules of a node are sorted by a hash of the
+//! principal. A check allocates nothing. Copies share their nodes; a change copies one path.
+
+use core::net::IpAddr;
+use std::sync::Arc;
+
+use super::{
+    Acl, EVERY_USER, Filter, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
+};
+use crate::cluster::map::SharedMap;
+
+/// The result of a check, as in Kafka's `StandardAuthorizer` (KIP-801).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision<'a> {
+    /// This rule allows the operation, and none denies it.
+    Allowed(&'a Acl),
+    /// This rule denies it.
+    Denied(&'a Acl),
+    /// The resource has rules, but none for this principal, host and operation.
+    NoMatch,
+    /// The resource has no rules (see `allow.everyone.if.no.acl.found`).
+    NoAcl,
+}
+
+/// A set of rules.
+#[derive(Clone, Debug, Default)]
+pub struct Acls {
+    all: SharedMap<Arc<Acl>, ()>,
+    /// By the code of the resource type.
+    trees: [Option<Arc<Node>>; 8],
+}
+
+#[derive(Clone, Debug, Default)]
+struct Node {
+    /// The bytes that follow the one by which the parent found this node.
+    label: Box<[u8]>,
+    /// The byte that leads to `children[0]`.
+    lowest: u8,
+    children: Vec<Option<Arc<Node>>>,
+    prefixed: Vec<Rule>,
+    literal: Vec<Rule>,
+}
+
+#[derive(Clone, Debug)]
+struct Rule {
+    /// See [`hash`].
+    principal: u32,
+    host: Host,
+    acl: Arc<Acl>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Host {
+    Any,
+    /// An address, and how many of its first bits count.
+    Network(IpAddr, u8),
+    None,
+}
+
+impl Host {
+    fn parse(text: &str) -> Host {
+        let network = || {
+            let (address, bits) = text.split_once('/').unzip();
+            let address = address.unwrap_or(text).parse::<IpAddr>().ok()?.to_canonical();
+            let all = if address.is_ipv4() { 32 } else { 128 };
+            let bits = bits.map_or(Ok(all), str::parse).ok()?;
+            (bits <= all).then_some(Host::Network(address, bits))
+        };
+        if text == WILDCARD { Host::Any } else { network().unwrap_or(Host::None) }
+    }
+
+    fn contains(self, client: IpAddr) -> bool {
+        match (self, client) {
+            (Host::Any, _) => true,
+            (Host::Network(IpAddr::V4(own), bits), IpAddr::V4(client)) => {
+                (own.to_bits() ^ client.to_bits()).leading_zeros() >= bits.into()
+            }
+            (Host::Network(IpAddr::V6(own), bits), IpAddr::V6(client)) => {
+                (own.to_bits() ^ client.to_bits()).leading_zeros() >= bits.into()
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Acl {
+    /// Whether any client can match its host.
+    pub fn has_valid_host(&self) -> bool {
+        !matches!(Host::parse(&self.host), Host::None)
+    }
+}
+
+/// 0 for [`EVERY_USER`] only, so that its rules come first. A collision costs one comparison.
+fn hash(principal: &str) -> u32 {
+    let mix =
+        |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let (words, rest) = principal.as_bytes().as_chunks();
+    let last = match principal.as_bytes().last_chunk() {
+        Some(last) => u64::from_le_bytes(*last),
+        None if principal == EVERY_USER => return 0,
+        None => rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    };
+    let all = words.iter().map(|word| u64::from_le_bytes(*word)).fold(mix(0, last), mix);
+    (all >> 32) as u32 | 1
+}
+
+impl Node {
+    /// Calls `change` with the node of `name` below `slot`. Creates that node, and removes empty ones.
+    fn change(slot: &mut Option<Arc<Node>>, name: &[u8], change: impl FnOnce(&mut Node)) {
+        let labelled = |label: &[u8]| Node { label: label.into(), ..Node::default() };
+        let node = Arc::make_mut(slot.get_or_insert_with(|| Arc::new(labelled(name))));
+        let common = node.label.iter().zip(name).take_while(|(a, b)| a == b).count();
+        if let Some(&byte) = node.label.get(common) {
+            let mut lower = std::mem::replace(node, labelled(&name[..common]));
+            lower.label = lower.label[common + 1..].into();
+            *node.slot(byte) = Some(Arc::new(lower));
+        }
+        match name[common..].split_first() {
+            Some((byte, rest)) => Node::change(node.slot(*byte), rest, change),
+            None => change(node),
+        }
+        if node.prefixed.is_empty()
+            && node.literal.is_empty()
+            && node.children.iter().all(Option::is_none)
+        {
+            *slot = None;
+        }
+    }
+
+    fn slot(&mut self, byte: u8) -> &mut Option<Arc<Node>> {
+        if self.children.is_empty() {
+            self.lowest = byte;
+        }
+        self.children.splice(..0, (byte..self.lowest).map(|_| None));
+        self.lowest = self.lowest.min(byte);
+        let at = usize::from(byte - self.lowest);
+        self.children.resize(self.children.len().max(at + 1), None);
+        &mut self.children[at]
+    }
+}
+
+impl Acls {
+    /// The number of rules.
+    pub fn count(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Whether it has this very rule.
+    pub fn contains(&self, acl: &Acl) -> bool {
+        self.all.contains(acl)
+    }
+
+    /// The rules of one principal, or all rules.
+    pub fn of(&self, principal: Option<&str>) -> impl Iterator<Item = &Acl> {
+        let from = self.all.iter_after(move |acl| Some(&*acl.principal) < principal);
+        from.map(|(acl, ())| &**acl)
+            .take_while(move |acl| principal.is_none_or(|principal| acl.principal == principal))
+    }
+
+    /// The rules that a filter selects.
+    pub fn matching(&self, filter: &Filter) -> impl Iterator<Item = &Acl> {
+        self.of(filter.principal.as_deref()).filter(|acl| filter.matches(acl))
+    }
+
+    /// Adds a rule, unless it is there.
+    pub fn insert(&mut self, acl: &Acl) {
+        let (principal, host) = (hash(&acl.principal), Host::parse(&acl.host));
+        let rule = Rule { principal, host, acl: Arc::new(acl.clone()) };
+        if self.all.insert(rule.acl.clone(), ()).is_none() {
+            self.change(acl, |rules, at| rules.insert(at, rule));
+        }
+    }
+
+    /// Removes a rule, if it is there.
+    pub fn remove(&mut self, acl: &Acl) {
+        if self.all.remove(acl).is_some() {
+            self.change(acl, |rules, at| drop(rules.remove(at)));
+        }
+    }
+
+    /// Calls `change` with the list that `acl` belongs to, and its place there.
+    fn change(&mut self, acl: &Acl, change: impl FnOnce(&mut Vec<Rule>, usize)) {
+        let (name, pattern) = place(acl);
+        Node::change(&mut self.trees[acl.resource_type as usize], name.as_bytes(), |node| {
+            let rules = match pattern {
+                PatternType::Literal => &mut node.literal,
+                PatternType::Prefixed => &mut node.prefixed,
+            };
+            let key = (hash(&acl.principal), acl);
+            let at = rules.partition_point(|rule| (rule.principal, &*rule.acl) < key);
+            change(rules, at);
+        });
+    }
+
+    /// Checks an operation of `principal` (`User:name`) from `host`. A denial wins.
+    pub fn decide(
+        &self,
+        principal: &str,
+        host: IpAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Decision<'_> {
+        let (kind, name) = resource.type_and_name();
+        self.walk(principal, host, operation, kind, (name, PatternType::Literal))
+    }
+
+    /// Whether a rule allows the operation on topics that no single denial covers (KIP-679).
+    pub fn allows_any_topic(&self, principal: &str, host: IpAddr, operation: Operation) -> bool {
+        let topic = ResourceType::Topic;
+        let own = self.of(Some(principal)).chain(self.of(Some(EVERY_USER)));
+        own.filter(|acl| acl.resource_type == topic && acl.concerns(operation)).any(|acl| {
+            matches!(self.walk(principal, host, operation, topic, place(acl)), Decision::Allowed(_))
+        })
+    }
+
+    /// Decides by the rules that cover all names of a pattern.
+    fn walk<'a>(
+        &'a self,
+        principal: &str,
+        host: IpAddr,
+        operation: Operation,
+        kind: ResourceType,
+        (name, pattern): (&str, PatternType),
+    ) -> Decision<'a> {
+        let (hash, host) = (hash(principal), host.to_canonical());
+        let mut decision = Decision::NoAcl;
+        let mut consult = |rules: &'a [Rule]| {
+            if let Decision::NoAcl = decision {
+                decision = Decision::NoMatch;
+            }
+            let own = &rules[rules.partition_point(|rule| rule.principal < hash)..];
+            for (rules, hash) in [(rules, 0), (own, hash)] {
+                for rule in rules.iter().take_while(|rule| rule.principal == hash) {
+                    let acl = &*rule.acl;
+                    if rule.host.contains(host)
+                        && acl.concerns(operation)
+                        && (hash == 0 || acl.principal == principal)
+                    {
+                        decision = match (acl.permission, decision) {
+                            (_, Decision::Denied(_)) => return,
+                            (Permission::Deny, _) => Decision::Denied(acl),
+                            (Permission::Allow, _) => Decision::Allowed(acl),
+                        };
+                    }
+                }
+            }
+        };
+        let (mut rest, mut next) = (name.as_bytes(), self.trees[kind as usize].as_deref());
+        while let Some(node) = next {
+            // Most labels are empty, and the comparison is a call.
+            if !node.label.is_empty() {
+                let Some(behind) = rest.strip_prefix(&*node.label) else { break };
+                rest = behind;
+            }
+            if !node.prefixed.is_empty() {
+                consult(&node.prefixed);
+            }
+            let Some((byte, behind)) = rest.split_first() else {
+                if pattern == PatternType::Literal && !node.literal.is_empty() {
+                    consult(&node.literal);
+                }
+                break;
+            };
+            let at = usize::from(*byte).wrapping_sub(node.lowest.into());
+            (rest, next) = (behind, node.children.get(at).and_then(Option::as_deref));
+        }
+        decision
+    }
+}
+
+/// A rule's place in its tree. The wildcard is the empty prefix.
+fn place(acl: &Acl) -> (&str, PatternType) {
+    match (&*acl.name, acl.pattern) {
+        (WILDCARD, PatternType::Literal) => ("", PatternType::Prefixed),
+        place => place,
+    }
+}

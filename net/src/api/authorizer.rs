@@ -1,0 +1,162 @@
+//! Decides whether a principal may do an operation on a resource, and writes the audit trail.
+//!
+//! Without `authorizer.class.name` everything is allowed. With it, the first rule that applies decides:
+//! `super.users`, an ACL that denies, an ACL that allows, `allow.everyone.if.no.acl.found`. If none
+//! applies, the operation is denied. Source: Kafka's `StandardAuthorizer` (KIP-801).
+//!
+//! Handlers call [`RequestContext::authorize`] themselves, because most APIs refuse single topics or
+//! groups of a request and serve the others.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use coordinator::cluster::acl::{Decision, Operation, Resource};
+use coordinator::group::consumer::topics::Visible;
+use coordinator::image::Image;
+use security::{Principal, Settings};
+
+use super::context::{Policy, RequestContext};
+use crate::broker::errors;
+use crate::broker::shard::Options;
+use crate::wire::ErrorCode;
+use crate::wire::metadata::OPERATIONS_UNKNOWN;
+
+/// The log target of denied requests and failed logins. Its lines have a rate limit of their own, so
+/// that a flood of them cannot hide a change.
+pub const AUDIT_DENIED: &str = "audit::denied";
+/// The log target of administrative changes.
+pub const AUDIT_CHANGE: &str = "audit::change";
+
+/// Whether a client may do the operation, and the rule that says so.
+fn decide<'i>(
+    settings: &Settings,
+    image: &'i Image,
+    (principal, peer): (&Principal, SocketAddr),
+    operation: Operation,
+    resource: Resource<'_>,
+) -> (bool, &'i dyn fmt::Display) {
+    if !settings.authorizer {
+        return (true, &"no authorizer");
+    }
+    if settings.super_users.contains(&principal.name) {
+        return (true, &"super.users");
+    }
+    match image.cluster().acls().decide(
+        &principal.name,
+        peer.ip().to_canonical(),
+        operation,
+        resource,
+    ) {
+        Decision::Allowed(acl) => (true, acl),
+        Decision::Denied(acl) => (false, acl),
+        Decision::NoAcl if settings.allow_if_no_acl => (true, &"allow.everyone.if.no.acl.found"),
+        Decision::NoAcl | Decision::NoMatch => (false, &"no ACL allows it"),
+    }
+}
+
+impl RequestContext<'_> {
+    /// Whether ACLs are enforced.
+    pub fn has_authorizer(&self) -> bool {
+        self.policy.settings.authorizer
+    }
+
+    fn decide(&self, operation: Operation, resource: Resource<'_>) -> (bool, &dyn fmt::Display) {
+        let Policy { settings, image, .. } = self.policy;
+        decide(settings, image, (self.principal, self.peer), operation, resource)
+    }
+
+    /// Checks an operation that the client asked for. The audit trail gets the first denial of a request,
+    /// and each administrative operation that is allowed.
+    ///
+    /// # Errors
+    /// The `…_AUTHORIZATION_FAILED` of the resource's type.
+    pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        use Operation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
+        let (is_allowed, rule) = self.decide(operation, resource);
+        if is_allowed {
+            if matches!(operation, Create | Delete | Alter | AlterConfigs | CreateTokens) {
+                self.audit(format_args!("allowed {operation:?} on {resource:?} by {rule}"));
+            }
+            return Ok(());
+        }
+        if !self.policy.is_denied.replace(true) {
+            let what = format_args!("denied {operation:?} on {resource:?}: {rule}");
+            tracing::info!(target: AUDIT_DENIED, "{}", self.audit_line(what));
+        }
+        Err(errors::of_denial(resource))
+    }
+
+    /// Checks the creation or deletion of a topic. The same right on the cluster covers all topics.
+    pub(super) fn authorize_topic_or_cluster(
+        &self,
+        operation: Operation,
+        name: &str,
+    ) -> Result<(), ErrorCode> {
+        let topic = Resource::Topic(name);
+        match self.decide(operation, Resource::Cluster) {
+            (true, rule) => {
+                self.audit(format_args!("allowed {operation:?} on {topic:?} by {rule}"))
+            }
+            (false, _) => self.authorize(operation, topic)?,
+        }
+        Ok(())
+    }
+
+    /// The test for topics that the client may describe, for use on another shard. `None`: all topics.
+    pub(super) fn visible_topics(&self, options: &Arc<Options>) -> Option<Arc<Visible>> {
+        if !self.has_authorizer() {
+            return None;
+        }
+        let (options, principal, peer) = (options.clone(), self.principal.clone(), self.peer);
+        Some(Arc::new(move |image: &Image, name: &str| {
+            let (settings, topic) = (&options.broker.security, Resource::Topic(name));
+            decide(settings, image, (&principal, peer), Operation::Describe, topic).0
+        }))
+    }
+
+    /// Checks an operation without an audit line, for a handler that filters a list.
+    pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.decide(operation, resource).0
+    }
+
+    /// Whether the operation is allowed on at least one topic name (KIP-679).
+    pub fn may_any_topic(&self, operation: Operation) -> bool {
+        let (acls, host) = (self.policy.image.cluster().acls(), self.peer.ip().to_canonical());
+        // No topic has this name, so only the rules for all topics apply to it.
+        self.may(operation, Resource::Topic("?"))
+            || acls.allows_any_topic(&self.principal.name, host, operation)
+    }
+
+    /// The operations that are allowed on a resource, one bit each (`authorized_operations`, KIP-430).
+    pub fn operations(&self, resource: Resource<'_>) -> i32 {
+        let allowed =
+            resource.operations().iter().filter(|&&operation| self.may(operation, resource));
+        allowed.map(|&operation| 1 << operation as i8).sum()
+    }
+
+    /// The same if the client has asked for them. Those of the cluster need the right to describe it.
+    pub(super) fn operations_if(&self, is_asked: bool, resource: Resource<'_>) -> i32 {
+        match resource {
+            _ if !is_asked => OPERATIONS_UNKNOWN,
+            Resource::Cluster if !self.may(Operation::Describe, resource) => 0,
+            _ => self.operations(resource),
+        }
+    }
+
+    /// Writes an administrative change to the audit trail. A node keeps one if it has an authorizer or
+    /// an `audit.log.file`.
+    pub fn audit(&self, change: fmt::Arguments<'_>) {
+        if self.has_authorizer() || self.policy.settings.audit_file.is_some() {
+            tracing::info!(target: AUDIT_CHANGE, "{}", self.audit_line(change));
+        }
+    }
+
+    /// Names come from clients: they stand last, where a long one hides nothing, and cannot start a line.
+    fn audit_line(&self, what: fmt::Arguments<'_>) -> String {
+        let RequestContext { principal, peer, listener, api, .. } = self;
+        let line =
+            format!("{} from {peer} on {}, {}: {what}", principal.name, listener.name, api.name);
+        line.replace(char::is_control, "?")
+    }
+}

@@ -1,0 +1,136 @@
+//! The context of a request: its header, its client, and the rules that hold for that client.
+//!
+//! Source: Kafka's `RequestContext`. [`super::authorizer`] and [`super::quotas`] add their methods to it.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use coordinator::image::Image;
+use engine::time::Instant;
+use security::{Principal, Protocol, Settings};
+
+use crate::broker::shard::Options;
+use crate::broker::usage::Usage;
+use crate::wire::apis::Api;
+use crate::wire::{Encoded, Message, RequestHeader, encode_response};
+
+/// The kind of peer that a listener is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// Producers, consumers and tools.
+    Client,
+    /// Other brokers (`inter.broker.listener.name`). Followers fetch only here.
+    Replica,
+    /// Nodes that talk to a controller (`controller.listener.names`).
+    Controller,
+}
+
+/// A listener of this node.
+#[derive(Clone, Debug)]
+pub struct Listener {
+    /// Its name in `listeners`. Responses give the addresses that brokers advertise under this name.
+    pub name: String,
+    /// Whether it speaks TLS and SASL.
+    pub protocol: Protocol,
+    /// The kind of peer that it is for.
+    pub role: Role,
+}
+
+/// The other end of a connection.
+#[derive(Clone, Debug)]
+pub struct Client {
+    /// The listener that accepted the connection.
+    pub listener: Listener,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// `User:ANONYMOUS`, unless a certificate or SASL has proved another name.
+    pub principal: Principal,
+}
+
+/// The ACLs and quotas that one request is checked against.
+pub struct Policy<'p> {
+    pub(super) settings: &'p Settings,
+    pub(super) usage: &'p Usage,
+    pub(super) image: Arc<Image>,
+    /// Whether the audit trail has a denial of this request already.
+    pub(super) is_denied: Cell<bool>,
+}
+
+impl Policy<'_> {
+    /// The rules of a node with these options and this metadata.
+    pub fn new(options: &Options, image: Arc<Image>) -> Policy<'_> {
+        let (settings, usage) = (&options.broker.security, &*options.usage);
+        Policy { settings, usage, image, is_denied: Cell::new(false) }
+    }
+}
+
+/// Everything that a handler knows about a request besides its body.
+#[derive(Clone, Copy)]
+pub struct RequestContext<'c> {
+    /// The API.
+    pub api: &'static Api,
+    /// The version of the request, and of its response.
+    pub version: i16,
+    /// The client's number for the request.
+    pub correlation_id: i32,
+    /// The client's name for itself. Nothing proves it.
+    pub client_id: Option<&'c str>,
+    /// The client's authenticated name.
+    pub principal: &'c Principal,
+    /// The listener that accepted the connection.
+    pub listener: &'c Listener,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// When the last byte of the request arrived.
+    pub received_at: Instant,
+    pub(super) policy: &'c Policy<'c>,
+}
+
+impl<'c> RequestContext<'c> {
+    /// The context of the request with this header.
+    pub fn new(
+        header: &RequestHeader<'c>,
+        client: &'c Client,
+        policy: &'c Policy<'c>,
+        received_at: Instant,
+    ) -> Self {
+        let RequestHeader { api, version, correlation_id, client_id } = *header;
+        let Client { listener, peer, principal } = client;
+        RequestContext {
+            api,
+            version,
+            correlation_id,
+            client_id,
+            principal,
+            listener,
+            peer: *peer,
+            received_at,
+            policy,
+        }
+    }
+
+    /// Encodes the response. The pipeline sets its throttle time.
+    pub fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
+        encode_response(response, self.version, self.correlation_id)
+    }
+
+    /// The context of an anonymous Metadata request on the listener `here`.
+    #[cfg(test)]
+    pub(super) fn of_test(version: i16) -> RequestContext<'static> {
+        let listener =
+            Listener { name: "here".into(), protocol: Protocol::Plaintext, role: Role::Client };
+        let client = Client {
+            listener,
+            peer: ([127, 0, 0, 1], 1).into(),
+            principal: Principal::anonymous(),
+        };
+        let (settings, usage) = Box::leak(Box::<(Settings, Usage)>::default());
+        let policy =
+            Policy { settings, usage, image: Image::empty().into(), is_denied: Cell::new(false) };
+        let api = crate::wire::apis::lookup(3).expect("Metadata is served");
+        let header = RequestHeader { api, version, correlation_id: 0, client_id: None };
+        let (client, policy) = Box::leak(Box::new((client, policy)));
+        RequestContext::new(&header, client, policy, Instant::ZERO)
+    }
+}

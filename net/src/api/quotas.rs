@@ -1,0 +1,118 @@
+//! The quotas that a request draws on: bytes (KIP-13), request time (KIP-124) and controller mutations
+//! (KIP-599).
+//!
+//! A request that exceeds a quota is served, and its response says how long the client has to pause
+//! (KIP-219). The pipeline delays the requests of a client that does not pause.
+
+use std::time::Duration;
+
+use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::quota::Kind;
+use engine::time::Instant;
+
+use super::context::{RequestContext, Role};
+use crate::broker::usage::{Meter, Usage};
+use crate::wire::create_partitions::CreatePartitionsRequest;
+use crate::wire::create_topics::CreateTopicsRequest;
+use crate::wire::delete_topics::DeleteTopicsRequest;
+use crate::wire::fetch::FetchRequest;
+use crate::wire::produce::ProduceRequest;
+use crate::wire::{ErrorCode, Message};
+
+/// How far a client may be ahead of its rate.
+pub const BURST: Duration = Duration::from_secs(1);
+/// The same for controller mutations: Kafka's eleven windows.
+const MUTATIONS_BURST: Duration = Duration::from_secs(11);
+
+/// The quotas of one request. The default has no limit.
+#[derive(Clone, Copy, Default, PartialEq, Debug)]
+pub struct Quotas {
+    /// The API's own quota: bytes of a Produce or Fetch, partitions that are created or deleted.
+    own: Option<(Kind, Meter)>,
+    /// Whether the handler refuses the request over that quota, so that no delay is needed.
+    refuses: bool,
+    /// Time on the connection's shard, in hundredths of a second.
+    time: Option<Meter>,
+}
+
+impl Quotas {
+    /// Whether the time of the request counts.
+    pub fn limits_time(&self) -> bool {
+        self.time.is_some()
+    }
+
+    /// Most bytes of one Fetch response: the quota of one second.
+    pub fn fetch_bytes_max(&self) -> usize {
+        self.own.map_or(usize::MAX, |(_, meter)| meter.per_second as usize)
+    }
+
+    /// How long the request has to wait, because earlier ones exceeded a quota.
+    pub fn delay(&self, usage: &Usage, now: Instant) -> Duration {
+        Quotas { own: self.own.filter(|_| !self.refuses), ..*self }.throttle_time(usage, now)
+    }
+
+    /// How long the client has to pause from now on.
+    pub fn throttle_time(&self, usage: &Usage, now: Instant) -> Duration {
+        let meters = self.own.map(|(_, meter)| meter).into_iter().chain(self.time);
+        meters.map(|meter| usage.charge(meter, 0.0, now)).max().unwrap_or_default()
+    }
+
+    /// Charges bytes or partitions, if the request has a quota of this kind.
+    pub fn charge(&self, usage: &Usage, kind: Kind, units: usize, now: Instant) {
+        if let Some((_, meter)) = self.own.filter(|own| own.0 == kind) {
+            usage.charge(meter, units as f64, now);
+        }
+    }
+
+    /// Charges time that the shard has worked for the request.
+    pub fn charge_time(&self, usage: &Usage, time: Duration, now: Instant) {
+        if let Some(meter) = self.time {
+            usage.charge(meter, time.as_secs_f64() * 100.0, now);
+        }
+    }
+}
+
+impl RequestContext<'_> {
+    /// The quotas of this request. Other brokers have none.
+    pub fn quotas(&self) -> Quotas {
+        if self.policy.image.cluster().quotas().is_empty()
+            || self.listener.role != Role::Client
+                && self.may(Operation::ClusterAction, Resource::Cluster)
+        {
+            return Quotas::default();
+        }
+        let (kind, refuses) = match self.api.key {
+            ProduceRequest::KEY => (Some(Kind::Produce), false),
+            FetchRequest::KEY => (Some(Kind::Fetch), false),
+            CreateTopicsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 6),
+            DeleteTopicsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 5),
+            CreatePartitionsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 3),
+            _ => (None, false),
+        };
+        let own = kind.and_then(|kind| Some((kind, self.meter(kind)?)));
+        Quotas { own, refuses, time: self.meter(Kind::RequestPercentage) }
+    }
+
+    fn meter(&self, kind: Kind) -> Option<Meter> {
+        let (user, client) = (self.principal.user(), self.client_id.unwrap_or_default());
+        let quota = self.policy.image.cluster().quotas().find(user, client, kind)?;
+        let owner = (kind as u8, quota.by_user.then_some(user), quota.by_client.then_some(client));
+        let burst = if kind == Kind::ControllerMutations { MUTATIONS_BURST } else { BURST };
+        Some(Meter::new(owner, quota.value, burst))
+    }
+
+    /// Charges the creation or deletion of partitions.
+    ///
+    /// # Errors
+    /// THROTTLING_QUOTA_EXCEEDED if the quota is exceeded already and the client understands that code
+    /// (`strict`). Nothing is charged then.
+    pub fn mutate(&self, partitions: usize, strict: bool) -> Result<(), ErrorCode> {
+        let Some(meter) = self.meter(Kind::ControllerMutations) else { return Ok(()) };
+        let charge = |units: usize| self.policy.usage.charge(meter, units as f64, self.received_at);
+        if strict && !charge(0).is_zero() {
+            return Err(ErrorCode::ThrottlingQuotaExceeded);
+        }
+        charge(partitions);
+        Ok(())
+    }
+}

@@ -1,0 +1,139 @@
+//! How much of their quotas clients have used, and how many connections each address has.
+//!
+//! A quota holds for the whole broker, so all shards share these counters behind a lock. Only a request
+//! that has a quota takes that lock.
+//!
+//! A counter is the time at which all charges so far are paid off at the quota's rate (the generic cell
+//! rate algorithm, ITU-T I.371). Kafka averages over eleven windows of a second instead, which lets a
+//! client alternate between long bursts and long pauses.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use engine::time::Instant;
+
+/// Most counters of single clients. Beyond that, new clients with the same rate share one counter.
+const COUNTERS_MAX: usize = 100_000;
+/// How often counters that are paid off are removed.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+
+/// One quota of one client.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Meter {
+    key: u64,
+    /// Units that the client may use in a second; above zero.
+    pub per_second: f64,
+    burst: Duration,
+}
+
+impl Meter {
+    /// The meter of `owner`, which may be ahead of its rate by `burst`. A changed rate starts a new counter.
+    pub fn new(owner: impl Hash, per_second: f64, burst: Duration) -> Meter {
+        let mut hasher = DefaultHasher::new();
+        (owner, per_second.to_bits()).hash(&mut hasher);
+        Meter { key: hasher.finish(), per_second, burst }
+    }
+}
+
+/// The counters of one broker.
+#[derive(Debug, Default)]
+pub struct Usage(Mutex<Counters>);
+
+#[derive(Debug, Default)]
+struct Counters {
+    paid_at: BTreeMap<u64, Instant>,
+    swept_at: Instant,
+    by_address: BTreeMap<IpAddr, usize>,
+    connections: usize,
+}
+
+/// A connection counts until this is dropped.
+#[derive(Debug)]
+pub struct Counted(Arc<Usage>, IpAddr);
+
+impl Usage {
+    fn lock(&self) -> MutexGuard<'_, Counters> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Charges `units`, which may be zero. Returns how long the client then has to pause.
+    pub fn charge(&self, meter: Meter, units: f64, now: Instant) -> Duration {
+        let Counters { paid_at, swept_at, .. } = &mut *self.lock();
+        if now.since(*swept_at) >= SWEEP_EVERY {
+            paid_at.retain(|_, at| *at > now);
+            *swept_at = now;
+        }
+        let has_own = paid_at.len() < COUNTERS_MAX || paid_at.contains_key(&meter.key);
+        let at = paid_at
+            .entry(if has_own { meter.key } else { meter.per_second.to_bits() })
+            .or_default();
+        let cost = Duration::try_from_secs_f64(units / meter.per_second).unwrap_or(Duration::MAX);
+        *at = now.max(*at).after(cost);
+        at.since(now.after(meter.burst))
+    }
+
+    /// The number of counted connections.
+    pub fn connections(&self) -> usize {
+        self.lock().connections
+    }
+
+    /// Counts a connection, unless its address has `max` connections already.
+    pub fn connect(self: &Arc<Self>, from: IpAddr, max: usize) -> Option<Counted> {
+        let mut counters = self.lock();
+        let count = counters.by_address.get(&from).copied().unwrap_or(0);
+        (count < max).then(|| {
+            counters.by_address.insert(from, count + 1);
+            counters.connections += 1;
+            Counted(self.clone(), from)
+        })
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        let mut counters = self.0.lock();
+        counters.connections -= 1;
+        if let Some(count @ 2..) = counters.by_address.remove(&self.1) {
+            counters.by_address.insert(self.1, count - 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_client_pauses_until_its_excess_is_paid_off() {
+        let (usage, meter) = (Usage::default(), Meter::new("alice", 100.0, SECOND));
+        let at = |seconds| Instant::ZERO.after(SECOND * seconds);
+        assert_eq!(usage.charge(meter, 100.0, at(0)), Duration::ZERO);
+        assert_eq!(usage.charge(meter, 300.0, at(0)), 3 * SECOND);
+        assert_eq!(usage.charge(Meter::new("bob", 100.0, SECOND), 1.0, at(0)), Duration::ZERO);
+        assert_eq!(usage.charge(meter, 0.0, at(2)), SECOND);
+        assert_eq!(usage.charge(meter, 200.0, at(1_000)), SECOND, "idle time is not saved up");
+    }
+
+    #[test]
+    fn invented_names_share_one_counter_at_the_limit() {
+        let usage = Usage::default();
+        let charge = |name| usage.charge(Meter::new(name, 1.0, SECOND), 1.0, Instant::ZERO);
+        assert!((0..=COUNTERS_MAX).all(|name| charge(name).is_zero()));
+        assert_eq!(charge(COUNTERS_MAX + 1), SECOND);
+        assert_eq!(usage.lock().paid_at.len(), COUNTERS_MAX + 1);
+    }
+
+    #[test]
+    fn a_closed_connection_frees_its_place() {
+        let (usage, from) = (Arc::new(Usage::default()), IpAddr::from([10, 0, 0, 1]));
+        let open = [(); 3].map(|()| usage.connect(from, 2));
+        assert_eq!(open.each_ref().map(Option::is_some), [true, true, false]);
+        drop(open);
+        assert!(usage.connections() == 0 && usage.lock().by_address.is_empty());
+    }
+}

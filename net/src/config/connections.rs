@@ -1,0 +1,102 @@
+//! Limits on the connections of clients (KIP-402, KIP-612). They may change while a broker runs.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::settings::{Apply, Setting, Values};
+
+/// Kafka's value for "no limit".
+const UNLIMITED: i64 = i32::MAX as i64;
+
+/// The reason why a `max.connections.per.ip` that lets no address in is refused.
+pub const NO_ADDRESS: &str = "can be set to zero only if max.connections.per.ip.overrides is set";
+
+/// The limits of one broker, over all its shards.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConnectionLimits {
+    /// `max.connections`.
+    pub max: usize,
+    /// `max.connection.creation.rate`, per second and at least 1; `None`: no limit.
+    pub rate: Option<f64>,
+    per_ip: usize,
+    overrides: BTreeMap<IpAddr, usize>,
+}
+
+// The rate is a whole number.
+impl Eq for ConnectionLimits {}
+
+impl Default for ConnectionLimits {
+    fn default() -> Self {
+        let max = UNLIMITED as usize;
+        ConnectionLimits { max, rate: None, per_ip: max, overrides: BTreeMap::new() }
+    }
+}
+
+impl ConnectionLimits {
+    /// The most connections from one address.
+    pub fn max_of(&self, address: IpAddr) -> usize {
+        self.overrides.get(&address.to_canonical()).copied().unwrap_or(self.per_ip)
+    }
+
+    /// Whether some address has a limit of its own.
+    pub fn has_overrides(&self) -> bool {
+        !self.overrides.is_empty()
+    }
+
+    /// Refuses limits that let no address in, as Kafka does.
+    pub fn check(&self) -> Result<(), &'static str> {
+        if self.per_ip > 0 || self.has_overrides() { Ok(()) } else { Err(NO_ADDRESS) }
+    }
+}
+
+/// Parses `address:count,…`. Kafka also takes host names; a shard cannot wait for DNS.
+fn overrides(text: &str) -> Result<BTreeMap<IpAddr, usize>, String> {
+    let parse = |item: &str| {
+        let (address, count) = item.rsplit_once(':')?;
+        let address: IpAddr = address.trim_matches(['[', ']', ' ']).parse().ok()?;
+        Some((address.to_canonical(), count.trim().parse().ok()?))
+    };
+    let wrong = |item| format!("`{item}` is not an IP address and a count, such as 10.0.0.1:200");
+    let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+    items.map(|item| parse(item).ok_or_else(|| wrong(item))).collect()
+}
+
+pub(super) const MAX: Setting = Setting {
+    name: "max.connections",
+    alias: None,
+    values: Values::Number(0, UNLIMITED),
+    default: "2147483647",
+    unit: "connections",
+    sentence: "Most connections of clients to this broker; further clients wait.",
+    apply: Apply::Number(|config, n| config.connections.max = n as usize),
+};
+
+pub(super) const PER_IP: Setting = Setting {
+    name: "max.connections.per.ip",
+    sentence: "Most connections from one address; further ones are closed.",
+    apply: Apply::Number(|config, n| config.connections.per_ip = n as usize),
+    ..MAX
+};
+
+pub(super) const OVERRIDES: Setting = Setting {
+    name: "max.connections.per.ip.overrides",
+    alias: None,
+    values: Values::Text,
+    default: "",
+    unit: "",
+    sentence: "Addresses with a limit of their own, such as 10.0.0.1:200,[::1]:50.",
+    apply: Apply::Text(|config, text| {
+        overrides(text).map(|all| config.connections.overrides = all)
+    }),
+};
+
+pub(super) const RATE: Setting = Setting {
+    name: "max.connection.creation.rate",
+    unit: "connections per second",
+    sentence: "How fast this broker accepts clients; further clients wait.",
+    // At a rate of 0, Kafka delays each connection by one second.
+    apply: Apply::Number(|config, n| {
+        config.connections.rate = (n < UNLIMITED).then_some(n.max(1) as f64);
+    }),
+    ..MAX
+};

@@ -1,0 +1,285 @@
+//! Finds the principal of a connection: from its certificate, or by SASL. Brokers and controllers share
+//! this.
+//!
+//! ```text
+//! TLS handshake ─► Start ─SaslHandshake─► Exchange ─last token─► Done ─SaslHandshake (KIP-368)─► Exchange
+//! ```
+//! A listener without SASL goes straight to `Done`. A *stranger* is a connection that has not reached
+//! `Done` yet. It may ask for ApiVersions and nothing else. Source: Kafka's `SaslServerAuthenticator`.
+
+use std::borrow::Cow;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::image::Image;
+use engine::time::{Instant, Timestamp};
+use engine::wait::Turns;
+use security::sasl::{self, Failure, Step};
+use security::{Acceptor, Principal, Security};
+
+use crate::api::authorizer::AUDIT_DENIED;
+use crate::api::context::{Client, Listener, Role};
+use crate::api::credentials::Stored;
+use crate::env::NetEnv;
+use crate::transport::channel::Channel;
+use crate::wire::apis::API_VERSIONS;
+use crate::wire::sasl::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use crate::wire::{Encoded, ErrorCode, Message, Reader, RequestHeader};
+
+/// Longest time that a connection may stay a stranger.
+pub const STRANGER_TIME_MAX: Duration = Duration::from_secs(10);
+/// Longest frame of a stranger, in bytes. It fits the first buffer of a connection.
+pub const STRANGER_FRAME_BYTES_MAX: usize = 16_000;
+/// Most frames of a stranger. A login needs five at most.
+const STRANGER_FRAMES_MAX: u32 = 10;
+/// Shortest time between two re-authentications, as in Kafka.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+enum State {
+    Tls,
+    Start,
+    /// `is_bare`: the tokens come without a header, after SaslHandshake version 0.
+    Exchange {
+        server: Box<sasl::Server>,
+        is_bare: bool,
+    },
+    Done,
+}
+
+/// The result of a frame that was for the authentication itself, or that came too early or too late.
+pub enum Intercepted {
+    /// The exchange goes on, or has succeeded.
+    Respond(Encoded),
+    /// The connection has to end, after this response. The audit trail has the reason.
+    Close(Option<Encoded>),
+}
+
+/// The authentication of one connection.
+pub struct Authentication {
+    acceptor: Arc<Acceptor>,
+    client: Arc<Client>,
+    state: State,
+    /// How many frames the client has sent as a stranger; `None` after that.
+    stranger_frames: Option<u32>,
+    mechanism: String,
+    expires_at: Option<Instant>,
+    again_at: Instant,
+}
+
+impl Authentication {
+    /// The state of a connection that the listener `name` has just accepted.
+    pub fn new(security: &Security, name: &str, role: Role, peer: SocketAddr) -> Authentication {
+        let acceptor = security.acceptor(name);
+        let protocol = acceptor.protocol();
+        let listener = Listener { name: name.to_owned(), protocol, role };
+        let state = match (protocol.has_tls(), protocol.has_sasl()) {
+            (true, _) => State::Tls,
+            (false, true) => State::Start,
+            (false, false) => State::Done,
+        };
+        Authentication {
+            acceptor,
+            client: Arc::new(Client { listener, peer, principal: Principal::anonymous() }),
+            stranger_frames: (!matches!(state, State::Done)).then_some(0),
+            state,
+            mechanism: String::new(),
+            expires_at: None,
+            again_at: Instant::ZERO,
+        }
+    }
+
+    /// The client, with the principal that is proved so far.
+    pub fn client(&self) -> &Arc<Client> {
+        &self.client
+    }
+
+    /// Whether the client has never completed its authentication.
+    pub fn is_stranger(&self) -> bool {
+        self.stranger_frames.is_some()
+    }
+
+    /// The longest frame that the client may send next, in bytes, where others may send `usual`.
+    pub fn frame_bytes_max(&self, usual: usize) -> usize {
+        if matches!(self.state, State::Done) { usual } else { STRANGER_FRAME_BYTES_MAX }
+    }
+
+    /// Runs the TLS handshake, if the listener has one and it is still to do.
+    pub async fn handshake<E: NetEnv>(
+        &mut self,
+        env: &E,
+        channel: &Channel<E>,
+        turns: &Turns,
+    ) -> io::Result<()> {
+        if !matches!(self.state, State::Tls) {
+            return Ok(());
+        }
+        let tls = self
+            .acceptor
+            .tls()?
+            .ok_or_else(|| io::Error::other("the listener has no certificate"))?;
+        let tls = channel.handshake(env, tls.into(), turns).await.inspect_err(|error| {
+            if error.kind() == io::ErrorKind::InvalidData {
+                self.audit(&error.to_string());
+            }
+        })?;
+        self.state = State::Start;
+        if !self.acceptor.protocol().has_sasl() {
+            let principal = self.acceptor.principal_of(&tls).inspect_err(|why| self.audit(why));
+            self.admit(principal.map_err(io::Error::other)?);
+        }
+        channel.set_tls(Some(tls));
+        Ok(())
+    }
+
+    fn admit(&mut self, principal: Principal) {
+        Arc::make_mut(&mut self.client).principal = principal;
+        (self.state, self.stranger_frames) = (State::Done, None);
+    }
+
+    fn audit(&self, why: &str) {
+        let Client { listener, peer, principal } = &*self.client;
+        let line = format!(
+            "{} from {peer} on {}: authentication failed: {why}",
+            principal.name, listener.name
+        );
+        tracing::info!(target: AUDIT_DENIED, "{}", line.replace(char::is_control, "?"));
+    }
+
+    fn close(&self, why: &str, response: Option<Encoded>) -> Intercepted {
+        self.audit(why);
+        Intercepted::Close(response)
+    }
+
+    /// Looks at each frame before the pipeline does. `None`: the frame is a request that may go on.
+    pub fn intercept(
+        &mut self,
+        frame: &[u8],
+        image: &Image,
+        now: Instant,
+        wall: &dyn Fn() -> Timestamp,
+    ) -> Option<Intercepted> {
+        self.stranger_frames = self.stranger_frames.map(|count| count + 1);
+        if self.stranger_frames > Some(STRANGER_FRAMES_MAX) {
+            return Some(self.close("the client sends requests and does not log in", None));
+        }
+        let key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
+        Some(match (&self.state, key) {
+            (State::Exchange { is_bare: true, .. }, _) => {
+                match self.step(frame, image, now, wall()) {
+                    Ok(token) => Intercepted::Respond(Encoded::bare(&token)),
+                    Err(failure) => self.close(&failure.for_log, None),
+                }
+            }
+            (_, SaslHandshakeRequest::KEY | SaslAuthenticateRequest::KEY) => {
+                let intercepted = self.on_sasl(frame, image, now, wall());
+                intercepted.unwrap_or_else(|| self.close("a SASL request is malformed", None))
+            }
+            (State::Done, _) if self.expires_at.is_some_and(|at| now > at) => {
+                self.close("the session has expired", None)
+            }
+            (State::Done, _) | (State::Start, API_VERSIONS) => return None,
+            _ => self.close(
+                "the client sent a request before it logged in; it may lack sasl.mechanism",
+                None,
+            ),
+        })
+    }
+
+    /// Handles SaslHandshake or SaslAuthenticate. `None`: the request is malformed.
+    fn on_sasl(
+        &mut self,
+        frame: &[u8],
+        image: &Image,
+        now: Instant,
+        wall: Timestamp,
+    ) -> Option<Intercepted> {
+        let mut reader = Reader::of_request(frame);
+        let RequestHeader { api, version, correlation_id, .. } =
+            RequestHeader::decode(&mut reader).ok()?;
+        let was_done = matches!(self.state, State::Done);
+        let (response, failure) = if api.key == SaslHandshakeRequest::KEY {
+            let request = SaslHandshakeRequest::decode(&mut reader, version).ok()?;
+            let failure = self.begin(request.mechanism, version == 0, now).err();
+            let response = SaslHandshakeResponse {
+                error_code: failure.unwrap_or(ErrorCode::None),
+                mechanisms: self.acceptor.mechanisms().into_iter().map(Cow::Borrowed).collect(),
+            };
+            let failure = failure.map(|code| format!("{code:?} for {:?}", request.mechanism));
+            (response.encode(version, correlation_id), failure)
+        } else {
+            let request = SaslAuthenticateRequest::decode(&mut reader, version).ok()?;
+            let mut response = SaslAuthenticateResponse::default();
+            let failure = match self.step(request.auth_bytes, image, now, wall) {
+                Ok(token) => {
+                    let lifetime = self.expires_at.map_or(0, |at| at.since(now).as_millis().max(1));
+                    (response.auth_bytes, response.session_lifetime_ms) =
+                        (token.into(), lifetime as i64);
+                    None
+                }
+                Err(Failure { for_client, for_log }) => {
+                    response.error_code = match self.state {
+                        State::Exchange { .. } => ErrorCode::SaslAuthenticationFailed,
+                        _ => ErrorCode::IllegalSaslState,
+                    };
+                    response.error_message = Some(for_client.into());
+                    Some(for_log)
+                }
+            };
+            (response.encode(version, correlation_id), failure)
+        };
+        Some(match failure {
+            Some(why) if !was_done => self.close(&why, Some(response)),
+            _ => Intercepted::Respond(response),
+        })
+    }
+
+    /// Begins an exchange. A client that authenticates again keeps its mechanism.
+    fn begin(&mut self, mechanism: &str, is_bare: bool, now: Instant) -> Result<(), ErrorCode> {
+        match self.state {
+            State::Start => {}
+            State::Done
+                if self.expires_at.is_some()
+                    && mechanism == self.mechanism
+                    && now >= self.again_at =>
+            {
+                self.again_at = now.after(AGAIN_AFTER);
+            }
+            _ => return Err(ErrorCode::IllegalSaslState),
+        }
+        let server = self.acceptor.sasl(mechanism).ok_or(ErrorCode::UnsupportedSaslMechanism)?;
+        self.state = State::Exchange { server: server.into(), is_bare };
+        (self.mechanism, self.expires_at) = (mechanism.to_owned(), None);
+        Ok(())
+    }
+
+    /// Takes a token of the client, and returns the server's.
+    fn step(
+        &mut self,
+        token: &[u8],
+        image: &Image,
+        now: Instant,
+        wall: Timestamp,
+    ) -> Result<Vec<u8>, Failure> {
+        let failure = |why: &str| Failure { for_client: why.into(), for_log: why.into() };
+        let State::Exchange { server, .. } = &mut self.state else {
+            return Err(failure("SaslAuthenticate has to follow a SaslHandshake"));
+        };
+        let (token, principal, expires_ms) = match server.step(token, &Stored(image), wall.0)? {
+            Step::Challenge(token) => return Ok(token),
+            Step::Done { token, principal, expires_ms } => (token, principal, expires_ms),
+        };
+        if !self.is_stranger() && principal != self.client.principal {
+            return Err(failure("A connection cannot change its principal"));
+        }
+        let of_credential =
+            expires_ms.map(|at| Duration::from_millis(Timestamp(at).millis_since(wall)));
+        let lifetime = of_credential.into_iter().chain(self.acceptor.reauth_max()).min();
+        self.expires_at = lifetime.map(|lifetime| now.after(lifetime));
+        self.admit(principal);
+        Ok(token)
+    }
+}

@@ -1,0 +1,372 @@
+//! The way of every request through a connection.
+//!
+//! | stage | function | does |
+//! |---|---|---|
+//! | authenticate | `authenticate` | answers SASL, and lets only known clients pass: [`super::authentication`] |
+//! | decode | `start` | reads the header, and builds the [`RequestContext`] |
+//! | quota | `throttle` | delays a client that is over a quota: [`crate::api::quotas`] |
+//! | authorize, handle | `start`, `write_all` | the handler checks each resource ([`crate::api::authorizer`]) and does the work |
+//! | encode | `seal` | charges the response, and sets its throttle time |
+//! | measure | `send` | writes the response, and records its times and bytes |
+//!
+//! The quota comes before the authorizer, so that denied requests count, too.
+//!
+//! When a client hangs up, its reader raises `Connection::left`. A parked Fetch and a waiting JoinGroup
+//! watch that and end at once, which cancels their calls to other shards.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::quota::Kind;
+use engine::time::Instant;
+use futures_lite::{FutureExt, future};
+
+use super::authentication::{Authentication, Intercepted};
+use super::{Connection, End};
+use crate::api::admin::BODY_BYTES_MAX;
+use crate::api::context::{Client, Policy, RequestContext, Role};
+use crate::api::dispatch::dispatch;
+use crate::api::fetch::{self, Fetch};
+use crate::api::produce::{self, Produce};
+use crate::api::quotas::Quotas;
+use crate::env::NetEnv;
+use crate::metrics::Stage;
+use crate::replica;
+use crate::replica::leader::{ReplicaRequest, Session};
+use crate::transport::budget::Held;
+use crate::transport::frame::Frame;
+use crate::transport::inbox::Inbox;
+use crate::wire::apis::Handling;
+use crate::wire::fetch::FetchRequest;
+use crate::wire::produce::ProduceRequest;
+use crate::wire::sasl::SaslAuthenticateRequest;
+use crate::wire::{DecodeErrorKind, Message, Outgoing, Reader, RequestHeader};
+
+/// Responses that are ready together leave in one write, up to about this many bytes.
+const TOGETHER_BYTES_MAX: usize = 16 << 10;
+/// How often a delayed request checks whether its quota has changed.
+const THROTTLE_STEP: Duration = Duration::from_secs(1);
+/// Longest delay that a request waits out after its client has hung up, as one with acks=0 may.
+const ORPHAN_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// The work that is left of a started request.
+enum Pending<E: NetEnv> {
+    Produce(Produce<E>, Held),
+    Fetch(Fetch, Held),
+    Replica(ReplicaRequest<E>),
+    /// All other handlers run when the requests ahead are answered, and see their changes.
+    Other(Frame, Arc<Client>),
+}
+
+/// A request between the reader and the writer.
+pub(super) struct Started<E: NetEnv> {
+    pending: Pending<E>,
+    /// The key of its API.
+    key: i16,
+    /// The end of its last timed stage.
+    since: Instant,
+    quotas: Quotas,
+}
+
+impl<E: NetEnv> Started<E> {
+    /// Whether it is a Produce that waits for nothing.
+    pub fn is_ready(&self) -> bool {
+        matches!(&self.pending, Pending::Produce(produce, _) if produce.is_ready())
+    }
+}
+
+impl<E: NetEnv> Connection<E> {
+    /// Returns the frame if it may go on. Answers a frame of the SASL exchange, and wipes its bytes.
+    pub(super) async fn authenticate(
+        &self,
+        authentication: &mut Authentication,
+        frame: Frame,
+        inbox: &mut Inbox,
+    ) -> Result<Option<Frame>, End> {
+        let (env, now) = (self.shard.env(), self.times.asked.get());
+        let Some(intercepted) =
+            authentication.intercept(&frame, &self.shard.image(), now, &|| env.wall())
+        else {
+            return Ok(Some(frame));
+        };
+        frame.wipe();
+        inbox.wipe();
+        self.answered.reach(self.started.value()).await.map_err(|_| End::Closed)?;
+        let (response, outcome) = match intercepted {
+            Intercepted::Respond(response) => (Some(response), Ok(None)),
+            Intercepted::Close(response) => {
+                // The delay slows down the guessing of passwords (KIP-306).
+                env.sleep_until(
+                    now.after(self.shard.options().broker.security.failed_authentication_delay),
+                )
+                .await;
+                (response, Err(End::Unauthenticated))
+            }
+        };
+        let response = response.map(Outgoing::from);
+        self.send(SaslAuthenticateRequest::KEY, env.now(), response.as_slice())
+            .boxed_local()
+            .await?;
+        outcome
+    }
+
+    /// The reader's half of a request. A Produce is appended here, so that batches keep their order.
+    pub(super) async fn start(
+        &self,
+        client: &Arc<Client>,
+        frame: Frame,
+    ) -> Result<Started<E>, End> {
+        let (shard, received_at) = (&self.shard, self.times.asked.get());
+        let mut body = Reader::of_request(&frame);
+        let header = RequestHeader::decode(&mut body)?;
+        let (key, version) = (header.api.key, header.version);
+        let malformed = |error| End::Body { api: header.api.name, error };
+        if key == ProduceRequest::KEY {
+            self.answered.reach(self.last_other.get()).await.map_err(|_| End::Closed)?;
+        } else if body.remaining() > BODY_BYTES_MAX {
+            return Err(malformed(body.error(DecodeErrorKind::CountTooLarge)));
+        }
+        let quotas = self.throttle(&header, client, frame.len()).await?;
+        let policy = Policy::new(shard.options(), shard.image());
+        let context = RequestContext::new(&header, client, &policy, received_at);
+        let handle = pin!(async {
+            Ok(match key {
+                ProduceRequest::KEY => {
+                    let request = ProduceRequest::decode(&mut body, version)?;
+                    let produce =
+                        produce::start(shard, context, self.number, &frame, &request).await;
+                    let held = self.account.hold(produce.size());
+                    Pending::Produce(produce, held)
+                }
+                FetchRequest::KEY => {
+                    self.start_fetch(context, &FetchRequest::decode(&mut body, version)?).await
+                }
+                _ => {
+                    self.last_other.set(self.started.value() + 1);
+                    Pending::Other(frame.clone(), client.clone())
+                }
+            })
+        });
+        let pending = self.timed(&quotas, handle).await.map_err(malformed)?;
+        shard.metrics().received(frame.len());
+        let since = match pending {
+            Pending::Other(..) => received_at,
+            _ => shard.took(key, Stage::Local, received_at),
+        };
+        Ok(Started { pending, key, since, quotas })
+    }
+
+    /// Waits until the client's earlier requests are paid off, and charges the `bytes` of a Produce.
+    async fn throttle(
+        &self,
+        header: &RequestHeader<'_>,
+        client: &Client,
+        bytes: usize,
+    ) -> Result<Quotas, End> {
+        let (env, options) = (self.shard.env(), self.shard.options());
+        let current = || {
+            let policy = Policy::new(options, self.shard.image());
+            RequestContext::new(header, client, &policy, self.times.asked.get()).quotas()
+        };
+        let quotas = current();
+        if quotas == Quotas::default() || self.is_stranger.get() {
+            return Ok(Quotas::default());
+        }
+        let until = env.now().after(quotas.delay(&options.usage, env.now()));
+        while env.now() < until && current() == quotas && self.shard.0.phase.stopping.value() == 0 {
+            if self.is_ended.get()
+                || self.left.value() > 0 && until.since(env.now()) > ORPHAN_DELAY_MAX
+            {
+                return Err(End::Closed);
+            }
+            // The frame holds memory, which the guard may take back.
+            self.times.arrives(env.now());
+            env.sleep_until(until.min(env.now().after(THROTTLE_STEP))).await;
+        }
+        self.times.arrived(env.now());
+        let quotas = current();
+        quotas.charge(&options.usage, Kind::Produce, bytes, env.now());
+        Ok(quotas)
+    }
+
+    /// Charges the time in which `work` runs to the client's `request_percentage`. Waiting is free.
+    async fn timed<T>(
+        &self,
+        quotas: &Quotas,
+        mut work: Pin<&mut (dyn Future<Output = T> + '_)>,
+    ) -> T {
+        let (env, usage) = (self.shard.env(), &self.shard.options().usage);
+        poll_fn(|cx| {
+            let begun = quotas.limits_time().then(|| env.now());
+            let polled = work.as_mut().poll(cx);
+            if let Some(begun) = begun {
+                quotas.charge_time(usage, env.now().since(begun), begun);
+            }
+            polled
+        })
+        .await
+    }
+
+    async fn start_fetch(
+        &self,
+        context: RequestContext<'_>,
+        request: &FetchRequest<'_>,
+    ) -> Pending<E> {
+        if let Some(session) = self.follower_of(context, request) {
+            let started =
+                replica::leader::start(&self.shard, &session, request, context.correlation_id);
+            return Pending::Replica(started.await);
+        }
+        let fetch = fetch::start(&self.shard, context, request).await;
+        let held = self.account.hold(fetch.size());
+        Pending::Fetch(fetch, held)
+    }
+
+    /// The replication stream that a Fetch belongs to, if a follower has sent it.
+    fn follower_of(
+        &self,
+        context: RequestContext<'_>,
+        request: &FetchRequest<'_>,
+    ) -> Option<Rc<Session<E>>> {
+        if context.listener.role != Role::Replica
+            || context.version != replica::VERSION
+            || request.stream_seq < 0
+        {
+            return None;
+        }
+        context.authorize(Operation::ClusterAction, Resource::Cluster).ok()?;
+        let mut follower = self.follower.borrow_mut();
+        if follower.is_none() {
+            *follower = Session::of(request, self.shard.env().now());
+        }
+        follower.clone()
+    }
+
+    /// The writer's half: finishes requests in their order, until the reader has ended and all are answered.
+    pub(super) async fn write_all(&self) -> Result<(), End> {
+        let shard = &self.shard;
+        while self.started.reach(self.answered.value() + 1).await.is_ok() {
+            let next = self.queue.borrow_mut().pop_front();
+            let Started { pending, key, mut since, quotas } =
+                next.expect("a started request is queued");
+            self.times.waits.set(Some(since));
+            let response = match pending {
+                Pending::Produce(..) => {
+                    let count =
+                        self.answer_produces(Started { pending, key, since, quotas }).await?;
+                    self.answered.raise(self.answered.value() + count);
+                    continue;
+                }
+                Pending::Fetch(fetch, _held) => {
+                    let finish =
+                        pin!(fetch.finish(shard, &self.listener.name, (&self.account, &self.left)));
+                    Some(self.timed(&quotas, finish).await)
+                }
+                Pending::Replica(request) => Some(request.finish(shard).await),
+                Pending::Other(frame, client) => {
+                    // Boxed, or the state of all other APIs would be part of every connection.
+                    let mut handle = self.handle(&client, frame, since).boxed_local();
+                    since = shard.took(key, Stage::Local, since);
+                    self.timed(&quotas, handle.as_mut()).await?
+                }
+            };
+            let ready = shard.took(key, Stage::Remote, since);
+            let response = response.map(|response| self.seal(response, &quotas, ready));
+            self.send(key, ready, response.as_slice()).await?;
+            self.answered.raise(self.answered.value() + 1);
+        }
+        Ok(())
+    }
+
+    /// Answers a Produce, and with the same write the ready ones behind it. Returns their number.
+    pub(super) async fn answer_produces(&self, first: Started<E>) -> Result<u64, End> {
+        let (mut responses, mut bytes, mut count) = (Vec::new(), 0, 0);
+        let (key, mut ready, mut next) = (first.key, first.since, Some(first));
+        let mut ended = Ok(());
+        while let Some(Started {
+            pending: Pending::Produce(produce, _held), since, quotas, ..
+        }) = next.take()
+        {
+            let finished = produce.finish(&self.shard, &self.listener.name, &self.refusals).await;
+            (ready, count) = (self.shard.took(key, Stage::Remote, since), count + 1);
+            match finished {
+                Ok(Some(response)) if !self.takes(response.len()) => {
+                    ended = Err(End::NoRoom(response.len()))
+                }
+                Ok(Some(response)) => {
+                    bytes += response.len();
+                    responses.push(self.seal(response.into(), &quotas, ready));
+                }
+                Ok(None) => {}
+                Err(code) => ended = Err(End::Unacknowledged(code)),
+            }
+            if ended.is_ok() && bytes < TOGETHER_BYTES_MAX {
+                next = self.queue.borrow_mut().pop_front_if(|next| next.is_ready());
+            }
+        }
+        self.send(key, ready, &responses).await?;
+        ended.map(|()| count)
+    }
+
+    /// Runs the handler of any API except Produce and Fetch. `None`: the client has hung up.
+    async fn handle(
+        &self,
+        client: &Client,
+        frame: Frame,
+        received_at: Instant,
+    ) -> Result<Option<Outgoing>, End> {
+        let mut body = Reader::of_request(&frame);
+        let header = RequestHeader::decode(&mut body)?;
+        let held = match header.api.handling {
+            Handling::Gathers => Some(self.set_aside().await),
+            Handling::Plain | Handling::Waits => None,
+        };
+        let policy = Policy::new(self.shard.options(), self.shard.image());
+        let context = RequestContext::new(&header, client, &policy, received_at);
+        let handled = async { Some(dispatch(&self.shard, context, body).await) };
+        let left = async {
+            if header.api.handling != Handling::Waits {
+                future::pending::<()>().await;
+            }
+            let _ = self.left.reach(1).await;
+            None
+        };
+        let response = future::or(handled, left).await.transpose();
+        drop(held);
+        match response.map_err(|error| End::Body { api: header.api.name, error })? {
+            Some(response) if !self.takes(response.len()) => Err(End::NoRoom(response.len())),
+            response => Ok(response.map(Outgoing::from)),
+        }
+    }
+
+    /// Charges the bytes of a Fetch response, and tells the client how long to pause.
+    fn seal(&self, mut response: Outgoing, quotas: &Quotas, now: Instant) -> Outgoing {
+        let usage = &self.shard.options().usage;
+        quotas.charge(usage, Kind::Fetch, response.len(), now);
+        response.set_throttle_time(quotas.throttle_time(usage, now));
+        response
+    }
+
+    /// Sends responses of one API. `ready` is the time at which they became ready.
+    async fn send(&self, key: i16, ready: Instant, answers: &[Outgoing]) -> Result<(), End> {
+        if let Some(answer) = answers.iter().find(|answer| answer.is_too_large()) {
+            return Err(End::Answer(answer.len()));
+        }
+        self.times.waits.set(None);
+        if !answers.is_empty() {
+            let bytes = answers.iter().map(Outgoing::len).sum();
+            let _held = self.account.hold(bytes);
+            self.times.sends.set(Some(ready));
+            self.channel.write_frames(answers).await?;
+            self.times.sends.set(None);
+            self.times.active.set(self.shard.took(key, Stage::Send, ready));
+            self.shard.metrics().sent(bytes);
+        }
+        self.shard.0.budget.look_again();
+        Ok(())
+    }
+}

@@ -1,0 +1,198 @@
+//! A socket with or without TLS. rustls does the cryptography and no IO; this file moves its bytes.
+//!
+//! A plain channel sends records by `sendfile`. An encrypted one has to read them first.
+
+use std::cell::RefCell;
+use std::io::{self, IoSlice, Read, Write};
+
+use engine::env::Region;
+use engine::wait::Turns;
+use security::rustls;
+
+use crate::env::{NetEnv, Stream};
+use crate::wire::{Outgoing, Run};
+
+/// Most bytes that a peer may send during the handshake. A chain of four RSA certificates has 8 KiB.
+pub const HANDSHAKE_BYTES_MAX: usize = 24 << 10;
+/// Bytes of one read during the handshake. A silent peer holds little more.
+const HANDSHAKE_READ_BYTES: usize = 2 << 10;
+/// Bytes of a file that are read and encrypted in one step.
+const STEP_BYTES: usize = 64 << 10;
+
+/// The TLS state of one connection.
+pub type Tls = Box<rustls::Connection>;
+
+/// A connection. One task may read while another one writes.
+pub struct Channel<E: NetEnv> {
+    /// The socket below. Only the channel reads and writes it.
+    pub socket: E::Stream,
+    tls: RefCell<Option<Tls>>,
+}
+
+impl<E: NetEnv> Channel<E> {
+    /// A channel that is plain until [`Channel::set_tls`].
+    pub fn new(socket: E::Stream) -> Channel<E> {
+        Channel { socket, tls: RefCell::new(None) }
+    }
+
+    /// Replaces the TLS state, and returns the old one.
+    pub fn set_tls(&self, tls: Option<Tls>) -> Option<Tls> {
+        self.tls.replace(tls)
+    }
+
+    /// Runs a handshake to its end. Signatures take up to milliseconds, so a blocking thread computes
+    /// them. All handshakes that share `turns` use only one thread at a time.
+    pub async fn handshake(&self, env: &E, mut tls: Tls, turns: &Turns) -> io::Result<Tls> {
+        let (mut total, mut outcome) = (0, Ok(()));
+        loop {
+            // After a failure this is the alert, which tells the peer why.
+            let sent = self.socket.write_all(&[IoSlice::new(&ciphertext(&mut tls, 0)?)]).await;
+            outcome.and(sent)?;
+            if !tls.is_handshaking() {
+                return Ok(tls);
+            }
+            let mut bytes = vec![0; HANDSHAKE_READ_BYTES];
+            let read = self.socket.read(&mut bytes).await?;
+            total += read;
+            if read == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            if total > HANDSHAKE_BYTES_MAX {
+                return Err(invalid(format!("the handshake exceeds {HANDSHAKE_BYTES_MAX} bytes")));
+            }
+            let _turn = turns.take().await;
+            let step = move || {
+                let (mut rest, mut outcome) = (&bytes[..read], Ok(()));
+                while !rest.is_empty() && outcome.is_ok() {
+                    outcome = feed(&mut tls, rest).map(|taken| rest = &rest[taken..]);
+                }
+                (tls, outcome)
+            };
+            (tls, outcome) = env.apart(step).await;
+        }
+    }
+
+    /// Reads as [`Stream::read`] does. A read that is dropped loses nothing.
+    pub async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
+        let mut arrived = 0;
+        loop {
+            if let Some(tls) = &mut *self.tls.borrow_mut() {
+                if let Some(read) = decrypt(tls, into, arrived)? {
+                    return Ok(read);
+                }
+            } else if arrived > 0 {
+                return Ok(arrived);
+            }
+            arrived = self.socket.read(into).await?;
+            if arrived == 0 {
+                return Ok(0);
+            }
+        }
+    }
+
+    /// Writes all parts, in their order.
+    pub async fn write_all(&self, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
+        if self.tls.borrow().is_none() {
+            return self.socket.write_all(parts).await;
+        }
+        IoSlice::advance_slices(&mut parts, 0);
+        while !parts.is_empty() {
+            let encrypted = {
+                let mut tls = self.tls.borrow_mut();
+                let tls = tls.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+                // rustls takes 64 KiB at most, but looks at every part that it is given.
+                let taken = tls.writer().write_vectored(&parts[..parts.len().min(256)])?;
+                IoSlice::advance_slices(&mut parts, taken);
+                ciphertext(tls, taken)?
+            };
+            if encrypted.is_empty() {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            self.socket.write_all(&[IoSlice::new(&encrypted)]).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes frames from where their bytes lie.
+    pub async fn write_frames(&self, frames: &[Outgoing]) -> io::Result<()> {
+        let (mut parts, mut is_corked) = (Vec::new(), false);
+        for run in frames.iter().flat_map(Outgoing::runs) {
+            match run {
+                Run::Memory(bytes) => parts.push(IoSlice::new(bytes)),
+                Run::File(region) => {
+                    // Without the cork each header would be a packet, and would wake the client.
+                    if !std::mem::replace(&mut is_corked, true) {
+                        self.socket.cork(true);
+                    }
+                    self.write_all(&mut parts).await?;
+                    parts.clear();
+                    self.write_region(region).await?;
+                }
+            }
+        }
+        self.write_all(&mut parts).await?;
+        if is_corked {
+            self.socket.cork(false);
+        }
+        Ok(())
+    }
+
+    async fn write_region(&self, region: &Region) -> io::Result<()> {
+        if self.tls.borrow().is_none() {
+            return self.socket.write_region(region).await;
+        }
+        let mut bytes = vec![0; STEP_BYTES];
+        for pos in region.range.clone().step_by(STEP_BYTES) {
+            bytes.truncate((region.range.end - pos) as usize);
+            region.read_at(&mut bytes, pos)?;
+            self.write_all(&mut [IoSlice::new(&bytes)]).await?;
+        }
+        Ok(())
+    }
+}
+
+fn invalid(why: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("TLS: {why}"))
+}
+
+/// Takes the bytes that rustls wants to send. `plain` is the length of their plaintext.
+fn ciphertext(tls: &mut Tls, plain: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(plain + 256);
+    while tls.wants_write() {
+        tls.write_tls(&mut bytes)?;
+    }
+    Ok(bytes)
+}
+
+/// Gives rustls some of `bytes`, and returns how many. Bytes after the peer's goodbye are dropped.
+fn feed(tls: &mut Tls, bytes: &[u8]) -> io::Result<usize> {
+    let taken = tls.read_tls(&mut &*bytes)?;
+    let state = tls.process_new_packets().map_err(invalid)?;
+    // Replies to a peer's key updates leave with the next response, which may never come.
+    if state.tls_bytes_to_write() > STEP_BYTES {
+        return Err(invalid("the peer sends key updates and no requests"));
+    }
+    Ok(if taken == 0 { bytes.len() } else { taken })
+}
+
+/// Replaces the first `arrived` bytes of `buffer` by plaintext, and returns its length: 0 after the
+/// peer's goodbye, `None` if no record is complete. Plaintext only overwrites bytes that rustls has
+/// taken. rustls keeps the rest, which is less than one record.
+fn decrypt(tls: &mut Tls, buffer: &mut [u8], arrived: usize) -> io::Result<Option<usize>> {
+    let (mut taken, mut plain) = (0, 0);
+    loop {
+        if taken < arrived {
+            taken += feed(tls, &buffer[taken..arrived])?;
+        }
+        let free = if taken == arrived { buffer.len() } else { taken };
+        match tls.reader().read(&mut buffer[plain..free]) {
+            Ok(0) => return Ok(Some(plain)),
+            Ok(read) => plain += read,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+        if taken == arrived {
+            return Ok((plain > 0).then_some(plain));
+        }
+    }
+}

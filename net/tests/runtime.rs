@@ -1,0 +1,6 @@
+//! The runtimes below a shard: their streams, listeners and lanes, and the watchdog.
+
+#[path = "runtime/streams.rs"]
+mod streams;
+#[path = "runtime/watchdog.rs"]
+mod watchdog;

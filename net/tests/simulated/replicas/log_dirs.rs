@@ -1,0 +1,119 @@
+//! Brokers with two log directories each, one of which fails or is missing.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use engine::env::sim::{End, Fault, OpKind};
+use engine::ids::TopicPartition;
+
+use super::world::World;
+use super::{BROKERS, SEEDS, each_seed, produce_to_all};
+use net::broker::log_dirs::{LogDir, LogDirs};
+use net::broker::shard::Options;
+
+const DIRS: [&str; 2] = ["/data", "/more"];
+
+fn log_dirs(paths: &[&str]) -> LogDirs {
+    LogDirs::new(paths.iter().map(|path| LogDir::new(Path::new(path), false)).collect())
+}
+
+fn two(options: &mut Options) {
+    options.dirs = Arc::new(log_dirs(&DIRS));
+}
+
+/// How many partitions of the first broker are in each directory.
+fn places(world: &World, ids: &[TopicPartition]) -> [usize; 2] {
+    DIRS.map(|dir| {
+        let is_there = |id: &&TopicPartition| {
+            let partition = world.partition(BROKERS[0], **id);
+            partition.is_some_and(|partition| partition.log().dir().starts_with(dir))
+        };
+        ids.iter().filter(is_there).count()
+    })
+}
+
+#[test]
+fn a_log_directory_that_fails_costs_no_record_and_no_other_partition() {
+    each_seed(SEEDS, |seed| {
+        let world = World::new(seed, two);
+        world.sim.run_until(async {
+            let ids = world.create(12).await;
+            produce_to_all(&world, &ids, -1, b"first").await;
+            world.settle(&ids).await;
+            assert_eq!(places(&world, &ids), [6, 6], "a new one goes where fewest are");
+            let disk = world.machine(BROKERS[0]).disk();
+            for kind in [OpKind::Write, OpKind::Sync, OpKind::Put] {
+                disk.fail(Fault::eio(kind).under(DIRS[1]));
+            }
+            // A journal finds out when it is written to; the others know at once.
+            let spread = places(&world, &ids);
+            let stays = ids.iter().find(|id| {
+                let partition = world.partition(BROKERS[0], **id).expect("it is open");
+                partition.log().dir().starts_with(DIRS[0])
+            });
+            let stays = world.partition(BROKERS[0], *stays.expect("half of them")).expect("open");
+            let all_led_here = ids.iter().filter(|id| world.leader(**id) == Some(BROKERS[0]));
+            assert!(all_led_here.count() > 0 && spread == [6, 6]);
+            for &id in &ids {
+                let mut link = world.connect(BROKERS[1], super::CLIENTS).await;
+                if world.leader(id) == Some(BROKERS[1]) {
+                    let _ = world.produce(&mut link, id, 1, b"wakes the journal").await;
+                }
+            }
+            world.until("all are in the other directory", || places(&world, &ids) == [12, 0]).await;
+            assert!(stays.log().is_open(), "what stood there already was not touched");
+            produce_to_all(&world, &ids, -1, b"second").await;
+            world.settle(&ids).await;
+            for &id in &ids {
+                let log = world.bytes(BROKERS[0], id).await;
+                for value in [&b"first"[..], b"second"] {
+                    assert!(
+                        log.windows(value.len()).any(|bytes| bytes == value),
+                        "seed {seed}: {id}"
+                    );
+                }
+            }
+        });
+    });
+}
+
+#[test]
+fn a_partition_whose_directory_is_missing_is_not_taken_for_an_empty_one() {
+    each_seed(SEEDS, |seed| {
+        let world = World::new(seed, two);
+        world.sim.run_until(async {
+            let ids = world.create(6).await;
+            produce_to_all(&world, &ids, -1, b"kept").await;
+            world.settle(&ids).await;
+            let whole: Vec<_> = places(&world, &ids).into();
+            assert_eq!(whole, [3, 3]);
+            // It comes back as the leader that it was, without the second directory.
+            world.end(BROKERS[0], End::Kill);
+            let mut dirs = log_dirs(&DIRS[..1]);
+            dirs.lacks = true;
+            world.begin_with(BROKERS[0], dirs);
+            world.until("all are made anew", || places(&world, &ids) == [6, 0]).await;
+            world.until("none is missed", || world.is_whole(BROKERS[0])).await;
+            world.settle(&ids).await;
+            for &id in &ids {
+                for broker in BROKERS {
+                    let log = world.bytes(broker, id).await;
+                    assert!(log.windows(4).any(|bytes| bytes == b"kept"), "seed {seed}: {id}");
+                }
+            }
+            // The directory returns, with what it had.
+            produce_to_all(&world, &ids, -1, b"since").await;
+            world.settle(&ids).await;
+            world.end(BROKERS[0], End::Kill);
+            let mut dirs = log_dirs(&DIRS);
+            dirs.all[1].returns = true;
+            world.begin_with(BROKERS[0], dirs);
+            world.until("it is back", || places(&world, &ids) == [6, 0]).await;
+            world.settle(&ids).await;
+            for &id in &ids {
+                let log = world.bytes(BROKERS[0], id).await;
+                assert!(log.windows(5).any(|bytes| bytes == b"since"), "seed {seed}: {id}");
+            }
+        });
+    });
+}

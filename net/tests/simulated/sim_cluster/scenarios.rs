@@ -1,0 +1,208 @@
+//! Scripted operator scenarios, in contrast to the random runs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::cluster::Topic;
+use coordinator::image::Image;
+use engine::env::sim::End;
+use engine::ids::BrokerId;
+use net::hosted::groups::OFFSETS_TOPIC;
+use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
+use net::wire::describe_topic_partitions::{
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+};
+use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+use net::wire::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+};
+use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponse};
+use net::wire::{ErrorCode, describe_topic_partitions};
+
+use super::Setup;
+use super::line::{Client, Line, Stop};
+use super::machine::{CLIENT_PORT, Role};
+use super::world::World;
+
+/// Three running controllers, and brokers 1–3, which are not started.
+fn world() -> World {
+    let mut worlds = (0..).map(|seed| World::new(seed, Setup::default()));
+    let world = worlds
+        .find(|world| world.machines.len() == 6 && world.intruder.is_none())
+        .expect("one seed in two");
+    for machine in world.machines.iter().filter(|machine| machine.role == Role::Coordinator) {
+        world.begin_one(machine);
+    }
+    world
+}
+
+fn good<T>(come: Result<T, Stop>) -> T {
+    match come {
+        Ok(good) => good,
+        Err(Stop::Gone(why)) => panic!("gone: {why}"),
+        Err(Stop::Broken(broken)) => panic!("{broken}"),
+    }
+}
+
+impl World {
+    fn begin_broker(&self, id: i32) {
+        self.begin_one(self.machines.iter().find(|machine| machine.id == id).expect("it is one"));
+    }
+
+    async fn line_to(&self, id: i32) -> Line {
+        let machine = self.machines.iter().find(|machine| machine.id == id).expect("it is one");
+        let member = self.member_on(&self.sim.node(), 77, "operator");
+        Client { broker: machine.address(CLIENT_PORT), ..member.client }.connect().await
+    }
+
+    /// Waits until the controllers show a matching metadata image.
+    async fn until(&self, what: &str, is: impl Fn(&Image) -> bool) -> Arc<Image> {
+        for _ in 0..1_000 {
+            let image = self.image();
+            if is(&image) {
+                return image;
+            }
+            self.sim.sleep(Duration::from_millis(20)).await;
+        }
+        panic!("never: {what}");
+    }
+}
+
+fn is_up(image: &Image, id: i32) -> bool {
+    image.broker(BrokerId(id)).is_some_and(|broker| !broker.fenced)
+}
+
+async fn find_group(line: &Line) -> ErrorCode {
+    let request = FindCoordinatorRequest { key: "g", ..Default::default() };
+    let answer = good(line.call(&request, 2).await);
+    good(answer.read::<FindCoordinatorResponse<'_>>()).error_code
+}
+
+/// The coordinator of the group `g`.
+async fn coordinator(line: &Line) -> Option<i32> {
+    let request = FindCoordinatorRequest { key: "g", ..Default::default() };
+    let answer = good(line.call(&request, 2).await);
+    let found = good(answer.read::<FindCoordinatorResponse<'_>>());
+    found.error_code.is_none().then_some(found.node_id)
+}
+
+/// Commits 5 for the first partition of `t`, without being a member.
+async fn commit(line: &Line) -> ErrorCode {
+    let partitions = [OffsetCommitRequestPartition { committed_offset: 5, ..Default::default() }];
+    let partitions = (&partitions).into();
+    let topics = [OffsetCommitRequestTopic { name: "t", partitions, ..Default::default() }];
+    let topics = (&topics).into();
+    let request = OffsetCommitRequest { group_id: "g", topics, ..Default::default() };
+    let answer = good(line.call(&request, 7).await);
+    let response: OffsetCommitResponse<'_> = good(answer.read());
+    response.topics.first().and_then(|t| t.partitions.first()).expect("one").error_code
+}
+
+/// The committed offset of the first partition of `t`.
+async fn committed(line: &Line) -> i64 {
+    let topics = [OffsetFetchRequestTopic { name: "t", partition_indexes: (&[0]).into() }];
+    let topics = Some((&topics).into());
+    let request = OffsetFetchRequest { group_id: "g", topics, ..Default::default() };
+    let answer = good(line.call(&request, 5).await);
+    let response: OffsetFetchResponse<'_> = good(answer.read());
+    response.topics.first().and_then(|t| t.partitions.first()).expect("one").committed_offset
+}
+
+/// Creates a topic of one partition.
+async fn create(line: &Line, name: &str, replication_factor: i16) -> ErrorCode {
+    let topics =
+        [RequestTopic { name, num_partitions: 1, replication_factor, ..Default::default() }];
+    let request = CreateTopicsRequest { topics: (&topics).into(), ..Default::default() };
+    let answer = good(line.call(&request, 7).await);
+    let response: CreateTopicsResponse<'_> = good(answer.read());
+    response.topics.first().expect("one topic").error_code
+}
+
+#[test]
+fn groups_get_all_their_replicas_though_somebody_came_early() {
+    let world = world();
+    world.begin_broker(1);
+    world.sim.run_until(async {
+        let line = world.line_to(1).await;
+        for _ in 0..3 {
+            assert_eq!(find_group(&line).await, ErrorCode::CoordinatorNotAvailable);
+        }
+        world.begin_broker(2);
+        world.begin_broker(3);
+        world.until("three brokers", |image| (1..=3).all(|id| is_up(image, id))).await;
+        let mut found = find_group(&line).await;
+        while found == ErrorCode::CoordinatorNotAvailable {
+            world.sim.sleep(Duration::from_millis(50)).await;
+            found = find_group(&line).await;
+        }
+        assert_eq!(found, ErrorCode::None);
+        let image = world.until("a topic", |image| image.topic(OFFSETS_TOPIC).is_some()).await;
+        let topic: &Topic = image.topic(OFFSETS_TOPIC).expect("it is there");
+        assert!(topic.partitions().all(|(_, partition)| partition.replicas.len() == 3));
+    });
+}
+
+#[test]
+fn a_topic_is_made_and_described_while_a_broker_is_down() {
+    let world = world();
+    (1..=3).for_each(|id| world.begin_broker(id));
+    world.sim.run_until(async {
+        world.until("three brokers", |image| (1..=3).all(|id| is_up(image, id))).await;
+        let line = world.line_to(1).await;
+        let third = world.machines.iter().find(|machine| machine.id == 3).expect("it is one");
+        third.end(End::Kill);
+        world.until("the third is missed", |image| !is_up(image, 3)).await;
+        assert_eq!(create(&line, "t", 3).await, ErrorCode::None);
+        assert_eq!(create(&line, "u", 4).await, ErrorCode::InvalidReplicationFactor);
+
+        let topics = [describe_topic_partitions::RequestTopic { name: "t" }];
+        let request =
+            DescribeTopicPartitionsRequest { topics: (&topics).into(), ..Default::default() };
+        let answer = good(line.call(&request, 0).await);
+        let response: DescribeTopicPartitionsResponse<'_> = good(answer.read());
+        let topic = response.topics.first().expect("one topic");
+        let partition = topic.partitions.first().expect("one partition");
+        let sorted = |of: &net::wire::Array<'_, i32>| {
+            let mut all: Vec<i32> = of.iter().collect();
+            all.sort_unstable();
+            all
+        };
+        assert_eq!(sorted(&partition.replica_nodes), [1, 2, 3]);
+        assert_eq!(sorted(&partition.isr_nodes), [1, 2]);
+        assert_eq!(sorted(&partition.offline_replicas), [3]);
+
+        world.begin_broker(3);
+        let in_sync = |image: &Image| {
+            let partition = image.topic("t").and_then(|topic| topic.partitions.first());
+            partition.is_some_and(|partition| partition.isr.len() == 3)
+        };
+        world.until("all in sync", in_sync).await;
+    });
+}
+
+#[test]
+fn a_wrong_clock_forgets_no_committed_offsets() {
+    let world = world();
+    (1..=3).for_each(|id| world.begin_broker(id));
+    world.sim.run_until(async {
+        world.until("three brokers", |image| (1..=3).all(|id| is_up(image, id))).await;
+        let line = world.line_to(1).await;
+        assert_eq!(create(&line, "t", 3).await, ErrorCode::None);
+        let id = loop {
+            match coordinator(&line).await {
+                Some(id) => break id,
+                None => world.sim.sleep(Duration::from_millis(50)).await,
+            }
+        };
+        let line = world.line_to(id).await;
+        while commit(&line).await != ErrorCode::None {
+            world.sim.sleep(Duration::from_millis(50)).await;
+        }
+        let machine = world.machines.iter().find(|machine| machine.id == id).expect("it is one");
+        machine.node.set_wall_skew(10 * 86_400_000);
+        // Offsets are kept for 7 days, and looked through every 10 minutes.
+        world.sim.sleep(Duration::from_secs(11 * 60)).await;
+        assert_eq!(committed(&world.line_to(id).await).await, 5);
+    });
+}

@@ -1,0 +1,244 @@
+//! The two ends of a connection, with their files loaded, and the threads that load them again.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use std::{fmt, io, thread};
+
+use rustls::{ClientConfig, Connection, ServerConfig, ServerConnection};
+
+use crate::certificate::Certificate;
+use crate::keystore::read_file;
+use crate::mapping::Rules;
+use crate::oauth::Validator;
+use crate::sasl::{self, Mechanism, Method};
+use crate::settings::{Inbound, Login, Outbound, Scope, Settings, Wrong};
+use crate::tls::{self, TlsSettings};
+use crate::{Principal, Protocol, scram, sha256};
+
+/// Time between two looks at the files.
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
+
+/// The listeners of a node and its ways to other nodes. By default all are plain.
+#[derive(Debug, Default)]
+pub struct Security {
+    acceptors: BTreeMap<String, Arc<Acceptor>>,
+    plain: Arc<Acceptor>,
+    to_brokers: Arc<Connector>,
+    to_controllers: Arc<Connector>,
+}
+
+impl Security {
+    /// Reads key stores, trust stores and JWKS, and hashes the passwords of the settings.
+    pub fn load(settings: &Settings) -> Result<Security, String> {
+        let mut acceptors = BTreeMap::new();
+        for (name, inbound) in &settings.listeners {
+            let acceptor = Acceptor::load(inbound, settings.token_secret.is_some());
+            let acceptor = acceptor.map_err(|why| format!("listener {name}: {why}"))?;
+            acceptors.insert(name.clone(), acceptor.into());
+        }
+        Ok(Security {
+            acceptors,
+            plain: Arc::default(),
+            to_brokers: Connector::load(&settings.to_brokers)?.into(),
+            to_controllers: Connector::load(&settings.to_controllers)?.into(),
+        })
+    }
+
+    /// Starts a thread that reloads certificates and JWKS, if there are any. It ends with `self`.
+    pub fn watch(self: &Arc<Self>) -> io::Result<()> {
+        let has_files = self.acceptors.values().any(|it| it.tls.is_some() || it.oauth.is_some());
+        if has_files || self.to_brokers.tls.is_some() || self.to_controllers.tls.is_some() {
+            let weak = Arc::downgrade(self);
+            thread::Builder::new().name("certificates".into()).spawn(move || {
+                while weak.upgrade().map(|security| security.reload(Instant::now())).is_some() {
+                    thread::sleep(WATCH_PERIOD);
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn reload(&self, now: Instant) {
+        self.to_brokers.tls.iter().chain(&self.to_controllers.tls).for_each(Watched::reload);
+        self.acceptors.values().flat_map(|it| &it.tls).for_each(Watched::reload);
+        self.acceptors.values().flat_map(|it| &it.oauth).for_each(|it| it.keys.refresh(now));
+    }
+
+    /// The acceptor of a listener; a plain one if the settings do not name it.
+    pub fn acceptor(&self, listener: &str) -> Arc<Acceptor> {
+        self.acceptors.get(&listener.to_ascii_uppercase()).unwrap_or(&self.plain).clone()
+    }
+
+    /// The way to `inter.broker.listener.name`.
+    pub fn to_brokers(&self) -> Arc<Connector> {
+        self.to_brokers.clone()
+    }
+
+    /// The way to the first of `controller.listener.names`.
+    pub fn to_controllers(&self) -> Arc<Connector> {
+        self.to_controllers.clone()
+    }
+}
+
+/// The server's end of the connections of one listener.
+#[derive(Default)]
+pub struct Acceptor {
+    protocol: Protocol,
+    tls: Option<Watched<ServerConfig>>,
+    rules: Rules,
+    methods: Vec<(Mechanism, Method)>,
+    oauth: Option<Arc<Validator>>,
+    reauth_max: Option<Duration>,
+}
+
+impl Acceptor {
+    fn load(inbound: &Inbound, has_tokens: bool) -> Result<Acceptor, String> {
+        let oauth = inbound.oauth.as_ref().map(Validator::load).transpose()?.map(Arc::new);
+        let methods = inbound.mechanisms.iter().filter_map(|(mechanism, users)| {
+            let method = match *mechanism {
+                Mechanism::Plain => Method::plain(users),
+                Mechanism::Scram(hash) => {
+                    Method::Scram(scram::Realm::new(hash, users, has_tokens).into())
+                }
+                Mechanism::OauthBearer => Method::Oauth(oauth.clone()?),
+            };
+            Some((*mechanism, method))
+        });
+        let tls = inbound.tls.as_ref();
+        Ok(Acceptor {
+            protocol: inbound.protocol,
+            tls: tls.map(|tls| Watched::load(tls, TlsSettings::server)).transpose()?,
+            rules: Rules::parse(tls.map_or("", |tls| &tls.rules))?,
+            methods: methods.collect(),
+            oauth,
+            reauth_max: inbound.reauth_max,
+        })
+    }
+
+    /// The listener's protocol.
+    pub fn protocol(&self) -> Protocol {
+        self.protocol
+    }
+
+    /// A new TLS session with the current certificate, if the protocol has TLS.
+    pub fn tls(&self) -> io::Result<Option<Connection>> {
+        let Some(tls) = &self.tls else { return Ok(None) };
+        Ok(Some(ServerConnection::new(tls.current()).map_err(io::Error::other)?.into()))
+    }
+
+    /// The principal of a finished handshake; anonymous if the client showed no certificate.
+    pub fn principal_of(&self, tls: &Connection) -> Result<Principal, String> {
+        if tls.is_handshaking() {
+            return Err("the TLS handshake is not finished".into());
+        }
+        let Some([own, ..]) = tls.peer_certificates() else { return Ok(Principal::anonymous()) };
+        let own = Certificate::parse(own).map_err(|why| format!("the certificate: {why}"))?;
+        Ok(Principal::of_user(&self.rules.apply(&own.subject)?))
+    }
+
+    /// The names of the enabled SASL mechanisms.
+    pub fn mechanisms(&self) -> Vec<&'static str> {
+        self.methods.iter().map(|(mechanism, _)| mechanism.name()).collect()
+    }
+
+    /// A new SASL exchange, if the mechanism is enabled.
+    pub fn sasl(&self, mechanism: &str) -> Option<sasl::Server> {
+        let (_, method) = self.methods.iter().find(|(known, _)| known.name() == mechanism)?;
+        Some(sasl::Server::new(method.clone()))
+    }
+
+    /// The longest time between two logins of a connection (KIP-368).
+    pub fn reauth_max(&self) -> Option<Duration> {
+        self.reauth_max
+    }
+}
+
+impl fmt::Debug for Acceptor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {:?}", self.protocol, self.mechanisms())
+    }
+}
+
+/// The client's end of connections. By default it is plain.
+#[derive(Debug, Default)]
+pub struct Connector {
+    tls: Option<Watched<ClientConfig>>,
+    login: Option<Login>,
+}
+
+impl Connector {
+    /// Reads the files that the settings name.
+    pub fn load(outbound: &Outbound) -> Result<Connector, String> {
+        let tls = outbound.tls.as_ref().map(|tls| Watched::load(tls, TlsSettings::client));
+        Ok(Connector { tls: tls.transpose()?, login: outbound.login.clone() })
+    }
+
+    /// Reads `security.protocol`, `ssl.*` and `sasl.*` of a Kafka client, and ignores other properties.
+    pub fn of_client(properties: &BTreeMap<String, String>) -> Result<Connector, String> {
+        let all =
+            properties.iter().map(|(key, text)| (key.clone(), text.as_str().into())).collect();
+        let protocol = Scope::of(&all, None).parse("security.protocol", Protocol::parse);
+        let outbound = protocol
+            .and_then(|it| Outbound::parse(&all, None, it.unwrap_or_default(), "sasl.mechanism"));
+        Connector::load(&outbound.map_err(|Wrong { key, why }| format!("{key}: {why}"))?)
+    }
+
+    /// A new TLS session with `host`, if the protocol has TLS.
+    pub fn tls(&self, host: &str) -> io::Result<Option<Connection>> {
+        self.tls.as_ref().map(|tls| Ok(tls::connect(tls.current(), host)?.into())).transpose()
+    }
+
+    /// A new SASL exchange, if the protocol has SASL.
+    pub fn sasl(&self) -> Option<sasl::Client> {
+        self.login.clone().map(sasl::Client::new)
+    }
+}
+
+/// A configuration of rustls that follows its files. Open connections keep the one they began with.
+#[derive(Debug)]
+struct Watched<T> {
+    settings: TlsSettings,
+    build: Build<T>,
+    current: Mutex<Arc<T>>,
+    /// The files' digests at the last attempt. Unlike times, they also notice a swapped link.
+    seen: Mutex<Vec<Option<[u8; 32]>>>,
+}
+
+type Build<T> = fn(&TlsSettings) -> Result<T, String>;
+
+impl<T> Watched<T> {
+    fn load(settings: &TlsSettings, build: Build<T>) -> Result<Watched<T>, String> {
+        let seen = digests(settings).into();
+        let current = Mutex::new(build(settings)?.into());
+        Ok(Watched { settings: settings.clone(), build, current, seen })
+    }
+
+    fn current(&self) -> Arc<T> {
+        lock(&self.current).clone()
+    }
+
+    fn reload(&self) {
+        let now = digests(&self.settings);
+        if std::mem::replace(&mut *lock(&self.seen), now.clone()) == now {
+            return;
+        }
+        match (self.build)(&self.settings) {
+            Ok(config) => {
+                *lock(&self.current) = config.into();
+                let files: Vec<_> = self.settings.files().collect();
+                tracing::info!(?files, "new connections use the changed certificates");
+            }
+            Err(why) => tracing::warn!("the old certificates stay in use: {why}"),
+        }
+    }
+}
+
+fn digests(settings: &TlsSettings) -> Vec<Option<[u8; 32]>> {
+    settings.files().map(|path| Some(sha256(&read_file(path).ok()?))).collect()
+}
+
+/// These locks guard one assignment or clone, which no panic can leave half done.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,87 @@
+//! Entry points for the fuzzers in `net/fuzz`; a test runs them on seeded mutations. Each takes any
+//! bytes, returns whether they were accepted, and panics only if it has found a bug.
+
+use std::sync::Arc;
+
+use crate::certificate::Certificate;
+use crate::jwks::{self, KeySet};
+use crate::keystore::Store;
+use crate::oauth::{OauthSettings, Validator};
+use crate::sasl::{Credentials, Method, Server, Step};
+use crate::scram::{Credential, Hash, Realm};
+use crate::settings::{Properties, Scope};
+
+pub(crate) const JWT: &str = include_str!("../fixtures/alice.jwt");
+pub(crate) const JWKS: &str = include_str!("../fixtures/jwks.json");
+
+/// The user of RFC 7677 §3, whose password is `pencil`, and a token with the same name and password.
+pub(crate) struct Rfc;
+
+impl Credentials for Rfc {
+    fn user(&self, name: &str, hash: Hash) -> Option<Credential> {
+        const SALT: [u8; 16] = 0x5b6d_9968_9d12_358e_eca0_4b14_1236_fa81_u128.to_be_bytes();
+        static SALTED: std::sync::LazyLock<Vec<u8>> =
+            std::sync::LazyLock::new(|| Hash::Sha256.salted(b"pencil", &SALT, 4096).to_vec());
+        (name == "user").then(|| Credential::of_salted(hash, &SALTED, &SALT, 4096))
+    }
+
+    fn token(&self, id: &str, hash: Hash) -> Option<(Credential, String, i64)> {
+        Some((self.user(id, hash)?, "User:owner".into(), 1000))
+    }
+}
+
+/// The client's two messages in RFC 7677 §3.
+pub(crate) const SCRAM: &str = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO\n\
+    c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
+    p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
+
+fn logs_in(method: Method, tokens: &[u8]) -> bool {
+    let mut server = Server::new(method);
+    let mut tokens = tokens.split(|byte| *byte == b'\n');
+    tokens.any(|token| matches!(server.step(token, &Rfc, 0), Ok(Step::Done { .. })))
+}
+
+/// Tokens of PLAIN, one in each line; or a `sasl.jaas.config`.
+pub fn sasl(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    let is_in = logs_in(Method::plain(&[("user".into(), "pencil".into())].into()), bytes);
+    assert!(!is_in || text.split('\n').next().is_some_and(|it| it.ends_with("\0user\0pencil")));
+    is_in || crate::jaas::parse(&text).is_ok()
+}
+
+/// The two messages of a SCRAM client, one in each line.
+pub fn scram(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    let (first, last) = text.split_once('\n').unwrap_or((&text, ""));
+    let realm = Arc::new(Realm::new(Hash::Sha256, &Properties::new(), true));
+    let challenged = realm.challenge(first, &Rfc, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
+    let is_in = challenged.and_then(|(_, server)| server.verify(last, &Rfc, 0)).is_ok();
+    assert_eq!(is_in, text == SCRAM);
+    is_in
+}
+
+/// Messages of OAUTHBEARER, one in each line; or claims; or an HTTP response with a JWKS.
+pub fn jwt(bytes: &[u8]) -> bool {
+    let all = [("sasl.oauthbearer.jwks.endpoint.url".into(), "file:".into())].into();
+    let settings = OauthSettings::parse(&Scope::of(&all, None), &all).expect("good settings");
+    let logs_in_with = |jwks: &[u8], tokens: &[u8]| {
+        let keys = KeySet::new(&settings, jwks::parse(jwks).unwrap_or_default());
+        logs_in(Method::Oauth(Validator { settings: settings.clone(), keys }.into()), tokens)
+    };
+    let is_in = logs_in_with(JWKS.as_bytes(), bytes);
+    assert!(!is_in || String::from_utf8_lossy(bytes).contains(JWT));
+    let good = bearer(JWT);
+    is_in
+        || serde_json::from_slice(bytes).is_ok_and(|claims| settings.check(&claims, 0).is_ok())
+        || jwks::body(bytes).is_ok_and(|jwks| logs_in_with(&jwks, good.as_bytes()))
+}
+
+pub(crate) fn bearer(jwt: &str) -> String {
+    format!("n,,\x01auth=Bearer {jwt}\x01\x01")
+}
+
+/// A key store with the password `secret`; or a certificate.
+pub fn keystore(bytes: &[u8]) -> bool {
+    Store::parse(bytes, Some("secret")).and_then(|store| store.identity("secret")).is_ok()
+        || Certificate::parse(bytes).is_ok()
+}

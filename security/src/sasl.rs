@@ -1,0 +1,223 @@
+//! Both sides of a SASL exchange (RFC 4422), as tokens in and tokens out; and PLAIN (RFC 4616).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+use crate::oauth::Validator;
+use crate::scram::{self, Credential, Hash};
+use crate::settings::{Login, Properties};
+use crate::{Principal, sha256};
+
+/// Most characters of a stranger's text in a line of the log.
+pub(crate) const QUOTED_CHARS_MAX: usize = 100;
+
+/// A SASL mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mechanism {
+    /// RFC 4616, KIP-43.
+    Plain,
+    /// RFC 5802, KIP-84.
+    Scram(Hash),
+    /// RFC 7628, KIP-768.
+    OauthBearer,
+}
+
+impl Mechanism {
+    /// All that are supported.
+    pub const ALL: [Mechanism; 4] =
+        [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512), Self::OauthBearer];
+
+    /// Its name in settings and on the wire.
+    pub fn name(self) -> &'static str {
+        match self {
+            Mechanism::Plain => "PLAIN",
+            Mechanism::Scram(Hash::Sha256) => "SCRAM-SHA-256",
+            Mechanism::Scram(Hash::Sha512) => "SCRAM-SHA-512",
+            Mechanism::OauthBearer => "OAUTHBEARER",
+        }
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Mechanism, String> {
+        let found = Self::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(text));
+        let all = Self::ALL.map(Self::name).join(", ");
+        found.ok_or_else(|| format!("{text} is not supported; there are {all}"))
+    }
+}
+
+/// The SCRAM credentials in the cluster's metadata.
+pub trait Credentials {
+    /// The credential of a user (KIP-554).
+    fn user(&self, name: &str, hash: Hash) -> Option<Credential>;
+    /// The credential of a delegation token, its owner as `User:name`, and its expiry in ms (KIP-48).
+    fn token(&self, id: &str, hash: Hash) -> Option<(Credential, String, i64)>;
+}
+
+/// The server's answer to a token.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The client gets this, and has to answer.
+    Challenge(Vec<u8>),
+    /// The client has proved its identity.
+    Done {
+        /// The last token for the client.
+        token: Vec<u8>,
+        /// The identity.
+        principal: Principal,
+        /// The end of the credential's life, in milliseconds since 1970.
+        expires_ms: Option<i64>,
+    },
+}
+
+/// A refused login.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// Kafka's message, which does not tell whether the user exists.
+    pub for_client: String,
+    /// The true reason. It holds no secret.
+    pub for_log: String,
+}
+
+/// A mechanism with all that it checks logins against.
+#[derive(Clone)]
+pub(crate) enum Method {
+    /// The digests of the passwords: comparing those does not tell a password's length.
+    Plain(Arc<BTreeMap<String, [u8; 32]>>),
+    Scram(Arc<scram::Realm>),
+    Oauth(Arc<Validator>),
+}
+
+impl Method {
+    pub fn plain(users: &Properties) -> Method {
+        let digests =
+            users.iter().map(|(name, password)| (name.clone(), sha256(password.expose())));
+        Method::Plain(Arc::new(digests.collect()))
+    }
+}
+
+/// The server's side of one exchange. After its end, good or bad, every step fails.
+pub struct Server(Option<ServerState>);
+
+enum ServerState {
+    First(Method),
+    Proof(scram::Challenged),
+    /// OAUTHBEARER sends its error as a challenge, and fails one token later (RFC 7628 §3.2.3).
+    Refused(Failure),
+}
+
+impl Server {
+    pub(crate) fn new(method: Method) -> Server {
+        Server(Some(ServerState::First(method)))
+    }
+
+    /// Takes the client's next token. It derives no key and does no IO.
+    pub fn step(
+        &mut self,
+        token: &[u8],
+        credentials: &dyn Credentials,
+        now_ms: i64,
+    ) -> Result<Step, Failure> {
+        let failure = |why: &str| Failure {
+            for_client: format!("Authentication failed: {why}"),
+            for_log: why.into(),
+        };
+        let state = self.0.take().ok_or_else(|| failure("the exchange is over"))?;
+        let token = str::from_utf8(token).map_err(|_| failure("the token is not UTF-8"))?;
+        let (challenge, next) = match state {
+            ServerState::First(Method::Plain(users)) => {
+                let hidden = failure("Invalid username or password");
+                return plain(&users, token).map_err(|for_log| Failure { for_log, ..hidden });
+            }
+            ServerState::First(Method::Scram(realm)) => {
+                let (challenge, challenged) =
+                    realm.challenge(token, credentials, &scram::nonce())?;
+                (challenge, ServerState::Proof(challenged))
+            }
+            ServerState::First(Method::Oauth(validator)) => match validator.admit(token, now_ms) {
+                Ok(done) => return Ok(done),
+                Err(failure) => (failure.for_client.clone(), ServerState::Refused(failure)),
+            },
+            ServerState::Proof(challenged) => return challenged.verify(token, credentials, now_ms),
+            ServerState::Refused(failure) => return Err(failure),
+        };
+        self.0 = Some(next);
+        Ok(Step::Challenge(challenge.into()))
+    }
+}
+
+fn plain(users: &BTreeMap<String, [u8; 32]>, token: &str) -> Result<Step, String> {
+    let [act_as, user, password] = token.splitn(4, '\0').collect::<Vec<_>>()[..] else {
+        return Err("PLAIN: the token does not have three parts".into());
+    };
+    let known = users.get(user);
+    let is_right = bool::from(sha256(password.as_bytes()).ct_eq(known.unwrap_or(&[0; 32])));
+    let why = match known {
+        None => "is unknown",
+        Some(_) if !is_right => "gave a wrong password",
+        Some(_) if !act_as.is_empty() && act_as != user => "asked to act as another",
+        Some(_) => {
+            let principal = Principal::of_user(user);
+            return Ok(Step::Done { token: Vec::new(), principal, expires_ms: None });
+        }
+    };
+    Err(format!("PLAIN: user {} {why}", quoted(user)))
+}
+
+/// A stranger's text, made fit for the log.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("{:?}", text.chars().take(QUOTED_CHARS_MAX).collect::<String>())
+}
+
+/// The client's side of one exchange of PLAIN or SCRAM.
+pub struct Client {
+    login: Login,
+    state: Option<ClientState>,
+}
+
+enum ClientState {
+    First,
+    Challenge { nonce: String },
+    Last { expected: String },
+}
+
+impl Client {
+    pub(crate) fn new(login: Login) -> Client {
+        Client { login, state: Some(ClientState::First) }
+    }
+
+    /// The mechanism's name, for SaslHandshake.
+    pub fn mechanism(&self) -> &'static str {
+        self.login.mechanism.name()
+    }
+
+    /// Answers a challenge; the first one is empty. `None`: the login has succeeded. The second step of
+    /// SCRAM derives a key, which takes some milliseconds.
+    pub fn step(&mut self, challenge: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
+        let (state, login) = (self.state.take().ok_or("the exchange is over")?, &self.login);
+        let challenge = str::from_utf8(challenge).map_err(|_| "the challenge is not UTF-8")?;
+        let (token, next) = match (state, login.mechanism) {
+            (ClientState::First, Mechanism::Scram(_)) => {
+                let nonce = scram::nonce();
+                (format!("n,,{}", scram::first(login, &nonce)), ClientState::Challenge { nonce })
+            }
+            (ClientState::First, _) => {
+                let token = ["", &login.user, login.password.expose_text()].join("\0");
+                (token, ClientState::Last { expected: String::new() })
+            }
+            (ClientState::Challenge { nonce }, Mechanism::Scram(hash)) => {
+                let (token, expected) = scram::prove(hash, login, &nonce, challenge)?;
+                (token, ClientState::Last { expected })
+            }
+            (ClientState::Last { expected }, _)
+                if expected.as_bytes().ct_eq(challenge.as_bytes()).into() =>
+            {
+                return Ok(None);
+            }
+            _ => return Err("the server has not proved that it knows the password".into()),
+        };
+        self.state = Some(next);
+        Ok(Some(token.into_bytes().into()))
+    }
+}

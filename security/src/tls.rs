@@ -1,0 +1,321 @@
+//! Kafka's `ssl.*` settings as configurations of rustls, which follow their files.
+//!
+//! Sessions are never resumed: connections are long, and each is checked against today's trust store.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, ServerConfig,
+    SignatureScheme, SupportedCipherSuite, version,
+};
+
+use crate::certificate::Certificate;
+use crate::keystore::{Store, read_file};
+use crate::mapping::Rules;
+use crate::settings::{Scope, Wrong, items};
+use crate::{Principal, Secret};
+
+/// The authorities of Debian, Red Hat, SUSE and Alpine.
+const SYSTEM_TRUST: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// `ssl.client.auth`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientAuth {
+    /// Clients are not asked for a certificate.
+    None,
+    /// A client may show a certificate, which must then be valid.
+    Requested,
+    /// Every client shows a valid certificate.
+    Required,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Origin {
+    File { path: PathBuf, password: Option<Secret> },
+    Inline(Secret),
+}
+
+impl Origin {
+    /// `kind` is `keystore` or `truststore`; `inline` are the settings that may hold its PEM.
+    fn parse(scope: &Scope<'_>, kind: &str, inline: &[&str]) -> Result<Option<Origin>, Wrong> {
+        scope.choice(&format!("ssl.{kind}.type"), &[("PEM", ()), ("PKCS12", ()), ("JKS", ())])?;
+        let location = format!("ssl.{kind}.location");
+        let pem: Vec<&str> = inline.iter().filter_map(|name| scope.text(name)).collect();
+        let password = scope.text(&format!("ssl.{kind}.password")).map(Secret::from);
+        match (scope.text(&location), pem.is_empty()) {
+            (Some(_), false) => Err(scope.wrong(&location, format!("{} is set, too", inline[0]))),
+            (None, false) => Ok(Some(Origin::Inline(pem.join("\n").into()))),
+            (path, true) => Ok(path.map(|path| Origin::File { path: path.into(), password })),
+        }
+    }
+
+    fn path(&self) -> Option<&Path> {
+        if let Origin::File { path, .. } = self { Some(path) } else { None }
+    }
+
+    fn open<T>(&self, kind: &str, take: impl Fn(Store) -> Result<T, String>) -> Result<T, String> {
+        let store = match self {
+            Origin::Inline(pem) => Store::parse(pem.expose(), None),
+            Origin::File { path, password } => read_file(path)
+                .and_then(|bytes| Store::parse(&bytes, password.as_ref().map(Secret::expose_text))),
+        };
+        let place = self.path().unwrap_or("in the settings".as_ref()).display();
+        store.and_then(take).map_err(|why| format!("the {kind} store {place}: {why}"))
+    }
+}
+
+/// The `ssl.*` settings of one listener or client.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TlsSettings {
+    /// Whether a listener asks for certificates.
+    pub client_auth: ClientAuth,
+    /// Whether a client checks that the server's certificate is for the host that it called.
+    pub checks_host: bool,
+    pub(crate) rules: String,
+    keys: Option<Origin>,
+    key_password: Secret,
+    trust: Option<Origin>,
+    suites: Vec<SupportedCipherSuite>,
+}
+
+impl Eq for TlsSettings {}
+
+impl TlsSettings {
+    pub(crate) fn of_client(scope: &Scope<'_>) -> Result<TlsSettings, Wrong> {
+        const HOST: &str = "ssl.endpoint.identification.algorithm";
+        const RULES: &str = "ssl.principal.mapping.rules";
+        let inline = ["ssl.keystore.key", "ssl.keystore.certificate.chain"];
+        let password = scope.text("ssl.key.password").or(scope.text("ssl.keystore.password"));
+        scope.parse(RULES, Rules::parse)?;
+        let checks_host = scope.choice(HOST, &[("https", true), ("none", false)])?;
+        Ok(TlsSettings {
+            client_auth: ClientAuth::None,
+            checks_host: checks_host.unwrap_or(scope.find(HOST).is_none()),
+            rules: scope.text(RULES).unwrap_or("DEFAULT").into(),
+            keys: Origin::parse(scope, "keystore", &inline)?,
+            key_password: password.unwrap_or("").into(),
+            trust: Origin::parse(scope, "truststore", &["ssl.truststore.certificates"])?,
+            suites: suites(scope)?,
+        })
+    }
+
+    pub(crate) fn of_listener(scope: &Scope<'_>, has_sasl: bool) -> Result<TlsSettings, Wrong> {
+        const AUTH: &str = "ssl.client.auth";
+        let mut tls = TlsSettings::of_client(scope)?;
+        let choices = [
+            ("none", ClientAuth::None),
+            ("requested", ClientAuth::Requested),
+            ("required", ClientAuth::Required),
+        ];
+        // KIP-684: beside SASL the setting counts only with the listener's prefix.
+        let counts = !has_sasl || scope.find(AUTH).is_some_and(|(key, _)| key != AUTH);
+        tls.client_auth =
+            scope.choice(AUTH, &choices)?.filter(|_| counts).unwrap_or(ClientAuth::None);
+        if tls.keys.is_none() {
+            return Err(scope.wrong("ssl.keystore.location", "TLS needs a key and a certificate"));
+        }
+        if tls.trust.is_none() && tls.client_auth != ClientAuth::None {
+            return Err(scope.wrong(AUTH, "name the clients' authority in ssl.truststore.location"));
+        }
+        Ok(tls)
+    }
+
+    /// The file that holds the private key.
+    pub fn key_file(&self) -> Option<&Path> {
+        self.keys.as_ref()?.path()
+    }
+
+    pub(crate) fn files(&self) -> impl Iterator<Item = &Path> {
+        self.keys.iter().chain(&self.trust).filter_map(Origin::path)
+    }
+
+    /// Reads the own certificate, followed by its chain.
+    pub fn chain(&self) -> Result<Vec<Certificate>, String> {
+        let chain = self.identity()?.into_iter().flat_map(|identity| identity.cert);
+        chain.map(|der| Ok(Certificate::parse(&der)?)).collect()
+    }
+
+    /// Reads the certificates of the trust store, if one is named.
+    pub fn authorities(&self) -> Result<Vec<Certificate>, String> {
+        let all = if self.trust.is_some() { self.trusted()?.1 } else { Vec::new() };
+        Ok(all.iter().flat_map(|der| Certificate::parse(der)).collect())
+    }
+
+    /// The principal that the own certificate has at a listener with these settings.
+    pub fn own_principal(&self) -> Result<Principal, String> {
+        let Some(own) = self.chain()?.into_iter().next() else { return Ok(Principal::anonymous()) };
+        Ok(Principal::of_user(&Rules::parse(&self.rules)?.apply(&own.subject)?))
+    }
+
+    fn identity(&self) -> Result<Option<CertifiedKey>, String> {
+        let identity = |store: Store| store.identity(self.key_password.expose_text());
+        self.keys.as_ref().map(|keys| keys.open("key", identity)).transpose()
+    }
+
+    fn trusted(&self) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
+        let origin = self.trust.clone().or_else(|| {
+            let path = SYSTEM_TRUST.into_iter().map(PathBuf::from).find(|path| path.exists())?;
+            Some(Origin::File { path, password: None })
+        });
+        let origin =
+            origin.ok_or("this system trusts no authority; set ssl.truststore.location")?;
+        origin.open("trust", |store| {
+            let (mut roots, all) = (RootCertStore::empty(), store.trusted());
+            match roots.add_parsable_certificates(all.clone()) {
+                (0, _) => Err("it holds no usable certificate".into()),
+                _ => Ok((roots, all)),
+            }
+        })
+    }
+
+    #[allow(deprecated, reason = "ring lacks post-quantum key exchange; aws-lc is slow to compile")]
+    fn provider(&self) -> (Arc<CryptoProvider>, Vec<&'static rustls::SupportedProtocolVersion>) {
+        let cipher_suites = self.suites.clone();
+        let provider = CryptoProvider { cipher_suites, ..crypto::ring::default_provider() };
+        (provider.into(), self.suites.iter().map(SupportedCipherSuite::version).collect())
+    }
+
+    pub(crate) fn server(&self) -> Result<ServerConfig, String> {
+        let (provider, versions) = self.provider();
+        let mut verifier = WebPkiClientVerifier::no_client_auth();
+        if self.client_auth != ClientAuth::None {
+            let roots = self.trusted()?.0.into();
+            let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
+            if self.client_auth == ClientAuth::Requested {
+                builder = builder.allow_unauthenticated();
+            }
+            verifier = builder.build().map_err(|why| why.to_string())?;
+        }
+        let identity = SingleCertAndKey::from(self.identity()?.ok_or("there is no key store")?);
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&versions)
+            .map_err(|why| why.to_string())?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(identity));
+        config.ignore_client_order = true;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(config)
+    }
+
+    pub(crate) fn client(&self) -> Result<ClientConfig, String> {
+        let ((provider, versions), (roots, trusted)) = (self.provider(), self.trusted()?);
+        let algorithms = provider.signature_verification_algorithms;
+        let verifier = Verifier { roots, trusted, algorithms, checks_host: self.checks_host };
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&versions)
+            .map_err(|why| why.to_string())?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match self.identity()?.map(SingleCertAndKey::from) {
+            Some(identity) => builder.with_client_cert_resolver(Arc::new(identity)),
+            None => builder.with_no_client_auth(),
+        };
+        config.resumption = Resumption::disabled();
+        Ok(config)
+    }
+}
+
+/// The enabled suites of the enabled versions, the preferred one first. Both settings are permissions,
+/// so they may also name something older, which is never offered.
+fn suites(scope: &Scope<'_>) -> Result<Vec<SupportedCipherSuite>, Wrong> {
+    let name = |it: &SupportedCipherSuite| format!("{:?}", it.suite()).replace("TLS13_", "TLS_");
+    let mut suites = crypto::ring::ALL_CIPHER_SUITES.to_vec();
+    // AES-128-GCM takes the least processor time.
+    suites.sort_by_key(|suite| !name(suite).contains("AES_128"));
+    scope.parse("ssl.enabled.protocols", |text| {
+        let known = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
+        suites.retain(|suite| {
+            let name = if suite.version() == &version::TLS13 { "TLSv1.3" } else { "TLSv1.2" };
+            items(text).any(|item| item == name)
+        });
+        let is_fine = !suites.is_empty() && items(text).all(|item| known.contains(&item));
+        is_fine.then_some(()).ok_or("name TLSv1.2, TLSv1.3 or both".into())
+    })?;
+    let chosen = scope.parse("ssl.cipher.suites", |text| {
+        let find = |item| suites.iter().copied().find(|suite| name(suite) == item);
+        let chosen: Vec<_> = items(text).filter_map(find).collect();
+        let all: Vec<_> = suites.iter().map(name).collect();
+        if chosen.is_empty() { Err(format!("name some of {}", all.join(", "))) } else { Ok(chosen) }
+    })?;
+    Ok(chosen.unwrap_or(suites))
+}
+
+/// A new session with `host`.
+pub(crate) fn connect(config: Arc<ClientConfig>, host: &str) -> io::Result<ClientConnection> {
+    let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+    ClientConnection::new(config, host.map_err(io::Error::other)?).map_err(io::Error::other)
+}
+
+/// The check of a server by rustls, with two habits of Java: the host's check can be switched off, and
+/// a certificate that is itself in the trust store needs no chain.
+#[derive(Debug)]
+struct Verifier {
+    roots: RootCertStore,
+    trusted: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+    checks_host: bool,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let (parsed, algorithms) = (ParsedCertificate::try_from(own)?, self.algorithms.all);
+        let is_trusted = self.trusted.contains(own)
+            && Certificate::parse(own).is_ok_and(|own| own.is_valid_at(now.as_secs() as i64));
+        if !is_trusted {
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                chain,
+                now,
+                algorithms,
+            )?;
+        }
+        if self.checks_host {
+            verify_server_name(&parsed, host)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
