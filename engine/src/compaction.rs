@@ -8,7 +8,7 @@
 //!    └──── these segments are written anew ────┘             │ or too young  │
 //! ```
 //! What is decided here is pure: [`plan`] says which segments, [`map`] remembers where the newest
-//! record of each key stands, [`filter`] judges batch by batch. [`crate::log`] carries it out.
+//! record of each key stands, [`filter`] decides batch by batch. [`crate::log`] carries it out.
 //!
 //! A round reads the dirty part once, to fill the map, then writes all segments up to where the map
 //! knows every key, oldest first. Only what has a newer record *below that place* goes, so that a

@@ -13,7 +13,7 @@
 //! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
 //! device says no), `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
 //! elsewhere), [`truncation`] (taking back the end), [`read`], [`time`] (lookups by timestamp),
-//! [`transactions`], `cursor` (walking a file), [`recovery`] and `judge` (open after a crash),
+//! [`transactions`], `cursor` (walking a file), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
 //! on purpose).
@@ -52,7 +52,6 @@ mod cursor;
 mod disk;
 mod holes;
 mod index_file;
-mod judge;
 mod swap;
 mod syncs;
 mod writer;
@@ -315,7 +314,7 @@ pub enum AppendError {
 }
 
 /// What becomes of a batch that is to be appended.
-enum Judged {
+enum Admission {
     /// It gets the next offsets.
     New,
     /// It stands in the log already.
@@ -330,30 +329,30 @@ impl<E: Env> Log<E> {
     pub fn append(&self, batch: &Checked<'_>, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
         self.append_if(batch, epoch, |producers| {
             Ok(match producers.check(batch)? {
-                Verdict::Append => Judged::New,
-                Verdict::Duplicate(written) => Judged::Known(written),
+                Verdict::Append => Admission::New,
+                Verdict::Duplicate(written) => Admission::Known(written),
             })
         })
     }
 
-    /// Appends a batch unless `judge` knows better.
+    /// Appends a batch unless `admit` refuses it or finds it in the log.
     fn append_if(
         &self,
         batch: &Checked<'_>,
         epoch: LeaderEpoch,
-        judge: impl FnOnce(&Producers) -> Result<Judged, ProducerError>,
+        admit: impl FnOnce(&Producers) -> Result<Admission, ProducerError>,
     ) -> Result<Appended, AppendError> {
         let mut guard = self.0.state.borrow_mut();
         let state = &mut *guard;
         state.ready(&self.0.shared.disk, self.0.flushed.value())?;
         let stamped = state.config.timestamp_type == TimestampType::LogAppendTime;
-        let known = match judge(&state.producers)? {
-            Judged::New => None,
-            Judged::Known(written) => {
+        let known = match admit(&state.producers)? {
+            Admission::New => None,
+            Admission::Known(written) => {
                 let time = if stamped { written.timestamp } else { Timestamp::NONE };
                 Some((written.base_offset, written.last_offset().plus(1), time))
             }
-            Judged::Nothing => Some((state.end, state.end, Timestamp::NONE)),
+            Admission::Nothing => Some((state.end, state.end, Timestamp::NONE)),
         };
         if let Some((base, end, log_append_time)) = known {
             return Ok(Appended { base, end, duplicate: true, log_append_time });

@@ -300,7 +300,7 @@ impl Producers {
 
     /// Decides about a batch of a client or of a coordinator, which was checked. Batches without a
     /// producer are new, and so are control batches ([`Producers::check_marker`] decides about
-    /// those). Batches without a sequence are judged by their epoch only.
+    /// those). Batches without a sequence are validated by their epoch only.
     pub fn check(&self, batch: &Header) -> Result<Verdict, ProducerError> {
         let attributes = batch.attributes();
         match batch.producer().filter(|_| !attributes.is_control()) {

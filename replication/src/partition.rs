@@ -175,7 +175,7 @@ impl<E: Env> Partition<E> {
         if admitted.is_ok() {
             return Ok(());
         }
-        // A replica that takes no batch does not judge its sequence either.
+        // A replica that takes no batch does not validate its sequence either.
         let greeted = self.greet(producer);
         if self.0.has(Mutant::RefusalsForgotten) { greeted.and(admitted) } else { admitted }
     }

@@ -1,4 +1,4 @@
-//! What stays of a batch, judged by a map of keys; and telling the map of a batch.
+//! What stays of a batch, decided by a map of keys; and telling the map of a batch.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,7 @@ impl Fate<'_> {
     }
 }
 
-/// A round's judgement. Batches are shown in the order of their offsets, from the first one of the
+/// A round's filter. Batches are shown in the order of their offsets, from the first one of the
 /// log on.
 #[derive(Clone)]
 pub struct Filter {
@@ -108,7 +108,7 @@ impl Filter {
     }
 
     /// What becomes of a batch.
-    pub fn judge<'s>(
+    pub fn decide<'s>(
         &mut self,
         batch: &Batch<'_>,
         place: Place,

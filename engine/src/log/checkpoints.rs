@@ -130,7 +130,7 @@ impl<E: Env> Inner<E> {
     /// Writes a checkpoint of the time when so many bytes had been put.
     async fn store(&self, checkpoint: &Checkpoint, put_bytes: i64) -> io::Result<()> {
         if let Err(error) = checkpoint.write(&self.env, &self.dir).await {
-            self.judge_error(&error);
+            self.on_checkpoint_error(&error);
             return Err(error);
         }
         let mut done = self.checkpoint.get();
@@ -144,7 +144,7 @@ impl<E: Env> Inner<E> {
 
     /// A slot that could not be written is a failed device, unless there was no room for it, or no
     /// descriptor.
-    fn judge_error(&self, error: &io::Error) {
+    fn on_checkpoint_error(&self, error: &io::Error) {
         if Trouble::of(error) == Trouble::Device {
             self.fail("writing a checkpoint in", error);
         }

@@ -48,7 +48,7 @@ impl Cleaner {
 pub struct Compacted {
     /// First dirty offset now.
     pub cleaned: Offset,
-    /// Bytes of batches that were read to be judged.
+    /// Bytes of batches that were read to be filtered.
     pub read_bytes: u64,
     /// Bytes of batches that took their place.
     pub written_bytes: u64,
@@ -162,7 +162,8 @@ impl<E: Env> Inner<E> {
         let (log, now, behind, extents) = (self, self.env.wall(), 0, Vec::new());
         let mut round = Round { log, config, now, segments, extents, behind, truncations, done };
         for (segment, end) in round.segments.clone().into_iter().zip(ends) {
-            let extent = round.extent(&segment, end).await.map_err(|error| round.judge(error))?;
+            let extent =
+                round.extent(&segment, end).await.map_err(|error| round.read_failure(error))?;
             round.extents.push(extent);
         }
         Ok(round)
@@ -188,7 +189,7 @@ impl<E: Env> Inner<E> {
         CompactError::Device(error)
     }
 
-    /// What failed has been judged where it did; or what was to be stored was given up.
+    /// What failed has been handled where it did; or what was to be stored was given up.
     fn why_no_checkpoint(&self, error: io::Error) -> CompactError {
         match error.kind() {
             _ if Trouble::of(&error) == Trouble::Full => CompactError::NoSpace,
@@ -224,7 +225,7 @@ impl<E: Env> Round<'_, E> {
         // There are no more keys than offsets.
         let needed = KeyMap::bytes_for(dirty.to.since(dirty.from));
         let mut map = KeyMap::new(cleaner.dedupe_bytes.min(needed), secret, dirty.from);
-        let aborts = self.log.aborts(bound).await.map_err(|error| self.judge(error))?;
+        let aborts = self.log.aborts(bound).await.map_err(|error| self.read_failure(error))?;
         let (aborts, none) = (Arc::new(aborts), Arc::default());
         let known =
             if self.log.shared.bounds.has(Mutant::CleanForAborted) { &none } else { &aborts };
@@ -291,9 +292,9 @@ impl<E: Env> Round<'_, E> {
             }
             let from = dirty.from.max(extent.base);
             let walk = self.log.enter(segment, from, 64 << 10).await;
-            let mut walk = walk.map_err(|error| self.judge(error))?;
+            let mut walk = walk.map_err(|error| self.read_failure(error))?;
             while let Some(found) =
-                self.log.step(&mut walk).await.map_err(|error| self.judge(error))?
+                self.log.step(&mut walk).await.map_err(|error| self.read_failure(error))?
             {
                 let batch = found.batch();
                 let learnt = match batch.may_fit_a_turn() {
@@ -341,20 +342,20 @@ impl<E: Env> Round<'_, E> {
     }
 
     /// What becomes of a batch that takes longer than a turn.
-    async fn judge_aside(
+    async fn decide_aside(
         &self,
         filter: &mut Filter,
         batch: &Batch<'_>,
         place: Place,
     ) -> Result<Fate<'static>, RecordFault> {
         let (mut its, bytes) = (filter.clone(), batch.bytes().to_vec());
-        let judge = move || {
+        let decide = move || {
             let batch = Batch::first(&bytes).expect("it was one");
-            let fate = its.judge(&batch, place, &mut Scratch::default()).map(Fate::into_owned);
+            let fate = its.decide(&batch, place, &mut Scratch::default()).map(Fate::into_owned);
             (its, fate)
         };
         let fate;
-        (*filter, fate) = self.log.shared.aside(&self.log.env, Aside::Long, judge).await;
+        (*filter, fate) = self.log.shared.aside(&self.log.env, Aside::Long, decide).await;
         fate
     }
 
@@ -412,19 +413,19 @@ impl<E: Env> Round<'_, E> {
         for at in group.clone() {
             let segment = self.segments[at].clone();
             let walk = self.log.walk(&segment, 0, segment.base).await;
-            let mut walk = walk.map_err(|error| self.judge(error))?;
+            let mut walk = walk.map_err(|error| self.read_failure(error))?;
             while let Some(found) =
-                self.log.step(&mut walk).await.map_err(|error| self.judge(error))?
+                self.log.step(&mut walk).await.map_err(|error| self.read_failure(error))?
             {
                 let is_last = at + 1 == group.end && walk.pos() == segment.size.get();
                 self.done.read_bytes += found.range.len() as u64;
                 let (batch, place) = (found.batch(), Place { is_last });
                 let fate = match batch.may_fit_a_turn() {
-                    true => filter.judge(&batch, place, scratch),
+                    true => filter.decide(&batch, place, scratch),
                     false => Err(RecordFault::Bomb),
                 };
                 let fate = match fate {
-                    Err(RecordFault::Bomb) => self.judge_aside(filter, &batch, place).await?,
+                    Err(RecordFault::Bomb) => self.decide_aside(filter, &batch, place).await?,
                     fate => fate?,
                 };
                 changed |= !matches!(fate, Fate::Whole);
@@ -447,7 +448,7 @@ impl<E: Env> Round<'_, E> {
     }
 
     /// What cannot be read may just not be part of the log any more.
-    fn judge(&self, error: ReadError) -> CompactError {
+    fn read_failure(&self, error: ReadError) -> CompactError {
         match self.log.holds(&self.segments[self.behind..]) {
             true => CompactError::Unreadable(error),
             false => CompactError::Interrupted,

@@ -11,7 +11,7 @@
 //!   reported with its position and stays offline, because behind it may be records that were
 //!   acknowledged (and with replicas, another one has them).
 //!
-//! How the two are told apart: see `judge`.
+//! How the two are told apart: see [`cases`].
 //!
 //! After a cut the file is shortened to the cut, so that stale batches behind it can never line up
 //! with new ones.
@@ -21,9 +21,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
+use self::cases::{Action, Case};
+use self::observe::Suspect;
 use super::cursor::{Cursor, Fault, Step};
 use super::holes::Holes;
-use super::judge::{Judgement, Suspect};
 use super::swap::finish_swaps;
 use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State};
 use crate::batch::Batch;
@@ -39,6 +40,9 @@ use crate::segment::{Segment, index_path, log_path, parse_log_name};
 use crate::time::Timestamp;
 use crate::wait::{Gate, Watch};
 
+pub mod cases;
+mod observe;
+
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -51,6 +55,8 @@ pub enum OpenError {
         pos: u64,
         /// What is wrong there.
         why: &'static str,
+        /// The case that applied; `None` if the file ends before its checkpoint.
+        case: Option<Case>,
     },
     /// A segment is missing between two others.
     #[error("{}: offsets {from}..{to} are missing", dir.display())]
@@ -76,6 +82,8 @@ pub struct Recovered {
     pub batches: u64,
     /// Where a torn tail was cut: (base offset of the segment, position).
     pub cut: Option<(Offset, u64)>,
+    /// The case that applied to the last bad batch.
+    pub case: Option<Case>,
     /// No log was there; an empty one was made.
     pub created: bool,
 }
@@ -436,7 +444,7 @@ impl<'a, E: Env> Scan<'a, E> {
         let file = segment.file(self.env, self.dir)?;
         let len = file.len()?;
         if self.pos > len {
-            return Err(self.damaged(segment, len, "shorter than its checkpoint says"));
+            return Err(self.damaged(segment, len, "shorter than its checkpoint says", None));
         }
         let before = self.recovered.batches;
         let mut cursor = Cursor::<E>::new(file.clone(), self.pos, len, 64 << 10);
@@ -482,8 +490,14 @@ impl<'a, E: Env> Scan<'a, E> {
         self.recovered.batches += 1;
     }
 
-    fn damaged(&self, segment: &Segment<E>, pos: u64, why: &'static str) -> OpenError {
-        OpenError::Damaged { path: log_path(self.dir, segment.base), pos, why }
+    fn damaged(
+        &self,
+        segment: &Segment<E>,
+        pos: u64,
+        why: &'static str,
+        case: Option<Case>,
+    ) -> OpenError {
+        OpenError::Damaged { path: log_path(self.dir, segment.base), pos, why, case }
     }
 
     /// The bytes at `self.pos` are no expected batch: unused space, a torn tail, or damage.
@@ -502,18 +516,18 @@ impl<'a, E: Env> Scan<'a, E> {
             expected: self.end,
             holes: self.holes,
         };
-        let judgement = suspect.judge().await?;
+        let (case, action) = cases::decide(suspect.observe().await?);
+        self.recovered.case = Some(case);
         let cuts = self.bounds.has(Mutant::CutDamage);
-        match judgement {
-            // A length without what it was for.
-            Judgement::Unused => {
+        match action {
+            Action::Trim => {
                 self.announce_cut().await?;
                 Ok(file.truncate(self.pos)?)
             }
-            Judgement::Damaged if !cuts => Err(self.damaged(segment, self.pos, fault.why)),
-            Judgement::Torn | Judgement::Damaged => {
+            Action::Refuse if !cuts => Err(self.damaged(segment, self.pos, fault.why, Some(case))),
+            Action::Cut | Action::Refuse => {
                 tracing::warn!(dir = %self.dir.display(), segment = %segment.base, pos = self.pos,
-                    end = %self.end, why = fault.why,
+                    end = %self.end, why = fault.why, ?case,
                     "the torn tail of an interrupted write was cut");
                 self.cut(segment, file).await?;
                 Ok(())

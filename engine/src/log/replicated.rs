@@ -1,7 +1,7 @@
 //! Appending what a leader wrote elsewhere: batches that have their offsets and leader epochs
 //! already, and are taken as they are.
 //!
-//! A follower decides nothing. Sequences are not judged: the leader has, and its log is the truth,
+//! A follower decides nothing. Sequences are not validated: the leader has, and its log is the truth,
 //! so that producers are only told. What is checked is what can be wrong between two brokers: that
 //! the batches follow the end, with a hole only where one is expected, and that epochs do not fall
 //! (Kafka's `UnifiedLog.appendAsFollower`).

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{AppendError, Appended, Chunk, Inner, Judged, Log, Mutant, ReadError};
+use super::{Admission, AppendError, Appended, Chunk, Inner, Log, Mutant, ReadError};
 use crate::batch::{Checked, Marker, batches};
 use crate::compaction::aborts::Aborts;
 use crate::env::Env;
@@ -41,8 +41,8 @@ impl<E: Env> Log<E> {
     ) -> Result<Appended, AppendError> {
         self.append_if(marker, epoch, |producers| {
             Ok(match producers.check_marker(ending)? {
-                MarkerVerdict::Append => Judged::New,
-                MarkerVerdict::Repeated => Judged::Nothing,
+                MarkerVerdict::Append => Admission::New,
+                MarkerVerdict::Repeated => Admission::Nothing,
             })
         })
     }

@@ -1,4 +1,4 @@
-//! Batches are put into segments here, and errors of the device are judged.
+//! Batches are put into segments here, and errors of the device are handled.
 //!
 //! * A failed write or sync is final for the directory ([`super::Disk`]). Whatever completes after
 //!   it counts for nothing: a sync that succeeds after one that failed may have lost data.

@@ -68,7 +68,7 @@ fn filter(map: &Arc<KeyMap>, now: i64) -> Filter {
 fn left(filter: &mut Filter, bytes: &[u8], is_last: bool) -> Option<Vec<u8>> {
     let mut scratch = Scratch::default();
     let batch = Batch::first(bytes).unwrap();
-    let bytes = match filter.judge(&batch, Place { is_last }, &mut scratch).unwrap() {
+    let bytes = match filter.decide(&batch, Place { is_last }, &mut scratch).unwrap() {
         Fate::Whole => bytes.to_vec(),
         Fate::Gone => return None,
         Fate::Anew(bytes) => bytes.to_vec(),
@@ -301,6 +301,6 @@ fn what_does_not_decompress_is_an_error_and_no_loss() {
     let map = map_of(&[], 4096);
     let mut scratch = Scratch::default();
     let damaged = Batch::first(&bytes).unwrap();
-    let judged = filter(&map, NOW).judge(&damaged, Place { is_last: false }, &mut scratch);
-    assert_eq!(judged, Err(RecordFault::Undecodable));
+    let decided = filter(&map, NOW).decide(&damaged, Place { is_last: false }, &mut scratch);
+    assert_eq!(decided, Err(RecordFault::Undecodable));
 }

@@ -1,27 +1,16 @@
-//! Telling a torn tail from damage.
+//! Reads a bad batch and makes the observations that [`super::cases`] decides on.
 //!
-//! A device loses unsynced writes by whole sectors. Nothing else stood where the tail is written:
-//! what is cut is truncated first, so a lost sector reads as zeros from where the first lost batch
-//! begins in it. Damage flips bits or swaps data. So of a batch that is not whole:
-//!
-//! 1. If one flipped bit explains it, it is damage. The checksum is linear, so this can be told
-//!    without trying: the difference of the two checksums names the bit. What the checksum does not
-//!    cover (offset, length, magic) is tried. A torn batch looks so by chance once in 2³² / its
-//!    length in bits, or where the flipped bit is all that a lost sector held: that is 2.
-//! 2. If a sector that it touches reads as zeros, or the file ends in it, it is torn.
-//! 3. Otherwise it is damage.
-//!
-//! What remains undecidable is the loss of a whole sector that had been synced, close to the end of
-//! the log and after its last checkpoint. The journal, closing, rolling and the periodic checkpoint
-//! shrink that to what was written in the last seconds before a crash.
+//! The checksum is linear, so the difference of the stored and the computed checksum names a single
+//! flipped bit. Bits outside the checksum (offset, length, magic) are tried one by one.
 
 use std::io;
 use std::rc::Rc;
 
-use super::holes::Holes;
+use super::cases::{Flip, Missing, Rest};
 use crate::batch::{HEADER_BYTES, MAGIC};
 use crate::env::{Env, Paged};
 use crate::ids::Offset;
+use crate::log::holes::Holes;
 
 /// The unit in which devices lose data, in bytes.
 const SECTOR: u64 = 512;
@@ -36,17 +25,6 @@ const COVERED_FROM: u64 = 21;
 const UNCOUNTED_BYTES: u32 = 12;
 /// The polynomial of CRC-32C, bits reversed.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
-
-/// What bytes are where a batch should begin.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Judgement {
-    /// Zeros to the end: space that was reserved and not used.
-    Unused,
-    /// Writes that never became durable.
-    Torn,
-    /// Durable data that is not what it was.
-    Damaged,
-}
 
 /// A segment that has no whole batch at `pos`.
 pub(super) struct Suspect<'a, E: Env> {
@@ -81,20 +59,14 @@ impl Head {
 }
 
 impl<E: Env> Suspect<'_, E> {
-    pub async fn judge(&self) -> io::Result<Judgement> {
-        match self.bits_behind().await? {
-            0 => return Ok(Judgement::Unused),
-            // Unused space rots, too.
-            1 => return Ok(Judgement::Torn),
-            _ => {}
-        }
+    pub async fn observe(&self) -> io::Result<(Rest, Flip, Missing)> {
         let head = self.head().await?;
-        if let Some(flipped) = self.one_bit(&head).await?
-            && !self.is_in_zeros(flipped).await?
-        {
-            return Ok(Judgement::Damaged);
-        }
-        Ok(if self.lost_sector(&head).await? { Judgement::Torn } else { Judgement::Damaged })
+        let flip = match self.one_bit(&head).await? {
+            None => Flip::Nowhere,
+            Some(byte) if self.is_in_zeros(byte).await? => Flip::InZeros,
+            Some(_) => Flip::InData,
+        };
+        Ok((self.rest().await?, flip, self.missing(&head).await?))
     }
 
     async fn head(&self) -> io::Result<Head> {
@@ -104,8 +76,7 @@ impl<E: Env> Suspect<'_, E> {
         Ok(Head(head))
     }
 
-    /// How many bits are set from the suspect to the end of the file; 2 stands for more.
-    async fn bits_behind(&self) -> io::Result<u64> {
+    async fn rest(&self) -> io::Result<Rest> {
         let (mut bits, mut pos) = (0, self.pos);
         while pos < self.len && bits < 2 {
             let read = self.file.read_at(pos, PIECE_BYTES.min(self.len - pos) as usize).await?;
@@ -116,7 +87,11 @@ impl<E: Env> Suspect<'_, E> {
             pos += read.len() as u64;
             self.env.turn().await;
         }
-        Ok(bits.min(2))
+        Ok(match bits {
+            0 => Rest::Zeros,
+            1 => Rest::OneBit,
+            _ => Rest::Data,
+        })
     }
 
     /// In which byte of the batch one bit must be flipped to make it whole, if there is one.
@@ -195,14 +170,13 @@ impl<E: Env> Suspect<'_, E> {
         Ok(checksums)
     }
 
-    /// Whether a sector that the batch touches reads as zeros from the batch on, or the file ends
-    /// in the batch.
-    async fn lost_sector(&self, head: &Head) -> io::Result<bool> {
+    /// In the first sector, only the bytes from the start of the batch count.
+    async fn missing(&self, head: &Head) -> io::Result<Missing> {
         let sane = self.wrong_in_offset(head) == 0 && head.0[MAGIC_AT] == MAGIC;
         let size = Head::size(head.word(LENGTH_AT)).filter(|_| sane);
         let end = self.pos + size.unwrap_or(HEADER_BYTES as u64);
         if end > self.len {
-            return Ok(true);
+            return Ok(Missing::End);
         }
         let mut pos = self.pos;
         let end = end.next_multiple_of(SECTOR).min(self.len);
@@ -210,21 +184,21 @@ impl<E: Env> Suspect<'_, E> {
             let want = (PIECE_BYTES - pos % SECTOR).min(end - pos);
             let read = self.file.read_at(pos, want as usize).await?;
             if read.is_empty() {
-                return Ok(true);
+                return Ok(Missing::End);
             }
             let mut rest = &read[..];
             while !rest.is_empty() {
                 let count = ((SECTOR - pos % SECTOR) as usize).min(rest.len());
                 let (sector, behind) = rest.split_at(count);
                 if sector.iter().all(|&byte| byte == 0) && !self.is_zero_anyway(pos, count) {
-                    return Ok(true);
+                    return Ok(Missing::Sector);
                 }
                 rest = behind;
                 pos += count as u64;
             }
             self.env.turn().await;
         }
-        Ok(false)
+        Ok(Missing::Nothing)
     }
 
     /// The first bytes of an offset are zeros also when they are there.
