@@ -377,13 +377,6 @@ impl Sequence {
     pub const fn plus(self, count: u32) -> Sequence {
         Sequence(((self.0 as u64 + count as u64) & i32::MAX as u64) as i32)
     }
-
-    /// The number `count` records earlier; wraps from 0 to `i32::MAX`.
-    #[must_use]
-    pub const fn minus(self, count: u32) -> Sequence {
-        let back = count as u64 & i32::MAX as u64;
-        Sequence(((self.0 as u64 + (1 << 31) - back) & i32::MAX as u64) as i32)
-    }
 }
 
 impl fmt::Debug for Sequence {

@@ -10,9 +10,8 @@
 
 use std::io;
 use std::path::Path;
-use std::rc::Rc;
 
-use crate::env::{Env, File, Open, Persist, block_of};
+use crate::env::{Env, Open, Paged};
 use crate::ids::TopicPartition;
 use crate::producers::ProducersSnapshot;
 
@@ -96,9 +95,9 @@ impl Checkpoint {
     pub async fn write<E: Env>(&self, env: &E, dir: &Path) -> io::Result<()> {
         let bytes = self.encode();
         let path = dir.join(SLOTS[(self.sequence % 2) as usize]);
-        let file = match env.open(&path, Open::Write).await {
+        let file = match env.open_paged(&path, Open::Write) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let file = env.open(&path, Open::Create).await?;
+                let file = env.open_paged(&path, Open::Create)?;
                 if let Err(error) = env.sync_dir(dir).await {
                     // The next one must not take the name for durable.
                     env.remove(&path).await?;
@@ -108,8 +107,9 @@ impl Checkpoint {
             }
             file => file?,
         };
-        let block = block_of(env, &bytes);
-        file.write_at(Rc::new(block), 0, Persist::Synced).await
+        file.put(&bytes, 0)?;
+        // A failed sync is final, even for lack of space: the page cache may have dropped the write.
+        file.sync().await.map_err(io::Error::other)
     }
 
     /// The newest whole checkpoint in a directory, durable now. An error if a slot belongs to
@@ -186,12 +186,12 @@ async fn read_slot<E: Env>(
     env: &E,
     path: &Path,
     identity: TopicPartition,
-) -> io::Result<Option<Slot<E::File>>> {
-    let file = match env.open(path, Open::Read).await {
+) -> io::Result<Option<Slot<E::Paged>>> {
+    let file = match env.open_paged(path, Open::Read) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
-    let len = file.len().await?.min(CHECKPOINT_BYTES_MAX);
+    let len = file.len()?.min(CHECKPOINT_BYTES_MAX);
     let bytes = file.read_at(0, len as usize).await?;
     let whole = Checkpoint::decode(&bytes);
     // Of this version and not whole: it is torn, and what it was to say has not happened.

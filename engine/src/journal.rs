@@ -249,11 +249,6 @@ impl<E: Env> Journal<E> {
         self.0.writes.clone()
     }
 
-    /// Bytes that wait for the device.
-    pub fn waiting_bytes(&self) -> usize {
-        self.0.waiting.get()
-    }
-
     /// Ends it in good order, after all logs: the next start has nothing to do.
     pub async fn close(&self) -> io::Result<()> {
         let journal = &self.0;

@@ -1,5 +1,5 @@
-//! Files while descriptors are scarce: each is written and flushed with the one that it has, and
-//! some are left for others. A test binary of its own, because it lowers the limit of its process.
+//! Files while descriptors are scarce: each is written and flushed with the one that it has.
+//! A test binary of its own, because it lowers the limit of its process.
 
 use std::rc::Rc;
 
@@ -37,9 +37,6 @@ fn one_descriptor_is_enough_for_a_file() {
             let read = file.read_at(0, BLOCK_ALIGN).await.expect("it is there");
             assert!(read.iter().all(|byte| *byte == number), "file {number}");
         }
-        let others: Vec<_> =
-            (0..10).map(|_| std::fs::File::open("/dev/null").expect("some are left")).collect();
-        drop(others);
     })
     .expect("a shard");
 }

@@ -199,7 +199,7 @@ fn tickets_of_a_disk_that_fills_up_tell_the_truth() {
                 match world.random.below(3) {
                     0 => disk.set_capacity(Some(disk.used() + world.random.below(60_000))),
                     1 => disk.fail(Fault::enospc(OpKind::Put).skip(2).times(1)),
-                    _ => disk.fail(Fault::enospc(OpKind::Allocate).times(3)),
+                    _ => disk.fail(Fault::enospc(OpKind::Put).times(3)),
                 }
                 for _ in 0..15 {
                     match world.append() {

@@ -100,27 +100,6 @@ impl<'a> Batch<'a> {
         if self.max_timestamp() < timestamp || self.last_offset() < from {
             return Ok(None);
         }
-        self.find(decompressed_bytes_max, |at| at.timestamp >= timestamp && at.offset >= from)
-    }
-
-    /// The first record that has the maximal timestamp of the batch; none where records have no
-    /// timestamps (Kafka's `RecordBatch.offsetOfMaxTimestamp`).
-    pub fn first_at_max_timestamp(
-        &self,
-        decompressed_bytes_max: u64,
-    ) -> Result<Option<RecordAt>, RecordFault> {
-        let max = self.max_timestamp();
-        if max == Timestamp::NONE {
-            return Ok(None);
-        }
-        self.find(decompressed_bytes_max, |at| at.timestamp == max)
-    }
-
-    fn find(
-        &self,
-        decompressed_bytes_max: u64,
-        wanted: impl Fn(&RecordAt) -> bool,
-    ) -> Result<Option<RecordAt>, RecordFault> {
         let mut found = None;
         let mut damaged = false;
         let (base, last) = (self.base_offset(), self.last_offset_delta());
@@ -131,7 +110,7 @@ impl<'a> Batch<'a> {
                 return ControlFlow::Break(());
             };
             let at = RecordAt { offset: base.plus(delta.into()), timestamp: entry.timestamp };
-            if wanted(&at) {
+            if at.timestamp >= timestamp && at.offset >= from {
                 found = Some(at);
                 return ControlFlow::Break(());
             }

@@ -64,8 +64,6 @@ fn error(bytes: &[u8]) -> BatchError {
 #[test]
 fn sequences_wrap_at_their_maximum() {
     assert_eq!(Sequence::MAX.plus(1), Sequence::ZERO);
-    assert_eq!(Sequence::ZERO.minus(1), Sequence::MAX);
-    assert_eq!(Sequence::MAX.plus(5).minus(5), Sequence::MAX);
     assert_eq!(Sequence::from_wire(-1), None);
 }
 
@@ -375,13 +373,11 @@ fn a_time_finds_its_record_in_every_codec() {
         assert_eq!(find(30, 102), Some((103, 30)));
         assert_eq!(find(31, 0), None);
         assert_eq!(find(0, 104), None);
-        let max = batch.first_at_max_timestamp(CAP).unwrap().unwrap();
-        assert_eq!((max.offset.value(), max.timestamp.0), (101, 30));
         // With the append's time, every record has it.
         let bytes = builder.append_time(NOW).build().unwrap();
         let batch = Batch::first(&bytes).unwrap();
-        let max = batch.first_at_max_timestamp(CAP).unwrap().unwrap();
-        assert_eq!((max.offset, max.timestamp), (Offset::ZERO, NOW));
+        let first = batch.first_at_or_after(NOW, Offset::ZERO, CAP).unwrap().unwrap();
+        assert_eq!((first.offset, first.timestamp), (Offset::ZERO, NOW));
     }
 }
 

@@ -20,14 +20,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use glommio::timer::Timer;
 use glommio::{Latency, Shares, TaskQueueHandle};
-use nix::sys::resource::{Resource, getrlimit};
 
 use crate::env::calls::{self, Apart, millis};
 use crate::env::pulse::{Pulse, Tracked};
@@ -75,10 +73,6 @@ struct Shard {
     probes: RefCell<BTreeMap<u64, Probe>>,
     /// Whether `/proc/self/fd` is there, so that an open file can be opened a second time.
     proc_fd: bool,
-    /// A descriptor from here on says that there are few left.
-    scarce_from: RawFd,
-    /// Until then files have no second one: other files and connections need them.
-    scarce_until: Cell<Instant>,
     clock: Cell<Clock>,
 }
 
@@ -106,8 +100,6 @@ impl UringEnv {
             turn_since: Cell::new(Instant::ZERO),
             probes: RefCell::new(BTreeMap::new()),
             proc_fd: Path::new("/proc/self/fd").is_dir(),
-            scarce_from: scarce_from(),
-            scarce_until: Cell::new(Instant::ZERO),
             clock: Cell::default(),
         }))
     }
@@ -228,12 +220,6 @@ async fn on_path<T: Send + 'static>(
     call: impl FnOnce(PathBuf) -> T + Send + 'static,
 ) -> T {
     calls::on_path::<Glommio, T>(path, call).await
-}
-
-/// Three quarters of what the process may open; everything, if that is not known.
-fn scarce_from() -> RawFd {
-    let most = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
-    RawFd::try_from(most / 4 * 3).unwrap_or(RawFd::MAX)
 }
 
 /// The error of the kernel inside glommio's: its own conversion keeps the kind but loses the

@@ -35,8 +35,6 @@ pub(crate) enum Step {
 /// Why there is no batch at a position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fault {
-    /// Bytes that the batch claims to have, when its header makes sense.
-    pub claims: Option<usize>,
     pub why: &'static str,
 }
 
@@ -103,20 +101,20 @@ impl<E: Env> Cursor<E> {
             }
         };
         if let Some(why) = fault {
-            return Ok(Step::Bad(Fault { claims: None, why }));
+            return Ok(Step::Bad(Fault { why }));
         }
         if size > left {
-            return Ok(Step::Bad(Fault { claims: Some(size), why: "longer than the data" }));
+            return Ok(Step::Bad(Fault { why: "longer than the data" }));
         }
         let range = self.need(size).await?;
         let (_, read) = self.chunk.as_ref().expect("just read");
         if range.len() < size {
-            return Ok(Step::Bad(Fault { claims: Some(size), why: "cut short" }));
+            return Ok(Step::Bad(Fault { why: "cut short" }));
         }
         let range = range.start..range.start + size;
         let batch = Batch::first(&read[range.clone()]).expect("peeked before");
         if !batch.verify_crc() {
-            return Ok(Step::Bad(Fault { claims: Some(size), why: "wrong checksum" }));
+            return Ok(Step::Bad(Fault { why: "wrong checksum" }));
         }
         let found = Found { pos: self.pos, read: read.clone(), range };
         self.pos += size as u64;

@@ -5,8 +5,9 @@ use std::io;
 use std::rc::Rc;
 
 use super::read::Walk;
+use super::recovery::remove_if_there;
 use super::{Inner, Mutant, ReadError};
-use crate::env::{Env, File, Open, Persist, block_of};
+use crate::env::{Env, Open, Paged};
 use crate::segment::index::{INTERVAL_BYTES_MAX, Index};
 use crate::segment::markers::Ended;
 use crate::segment::{Segment, index_path};
@@ -21,21 +22,16 @@ impl<E: Env> Inner<E> {
         };
         let Some(bytes) = index else { return Ok(()) };
         let path = index_path(&self.dir, segment.base);
-        match self.env.remove(&path).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let file = self.env.open(&path, Open::Create).await?;
-        let block = block_of(&self.env, &bytes);
-        file.write_at(Rc::new(block), 0, Persist::Written).await
+        remove_if_there(&self.env, &path).await?;
+        self.env.open_paged(&path, Open::Create)?.put(&bytes, 0)
     }
 
     async fn load_index(&self, segment: &Segment<E>) -> Option<Index> {
         if segment.replaced.get() {
             return None;
         }
-        let file = self.env.open(&index_path(&self.dir, segment.base), Open::Read).await.ok()?;
-        let len = usize::try_from(file.len().await.ok()?).ok()?;
+        let file = self.env.open_paged(&index_path(&self.dir, segment.base), Open::Read).ok()?;
+        let len = usize::try_from(file.len().ok()?).ok()?;
         let bytes = file.read_at(0, len).await.ok()?;
         let trust = self.shared.bounds.has(Mutant::TrustIndex);
         Index::load(&bytes, segment.base, segment.size.get(), self.interval(), trust)

@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use super::{Log, Shared};
 use crate::checkpoint::SLOTS;
-use crate::env::{Env, File, Open, Paged, Persist, block_of};
+use crate::env::{Env, Open, Paged};
 use crate::ids::Offset;
 use crate::segment::{Segment, log_path};
 
@@ -28,7 +28,7 @@ const MOVING: &str = "moving";
 /// So much is read at a time …
 const PART_BYTES: u64 = 1 << 20;
 /// … and flushed together.
-const FLUSH_BYTES: u64 = 32 << 20;
+pub(super) const FLUSH_BYTES: u64 = 32 << 20;
 
 /// The path of the copy that is being made of the log that is to stand in `to`.
 pub fn unfinished(to: &Path) -> PathBuf {
@@ -159,7 +159,7 @@ impl<E: Env> Moving<E> {
         for slot in SLOTS {
             copy_small(env, &dir.join(slot), &self.to.join(slot)).await?;
         }
-        env.open(&self.to.join(MARK), Open::Create).await?.sync().await?;
+        env.open_paged(&self.to.join(MARK), Open::Create)?.sync().await?;
         env.sync_dir(&self.to).await?;
         if let Some(journal) = shared.journal()
             && let Some(name) = journal.name_of(to)
@@ -177,16 +177,15 @@ impl<E: Env> Moving<E> {
 
 /// Copies a file of a few blocks, if it is there.
 async fn copy_small<E: Env>(env: &E, from: &Path, to: &Path) -> io::Result<()> {
-    let from = match env.open(from, Open::Read).await {
+    let from = match env.open_paged(from, Open::Read) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         from => from?,
     };
-    let len = from.len().await?;
+    let len = from.len()?;
     let bytes = from.read_at(0, len as usize).await?;
-    let into = env.open(to, Open::Create).await?;
+    let into = env.open_paged(to, Open::Create)?;
     if !bytes.is_empty() {
-        into.write_at(Rc::new(block_of(env, &bytes)), 0, Persist::Written).await?;
-        into.truncate(bytes.len() as u64).await?;
+        into.put(&bytes, 0)?;
     }
     into.sync().await
 }

@@ -458,7 +458,7 @@ impl<'a, E: Env> Scan<'a, E> {
                     self.recovered.scanned_bytes += found.range.len() as u64;
                     None
                 }
-                Step::Batch(_) => Some(Fault { claims: None, why: "a batch of other offsets" }),
+                Step::Batch(_) => Some(Fault { why: "a batch of other offsets" }),
             };
             if fault.is_some() {
                 self.pos = pos;

@@ -234,8 +234,9 @@ fn fill_in(seed: u64, world: World) -> Kept {
         'life: for _ in 0..random.between(1, 3) {
             match random.below(3) {
                 0 => disk.set_capacity(Some(disk.used() + random.below(80_000))),
-                1 => disk
-                    .fail(Fault::enospc(OpKind::Write).under(DIR).skip(random.below(4)).times(1)),
+                1 => {
+                    disk.fail(Fault::enospc(OpKind::Put).under(DIR).skip(random.below(4)).times(1))
+                }
                 _ => disk.fail(Fault::enospc(OpKind::Put).under(DIR).times(random.between(1, 4))),
             }
             for _ in 0..STEPS {

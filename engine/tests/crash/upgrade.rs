@@ -2,10 +2,9 @@
 //! understand it makes anew, and nothing that was deleted returns.
 
 use std::path::Path;
-use std::rc::Rc;
 
 use engine::env::sim::{End, Random, Stream};
-use engine::env::{BLOCK_ALIGN, Env, File, Open, Persist, block_of};
+use engine::env::{Env, Open, Paged};
 
 use crate::promise::{DIR, Kept};
 use crate::seeds::{each_seed, number};
@@ -23,13 +22,13 @@ pub fn upgrade(seed: u64, world: World) -> Kept {
     let env = world.node.env();
     let rewritten = world.node.run(async {
         for slot in ["checkpoint.a", "checkpoint.b"] {
-            let Ok(file) = env.open(&Path::new(DIR).join(slot), Open::Write).await else {
+            let Ok(file) = env.open_paged(&Path::new(DIR).join(slot), Open::Write) else {
                 continue;
             };
-            let mut bytes = file.read_at(0, BLOCK_ALIGN).await.expect("it is there").to_vec();
+            let mut bytes = file.read_at(0, VERSION_AT + 1).await.expect("it is there").to_vec();
             bytes[VERSION_AT] ^= 0x40;
-            let block = Rc::new(block_of(&env, &bytes));
-            file.write_at(block, 0, Persist::Synced).await.expect("there is room");
+            file.put(&bytes, 0).expect("there is room");
+            file.sync().await.expect("the disk works");
         }
     });
     rewritten.expect("nobody ends the node");

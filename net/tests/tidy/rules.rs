@@ -36,12 +36,13 @@ fn is_of(path: &str, src: &str, modules: &[&str]) -> bool {
 fn is_core(path: &str) -> bool {
     const ENGINE: [&str; 7] =
         ["batch", "compaction", "producers", "epochs", "ids", "time", "config"];
-    const ENGINE_FILES: [&str; 5] = [
+    const ENGINE_FILES: [&str; 6] = [
         "engine/src/journal/frame.rs",
         "engine/src/segment/index.rs",
         "engine/src/env/sim/random.rs",
         "engine/src/env/sim/disk.rs",
         "engine/src/log/mutant.rs",
+        "engine/src/log/recovery/cases.rs",
     ];
     const NET: [&str; 1] = ["wire"];
     const NET_FILES: [&str; 5] = [

@@ -178,7 +178,7 @@ pub(super) struct Disk {
     /// The node's wall clock at the last operation.
     wall: Timestamp,
     pub(super) faults: Faults,
-    pub(super) steps: Vec<OpKind>,
+    pub(super) steps: u64,
     pub(super) cut: Option<Cut>,
 }
 
@@ -193,7 +193,7 @@ impl Disk {
             next_op: 0,
             wall: Timestamp(0),
             faults: Faults::default(),
-            steps: Vec::new(),
+            steps: 0,
             cut: None,
         }
     }
@@ -229,13 +229,13 @@ impl Disk {
     fn complete(&mut self, number: u64, wall: Timestamp) -> Arrival {
         self.wall = wall;
         let kind = self.in_flight[&number].kind();
-        let cut = self.cut.filter(|cut| kind.is_step() && cut.step == self.steps.len() as u64);
+        let cut = self.cut.filter(|cut| kind.is_step() && cut.step == self.steps);
         if let Some(Cut { side: Side::Before, end, .. }) = cut {
             return Arrival::EndsBefore(end);
         }
         let op = self.in_flight.remove(&number).expect("looked up above");
         if kind.is_step() {
-            self.steps.push(kind);
+            self.steps += 1;
         }
         let path = self.path_of(&op);
         if let Op::Write { file, .. } | Op::Put { file, .. } | Op::Truncate { file, .. } = op {
@@ -325,10 +325,10 @@ impl Disk {
         self.tree.files().into_iter().map(|(path, _)| path).collect()
     }
 
-    /// A file's whole content, as the process sees it or as it would be if a power cut took all.
-    pub(super) fn bytes(&self, path: &Path, durable: bool) -> Option<Vec<u8>> {
+    /// A file's whole content, as the process sees it.
+    pub(super) fn bytes(&self, path: &Path) -> Option<Vec<u8>> {
         let content = &self.inodes.get(&self.tree.find(path).ok()?)?.content;
-        Some(if durable { content.durable() } else { content.read(0, usize::MAX >> 1).to_vec() })
+        Some(content.read(0, usize::MAX >> 1).to_vec())
     }
 
     /// Flips a bit of a file; false if there is no such file or bit.

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::disk::{Arrival, Cut, Disk, DiskCopy, Done, End, Fault, FileId, Op, OpKind};
+use super::disk::{Arrival, Cut, Disk, DiskCopy, Done, End, Fault, FileId, Op};
 use super::executor::{Executor, Group};
 use super::file::{SimFile, Slot};
 use super::random::{Random, Stream};
@@ -307,12 +307,7 @@ impl SimDisk {
 
     /// How many steps (completed operations that change something) this disk has seen.
     pub fn steps(&self) -> u64 {
-        self.with(|disk| disk.steps.len() as u64)
-    }
-
-    /// The kind of every step so far, in order.
-    pub fn step_kinds(&self) -> Vec<OpKind> {
-        self.with(|disk| disk.steps.clone())
+        self.with(|disk| disk.steps)
     }
 
     /// Plans the end of the node's process at a step that lies ahead; replaces an earlier plan. To
@@ -320,7 +315,7 @@ impl SimDisk {
     /// side with the same seed.
     pub fn cut_at(&self, cut: Cut) {
         self.with(|disk| {
-            assert!(cut.step >= disk.steps.len() as u64, "step {} is over", cut.step);
+            assert!(cut.step >= disk.steps, "step {} is over", cut.step);
             disk.cut = Some(cut);
         });
     }
@@ -332,12 +327,7 @@ impl SimDisk {
 
     /// A file's bytes as the process sees them.
     pub fn bytes(&self, path: &Path) -> Option<Vec<u8>> {
-        self.with(|disk| disk.bytes(path, false))
-    }
-
-    /// A file's bytes if the power were cut and took everything that it may (names apart).
-    pub fn durable_bytes(&self, path: &Path) -> Option<Vec<u8>> {
-        self.with(|disk| disk.bytes(path, true))
+        self.with(|disk| disk.bytes(path))
     }
 
     fn with<T>(&self, what: impl FnOnce(&mut Disk) -> T) -> T {

@@ -206,7 +206,6 @@ fn every_step_of_a_workload_can_be_cut_on_both_sides() {
     let (promised, node, _sim) = journal(1, None);
     assert_eq!(promised, 6);
     let steps = node.disk().steps();
-    assert_eq!(steps, node.disk().step_kinds().len() as u64);
     assert_eq!(steps, 1 + 1 + 2 + 1 + 6 + 3, "mkdir, create, two sync_dir, allocate, journal");
     let mut promises = BTreeSet::new();
     for step in 0..steps {

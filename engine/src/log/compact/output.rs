@@ -1,30 +1,31 @@
-//! Writing the segment that compaction makes: block by block, with its index.
+//! Writing the segment that compaction makes, with its index.
 
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use super::super::moving::FLUSH_BYTES;
 use super::super::recovery::remove_if_there;
+use super::super::writer::WRITE_BACK_SYNCED_BYTES;
 use crate::batch::Batch;
-use crate::env::{Block, BlockOf, Env, File, Open, Persist, align_up};
+use crate::env::{Env, Open, Paged};
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
 use crate::segment::{Anew, Segment};
 use crate::time::Timestamp;
 
 /// Bytes that are written at once.
-const BLOCK_BYTES: usize = 512 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// A segment file that is being made.
 pub(super) struct Output<E: Env> {
     env: E,
     pub file: Anew,
     path: PathBuf,
-    open: E::File,
-    block: BlockOf<E>,
-    /// Bytes of the block that are filled.
-    used: usize,
-    /// Where the block will stand.
+    open: E::Paged,
+    /// Batches that are not in the file yet.
+    buffer: Vec<u8>,
+    /// Length of the file.
     pos: u64,
     index: Index,
     first_timestamp: Option<Timestamp>,
@@ -41,15 +42,15 @@ impl<E: Env> Output<E> {
         let path = file.path(dir);
         // One that was given up half way may be there.
         remove_if_there(env, &path).await?;
-        let open = env.open(&path, Open::Create).await?;
-        let (env, block) = (env.clone(), env.block(BLOCK_BYTES));
+        let open = env.open_paged(&path, Open::Create)?;
+        let (env, buffer) = (env.clone(), Vec::new());
         let index = Index::new(interval);
-        Ok(Output { env, file, path, open, block, used: 0, pos: 0, index, first_timestamp: None })
+        Ok(Output { env, file, path, open, buffer, pos: 0, index, first_timestamp: None })
     }
 
     /// Bytes of batches so far.
     pub fn bytes(&self) -> u64 {
-        self.pos + self.used as u64
+        self.pos + self.buffer.len() as u64
     }
 
     /// Writes a batch at the end.
@@ -59,39 +60,32 @@ impl<E: Env> Output<E> {
         self.index.on_batch(batch.base_offset(), pos, bytes.len() as u32, latest);
         Ended::by(&batch).into_iter().for_each(|ended| self.index.on_marker(ended));
         self.first_timestamp.get_or_insert(latest);
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            let count = rest.len().min(BLOCK_BYTES - self.used);
-            let (here, behind) = rest.split_at(count);
-            self.block.bytes_mut()[self.used..self.used + count].copy_from_slice(here);
-            self.used += count;
-            rest = behind;
-            if self.used == BLOCK_BYTES {
-                self.write().await?;
-            }
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.write().await?;
         }
         Ok(())
     }
 
     async fn write(&mut self) -> io::Result<()> {
-        let next = self.env.block(BLOCK_BYTES);
-        let mut block = std::mem::replace(&mut self.block, next);
-        let len = align_up(self.used);
-        block.bytes_mut()[self.used..len].fill(0);
-        block.trim(len);
-        self.open.write_at(Rc::new(block), self.pos, Persist::Written).await?;
-        self.pos += self.used as u64;
-        self.used = 0;
+        let (from, to) = (self.pos, self.bytes());
+        self.open.put(&self.buffer, from)?;
+        self.open.begin_write_back(WRITE_BACK_SYNCED_BYTES);
+        self.buffer.clear();
+        self.pos = to;
+        // Compaction must not outrun the device: too many dirty pages block the whole shard.
+        if from / FLUSH_BYTES < to / FLUSH_BYTES {
+            self.open.sync().await?;
+        }
         Ok(())
     }
 
-    /// Writes what is left, cuts the file to its data and syncs it, unless `sync` says otherwise.
+    /// Writes what is left and syncs the file, unless `sync` says otherwise.
     pub async fn finish(mut self, sync: bool) -> io::Result<Rc<Segment<E>>> {
         let size = self.bytes();
-        if self.used > 0 {
+        if !self.buffer.is_empty() {
             self.write().await?;
         }
-        self.open.truncate(size).await?;
         if sync {
             self.open.sync().await?;
         }

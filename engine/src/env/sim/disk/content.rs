@@ -160,7 +160,8 @@ impl Content {
     }
 
     /// What would be left if a power cut took everything that it may take.
-    pub fn durable(&self) -> Vec<u8> {
+    #[cfg(test)]
+    fn durable(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.durable.len as usize];
         self.durable.get(0, &mut bytes);
         bytes
