@@ -1,6 +1,6 @@
 //! The seams: everything that the storage half can learn from outside enters through these traits.
 //! [`epoll`] and [`uring`] implement them for a real machine, [`sim`] deterministically on a seed; all
-//! are always compiled, and one contract suite (`tests/contract.rs`) runs against each.
+//! are always compiled, and one contract suite (`tests/real/contract.rs`) runs against each.
 //!
 //! There are two kinds of files. A [`File`] is for what must reach the device soon: whole blocks go
 //! past the page cache, and a write can be durable by itself. A [`Paged`] file is for what must only

@@ -30,7 +30,7 @@
 //! And always: what was deleted stays deleted, a retry of an idempotent producer is recognised, a
 //! torn tail is cut and reported. Two things the format leaves open: a batch's checksum does not
 //! cover its leader epoch, and whether a whole lost sector at the very end had been synced cannot
-//! always be told ([`log::recovery::cases`] says when it can). `tests/crash.rs` tries all of this at every
+//! always be told ([`log::recovery::cases`] says when it can). `tests/simulated` tries all of this at every
 //! write boundary, and [`log::mutant`] proves that it can see.
 //!
 //! ## Map

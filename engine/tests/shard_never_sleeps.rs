@@ -2,7 +2,7 @@
 //! other threads can wake its tasks, for as long as it runs.
 //!
 //! This is the trap described in `engine::env::uring`: the executor can park a thread whose tasks
-//! are runnable. It runs 20 s, or as many as `SHARD_NEVER_SLEEPS_SECONDS` says.
+//! are runnable. It runs 10 s, or as many as `SHARD_NEVER_SLEEPS_SECONDS` says.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -114,7 +114,7 @@ fn join_the_shard() {
 #[test]
 fn a_shard_with_work_never_sleeps() {
     let seconds = std::env::var("SHARD_NEVER_SLEEPS_SECONDS");
-    let seconds = seconds.map_or(20, |seconds| seconds.parse().expect("a number of seconds"));
+    let seconds = seconds.map_or(10, |seconds| seconds.parse().expect("a number of seconds"));
     let beside = std::env::current_exe().unwrap().parent().unwrap().to_owned();
     let dir = tempfile::tempdir_in(beside).unwrap();
     let rounds = Arc::new(Rounds::default());

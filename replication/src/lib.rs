@@ -1,7 +1,7 @@
 //! # replication: one log on several brokers
 //!
-//! What this crate promises, by name; `tests/simulation.rs` tries each on thousands of seeds, and
-//! `tests/mutants.rs` proves that it can see ([`mutant`]):
+//! What this crate promises, by name; `tests/simulated` tries each on thousands of seeds, and
+//! proves that it can see ([`mutant`]):
 //! * **AckedIsNeverLost**: a batch whose producer asked for all and was answered stays, at its
 //!   offset, as long as the controller elects from the ISR or the ELR.
 //! * **LogMatching**: two replicas with a record of the same epoch at the same offset are equal up

@@ -1,7 +1,7 @@
 //! Bugs on purpose: each has really been in Kafka or is the obvious way to get this wrong. The
 //! simulation proves that it can see: every one of them, switched on in
 //! [`crate::config::ReplicationConfig::mutant`], must break a named invariant within a thousand
-//! seeds (`tests/mutants.rs`). They live here and not in a patch so that the proof runs with every
+//! seeds (`tests/simulated`). They live here and not in a patch so that the proof runs with every
 //! test run, on the code as it is. A broker has no way to set one.
 
 /// One bug.
@@ -64,7 +64,7 @@ impl Mutant {
         Mutant::KeepOldPromise,
     ];
 
-    /// Those that are about transactions: seen on real logs (`tests/cluster/transactions.rs`).
+    /// Those that are about transactions: seen on real logs (`tests/simulated/cluster.rs`).
     pub const OF_TRANSACTIONS: [Mutant; 3] =
         [Mutant::WatermarkTwice, Mutant::KeepGuards, Mutant::AnyCoordinator];
 }

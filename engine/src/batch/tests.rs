@@ -442,13 +442,8 @@ fn a_batch_of_a_transaction_has_a_producer() {
 /// A hostile client makes its CRC fit. Nothing panics, and what is accepted can be read.
 #[test]
 fn forged_batches_never_panic_and_what_passes_is_readable() {
-    let mut state = 0x2545_f491_4f6c_dd1d_u64;
-    let mut random = move || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state
-    };
+    let stream = crate::env::sim::Sim::new(0).workload(0);
+    let random = || stream.next();
     let mut passed = 0;
     for round in 0..40_000 {
         let mut bytes = three(Codec::ALL[round % 5]);

@@ -40,6 +40,7 @@ use super::{Entry, Env, Open, Queue, Space};
 use crate::time::{Clock, Instant, Timestamp};
 
 mod disk;
+pub mod drawn;
 pub mod executor;
 mod file;
 mod node;
@@ -68,6 +69,7 @@ pub struct Sim {
 impl Sim {
     /// A world without nodes at time zero.
     pub fn new(seed: u64) -> Sim {
+        drawn::take();
         let executor = Executor::new(seed);
         let world = executor.group();
         Sim { executor, world }

@@ -1,5 +1,5 @@
 //! Compaction on the real device; and how fast it is: `cargo test --release -p engine --test
-//! compaction_on_uring -- --ignored --nocapture` prints it.
+//! real -- --ignored --nocapture` prints it.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use engine::batch::{BatchBuilder, Codec, IN_TURN_RECORDS_MAX, NewRecord, batches, check_trusted};
 use engine::config::LogConfig;
+use engine::env::sim::{Random, Stream};
 use engine::env::uring::{self, UringEnv};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::log::{Bounds, Cleaner, Compacted, Limit, Log, Shared};
@@ -47,14 +48,12 @@ impl Load {
     /// Appends it; answers where the newest record of each key stands.
     async fn append(self, log: &Log<UringEnv>) -> Vec<Option<u64>> {
         let mut newest = vec![None; self.keys as usize];
-        let mut noise: u64 = 88_172_645_463_325_252;
+        let random = Random::new(0, Stream::Workload, 0);
         let mut value = vec![0; self.value_bytes];
         for batch in 0..self.batches {
             let mut builder = BatchBuilder::new(u32::MAX).codec(self.codec);
             for record in 0..self.records {
-                noise ^= noise << 13;
-                noise ^= noise >> 7;
-                noise ^= noise << 17;
+                let noise = random.next();
                 // Half of it does not compress.
                 for (at, byte) in value.iter_mut().enumerate().skip(self.value_bytes / 2) {
                     *byte = (noise >> (at % 8 * 8)) as u8 ^ at as u8;

@@ -10,18 +10,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use engine::env::epoll::EpollEnv;
-use engine::env::sim::{Sim, SimEnv};
+use engine::env::sim::{Sim, SimEnv, seeds};
 use engine::env::uring::{self, UringEnv};
 use engine::env::{Block, BlockOf, Env};
 use futures_lite::future::or;
 
-#[path = "contract/files.rs"]
 mod files;
-#[path = "contract/names.rs"]
 mod names;
-#[path = "contract/paged.rs"]
 mod paged;
-#[path = "contract/tasks.rs"]
 mod tasks;
 
 /// Seeds that every case sees on the simulator.
@@ -30,8 +26,8 @@ const SEEDS: u64 = 60;
 /// How long a case may take on io_uring; in virtual time there is no need of a limit.
 const CASE_MAX: Duration = Duration::from_secs(120);
 
-fn on_sim<Fut: Future<Output = ()>>(case: impl Fn(SimEnv, PathBuf) -> Fut) {
-    for seed in 0..SEEDS {
+fn on_sim<Fut: Future<Output = ()>>(case: impl Fn(SimEnv, PathBuf) -> Fut + Sync) {
+    seeds::all(seeds::chosen(SEEDS), |seed| {
         let sim = Sim::new(seed);
         let node = sim.node();
         let env = node.env();
@@ -41,7 +37,8 @@ fn on_sim<Fut: Future<Output = ()>>(case: impl Fn(SimEnv, PathBuf) -> Fut) {
             case(env.clone(), dir.clone()).await;
         })
         .expect("nobody ends the node");
-    }
+        Ok(())
+    });
 }
 
 fn on_uring<Fut: Future<Output = ()>>(case: impl Fn(UringEnv, PathBuf) -> Fut) {
@@ -81,7 +78,7 @@ macro_rules! cases {
             $($(
                 #[test]
                 fn $case() {
-                    crate::on_sim(crate::$file::$case);
+                    super::on_sim(super::$file::$case);
                 }
             )*)*
         }
@@ -89,7 +86,7 @@ macro_rules! cases {
             $($(
                 #[test]
                 fn $case() {
-                    crate::on_epoll(crate::$file::$case);
+                    super::on_epoll(super::$file::$case);
                 }
             )*)*
         }
@@ -97,7 +94,7 @@ macro_rules! cases {
             $($(
                 #[test]
                 fn $case() {
-                    crate::on_uring(crate::$file::$case);
+                    super::on_uring(super::$file::$case);
                 }
             )*)*
         }

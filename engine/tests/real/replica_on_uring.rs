@@ -1,24 +1,18 @@
 //! A follower's log on the real device: the model and the crash test know it on the simulator only.
 
-#[allow(dead_code)] // other tests use the rest
-#[path = "model/batches.rs"]
-mod batches;
-#[allow(dead_code)]
-#[path = "model/transactions.rs"]
-mod transactions;
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use batches::{Sent, Shape, Stored, split};
 use engine::batch::check_trusted;
 use engine::config::LogConfig;
 use engine::env::sim::Sim;
 use engine::env::uring::{self, UringEnv};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::log::{Bounds, Limit, Log, Shared};
-use transactions::Part;
+
+use crate::model::batches::{Sent, Shape, Stored, split};
+use crate::model::transactions::Part;
 
 async fn open(env: &UringEnv, dir: &Path) -> Log<UringEnv> {
     let topic = TopicId::from_bytes([7; 16]);

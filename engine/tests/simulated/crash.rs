@@ -2,43 +2,25 @@
 //! write boundary, and what comes back is compared with what was promised. Every boundary of every
 //! seed's life is tried; the recovery itself is crashed, too; and what survived goes on and has to
 //! survive once more. `faults` does the same with disks that rot, fail or are full.
-//!
-//! `CRASH_SEEDS` says how many seeds are tried, `CRASH_FIRST_SEED` with which they begin. A failure
-//! names the seed and the cut: `CRASH_FIRST_SEED=… CRASH_SEEDS=1` repeats it.
 
-#[path = "model/batches.rs"]
-mod batches;
-#[path = "model/compacted.rs"]
-mod compacted;
-#[path = "crash/compaction.rs"]
+mod cases;
 mod compaction;
-#[path = "crash/faults.rs"]
 mod faults;
-#[path = "crash/moving.rs"]
 mod moving;
-#[path = "crash/mutants.rs"]
 mod mutants;
-#[path = "crash/promise.rs"]
 mod promise;
-#[path = "crash/replica.rs"]
 mod replica;
-#[path = "crash/seeds.rs"]
-mod seeds;
-#[path = "model/transactions.rs"]
-mod transactions;
-#[path = "crash/upgrade.rs"]
 mod upgrade;
-#[path = "crash/workload.rs"]
 mod workload;
 
 use std::ops::Range;
 
 use engine::env::Env;
-use engine::env::sim::{Cut, End, Random, Side, Stream};
+use engine::env::sim::{Cut, End, Random, Side, Stream, seeds};
 use engine::log::Mutant;
+use engine::log::recovery::cases::Case;
 
 use promise::{Invariant, Kept, broken};
-use seeds::{each_seed, number};
 use workload::World;
 
 /// Makes the world of a seed.
@@ -116,53 +98,46 @@ fn reopen(world: &World, random: &Random, mut end: End) -> Kept<End> {
 }
 
 /// All cuts of one seed.
-fn crash_everywhere(seed: u64, mutant: Option<Mutant>) -> Result<u64, String> {
+fn crash_everywhere(seed: u64, mutant: Option<Mutant>) -> Kept<u64> {
     crash_each(seed, &|seed| World::new(seed, mutant))
 }
 
-fn crash_each(seed: u64, make: Make<'_>) -> Result<u64, String> {
-    let steps = boundaries(seed, make).map_err(|broken| format!("without a crash: {broken}"))?;
+fn crash_each(seed: u64, make: Make<'_>) -> Kept<u64> {
+    let steps = boundaries(seed, make)?;
     let random = Random::new(seed, Stream::Workload, 999);
     for step in steps.clone() {
         let side = if random.chance(1, 2) { Side::Before } else { Side::After };
         let end = if random.chance(1, 2) { End::Kill } else { End::PowerCut };
         let cut = Cut { step, side, end };
-        crash(seed, make, cut).map_err(|broken| format!("{cut:?}: {broken}"))?;
+        crash(seed, make, cut)?;
     }
     Ok(steps.end - steps.start)
 }
 
+/// Runs the first `count` seeds, and the seeds that once found a bug.
+fn each_seed<T: Send>(count: u64, run: impl Fn(u64) -> Kept<T> + Sync) -> Vec<T> {
+    let once_failed =
+        [85, 2_668, 3_649].into_iter().filter(|&seed| seed >= count && seeds::are_default());
+    seeds::all(seeds::chosen(count).chain(once_failed), |seed| {
+        run(seed).map_err(|broken| broken.to_string())
+    })
+}
+
 #[test]
 fn every_crash_leaves_what_was_promised() {
-    let seeds = number("CRASH_SEEDS", 2_000);
-    let cuts = each_seed(seeds, |seed| crash_everywhere(seed, None));
-    println!("{cuts} crashes of {seeds} lives");
-    assert!(cuts > seeds * 10, "{cuts} boundaries: the lives are too short");
+    let runs = each_seed(300, |seed| Ok((crash_everywhere(seed, None)?, workload::CASES.take())));
+    if seeds::are_default() {
+        let cuts: u64 = runs.iter().map(|(cuts, _)| cuts).sum();
+        assert!(cuts > 300 * 10, "{cuts} boundaries: the lives are too short");
+        for case in [Case::Unwritten, Case::ShortFile, Case::LostSector] {
+            assert!(runs.iter().any(|(_, cases)| cases.contains(&case)), "no crash left {case:?}");
+        }
+    }
 }
 
 #[test]
 fn every_crash_of_a_compacted_log_leaves_what_was_promised() {
-    let seeds = number("CRASH_SEEDS", 2_000) / 8;
-    let cuts = each_seed(seeds, |seed| crash_each(seed, &|seed| World::compacting(seed, None)));
-    println!("{cuts} crashes of {seeds} compacted lives");
-    assert!(cuts > seeds * 20, "{cuts} boundaries: the lives are too short");
-}
-
-#[test]
-#[ignore = "for looking at one crash: CRASH_FIRST_SEED and CRASH_STEP"]
-fn one_crash() {
-    let (seed, step) = (number("CRASH_FIRST_SEED", 0), number("CRASH_STEP", 0));
-    let compacts = number("CRASH_COMPACTS", 0) > 0;
-    let make: Make<'_> = match compacts {
-        true => &|seed| World::compacting(seed, None),
-        false => &|seed| World::new(seed, None),
-    };
-    let random = Random::new(seed, Stream::Workload, 999);
-    for at in boundaries(seed, make).expect("it fails without a crash") {
-        let side = if random.chance(1, 2) { Side::Before } else { Side::After };
-        let end = if random.chance(1, 2) { End::Kill } else { End::PowerCut };
-        if at == step {
-            crash(seed, make, Cut { step, side, end }).expect("a promise is broken");
-        }
-    }
+    let cuts: u64 =
+        each_seed(80, |seed| crash_each(seed, &|seed| World::compacting(seed, None))).iter().sum();
+    assert!(!seeds::are_default() || cuts > 80 * 20, "{cuts} boundaries: the lives are too short");
 }

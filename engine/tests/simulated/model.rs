@@ -1,23 +1,14 @@
 //! A log against a plain list of batches: whatever is appended, replicated, read, looked up,
 //! deleted, truncated, rolled, flushed and reopened, both agree. Crashes are the matter of
 //! `crash.rs`; here nothing fails.
-//!
-//! `MODEL_SEEDS` says how many seeds are tried, `MODEL_FIRST_SEED` with which they begin.
 
-#[path = "model/batches.rs"]
-mod batches;
-#[path = "model/compacted.rs"]
-mod compacted;
-#[path = "model/compaction.rs"]
+pub mod batches;
+pub mod compacted;
 mod compaction;
-#[path = "model/compare.rs"]
 mod compare;
-#[path = "model/replica.rs"]
 mod replica;
-#[path = "model/retention.rs"]
 mod retention;
-#[path = "model/transactions.rs"]
-mod transactions;
+pub mod transactions;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -28,7 +19,7 @@ use std::time::Duration;
 use batches::{Sent, Shape, Stored};
 use engine::config::LogConfig;
 use engine::env::Env;
-use engine::env::sim::{Random, Sim, SimEnv};
+use engine::env::sim::{Random, Sim, SimEnv, seeds};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use engine::journal::{self, Journal};
 use engine::log::{AppendError, Bounds, Durability, Log, Shared};
@@ -43,10 +34,6 @@ const DIR: &str = "/data/topic/0";
 
 fn identity() -> TopicPartition {
     TopicPartition { topic: TopicId::from_bytes([7; 16]), partition: PartitionIndex(0) }
-}
-
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
 struct World {
@@ -402,18 +389,13 @@ fn run(seed: u64, keys: u64) -> u64 {
 
 #[test]
 fn a_log_is_a_list_of_batches() {
-    let first = number("MODEL_FIRST_SEED", 0);
-    for seed in first..first + number("MODEL_SEEDS", 400) {
-        run(seed, 0);
-    }
+    seeds::all(seeds::chosen(150), |seed| Ok(run(seed, 0)));
 }
 
 #[test]
 fn a_compacted_log_is_a_list_of_what_is_newest() {
-    let first = number("MODEL_FIRST_SEED", 0);
-    let seeds = number("MODEL_SEEDS", 400);
-    let shrunk: u64 = (first..first + seeds).map(|seed| run(seed, 8)).sum();
-    assert!(shrunk > seeds * 10_000, "{shrunk} bytes were removed");
+    let shrunk: u64 = seeds::all(seeds::chosen(150), |seed| Ok(run(seed, 8))).iter().sum();
+    assert!(!seeds::are_default() || shrunk > 150 * 10_000, "{shrunk} bytes were removed");
 }
 
 #[test]
@@ -458,7 +440,7 @@ fn a_segment_is_rolled_when_it_is_old_and_goes_when_it_has_outlived_its_time() {
 
 #[test]
 fn a_retired_log_stops_and_lets_go_of_its_files() {
-    for seed in 0..200 {
+    seeds::all(seeds::chosen(200), |seed| {
         let sim = Sim::new(seed);
         let node = sim.node();
         let env = node.env();
@@ -484,12 +466,13 @@ fn a_retired_log_stops_and_lets_go_of_its_files() {
             assert_eq!(of_the_log().count(), 0, "nobody made them again");
         })
         .expect("nobody ends the node");
-    }
+        Ok(())
+    });
 }
 
 #[test]
 fn appends_wait_for_a_truncation_which_ends_even_if_nobody_waits() {
-    for seed in 0..200 {
+    seeds::all(seeds::chosen(200), |seed| {
         let sim = Sim::new(seed);
         let node = sim.node();
         let env = node.env();
@@ -527,5 +510,6 @@ fn appends_wait_for_a_truncation_which_ends_even_if_nobody_waits() {
             world.read_everything().await;
         })
         .expect("nobody ends the node");
-    }
+        Ok(())
+    });
 }

@@ -1,4 +1,4 @@
-//! The leader alone; with followers it is tried in `tests/scenarios.rs` and `tests/simulation.rs`.
+//! The leader alone; with followers it is tried in `tests/simulated`.
 
 use engine::epochs::Epochs;
 use engine::ids::PartitionIndex;

@@ -183,11 +183,14 @@ impl Controller {
     pub fn alter_isr(
         &mut self,
         from: BrokerId,
+        epoch: BrokerEpoch,
         part: TopicPartition,
         asked: &AlterIsr,
     ) -> IsrAnswer {
         let current = &self.parts[&part].current;
         let is_current = current.leader == Some(from)
+            && self.is_live(from)
+            && self.members[&from].epoch == epoch
             && current.leader_epoch == asked.leader_epoch
             && current.partition_epoch == asked.partition_epoch;
         if !is_current {

@@ -1,7 +1,5 @@
 //! A partition with one replica on the simulated machine: what its tickets, its high watermark and
 //! its readers are told, while the disk fills up, fails, or the configuration changes.
-//!
-//! `PARTITION_SEEDS` says how many seeds are tried, `PARTITION_FIRST_SEED` with which they begin.
 
 #![allow(clippy::type_complexity)] // a tuple that one test keeps for itself
 
@@ -13,7 +11,7 @@ use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, batches, check_trusted};
 use engine::config::LogConfig;
-use engine::env::sim::{End, Fault, Node, OpKind, Random, Sim, SimEnv};
+use engine::env::sim::{End, Fault, Node, OpKind, Random, Sim, SimEnv, seeds};
 use engine::env::{Env, Queue};
 use engine::ids::{
     BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
@@ -29,13 +27,11 @@ use replication::{Acks, Guard, Isolation, Marker, Partition, Ticket, Verificatio
 const ME: BrokerId = BrokerId(1);
 const DIR: &str = "/t/0";
 
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-}
-
-fn each_seed(run: impl Fn(u64)) {
-    let first = number("PARTITION_FIRST_SEED", 0);
-    (first..first + number("PARTITION_SEEDS", 300)).for_each(run);
+fn each_seed(run: impl Fn(u64) + Sync) {
+    seeds::all(seeds::chosen(300), |seed| {
+        run(seed);
+        Ok(())
+    });
 }
 
 /// What became of the batches, by the number that each has inside.

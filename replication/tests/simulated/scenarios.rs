@@ -1,10 +1,6 @@
 //! The scenarios of replication by number (reliability.md, B33–B45), each as a short story of a
 //! few cores and logs without bytes. What happens by chance is in `simulation.rs`.
 
-#![allow(missing_docs)]
-
-mod world;
-
 use std::time::Duration;
 
 use engine::epochs::EpochEnd;
@@ -18,8 +14,8 @@ use replication::follower::Step;
 use replication::leader::{Acks, NotEnoughReplicas, Verdict};
 use replication::role::{Assignment, Change, PartitionEpoch, Replica};
 
-use world::log::{Entry, ModelLog};
-use world::part_id;
+use crate::world::log::{Entry, ModelLog};
+use crate::world::part_id;
 
 const A: i32 = 1;
 const B: i32 = 2;

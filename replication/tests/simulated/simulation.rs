@@ -1,50 +1,53 @@
 //! Replication without disks, sockets or an executor: thousands of small clusters a second.
-//!
-//! `REPLICATION_SEEDS` says how many seeds are tried, `REPLICATION_FIRST_SEED` with which they
-//! begin; a failure names the seed that shows it again.
 
-mod world;
+use engine::env::sim::seeds;
+use replication::mutant::Mutant;
 
-use world::World;
-
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-}
-
-fn each_seed(default: u64, run: impl Fn(u64)) {
-    let first = number("REPLICATION_FIRST_SEED", 0);
-    (first..first + number("REPLICATION_SEEDS", default)).for_each(run);
-}
+use crate::world::World;
 
 const STEPS: u64 = 1_000;
 
+/// Returns the number of acknowledged batches.
+fn run(mut world: World, steps: u64) -> Result<u64, String> {
+    match world.run(steps) {
+        Ok(()) => Ok(world.truth.acks),
+        Err(broken) => Err(format!("{}: {}{}", broken.name, broken.seen, world.picture())),
+    }
+}
+
 #[test]
 fn whatever_happens_the_promises_hold_and_it_goes_on() {
-    let acks = std::cell::Cell::new(0);
-    each_seed(2_000, |seed| {
-        let mut world = World::new(seed, None);
-        if let Err(broken) = world.run(STEPS) {
-            if number("REPLICATION_PICTURE", 0) == 1 {
-                println!("{:#?}{}", world.controller.history, world.picture());
+    let acks = seeds::all(seeds::chosen(2_000), |seed| run(World::new(seed, None), STEPS));
+    assert!(acks.iter().any(|&acks| acks > 0), "nothing was acknowledged at all");
+}
+
+#[test]
+fn mutants_are_caught() {
+    for mutant in Mutant::ALL {
+        let first = match mutant {
+            Mutant::ObeyZombies => 760,
+            Mutant::PromiseEarly => 803,
+            _ => 0,
+        };
+        // Only a broken safety invariant counts, not a stall or a panic.
+        seeds::catch(mutant, first, |seed, mutant| {
+            match seeds::attempt(|| Ok(run(World::new(seed, mutant), 4 * STEPS))) {
+                Ok(Err(how)) if !how.starts_with("Liveness") => Err(how),
+                _ => Ok(()),
             }
-            panic!("seed {seed}: {} is broken: {}", broken.name, broken.seen);
-        }
-        acks.set(acks.get() + world.truth.acks);
-    });
-    assert!(acks.get() > 0, "nothing was acknowledged at all");
+        });
+    }
 }
 
 /// Any replica that is there may lead: then what was acknowledged may go, but logs come together, terms
 /// have one leader each, and it goes on.
 #[test]
 fn after_unclean_elections_logs_still_come_together() {
-    each_seed(500, |seed| {
+    seeds::all(seeds::chosen(500), |seed| {
         let mut world = World::new(seed, None);
         world.controller.unclean = true;
         world.truth.unclean = true;
-        if let Err(broken) = world.run(STEPS) {
-            panic!("seed {seed}: {} is broken: {}", broken.name, broken.seen);
-        }
+        run(world, STEPS)
     });
 }
 

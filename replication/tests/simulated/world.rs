@@ -1,12 +1,10 @@
 //! Several brokers, all pure: abstract logs, a model controller, links that keep order and break.
 //! One seed decides everything. What must hold is checked after every step, by name.
 
-#![allow(dead_code)] // each test file uses its share
-
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use engine::env::sim::{Random, Stream as RandomStream};
+use engine::env::sim::{Random, Stream as RandomStream, drawn};
 use engine::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -19,11 +17,10 @@ use replication::role::{Assignment, Replica};
 use replication::stream::Stream;
 
 pub mod broker;
-pub mod controller;
 pub mod log;
 pub mod truth;
 
-use controller::Controller;
+use crate::controller::Controller;
 use log::{ModelLog, Records};
 use truth::Truth;
 
@@ -201,17 +198,6 @@ impl World {
         let brokers = if random.chance(1, 4) { 4 } else { 3 };
         let partitions = if random.chance(1, 3) { 2 } else { 1 };
         let min_in_sync = random.between(1, 2) as usize;
-        Self::of(seed, random, brokers, partitions, min_in_sync, mutant)
-    }
-
-    pub fn of(
-        seed: u64,
-        random: Random,
-        brokers: i32,
-        partitions: i32,
-        min_in_sync: usize,
-        mutant: Option<Mutant>,
-    ) -> World {
         let config = ReplicationConfig {
             lag_max: LAG_MAX,
             back_off_min: Duration::from_millis(1),
@@ -227,6 +213,7 @@ impl World {
             6 => (eager, 15, Faults::USUAL.mixed(&random)),
             _ => (eager, 0, Faults::USUAL.mixed(&random)),
         };
+        drawn::note(format!("per 1,000 steps: {faults:?}; slow devices: {slow}/16"));
         let mut world = World {
             random,
             busy,
@@ -265,14 +252,6 @@ impl World {
 
     pub fn part_ids(&self) -> Vec<TopicPartition> {
         self.controller.parts.keys().copied().collect()
-    }
-
-    pub fn broker(&mut self, id: i32) -> &mut Broker {
-        self.brokers.get_mut(&BrokerId(id)).expect("exists")
-    }
-
-    pub fn part(&mut self, id: i32) -> &mut Part {
-        self.broker(id).parts.get_mut(&part_id(0)).expect("exists")
     }
 
     fn pick<T: Copy>(&self, items: &[T]) -> T {
@@ -442,7 +421,7 @@ impl World {
                 return self.truth.check_acked(&self.brokers);
             }
         }
-        violation("Liveness", format!("not well long after the faults: {}", self.picture()))
+        violation("Liveness", "not well long after the faults".to_owned())
     }
 
     /// Everything that matters, for a human.
@@ -721,7 +700,7 @@ impl World {
                 }
                 IsrAnswer::Unknown
             }
-            false => self.decide(from, epoch, part, &asked),
+            false => self.controller.alter_isr(from, epoch, part, &asked),
         };
         let answer = match self.random.chance(1, 10) && !self.calm {
             true => IsrAnswer::Unknown,
@@ -730,20 +709,6 @@ impl World {
         if !ghost {
             self.letters.push(Letter::Answer { to: from, epoch, part, term, attempt, answer });
         }
-    }
-
-    fn decide(
-        &mut self,
-        from: BrokerId,
-        epoch: BrokerEpoch,
-        part: TopicPartition,
-        asked: &AlterIsr,
-    ) -> IsrAnswer {
-        let member = self.controller.members[&from];
-        if member.epoch != epoch || member.fenced {
-            return IsrAnswer::Stale;
-        }
-        self.controller.alter_isr(from, part, asked)
     }
 
     /// The broker applies some of what the controller decided; of each partition the last.

@@ -103,11 +103,16 @@ impl Node {
         self.0.last_end.get()
     }
 
+    fn note(&self, fault: std::fmt::Arguments<'_>) {
+        super::drawn::note(format!("node {}: {fault}", self.number()));
+    }
+
     /// Ends the process now: all its tasks are dropped where they stand, and the disk keeps what
     /// this kind of end leaves. Nothing happens if none runs.
     pub fn end(&self, end: End) {
         let machine = &self.0;
         if let Some(life) = machine.life.take() {
+            self.note(format_args!("{end:?}"));
             // Before anything is dropped: connections end differently.
             machine.last_end.set(Some(end));
             machine.executor.kill(life);
@@ -233,6 +238,7 @@ pub struct SimDisk(Node);
 impl SimDisk {
     /// Adds a rule by which operations fail.
     pub fn fail(&self, fault: Fault) {
+        self.0.note(format_args!("{fault:?}"));
         self.with(|disk| disk.faults.failing.push(fault));
     }
 
@@ -244,6 +250,7 @@ impl SimDisk {
     /// Size of the device in bytes (rounded up to 4 KiB), or no limit. Beyond it writes and
     /// allocations fail with [`io::ErrorKind::StorageFull`], having done what fitted.
     pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.0.note(format_args!("capacity {bytes:?}"));
         self.with(|disk| disk.faults.capacity = bytes.map(|bytes| bytes.div_ceil(4096)));
     }
 
@@ -272,16 +279,19 @@ impl SimDisk {
 
     /// How many files may be open at once (then: EMFILE); listing and syncing a directory opens it.
     pub fn set_open_files_max(&self, open_files_max: usize) {
+        self.0.note(format_args!("at most {open_files_max} open files"));
         self.with(|disk| disk.faults.open_files_max = open_files_max);
     }
 
     /// Operations that begin from now on take `factor` times as long; 1 is normal.
     pub fn set_slow(&self, factor: u32) {
+        self.0.note(format_args!("{factor} times slower"));
         self.with(|disk| disk.faults.slow = factor);
     }
 
     /// While it hangs, nothing completes; then everything that should have does.
     pub fn set_hang(&self, hang: bool) {
+        self.0.note(format_args!("hangs: {hang}"));
         self.with(|disk| disk.faults.hang = hang);
         let machine = &self.0.0;
         if hang {
@@ -297,6 +307,7 @@ impl SimDisk {
 
     /// Flips one bit of a file's stored bytes; false if the file does not reach so far.
     pub fn rot(&self, path: &Path, bit: u64) -> bool {
+        self.0.note(format_args!("bit {bit} of {path:?} flips"));
         self.with(|disk| disk.rot(path, bit))
     }
 
@@ -314,6 +325,7 @@ impl SimDisk {
     /// try every crash of a workload: run it once for [`SimDisk::steps`], then once per step and
     /// side with the same seed.
     pub fn cut_at(&self, cut: Cut) {
+        self.0.note(format_args!("{cut:?}"));
         self.with(|disk| {
             assert!(cut.step >= disk.steps, "step {} is over", cut.step);
             disk.cut = Some(cut);

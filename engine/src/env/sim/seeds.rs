@@ -49,7 +49,8 @@ pub fn all<T: Send>(
     let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
         while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let result = attempt(|| run(seed));
+            let (result, faults) = (attempt(|| run(seed)), super::drawn::take());
+            let result = result.map_err(|how| how + &faults);
             if result.is_err() {
                 next.store(seeds.len(), Ordering::Relaxed);
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use engine::env::{BLOCK_ALIGN, Block, BlockOf, Env, File, Open, Persist, align_down, block_of};
 use futures_lite::future::{poll_once, zip};
 
-use crate::{filled, sleep};
+use super::{filled, sleep};
 
 /// What the kernel says of a descriptor that is not open for writing.
 const EBADF: i32 = 9;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use engine::env::{Entry, Env, File, Open, Persist};
 
-use crate::filled;
+use super::filled;
 
 /// The kind and the number of an error that must be.
 fn error<T>(result: io::Result<T>) -> (ErrorKind, Option<i32>) {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use engine::env::{Env, File, Open, Paged, Persist};
 use futures_lite::future::poll_once;
 
-use crate::filled;
+use super::filled;
 
 fn create<E: Env>(env: &E, dir: &std::path::Path) -> E::Paged {
     env.open_paged(&dir.join("a"), Open::Create).unwrap()

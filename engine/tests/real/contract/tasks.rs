@@ -10,7 +10,7 @@ use engine::env::{Env, File, Open, Persist, Queue};
 use engine::wait::{Closed, Gate, Watch};
 use futures_lite::future::{or, poll_once, zip};
 
-use crate::{filled, sleep};
+use super::{filled, sleep};
 
 const QUEUES: [Queue; 4] = [Queue::Request, Queue::Replication, Queue::Storage, Queue::Background];
 

@@ -7,9 +7,9 @@ use engine::env::Env;
 use engine::ids::Offset;
 use engine::log::{Cleaner, CompactError, Limit};
 
-use crate::compacted::Seen;
-use crate::promise::{Broken, Invariant, Kept, broken, ensure};
-use crate::workload::{Life, chunk_end};
+use super::promise::{Broken, Invariant, Kept, broken, ensure};
+use super::workload::{Life, chunk_end};
+use crate::model::compacted::Seen;
 
 impl Life {
     pub async fn step_of_compaction(&self) -> Kept {

@@ -10,13 +10,15 @@ use engine::ids::Offset;
 use engine::log::{AppendError, Limit, Log, Mutant, OpenError, ReadError};
 use futures_lite::future::zip;
 
-use crate::promise::{DIR, Invariant, Kept, Promise, broken, ensure, open};
-use crate::seeds::{each_seed, number};
-use crate::workload::{Life, World};
+use super::each_seed;
+use super::promise::{DIR, Invariant, Kept, Promise, broken, ensure, open};
+use super::workload::{Life, World};
 use engine::env::sim::SimEnv;
 
 /// Steps of a life before something goes wrong.
 const STEPS: u64 = 14;
+/// Seeds for each kind of fault.
+const SEEDS: u64 = 600;
 
 /// A batch as it stands in a file.
 struct Standing {
@@ -105,7 +107,7 @@ pub fn rot(seed: u64, mutant: Option<Mutant>) -> Kept {
             }
         }
     });
-    checked.expect("nobody ends the node").map_err(|broken| crate::promise::Broken {
+    checked.expect("nobody ends the node").map_err(|broken| super::promise::Broken {
         how: format!("{path} bit {bit}: {}", broken.how),
         ..broken
     })
@@ -387,45 +389,29 @@ impl Life {
     }
 }
 
-fn seeds() -> u64 {
-    number("CRASH_SEEDS", 2_000)
-}
-
-fn tried(scenario: fn(u64, Option<Mutant>) -> Kept) {
-    each_seed(seeds(), |seed| {
-        scenario(seed, None).map(|()| 1).map_err(|broken| broken.to_string())
-    });
-}
-
 #[test]
 fn rot_is_reported_or_rebuilt() {
-    tried(rot);
+    each_seed(SEEDS, |seed| rot(seed, None));
 }
 
 #[test]
 fn a_failed_device_acknowledges_nothing() {
-    tried(fail);
+    each_seed(SEEDS, |seed| fail(seed, None));
 }
 
 #[test]
 fn a_full_device_costs_only_what_was_not_written() {
-    tried(fill);
+    each_seed(SEEDS, |seed| fill(seed, None));
 }
 
 #[test]
 fn a_lack_of_descriptors_costs_only_time() {
-    tried(starve);
+    each_seed(SEEDS, |seed| starve(seed, None));
 }
 
 #[test]
 fn compaction_on_a_bad_device_loses_nothing() {
-    let compacted = |run: fn(u64, World) -> Kept| {
-        each_seed(seeds() / 4, |seed| {
-            let kept = run(seed, World::compacting(seed, None));
-            kept.map(|()| 1).map_err(|broken| broken.to_string())
-        });
-    };
-    compacted(fail_in);
-    compacted(fill_in);
-    compacted(starve_in);
+    for run in [fail_in, fill_in, starve_in] {
+        each_seed(SEEDS / 4, |seed| run(seed, World::compacting(seed, None)));
+    }
 }

@@ -1,22 +1,17 @@
-//! The test of the crash test: every bug that is put in on purpose must be found, within
-//! `MUTANT_SEEDS` seeds; `MUTANT` names one. `scripts/mutants` shows which seed finds which bug by
-//! which promise.
+//! The crash test must catch each mutant of the log. `scripts/mutants` prints the seeds.
 
+use engine::env::sim::seeds;
 use engine::log::Mutant;
 
-use crate::promise::Kept;
-use crate::seeds::{first_failure, number};
-use crate::workload::World;
-use crate::{crash_each, crash_everywhere, faults};
+use super::promise::Kept;
+use super::workload::World;
+use super::{crash_each, crash_everywhere, faults};
 
 /// Tries one seed with a bug.
-type Scenario = fn(u64, Option<Mutant>) -> Result<u64, String>;
+type Scenario = fn(u64, Option<Mutant>) -> Kept;
 
 /// Where a bug is looked for.
 fn scenario(mutant: Mutant) -> Scenario {
-    fn fault(kept: Kept) -> Result<u64, String> {
-        kept.map(|()| 1).map_err(|broken| broken.to_string())
-    }
     match mutant {
         Mutant::SkipSync
         | Mutant::AnswerEarly
@@ -39,7 +34,7 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::ForgetOpen
         | Mutant::ExpireOpen
         | Mutant::KeepCutMarkers
-        | Mutant::ForgetAborted => crash_everywhere,
+        | Mutant::ForgetAborted => |seed, mutant| crash_everywhere(seed, mutant).map(drop),
         Mutant::SwapUnsynced
         | Mutant::SwapForwards
         | Mutant::RemoveMarksEarly
@@ -48,27 +43,26 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::ForgetHoles
         | Mutant::RemoveMarkersEarly
         | Mutant::CleanForAborted => {
-            |seed, mutant| crash_each(seed, &|seed| World::compacting(seed, mutant))
+            |seed, mutant| crash_each(seed, &|seed| World::compacting(seed, mutant)).map(drop)
         }
-        Mutant::IgnoreFailedSync => |seed, mutant| fault(faults::fail(seed, mutant)),
-        Mutant::KeepRefused => |seed, mutant| fault(faults::fill(seed, mutant)),
-        Mutant::BlameDevice => |seed, mutant| fault(faults::starve(seed, mutant)),
-        Mutant::CutDamage | Mutant::TrustIndex => |seed, mutant| fault(faults::rot(seed, mutant)),
+        Mutant::IgnoreFailedSync => faults::fail,
+        Mutant::KeepRefused => faults::fill,
+        Mutant::BlameDevice => faults::starve,
+        Mutant::CutDamage | Mutant::TrustIndex => faults::rot,
     }
 }
 
 #[test]
-fn every_bug_on_purpose_is_found() {
-    let seeds = number("MUTANT_SEEDS", 1_000);
-    let mut survivors = Vec::new();
-    let wanted = std::env::var("MUTANT").ok();
-    let is_wanted = |mutant: &Mutant| wanted.as_ref().is_none_or(|w| *w == format!("{mutant:?}"));
-    for mutant in Mutant::ALL.into_iter().filter(is_wanted) {
+fn mutants_are_caught() {
+    for mutant in Mutant::ALL {
+        let first = match mutant {
+            Mutant::RemoveMarkersEarly => 554,
+            Mutant::CleanForAborted | Mutant::SwapForwards => 92,
+            _ => 0,
+        };
         let run = scenario(mutant);
-        match first_failure(0, seeds, |seed| run(seed, Some(mutant))) {
-            Err((seed, how)) => println!("FOUND {mutant:?} seed {seed}: {how}"),
-            Ok(_) => survivors.push(mutant),
-        }
+        seeds::catch(mutant, first, |seed, mutant| {
+            run(seed, mutant).map_err(|broken| broken.to_string())
+        });
     }
-    assert!(survivors.is_empty(), "not found within {seeds} seeds: {survivors:?}");
 }

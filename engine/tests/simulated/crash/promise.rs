@@ -12,9 +12,9 @@ use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::log::{Limit, Log, OpenError, Recovered, Shared};
 use engine::time::Timestamp;
 
-use crate::batches::{Sent, Stored, split};
-use crate::compacted::{Rule, Seen, Truth};
-use crate::transactions::{check_aborted, check_stable};
+use crate::model::batches::{Sent, Stored, split};
+use crate::model::compacted::{Rule, Seen, Truth};
+use crate::model::transactions::{check_aborted, check_stable};
 
 pub const DIR: &str = "/data/topic/0";
 

@@ -5,10 +5,10 @@ use engine::batch::{Checked, check_trusted};
 use engine::ids::{LeaderEpoch, Offset};
 use engine::log::TruncateError;
 
-use crate::batches::{Sent, Stored};
-use crate::promise::{Broken, Invariant, Kept, TakingBack, ensure};
-use crate::transactions::Part;
-use crate::workload::Life;
+use super::promise::{Broken, Invariant, Kept, TakingBack, ensure};
+use super::workload::Life;
+use crate::model::batches::{Sent, Stored};
+use crate::model::transactions::Part;
 
 /// The producer of a batch, or the one whose transaction it ends.
 fn of(sent: &Sent) -> Option<i64> {
@@ -108,7 +108,7 @@ impl Life {
         }
     }
 
-    fn on_refused(&self, promise: &mut crate::promise::Promise, error: TruncateError) -> Kept {
+    fn on_refused(&self, promise: &mut super::promise::Promise, error: TruncateError) -> Kept {
         if self.log.is_open() {
             // It is as it was; somebody may have deleted beyond the offset meanwhile.
             promise.taking_back = None;

@@ -6,9 +6,9 @@ use std::path::Path;
 use engine::env::sim::{End, Random, Stream};
 use engine::env::{Env, Open, Paged};
 
-use crate::promise::{DIR, Kept};
-use crate::seeds::{each_seed, number};
-use crate::workload::World;
+use super::each_seed;
+use super::promise::{DIR, Kept};
+use super::workload::World;
 
 /// Where a checkpoint says its version, in its first four bytes of so many.
 const VERSION_AT: usize = 4;
@@ -38,11 +38,6 @@ pub fn upgrade(seed: u64, world: World) -> Kept {
 
 #[test]
 fn another_version_brings_nothing_back() {
-    let seeds = number("CRASH_SEEDS", 2_000) / 2;
-    let each = |seed, world| {
-        let kept: Kept = upgrade(seed, world);
-        kept.map(|()| 1).map_err(|broken| broken.to_string())
-    };
-    each_seed(seeds, |seed| each(seed, World::new(seed, None)));
-    each_seed(seeds / 4, |seed| each(seed, World::compacting(seed, None)));
+    each_seed(1_000, |seed| upgrade(seed, World::new(seed, None)));
+    each_seed(250, |seed| upgrade(seed, World::compacting(seed, None)));
 }

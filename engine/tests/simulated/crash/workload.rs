@@ -3,6 +3,7 @@
 //! to a replica that follows now and then (see `replica`).
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,11 +13,17 @@ use engine::env::sim::{Node, Random, Sim, SimEnv};
 use engine::env::{Env, Queue};
 use engine::ids::{LeaderEpoch, Offset};
 use engine::journal::{self, Journal};
+use engine::log::recovery::cases::Case;
 use engine::log::{AppendError, Bounds, Limit, Log, Mutant, OpenError, Recovered, Shared};
 
-use crate::batches::{Sent, Shape};
-use crate::promise::{Broken, Invariant, Kept, Shown, TakingBack, ensure, open};
-use crate::transactions::{Part, next_part};
+use super::promise::{Broken, Invariant, Kept, Shown, TakingBack, ensure, open};
+use crate::model::batches::{Sent, Shape};
+use crate::model::transactions::{Part, next_part};
+
+thread_local! {
+    /// The cases that recoveries on this thread have met.
+    pub static CASES: RefCell<BTreeSet<Case>> = RefCell::default();
+}
 
 /// One log on one machine, through all its lives.
 pub struct World {
@@ -136,7 +143,9 @@ impl World {
 
     /// Opens the log in a new process.
     pub async fn open(&self, env: &SimEnv) -> Result<(Log<SimEnv>, Recovered), OpenError> {
-        open(env, &self.config, &self.shared(env).await?).await
+        let (log, recovered) = open(env, &self.config, &self.shared(env).await?).await?;
+        CASES.with_borrow_mut(|cases| cases.extend(recovered.case));
+        Ok((log, recovered))
     }
 
     pub fn life(&self, env: &SimEnv, log: Log<SimEnv>, stream: u64) -> Life {

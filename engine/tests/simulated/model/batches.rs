@@ -7,7 +7,7 @@ use engine::env::sim::Random;
 use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
 
-use crate::transactions::Part;
+use super::transactions::Part;
 
 /// A batch as a client sends it.
 #[derive(Clone, Debug)]

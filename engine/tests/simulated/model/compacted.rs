@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use engine::batch::{Batch, batches};
 
-use crate::batches::Stored;
-use crate::transactions::is_aborted;
+use super::batches::Stored;
+use super::transactions::is_aborted;
 
 /// A promise about compacted logs, by name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

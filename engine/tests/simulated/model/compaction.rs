@@ -8,9 +8,9 @@ use engine::ids::Offset;
 use engine::log::{Cleaner, Limit};
 use futures_lite::future::zip;
 
-use crate::World;
-use crate::batches::Stored;
-use crate::compacted::Truth;
+use super::World;
+use super::batches::Stored;
+use super::compacted::Truth;
 
 impl World {
     pub fn make_compacting(config: &mut LogConfig, keys: u64, random: &Random) {

@@ -5,8 +5,8 @@ use engine::ids::{LeaderEpoch, Offset};
 use engine::log::{Limit, ReadError, Timed};
 use engine::time::Timestamp;
 
-use crate::batches::{Stored, split};
-use crate::{World, transactions};
+use super::batches::{Stored, split};
+use super::{World, transactions};
 
 impl World {
     pub fn compare_ends(&self) {

@@ -8,9 +8,9 @@ use engine::log::{Limit, ReadError, ReplicateError, TruncateError};
 use engine::time::Timestamp;
 use futures_lite::future::zip;
 
-use crate::batches::{Sent, Stored, split};
-use crate::transactions::Part;
-use crate::{PRODUCERS, World};
+use super::batches::{Sent, Stored, split};
+use super::transactions::Part;
+use super::{PRODUCERS, World};
 
 impl World {
     /// Some batches as a leader wrote them, from the end on.

@@ -5,7 +5,7 @@ use engine::env::sim::{Random, SimEnv};
 use engine::ids::Offset;
 use engine::log::{Chunk, Log};
 
-use crate::batches::Stored;
+use super::batches::Stored;
 
 /// Producers from this id on write for transactions only.
 pub const TRANSACTIONAL: i64 = 3;

@@ -23,7 +23,7 @@ use replication::partition::{Accepted, Notices};
 use replication::stream::Stream;
 
 use super::link::Link;
-use crate::{PART, Shared};
+use super::{PART, Shared};
 
 /// By leader: the stream, and its connection while there is one.
 type Streams = BTreeMap<BrokerId, (Fetcher, Option<Rc<Link>>)>;
@@ -231,11 +231,7 @@ fn ask(shared: &Rc<Shared>, life: &Rc<Life>, partition: &Partition<SimEnv>) {
     let (shared, partition, id, epoch) = (shared.clone(), partition.clone(), life.id, life.epoch);
     life.env.spawn(Queue::Background, async move {
         shared.pause(shared.random.between(100, 3_000)).await;
-        let member = shared.controller.borrow().members[&id];
-        let answer = match member.epoch == epoch && !member.fenced {
-            true => shared.controller.borrow_mut().alter_isr(id, PART, &asked),
-            false => IsrAnswer::Stale,
-        };
+        let answer = shared.controller.borrow_mut().alter_isr(id, epoch, PART, &asked);
         shared.pause(shared.random.between(100, 3_000)).await;
         let answer = if shared.random.chance(1, 10) { IsrAnswer::Unknown } else { answer };
         partition.on_isr_answer(asked.leader_epoch, asked.attempt, &answer);

@@ -6,15 +6,14 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, batches, check_trusted};
-use engine::env::sim::SimEnv;
-use engine::ids::{Offset, ProducerEpoch, ProducerId};
-use engine::log::{AppendError, ReadError};
+use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, check_trusted};
+use engine::ids::{ProducerEpoch, ProducerId};
+use engine::log::AppendError;
 use futures_lite::future;
 use replication::partition::Refused;
-use replication::{Acks, Isolation, Marker, Partition, Ticket, Verification};
+use replication::{Acks, Marker, Ticket, Verification};
 
-use crate::Shared;
+use super::Shared;
 
 /// How often a request is tried again.
 const ATTEMPTS: usize = 400;
@@ -25,9 +24,9 @@ pub struct Truth {
     /// The transaction that each producer is in.
     ongoing: RefCell<BTreeMap<i64, u64>>,
     /// By transaction: whether it was committed.
-    decided: RefCell<BTreeMap<u64, bool>>,
+    pub decided: RefCell<BTreeMap<u64, bool>>,
     /// Transaction and number of each acknowledged batch.
-    acked: RefCell<BTreeSet<(u64, u64)>>,
+    pub acked: RefCell<BTreeSet<(u64, u64)>>,
 }
 
 /// Whether a batch is committed in time. A broker that has ended never says so.
@@ -187,65 +186,6 @@ impl Writer {
     }
 }
 
-/// What a read-committed client makes of a piece of a log: transaction and number of each record.
-async fn visible(
-    partition: &Partition<SimEnv>,
-    from: Offset,
-    bytes_max: usize,
-) -> Result<(Vec<(u64, u64)>, Offset), ReadError> {
-    let chunk = partition.read(from, bytes_max, true, Isolation::Committed).await?;
-    let mut aborted = partition.aborted(&chunk).await?.into_iter().peekable();
-    let (mut skipped, mut seen) = (BTreeSet::new(), Vec::new());
-    for batch in chunk.slices.iter().flat_map(|slice| batches(slice)) {
-        let batch = batch.expect("whole");
-        while let Some(next) = aborted.next_if(|next| next.first <= batch.last_offset()) {
-            skipped.insert(next.producer);
-        }
-        let Some(producer) = batch.producer() else { continue };
-        if batch.attributes().is_control() {
-            skipped.remove(&producer.id);
-        } else if !skipped.contains(&producer.id) {
-            let mut scratch = Vec::new();
-            for record in batch.records(&mut scratch, 1 << 20).expect("readable") {
-                let value = record.expect("readable").value.expect("it has one");
-                let number = |at: usize| u64::from_be_bytes(value[at..at + 8].try_into().unwrap());
-                seen.push((number(0), number(8)));
-            }
-        }
-    }
-    Ok((seen, chunk.next))
-}
-
-/// Reads here and there, and sees nothing that is not committed.
-pub async fn consume(shared: Rc<Shared>, truth: Rc<Truth>) {
-    loop {
-        shared.pause(shared.random.between(50, 1_500)).await;
-        let some: Vec<_> = {
-            let lives = shared.lives.borrow();
-            lives.values().filter_map(|life| life.partition()).collect()
-        };
-        if some.is_empty() {
-            continue;
-        }
-        let partition = &some[shared.random.below(some.len() as u64) as usize];
-        let from = partition.log().start().value();
-        let from = shared.random.between(from, partition.last_stable_offset().value().max(from));
-        let bytes_max = shared.random.between(1, 2_000) as usize;
-        // Its broker may end, or its log may be truncated, meanwhile.
-        let Ok((seen, _)) = visible(partition, Offset::new(from), bytes_max).await else {
-            continue;
-        };
-        for (transaction, number) in seen {
-            let decided = truth.decided.borrow().get(&transaction).copied();
-            assert_eq!(
-                decided,
-                Some(true),
-                "ReadCommittedIsDecided: {transaction}/{number} is seen"
-            );
-        }
-    }
-}
-
 /// Some transactions of several producers, one after the other; returns when all have ended.
 pub async fn produce(shared: &Rc<Shared>, truth: &Rc<Truth>, transactions: u64) {
     let ended = engine::wait::Watch::new(0);
@@ -266,27 +206,4 @@ pub async fn produce(shared: &Rc<Shared>, truth: &Rc<Truth>, transactions: u64) 
         });
     }
     ended.reach(3).await.expect("never closed");
-}
-
-/// All is committed: each replica shows the same, whole transactions, and nothing is open.
-pub async fn check(shared: &Rc<Shared>, truth: &Truth) -> usize {
-    let committed = |transaction: &u64| truth.decided.borrow().get(transaction) == Some(&true);
-    let expected: Vec<_> =
-        truth.acked.borrow().iter().filter(|(of, _)| committed(of)).copied().collect();
-    let all: Vec<_> = shared.lives.borrow().values().filter_map(|life| life.partition()).collect();
-    for partition in &all {
-        let open = partition.log().with_producers(|all| all.open_transactions().count());
-        assert_eq!(open, 0, "NoHangingTransaction");
-        assert_eq!(partition.last_stable_offset(), partition.high_watermark());
-        let (mut at, mut seen) = (partition.log().start(), Vec::new());
-        while at < partition.high_watermark() {
-            let (found, next) = visible(partition, at, 5_000).await.expect("readable");
-            assert!(next > at, "stuck at {at}");
-            seen.extend(found);
-            at = next;
-        }
-        seen.sort_unstable();
-        assert_eq!(seen, expected, "ReadCommittedIsAtomic");
-    }
-    expected.len()
 }

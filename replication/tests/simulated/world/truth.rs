@@ -21,7 +21,6 @@ pub struct Truth {
     /// After an unclean election nothing is promised but that logs come together.
     pub unclean: bool,
     pub acks: u64,
-    pub truncations: u64,
 }
 
 impl Truth {

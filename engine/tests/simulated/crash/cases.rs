@@ -1,0 +1,78 @@
+//! Reaches each row of recovery's table on a disk. Seeds reach some rows rarely or never.
+
+use std::path::Path;
+
+use engine::batch::{BatchBuilder, NewRecord, check_trusted};
+use engine::config::LogConfig;
+use engine::env::sim::{End, Sim};
+use engine::env::{Env, Open, Paged};
+use engine::ids::LeaderEpoch;
+use engine::log::recovery::cases::Case;
+use engine::log::{Bounds, OpenError, Shared};
+
+use super::promise::{DIR, open};
+
+/// A short batch and a long one. The third sector of their segment holds a single set bit.
+fn two_batches() -> [Vec<u8>; 2] {
+    let mut long = [7; 3_000];
+    long[700..1_600].fill(0);
+    long[1_100] = 1;
+    [&b"short"[..], &long].map(|value| {
+        let mut builder = BatchBuilder::new(u32::MAX);
+        builder.push(&NewRecord { value: Some(value), ..NewRecord::default() }).unwrap();
+        builder.build().unwrap()
+    })
+}
+
+/// Spoils the long batch, which begins at `start`.
+fn spoil(segment: &mut Vec<u8>, start: usize, case: Case) {
+    match case {
+        Case::Unwritten => segment[start..].fill(0),
+        Case::StrayBit => {
+            segment[start..].fill(0);
+            segment[2_000] = 4;
+        }
+        Case::ShortFile => segment.truncate(2_048),
+        Case::LostSector => segment[2_048..2_560].fill(0),
+        Case::LostBit => segment[1_024..1_536].fill(0),
+        Case::FlippedBit => segment[2_000] ^= 4,
+        Case::Overwritten => segment[2_048..2_560].fill(9),
+    }
+}
+
+#[test]
+fn each_case_of_recovery_is_reached() {
+    let (batches, config) = (two_batches(), LogConfig::default());
+    let (path, start) = (Path::new(DIR).join(format!("{:020}.log", 0)), batches[0].len());
+    for case in Case::all() {
+        let sim = Sim::new(0);
+        let node = sim.node();
+        let open =
+            || node.run(open(&node.env(), &config, &Shared::new(Bounds::default()))).unwrap();
+        let (log, _) = open().unwrap();
+        for batch in &batches {
+            log.append(&check_trusted(batch).unwrap(), LeaderEpoch(0)).unwrap();
+        }
+        node.end(End::Kill);
+
+        let mut segment = node.disk().bytes(&path).unwrap();
+        spoil(&mut segment, start, case);
+        let file = node.env().open_paged(&path, Open::Write).unwrap();
+        file.truncate(0).unwrap();
+        file.put(&segment, 0).unwrap();
+
+        let is_damage = matches!(case, Case::FlippedBit | Case::Overwritten);
+        match open() {
+            Err(OpenError::Damaged { pos, case: found, .. }) if is_damage => {
+                assert_eq!((found, pos), (Some(case), start as u64))
+            }
+            Ok((log, recovered)) if !is_damage => {
+                assert_eq!((recovered.case, log.end().value()), (Some(case), 1));
+                assert_eq!(recovered.cut.is_none(), case == Case::Unwritten);
+                segment.truncate(start);
+            }
+            other => panic!("{case:?}: {:?}", other.map(|(_, recovered)| recovered)),
+        }
+        assert_eq!(node.disk().bytes(&path), Some(segment), "{case:?}");
+    }
+}

@@ -1,0 +1,6 @@
+//! The engine's tests that know no real time. `SEED` and `SEEDS` choose the seeds.
+
+mod crash;
+mod descriptors;
+mod kafka_bytes;
+mod model;
