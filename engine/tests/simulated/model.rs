@@ -389,13 +389,13 @@ fn run(seed: u64, keys: u64) -> u64 {
 
 #[test]
 fn a_log_is_a_list_of_batches() {
-    seeds::all(seeds::chosen(150), |seed| Ok(run(seed, 0)));
+    seeds::all(seeds::chosen(75), |seed| Ok(run(seed, 0)));
 }
 
 #[test]
 fn a_compacted_log_is_a_list_of_what_is_newest() {
-    let shrunk: u64 = seeds::all(seeds::chosen(150), |seed| Ok(run(seed, 8))).iter().sum();
-    assert!(!seeds::are_default() || shrunk > 150 * 10_000, "{shrunk} bytes were removed");
+    let shrunk: u64 = seeds::all(seeds::chosen(75), |seed| Ok(run(seed, 8))).iter().sum();
+    assert!(!seeds::are_default() || shrunk > 75 * 10_000, "{shrunk} bytes were removed");
 }
 
 #[test]

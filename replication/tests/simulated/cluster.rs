@@ -222,7 +222,8 @@ fn consumers_see_whole_transactions_whatever_ends_and_breaks() {
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::OF_TRANSACTIONS {
-        seeds::catch(mutant, 0, |seed, mutant| Ok(transact(seed, mutant)));
+        let first = if mutant == Mutant::WatermarkTwice { 67 } else { 0 };
+        seeds::catch(mutant, first, |seed, mutant| Ok(transact(seed, mutant)));
     }
 }
 

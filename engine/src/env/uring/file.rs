@@ -11,7 +11,7 @@ use glommio::io::{BufferedFile, DmaBuffer, DmaFile, OpenOptions, ReadResult};
 use nix::libc::{EINTR, EOPNOTSUPP, O_DSYNC};
 
 use super::{UringEnv, on_path, os_error};
-use crate::env::{BLOCK_ALIGN, Block, Env, File, Open, Persist, Trouble, align_down, align_up};
+use crate::env::{BLOCK_ALIGN, Block, File, Open, Persist, Trouble, align_down, align_up};
 
 /// Device memory, aligned to [`BLOCK_ALIGN`]. It comes from the global
 /// allocator: glommio's registered pool is small and serves reads.

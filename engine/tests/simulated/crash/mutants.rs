@@ -58,6 +58,13 @@ fn mutants_are_caught() {
         let first = match mutant {
             Mutant::RemoveMarkersEarly => 554,
             Mutant::CleanForAborted | Mutant::SwapForwards => 92,
+            Mutant::CutForwards => 130,
+            Mutant::KeepCutEpochs => 41,
+            Mutant::CutUnsynced => 22,
+            Mutant::SwapUnsynced
+            | Mutant::RemoveMarksEarly
+            | Mutant::CleanUnknown
+            | Mutant::ForgetHoles => 9,
             _ => 0,
         };
         let run = scenario(mutant);
