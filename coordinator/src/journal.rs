@@ -10,7 +10,6 @@ use engine::batch::{
 };
 use engine::env::Env;
 use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use engine::log::retention::DeleteError;
 use engine::log::{AppendError, ReadError};
 use engine::producers::ProducerError;
 use engine::time::Timestamp;
@@ -148,14 +147,6 @@ pub enum ReplayError<D: std::error::Error + 'static> {
         at: Offset,
         /// What is wrong with it.
         error: D,
-    },
-    /// The log starts later than the replay must.
-    #[error("the log starts at offset {start}, records from {from} on are missing")]
-    Gap {
-        /// Where the replay must start.
-        from: Offset,
-        /// Where the log does.
-        start: Offset,
     },
     /// The log was closed, or failed, before all of it was committed.
     #[error("the log ended")]
@@ -304,29 +295,20 @@ impl<E: Env> Journal<E> {
         self.partition.log().is_open()
     }
 
-    /// Bytes of batches that were appended since it was opened.
-    pub fn appended_bytes(&self) -> u64 {
-        self.partition.log().counters().batch_bytes
-    }
-
     /// Where the log begins: what is before it was compacted or deleted.
     pub fn start(&self) -> Offset {
         self.partition.log().start()
     }
 
-    /// Hands every record and every end of a transaction from `from` on to `each`, once all of them
+    /// Hands every record and every end of a transaction to `each`, once all of them
     /// are committed; returns the end and how many bytes were read. Reads a bounded piece at a time
     /// and gives the shard's other tasks a turn after each. Nothing may be proposed meanwhile.
     pub async fn replay<R: Stored>(
         &self,
         env: &E,
-        from: Offset,
         mut each: impl FnMut(Entry<R>),
     ) -> Result<(Offset, u64), ReplayError<R::Error>> {
-        let start = self.partition.log().start();
-        if from < start {
-            return Err(ReplayError::Gap { from, start });
-        }
+        let from = self.start();
         self.settle().await.ok_or(ReplayError::Ended)?;
         let (mut at, end, mut bytes) = (from, self.end(), 0);
         while at < end {
@@ -357,16 +339,6 @@ impl<E: Env> Journal<E> {
                 return None;
             }
         }
-    }
-
-    /// Lets go of records below `to`, which are committed and in a snapshot.
-    pub async fn forget_before(&self, to: Offset) -> Result<(), DeleteError> {
-        self.partition.delete_before(Some(to)).await.map(|_| ())
-    }
-
-    /// Syncs it and ends it in good order.
-    pub async fn close(&self) -> std::io::Result<()> {
-        self.partition.close().await
     }
 }
 

@@ -1,5 +1,5 @@
-//! The driver of a machine: decide → append → apply, and hold each reply until everything that the
-//! machine had seen is committed.
+//! A machine on the log of a partition: decide → append → apply, and hold each reply until the state
+//! that it shows is committed. The controller shares the part that is in `driver`.
 //!
 //! The first three happen in one turn, without waiting, so a machine decides against everything
 //! appended so far and many requests can be on their way to the device together. When appended
@@ -13,26 +13,27 @@
 //! is elsewhere, and a late append cannot be ([`Journal::propose`] compares the term). It ends by
 //! itself; whoever leads again starts another.
 
+pub(crate) mod driver;
 mod mutant;
 mod transactions;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::future::poll_fn;
+use std::ops::Deref;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
+use engine::time::Timestamp;
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::partition::{Commit, Lost};
 
-use crate::config::{ANSWERS_AT_ONCE_MAX, REQUESTS_WAITING_MAX};
+use crate::config::REQUESTS_WAITING_MAX;
 use crate::journal::{InTransaction, Journal, ProposeError, ReplayError};
-use crate::machine::{Machine, Moment, Outcome, Seen, Stored, Token};
+use crate::machine::{Machine, Stored};
+use driver::{Driver, Log, PendingCommit};
 pub use mutant::Mutant;
 
 /// Runs one machine. Cloning shares it; it lives on one shard.
@@ -47,48 +48,13 @@ impl<E: Env, M: Machine> Clone for Runtime<E, M> {
 struct Inner<E: Env, M: Machine> {
     env: E,
     journal: Journal<E>,
-    config: M::Config,
-    state: RefCell<State<M>>,
-    /// From where a replay starts: hard state as of an offset; `None`: with nothing, from where
-    /// the log begins. Then requests are not kept waiting for it, either.
-    base: RefCell<Option<(M::Hard, Offset)>>,
-    observer: Observer<M>,
-    sink: Sink<M>,
+    driver: Driver<E, M, JournalCommit<E>>,
+    hard: RefCell<M::Hard>,
+    /// `hard` reflects the log below this offset.
+    applied: Cell<Offset>,
     replaying: Cell<bool>,
-    /// Why it ended, if it did.
-    over: RefCell<Option<RequestError>>,
     /// Rises with each replay that has ended.
     replays: Watch,
-    /// Rises when the machine's deadline may have changed; closed when the runtime ends.
-    decided: Watch,
-}
-
-struct State<M: Machine> {
-    hard: M::Hard,
-    soft: M::Soft,
-    /// `soft` has not been set up yet.
-    fresh: bool,
-    /// `hard` is what the log says below this offset.
-    end: Offset,
-    next_token: u64,
-    /// Requests without their answer.
-    waiting: BTreeMap<Token, Slot<M::Reply>>,
-}
-
-/// Where a request waits for its answer.
-enum Slot<R> {
-    Open(Option<Waker>),
-    Filled(Held<R>),
-    /// The machine forgot the request.
-    Lost,
-}
-
-/// A reply, and what must be committed before it may be told.
-struct Held<R> {
-    reply: R,
-    end: Offset,
-    /// `None`: nothing.
-    commit: Option<Commit>,
 }
 
 /// A reply that may be told, and the state that it is true of.
@@ -100,24 +66,6 @@ pub struct Answer<R> {
     /// it: an image that has reached it shows what the request did.
     pub at: Offset,
 }
-
-/// What an observer is shown after each change of hard state.
-pub struct Seeing<'a, M: Machine> {
-    /// The state, not necessarily committed.
-    pub hard: &'a M::Hard,
-    /// It is what the log says below this offset.
-    pub end: Offset,
-    /// Tells when that is committed, or that it will never be.
-    pub commit: Commit,
-    /// The machine was replayed: what was shown before and is not committed never will be.
-    pub replayed: bool,
-}
-
-/// Is shown each change; not called often enough for its indirection to matter.
-type Observer<M> = Box<dyn Fn(Seeing<'_, M>)>;
-
-/// Sets effects off; called once for each.
-type Sink<M> = Rc<dyn Fn(<M as Machine>::Effect)>;
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -153,25 +101,6 @@ pub enum RequestError {
 type Loading<M> = ReplayError<<<M as Machine>::Record as Stored>::Error>;
 
 impl<E: Env, M: Machine> Runtime<E, M> {
-    /// Replays the journal from `base` on and begins to serve. `observer` is shown every change,
-    /// and must not ask anything of the runtime. Returns how many bytes were replayed, too.
-    pub async fn open(
-        env: &E,
-        journal: Journal<E>,
-        config: M::Config,
-        base: (M::Hard, Offset),
-        observer: impl Fn(Seeing<'_, M>) + 'static,
-    ) -> Result<(Runtime<E, M>, u64), Loading<M>>
-    where
-        M: Machine<Effect = Infallible>,
-    {
-        let runtime =
-            Runtime::over(env, journal, config, Some(base), observer, |never| match never {});
-        let bytes = runtime.0.replay().await?;
-        env.spawn(Queue::Request, keep_time(runtime.0.clone()));
-        Ok((runtime, bytes))
-    }
-
     /// Serves a log that this broker leads, for the term of `journal`. Returns at once and loads
     /// in the background; meanwhile requests are answered [`RequestError::Loading`]. Ends by
     /// itself with the term: from then on every request, also one that waits, is answered
@@ -193,38 +122,19 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         config: M::Config,
         sink: impl Fn(M::Effect) + 'static,
     ) -> Runtime<E, M> {
-        let runtime = Runtime::over(env, journal, config, None, |_: Seeing<'_, M>| {}, sink);
-        runtime.0.replaying.set(true);
+        let runtime = Runtime(Rc::new(Inner {
+            env: env.clone(),
+            driver: Driver::new(env, config, sink),
+            hard: RefCell::default(),
+            applied: Cell::new(journal.start()),
+            journal,
+            replaying: Cell::new(true),
+            replays: Watch::new(0),
+        }));
         env.spawn(Queue::Request, load(runtime.0.clone()));
         env.spawn(Queue::Request, keep_time(runtime.0.clone()));
         env.spawn(Queue::Request, keep_term(runtime.0.clone()));
         runtime
-    }
-
-    fn over(
-        env: &E,
-        journal: Journal<E>,
-        config: M::Config,
-        base: Option<(M::Hard, Offset)>,
-        observer: impl Fn(Seeing<'_, M>) + 'static,
-        sink: impl Fn(M::Effect) + 'static,
-    ) -> Runtime<E, M> {
-        let (hard, end) = base.clone().unwrap_or_else(|| (M::Hard::default(), journal.start()));
-        let soft = M::Soft::default();
-        let state = State { hard, soft, fresh: true, end, next_token: 0, waiting: BTreeMap::new() };
-        Runtime(Rc::new(Inner {
-            env: env.clone(),
-            journal,
-            config,
-            state: state.into(),
-            base: base.into(),
-            observer: Box::new(observer),
-            sink: Rc::new(sink),
-            replaying: Cell::new(false),
-            over: RefCell::new(None),
-            replays: Watch::new(0),
-            decided: Watch::new(0),
-        }))
     }
 
     /// Whether it is being loaded, so that requests are turned away.
@@ -239,7 +149,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
 
     /// Waits until it serves, or has ended.
     pub async fn loaded(&self) {
-        while self.is_loading() && !self.0.decided.is_closed() {
+        while self.is_loading() && !self.0.driver.has_ended() {
             let _ = self.0.replays.reach(self.0.replays.value() + 1).await;
         }
     }
@@ -256,7 +166,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         part: Option<InTransaction>,
     ) -> Result<Answer<M::Reply>, RequestError> {
         let inner = &self.0;
-        inner.ready().await?;
+        inner.ready()?;
         if M::writes(&request) {
             inner.journal.admits()?;
         }
@@ -264,27 +174,8 @@ impl<E: Env, M: Machine> Runtime<E, M> {
             // Before the machine decides: a refused append takes its soft state along.
             inner.journal.admits_part(part)?;
         }
-        let waiting = Waiting { inner, token: inner.take_token()? };
-        inner.set_up()?;
-        inner.act(part.as_ref(), |seen, soft, out| {
-            M::decide(seen, soft, waiting.token, request, out);
-        })?;
-        let held = waiting.filled().await?;
-        let awaited = inner.mutant() != Some(Mutant::ReplyBeforeCommit);
-        let Some(commit) = held.commit.filter(|_| awaited) else {
-            let at = held.end.min(inner.journal.committed());
-            return Ok(Answer { reply: held.reply, at });
-        };
-        inner.reach(&commit, held.end).await?;
-        Ok(Answer { reply: held.reply, at: held.end })
-    }
-
-    /// Where replays start from now on: `hard` as of `end`, which is committed and in a snapshot.
-    pub fn rebase(&self, hard: M::Hard, end: Offset) {
-        let mut base = self.0.base.borrow_mut();
-        let base = base.as_mut().expect("a machine without snapshots has no base");
-        assert!(end >= base.1, "a base does not go back to {end}");
-        *base = (hard, end);
+        let waiting = inner.driver.decide(&mut Writer { inner, part }, request)?;
+        waiting.reply().await
     }
 
     /// Ends it: requests that wait are told. The journal stays open.
@@ -303,267 +194,134 @@ impl From<ProposeError> for RequestError {
 }
 
 impl<E: Env, M: Machine> Inner<E, M> {
-    fn mutant(&self) -> Option<Mutant> {
-        M::runtime_mutant(&self.config)
-    }
-
     /// The machine has seen what will never be: the log gave it up.
     fn is_stale(&self) -> bool {
-        self.state.borrow().end != self.journal.end()
+        self.applied.get() != self.journal.end()
     }
 
     /// Ends it, for the first reason given: who waits is told, and what it remembers is let go.
     fn end(&self, why: RequestError) {
-        self.over.borrow_mut().get_or_insert(why);
-        self.decided.close();
-        let state = &mut *self.state.borrow_mut();
-        state.forget();
-        state.hard = M::Hard::default();
+        self.driver.end(why);
+        self.hard.take();
     }
 
-    /// Why requests are not answered any more.
-    fn why_over(&self) -> RequestError {
-        self.over.borrow().clone().expect("it is over")
-    }
-
-    /// Waits until the machine's state is what the log says, replaying if it is not.
-    async fn ready(self: &Rc<Self>) -> Result<(), RequestError> {
-        let waits = self.base.borrow().is_some();
+    /// Fails unless the machine's state matches the log. Starts a replay if it does not.
+    fn ready(self: &Rc<Self>) -> Result<(), RequestError> {
         loop {
-            if self.decided.is_closed() {
-                return Err(self.why_over());
-            }
-            if !waits && !self.journal.is_led() {
+            self.driver.check_running()?;
+            if !self.journal.is_led() {
                 return Err(RequestError::NotCoordinator);
             }
             if self.replaying.get() {
-                if self.mutant() == Some(Mutant::AnswersWhileLoading) {
-                    return Ok(());
-                }
-                if !waits {
-                    return Err(RequestError::Loading);
-                }
-                let ended = self.replays.value() + 1;
-                let _ = self.replays.reach(ended).await;
-            } else if self.is_stale() {
-                if waits {
-                    let replayed = self.replay().await;
-                    replayed.map_err(|error| RequestError::Ended(error.to_string()))?;
-                } else {
-                    self.replaying.set(true);
-                    self.env.spawn(Queue::Request, load(self.clone()));
-                }
-            } else {
+                let careless = self.driver.mutant() == Some(Mutant::AnswersWhileLoading);
+                return careless.then_some(()).ok_or(RequestError::Loading);
+            }
+            if !self.is_stale() {
                 return Ok(());
             }
+            self.replaying.set(true);
+            self.env.spawn(Queue::Request, load(self.clone()));
         }
     }
 
     /// Drops the machine and rebuilds it from its log.
     async fn replay(&self) -> Result<u64, Loading<M>> {
-        let _replaying = Replaying::begin(self);
-        let base = self.base.borrow().clone();
-        let (mut hard, from) = base.unwrap_or_else(|| (M::Hard::default(), self.journal.start()));
-        {
-            let state = &mut *self.state.borrow_mut();
-            state.forget();
-            // Two of them would be twice the memory.
-            state.hard = M::Hard::default();
-        }
-        let bound = match self.mutant() {
+        self.driver.reset();
+        // Keeping the old state during the replay would double the memory.
+        self.hard.take();
+        let mut hard = M::Hard::default();
+        let bound = match self.driver.mutant() {
             Some(Mutant::LoadsToWatermark) => self.journal.committed(),
             _ => Offset::MAX,
         };
         let apply = |entry| transactions::apply::<M>(&mut hard, bound, entry);
-        let (end, bytes) = self.journal.replay(&self.env, from, apply).await?;
-        if !self.decided.is_closed() {
-            let state = &mut *self.state.borrow_mut();
-            (state.hard, state.end) = (hard, end);
-            let commit = self.journal.commit();
-            (self.observer)(Seeing { hard: &state.hard, end, commit, replayed: true });
+        let (end, bytes) = self.journal.replay(&self.env, apply).await?;
+        if !self.driver.has_ended() {
+            self.hard.replace(hard);
+            self.applied.set(end);
         }
         Ok(bytes)
     }
 
-    fn take_token(&self) -> Result<Token, RequestError> {
-        let state = &mut *self.state.borrow_mut();
-        if state.waiting.len() >= REQUESTS_WAITING_MAX {
-            return Err(RequestError::Busy);
-        }
-        let token = Token(state.next_token);
-        state.next_token += 1;
-        state.waiting.insert(token, Slot::Open(None));
-        Ok(token)
+    fn writer(&self) -> Writer<'_, E, M> {
+        Writer { inner: self, part: None }
     }
 
-    /// Waits until everything below `end` is committed.
-    async fn reach(&self, commit: &Commit, end: Offset) -> Result<(), RequestError> {
-        commit.reach(end).await.map_err(|lost| match lost {
-            Lost::NotLeader => RequestError::NotCoordinator,
-            Lost::GivenUp if self.journal.is_open() => RequestError::Lost,
-            Lost::GivenUp => RequestError::Ended("closed or failed".into()),
-        })
-    }
-
-    /// Lets the machine set its soft state up, if that is new.
-    fn set_up(&self) -> Result<(), ProposeError> {
-        if self.state.borrow().fresh {
-            self.act(None, |seen, soft, out| M::begin(seen, soft, out))?;
-            self.state.borrow_mut().fresh = false;
-        }
-        Ok(())
-    }
-
-    /// Lets the machine act, appends and applies what comes of it, as `part` of a transaction if
-    /// there is one, and hands out the replies. One turn, from the first line to the last.
-    fn act(
-        &self,
-        part: Option<&InTransaction>,
-        act: impl FnOnce(Seen<'_, M>, &mut M::Soft, &mut Outcome<M>),
-    ) -> Result<(), ProposeError> {
-        let (env, journal) = (&self.env, &self.journal);
-        let random = [env.random(), env.random()];
-        let (wall, ages_by) = (env.wall(), env.wall_for_ages());
-        let at = Moment { now: env.now(), wall, ages_by, random };
-        let mut guard = self.state.borrow_mut();
-        let state = &mut *guard;
-        let mut out = Outcome::default();
-        let seen = Seen { hard: &state.hard, config: &self.config, at };
-        act(seen, &mut state.soft, &mut out);
-        if !out.records.is_empty() {
-            let base = match journal.propose(&out.records, part, at.wall) {
-                Ok(base) => base,
-                Err(error) => {
-                    if matches!(error, ProposeError::TooLarge { .. }) {
-                        let records = out.records.len();
-                        tracing::error!(%error, records, "a decision is lost, and sessions begin anew");
-                    }
-                    // Soft state may speak of records that do not exist.
-                    state.forget();
-                    return Err(error);
-                }
-            };
-            assert_eq!(base, state.end, "the machine alone writes its log");
-            for record in &out.records {
-                match part {
-                    None => M::apply(&mut state.hard, state.end, record),
-                    Some(part) => {
-                        M::apply_pending(&mut state.hard, state.end, part.producer, record);
-                    }
-                }
-                state.end = state.end.plus(1);
-            }
-            assert_eq!(journal.end(), state.end, "a record takes one offset");
-            let (hard, end, commit) = (&state.hard, state.end, journal.commit());
-            (self.observer)(Seeing { hard, end, commit, replayed: false });
-        }
-        let (end, commit) = (state.end, journal.commit());
-        if !out.effects.is_empty() {
-            let set_off = set_off(self.sink.clone(), commit.clone(), end, out.effects);
-            env.spawn(Queue::Request, set_off);
-        }
-        let mut fill = |(token, reply), commit: Option<&Commit>| {
-            // Without a slot: whoever asked does not wait any more.
-            let slot = state.waiting.get_mut(&token)?;
-            let held = Held { reply, end, commit: commit.cloned() };
-            match std::mem::replace(slot, Slot::Filled(held)) {
-                Slot::Open(waker) => waker,
-                Slot::Filled(_) | Slot::Lost => None,
-            }
-        };
-        let early: Vec<Waker> =
-            out.early.into_iter().filter_map(|early| fill(early, None)).collect();
-        let replies = out.replies.into_iter();
-        let held: Vec<Waker> = replies.filter_map(|held| fill(held, Some(&commit))).collect();
-        drop(guard);
-        self.decided.raise(self.decided.value() + 1);
-        early.into_iter().for_each(Waker::wake);
-        if held.len() > ANSWERS_AT_ONCE_MAX {
-            self.env.spawn(Queue::Request, hand_out(self.env.clone(), commit, end, held));
-        } else {
-            held.into_iter().for_each(Waker::wake);
-        }
-        Ok(())
+    /// Runs the timers that are due, unless the log takes no records.
+    fn expire(self: &Rc<Self>) -> Result<(), RequestError> {
+        self.ready()?;
+        self.journal.admits()?;
+        Ok(self.driver.expire(&mut self.writer()).inspect_err(|_| self.driver.reset())?)
     }
 }
 
-impl<M: Machine> State<M> {
-    /// Soft state is lost, and with it every request that waits for an answer.
-    fn forget(&mut self) {
-        self.soft = M::Soft::default();
-        self.fresh = true;
-        for slot in self.waiting.values_mut() {
-            if let Slot::Open(waker) = slot {
-                let waker = waker.take();
-                *slot = Slot::Lost;
-                waker.into_iter().for_each(Waker::wake);
-            }
-        }
-    }
-}
-
-/// Marks a replay as under way, also if whoever asked for it stops waiting.
-struct Replaying<'a> {
-    replaying: &'a Cell<bool>,
-    replays: &'a Watch,
-}
-
-impl<'a> Replaying<'a> {
-    fn begin<E: Env, M: Machine>(inner: &'a Inner<E, M>) -> Replaying<'a> {
-        inner.replaying.set(true);
-        Replaying { replaying: &inner.replaying, replays: &inner.replays }
-    }
-}
-
-impl Drop for Replaying<'_> {
-    fn drop(&mut self) {
-        self.replaying.set(false);
-        self.replays.raise(self.replays.value() + 1);
-    }
-}
-
-/// A request's place among those that wait; leaves it when dropped.
-struct Waiting<'a, E: Env, M: Machine> {
+/// The journal as the driver's log. With `part`, it writes in a producer's name.
+struct Writer<'a, E: Env, M: Machine> {
     inner: &'a Inner<E, M>,
-    token: Token,
+    part: Option<InTransaction>,
 }
 
-impl<E: Env, M: Machine> Waiting<'_, E, M> {
-    /// Waits until the machine has answered.
-    async fn filled(&self) -> Result<Held<M::Reply>, RequestError> {
-        poll_fn(|context| {
-            let state = &mut *self.inner.state.borrow_mut();
-            let slot = state.waiting.get_mut(&self.token).expect("it leaves only when dropped");
-            match std::mem::replace(slot, Slot::Open(Some(context.waker().clone()))) {
-                Slot::Open(_) => Poll::Pending,
-                Slot::Filled(held) => Poll::Ready(Ok(held)),
-                Slot::Lost if self.inner.decided.is_closed() => {
-                    Poll::Ready(Err(self.inner.why_over()))
-                }
-                Slot::Lost => Poll::Ready(Err(RequestError::Lost)),
+impl<E: Env, M: Machine> Log<M, JournalCommit<E>> for Writer<'_, E, M> {
+    fn hard(&self) -> impl Deref<Target = M::Hard> {
+        self.inner.hard.borrow()
+    }
+
+    fn append(&mut self, records: &[M::Record], wall: Timestamp) -> Result<(), ProposeError> {
+        let Inner { journal, hard, applied, .. } = self.inner;
+        let base = journal.propose(records, self.part.as_ref(), wall)?;
+        assert_eq!(base, applied.get(), "the machine alone writes its log");
+        let hard = &mut *hard.borrow_mut();
+        for record in records {
+            let at = applied.replace(applied.get().plus(1));
+            match self.part {
+                None => M::apply(hard, at, record),
+                Some(part) => M::apply_pending(hard, at, part.producer, record),
             }
-        })
-        .await
+        }
+        assert_eq!(journal.end(), applied.get(), "a record takes one offset");
+        Ok(())
+    }
+
+    fn committed(&self) -> Offset {
+        self.inner.applied.get().min(self.inner.journal.committed())
+    }
+
+    fn pending(&self) -> JournalCommit<E> {
+        let Inner { journal, applied, .. } = self.inner;
+        JournalCommit { journal: journal.clone(), commit: journal.commit(), end: applied.get() }
     }
 }
 
-impl<E: Env, M: Machine> Drop for Waiting<'_, E, M> {
-    fn drop(&mut self) {
-        self.inner.state.borrow_mut().waiting.remove(&self.token);
+/// The commit of a journal's records below `end`.
+#[derive(Clone)]
+struct JournalCommit<E: Env> {
+    journal: Journal<E>,
+    commit: Commit,
+    end: Offset,
+}
+
+impl<E: Env> PendingCommit for JournalCommit<E> {
+    async fn wait(&self) -> Result<Offset, RequestError> {
+        match self.commit.reach(self.end).await {
+            Ok(()) => Ok(self.end),
+            Err(Lost::NotLeader) => Err(RequestError::NotCoordinator),
+            Err(Lost::GivenUp) if self.journal.is_open() => Err(RequestError::Lost),
+            Err(Lost::GivenUp) => Err(RequestError::Ended("closed or failed".into())),
+        }
     }
 }
 
 /// Pause before it is tried again to let the machine act that could not.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Pause between answers that are handed out a few at a time: until the reactor had its turn.
-const BREATH: Duration = Duration::from_micros(1);
-
 /// Loads the machine, and sets it up.
 async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
     let begun = inner.env.now();
-    match inner.replay().await {
-        _ if inner.decided.is_closed() => {}
+    let replayed = inner.replay().await;
+    inner.replaying.set(false);
+    inner.replays.raise(inner.replays.value() + 1);
+    match replayed {
+        _ if inner.driver.has_ended() => {}
         Err(_) if !inner.journal.is_led() => inner.end(RequestError::NotCoordinator),
         Err(error) => {
             // It is not tried again in this term, as in Kafka (`CoordinatorRuntime`, where it is
@@ -576,39 +334,15 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
             let took = inner.env.now().since(begun);
             tracing::info!(epoch = %inner.journal.epoch(), bytes, ?took, "a machine is loaded");
             // What fails here is tried again before the next request.
-            let _ = inner.set_up();
+            let _ = inner.driver.begin(&mut inner.writer());
         }
-    }
-}
-
-/// Wakes those who were answered, a few at a time, once they may be told. Else a machine that
-/// answers a thousand at once (a generation of a large group begins) keeps everybody else on the
-/// shard waiting while all of them send, and once more when all of them come back with the next
-/// request.
-async fn hand_out<E: Env>(env: E, commit: Commit, end: Offset, wakers: Vec<Waker>) {
-    // If it never is, each finds out for itself.
-    let _ = commit.reach(end).await;
-    let mut left = wakers.into_iter().peekable();
-    while left.peek().is_some() {
-        left.by_ref().take(ANSWERS_AT_ONCE_MAX).for_each(Waker::wake);
-        // They run now, and after them whatever came in meanwhile.
-        env.sleep_until(env.now().after(BREATH)).await;
-    }
-}
-
-/// Sets effects off once everything below `end` is committed. If it never is, the machine is
-/// replayed here or elsewhere, and states those that are left.
-async fn set_off<T>(sink: Rc<dyn Fn(T)>, commit: Commit, end: Offset, effects: Vec<T>) {
-    if commit.reach(end).await.is_ok() {
-        effects.into_iter().for_each(|effect| sink(effect));
     }
 }
 
 /// Ends the machine with the term.
 async fn keep_term<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
-    while !inner.decided.is_closed() {
-        let stopped = async { _ = inner.decided.reach(u64::MAX).await };
-        future::or(inner.journal.led(), stopped).await;
+    while !inner.driver.has_ended() {
+        future::or(inner.journal.led(), inner.driver.ended()).await;
         if !inner.journal.is_led() {
             return inner.end(RequestError::NotCoordinator);
         }
@@ -619,47 +353,19 @@ async fn keep_term<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
 
 /// Lets the machine act at its deadlines, until the runtime ends.
 async fn keep_time<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
-    loop {
-        let seen = inner.decided.value();
-        let decided = inner.decided.reach(seen + 1);
-        let deadline = {
-            let state = inner.state.borrow();
-            match state.fresh && !inner.replaying.get() {
-                true => Some(inner.env.now().after(RETRY)),
-                false => M::deadline(&state.soft),
-            }
+    let Inner { env, driver, .. } = &*inner;
+    while !driver.has_ended() {
+        let deadline = match driver.has_begun() || inner.replaying.get() {
+            true => driver.deadline(),
+            false => Some(env.now().after(RETRY)),
         };
-        let due = match deadline {
-            None => decided.await.map(|()| false),
-            Some(at) => {
-                let due = async {
-                    inner.env.sleep_until(at).await;
-                    Ok(true)
-                };
-                future::or(async { decided.await.map(|()| false) }, due).await
+        if driver.sleep(deadline).await {
+            // The next request meets the same error and reports it.
+            if inner.expire().is_err() {
+                env.sleep_until(env.now().after(RETRY)).await;
             }
-        };
-        match due {
-            Err(_) => return,
-            Ok(false) => {}
-            Ok(true) => {
-                if inner.expire().await.is_err() {
-                    inner.env.sleep_until(inner.env.now().after(RETRY)).await;
-                }
-                // More may be due than one batch held.
-                inner.env.turn().await;
-            }
+            // More may be due than one batch held.
+            env.turn().await;
         }
-    }
-}
-
-impl<E: Env, M: Machine> Inner<E, M> {
-    /// Lets what is due happen; not while the log takes nothing. What fails here fails for the
-    /// next request, too, and is told there.
-    async fn expire(self: &Rc<Self>) -> Result<(), RequestError> {
-        self.ready().await?;
-        self.journal.admits()?;
-        self.set_up()?;
-        Ok(self.act(None, |seen, soft, out| M::expire(seen, soft, out))?)
     }
 }

@@ -20,6 +20,7 @@ use coordinator::runtime::RequestError;
 use engine::env::sim::{End, Node, Sim, SimEnv};
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, Offset};
+use futures_lite::future::{poll_once, zip};
 
 type Running = Rc<RefCell<Option<Metadata<SimEnv>>>>;
 
@@ -144,8 +145,7 @@ fn create(name: &str) -> Request {
 fn one_decides_and_all_see_it() {
     for seed in 0..10 {
         let three = Three::start(seed);
-        let register = || Request::RegisterBroker(registration(1));
-        let (leader, registered) = three.ask_controller(0, register);
+        let (leader, registered) = three.ask_controller(0, || register(1));
         let Reply::Registered(Ok(registered)) = registered else { panic!("{registered:?}") };
         let reached = three.metadata(leader).image().offset();
         let heartbeat = Heartbeat {
@@ -194,6 +194,47 @@ fn one_decides_and_all_see_it() {
             let image = fresh.on_since(&since).unwrap();
             assert!(image.is_some());
         }
+    }
+}
+
+fn register(broker: i32) -> Request {
+    Request::RegisterBroker(registration(broker))
+}
+
+#[test]
+fn queued_requests_share_one_entry_and_a_cancelled_one_is_not_decided() {
+    let three = Three::start(0);
+    let (leader, _) = three.ask_controller(0, || register(1));
+    let metadata = three.metadata(leader);
+    let case = async {
+        assert!(poll_once(metadata.request(register(4))).await.is_none());
+        let (a, b) = zip(metadata.request(register(2)), metadata.request(register(3))).await;
+        let (at, image) = (a.unwrap().at, metadata.image());
+        assert!(at == b.unwrap().at && at <= image.offset());
+        assert_eq!(image.cluster().brokers().count(), 3);
+    };
+    three.nodes[leader].run(case).unwrap();
+}
+
+#[test]
+fn held_and_queued_requests_fail_when_the_controller_stops_or_loses_its_majority() {
+    for stops in [false, true] {
+        let three = Three::start(0);
+        let (leader, _) = three.ask_controller(0, || register(1));
+        (0..3).filter(|at| *at != leader).for_each(|at| three.end(at));
+        let (metadata, env) = (three.metadata(leader), three.nodes[leader].env());
+        let later = async {
+            env.sleep_until(env.now().after(Duration::from_millis(20))).await;
+            let stop = async { stops && metadata.close().await.is_ok() };
+            zip(metadata.request(register(3)), stop).await.0
+        };
+        let both = three.nodes[leader].run(zip(metadata.request(register(2)), later)).unwrap();
+        let error = match stops {
+            true => RequestError::Ended("stopped".into()),
+            false => RequestError::NotController { leader: None },
+        };
+        assert_eq!(both, (Err(error.clone()), Err(error)));
+        assert_eq!(metadata.image().cluster().brokers().count(), 1);
     }
 }
 

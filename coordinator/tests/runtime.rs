@@ -10,7 +10,7 @@ use std::time::Duration;
 use coordinator::config::{ANSWERS_AT_ONCE_MAX, BATCH_BYTES_MAX, REQUESTS_WAITING_MAX};
 use coordinator::journal::{Journal, ProposeError};
 use coordinator::machine::{Machine, Outcome, Seen, Stored, Token};
-use coordinator::runtime::{RequestError, Runtime, Seeing};
+use coordinator::runtime::{RequestError, Runtime};
 use engine::config::LogConfig;
 use engine::env::sim::{Sim, SimEnv};
 use engine::env::{Env, Queue};
@@ -128,9 +128,7 @@ impl Machine for Sum {
     }
 }
 
-type Observed = Rc<RefCell<Vec<(u64, Offset)>>>;
-
-async fn open(env: &SimEnv) -> (Runtime<SimEnv, Sum>, Observed) {
+async fn open(env: &SimEnv) -> (Runtime<SimEnv, Sum>, Journal<SimEnv>) {
     let shared = Shared::new(Bounds::default());
     let config = LogConfig {
         message_bytes_max: BATCH_BYTES_MAX,
@@ -143,21 +141,9 @@ async fn open(env: &SimEnv) -> (Runtime<SimEnv, Sum>, Observed) {
         Log::open(env, Path::new("/sum"), identity, Rc::new(config), &shared).await.unwrap();
     let me = BrokerId(1);
     let journal = Journal::new(Partition::lead(env, log, me, LeaderEpoch(0), &[me]));
-    let observed = Observed::default();
-    let seen = observed.clone();
-    let base = (Memory::default(), Offset::ZERO);
-    let (runtime, _) = Runtime::open(
-        env,
-        journal,
-        Duration::from_secs(1),
-        base,
-        move |seeing: Seeing<'_, Sum>| {
-            seen.borrow_mut().push((seeing.hard.sum, seeing.end));
-        },
-    )
-    .await
-    .unwrap();
-    (runtime, observed)
+    let runtime = Runtime::lead(env, journal.clone(), Duration::from_secs(1));
+    runtime.loaded().await;
+    (runtime, journal)
 }
 
 /// Runs a case on some seeds.
@@ -173,10 +159,10 @@ fn on_sim<Fut: Future<Output = ()>>(case: impl Fn(SimEnv) -> Fut) {
 #[test]
 fn replies_come_when_what_they_are_true_of_is_committed() {
     on_sim(|env| async move {
-        let (runtime, observed) = open(&env).await;
+        let (runtime, journal) = open(&env).await;
         let mut add = Box::pin(runtime.request(Ask::Add(5)));
         assert!(poll_once(&mut add).await.is_none(), "it is not on the device yet");
-        assert_eq!(observed.borrow().last(), Some(&(5, Offset::new(1))), "but decided upon");
+        assert_eq!(journal.end(), Offset::new(1), "but decided upon");
         let mut read = Box::pin(runtime.request(Ask::Read));
         assert!(poll_once(&mut read).await.is_none(), "a read has seen the addition");
         let answer = read.await.unwrap();
@@ -320,9 +306,8 @@ fn what_was_remembered_is_there_after_a_replay() {
         node.end(engine::env::sim::End::PowerCut);
         let env = node.env();
         node.run(async {
-            let (runtime, observed) = open(&env).await;
-            assert_eq!(*observed.borrow(), [(1225, Offset::new(51))], "shown once, as a whole");
-            assert_eq!(runtime.request(Ask::Read).await.unwrap().reply, Said::Now(1225));
+            let read = open(&env).await.0.request(Ask::Read).await.unwrap();
+            assert_eq!((read.reply, read.at), (Said::Now(1225), Offset::new(51)));
         });
     }
 }
@@ -330,7 +315,7 @@ fn what_was_remembered_is_there_after_a_replay() {
 #[test]
 fn many_at_once_share_the_device_and_keep_their_order() {
     on_sim(|env| async move {
-        let (runtime, observed) = open(&env).await;
+        let (runtime, journal) = open(&env).await;
         let done = Rc::new(RefCell::new(Vec::new()));
         for n in 0..200u64 {
             let (runtime, done) = (runtime.clone(), done.clone());
@@ -352,6 +337,6 @@ fn many_at_once_share_the_device_and_keep_their_order() {
         for (_, answer) in done.borrow().iter() {
             assert_eq!(answer.reply, Said::Now(answer.at.value()), "each is true of its offset");
         }
-        assert!(observed.borrow().windows(2).all(|pair| pair[0].1 < pair[1].1));
+        assert_eq!(journal.end(), Offset::new(200));
     });
 }

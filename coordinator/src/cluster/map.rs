@@ -220,16 +220,8 @@ impl<'a, K, V> Walk<'a, K, V> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use engine::env::sim::{Random, Stream};
     use std::collections::BTreeMap;
-
-    /// A small generator, so that the test is the same every time.
-    fn random(state: &mut u64) -> u64 {
-        *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = *state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
 
     fn differences(old: &SharedMap<u64, u64>, new: &SharedMap<u64, u64>) -> Vec<Difference> {
         let mut found = Vec::new();
@@ -245,14 +237,14 @@ mod tests {
 
     #[test]
     fn it_is_a_sorted_map_and_old_copies_stay() {
-        let mut state = 1;
+        let random = Random::new(1, Stream::Workload, 0);
         let mut map = SharedMap::default();
         let mut model = BTreeMap::new();
         let mut copies: Vec<(SharedMap<u64, u64>, BTreeMap<u64, u64>)> = Vec::new();
         for step in 0..20_000u64 {
-            let key = random(&mut state) % 2_000;
+            let key = random.below(2_000);
             // Grows for a while, shrinks for a while.
-            if random(&mut state) % 10 < if step / 4_000 % 2 == 0 { 8 } else { 3 } {
+            if random.below(10) < if step / 4_000 % 2 == 0 { 8 } else { 3 } {
                 assert_eq!(map.insert(key, step), model.insert(key, step));
             } else {
                 assert_eq!(map.remove(&key), model.remove(&key));

@@ -1,4 +1,4 @@
-//! The driver of the controller on the quorum.
+//! The quorum as the log under the controller's [`Driver`].
 //!
 //! While this node leads, it decides one entry at a time: it takes the requests that wait, decides
 //! them in order against the committed state and what it has just decided, appends what comes of
@@ -8,35 +8,33 @@
 //!
 //! Timers run on the node that leads, and nowhere else.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
-use std::future::poll_fn;
+use std::cell::{OnceCell, RefCell};
+use std::ops::Deref;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
 
 use engine::env::{Env, Queue};
 use engine::ids::Offset;
-use engine::time::Instant;
+use engine::time::Timestamp;
 use engine::wait::Watch;
 use futures_lite::future;
 
 use super::published::Published;
+use crate::cluster::Cluster;
 use crate::cluster::features::METADATA_VERSION;
-use crate::config::{BATCH_BYTES_MAX, Config, REQUESTS_WAITING_MAX};
+use crate::config::{BATCH_BYTES_MAX, Config};
 use crate::controller::{Controller, Reply, Request};
 use crate::journal;
-use crate::machine::{Machine, Moment, Outcome, Seen, Token};
+use crate::machine::Machine;
 use crate::quorum::types::{Decided, count_of};
 use crate::quorum::{Changes, ProposeError, Quorum, Turn};
 use crate::records::Record;
+use crate::runtime::driver::{Driver, Log, PendingCommit};
 use crate::runtime::{Answer, RequestError};
 
 /// Bytes of records after which an entry takes no more requests.
 const ENTRY_BYTES: usize = 1 << 20;
 
-type Soft = <Controller as Machine>::Soft;
-
-/// The driver. Cloning shares it.
+/// Runs the controller while this node leads. Cloning shares it.
 pub(super) struct Control<E: Env>(Rc<Inner<E>>);
 
 impl<E: Env> Clone for Control<E> {
@@ -49,29 +47,75 @@ struct Inner<E: Env> {
     env: E,
     quorum: Quorum<E, Published>,
     published: Rc<Published>,
-    config: Config,
-    next_token: Cell<u64>,
-    /// Requests that are not decided yet.
-    asked: RefCell<VecDeque<(Token, Request)>>,
-    /// Requests without their answer, those among them.
-    waiting: RefCell<BTreeMap<Token, Slot>>,
-    /// Rises with each request; closed when this ends.
-    work: Watch,
+    driver: Driver<E, Controller, EntryCommit>,
+    /// The commit of the newest entry. A stop fails it without waiting for the quorum.
+    in_flight: RefCell<EntryCommit>,
 }
 
-/// Where a request waits for its answer.
-enum Slot {
-    Open(Option<Waker>),
-    Filled(Result<Answer<Reply>, RequestError>),
-}
-
-/// What comes of the requests that were taken together.
-struct Batch {
+/// The next entry of the quorum's log, while the controller fills it.
+struct Entry {
+    at: Offset,
+    /// The committed state with `records` applied.
+    cluster: Cluster,
     records: Vec<Vec<u8>>,
     bytes: usize,
-    replies: Vec<(Token, Reply)>,
-    /// Whose requests these were.
-    tokens: Vec<Token>,
+    commit: EntryCommit,
+}
+
+impl Log<Controller, EntryCommit> for Entry {
+    fn hard(&self) -> impl Deref<Target = Cluster> {
+        &self.cluster
+    }
+
+    /// Refuses records that exceed the limit of one request, or that older nodes cannot read.
+    fn append(&mut self, records: &[Record], _: Timestamp) -> Result<(), journal::ProposeError> {
+        let values: Vec<Vec<u8>> = records.iter().map(|record| record.encode()).collect();
+        let bytes: usize = values.iter().map(Vec::len).sum();
+        if bytes > BATCH_BYTES_MAX as usize {
+            return Err(journal::ProposeError::TooLarge { max: BATCH_BYTES_MAX });
+        }
+        let level = self.cluster.feature(METADATA_VERSION);
+        let needed = values.iter().filter_map(|value| Record::version_needed(value)).max();
+        if let Some(needed) = needed.filter(|needed| level != 0 && *needed > level) {
+            return Err(journal::ProposeError::Ahead { needed, level });
+        }
+        for record in records {
+            Controller::apply(&mut self.cluster, self.at, record);
+        }
+        self.records.extend(values);
+        self.bytes += bytes;
+        Ok(())
+    }
+
+    fn committed(&self) -> Offset {
+        self.at
+    }
+
+    fn pending(&self) -> EntryCommit {
+        self.commit.clone()
+    }
+}
+
+/// The result of one entry, shared by all requests that were decided for it.
+#[derive(Clone, Default)]
+struct EntryCommit {
+    result: Rc<OnceCell<Result<Offset, RequestError>>>,
+    done: Watch,
+}
+
+impl EntryCommit {
+    /// The first result counts.
+    fn complete(&self, result: Result<Offset, RequestError>) {
+        let _ = self.result.set(result);
+        self.done.raise(1);
+    }
+}
+
+impl PendingCommit for EntryCommit {
+    async fn wait(&self) -> Result<Offset, RequestError> {
+        let _ = self.done.reach(1).await;
+        self.result.get().expect("it is complete").clone()
+    }
 }
 
 impl<E: Env> Control<E> {
@@ -86,11 +130,8 @@ impl<E: Env> Control<E> {
             env: env.clone(),
             quorum: quorum.clone(),
             published: published.clone(),
-            config,
-            next_token: Cell::new(0),
-            asked: RefCell::default(),
-            waiting: RefCell::default(),
-            work: Watch::new(0),
+            driver: Driver::new(env, config, |never| match never {}),
+            in_flight: RefCell::default(),
         }));
         env.spawn(Queue::Request, control.clone().run());
         control
@@ -99,54 +140,40 @@ impl<E: Env> Control<E> {
     /// Asks the controller, and waits until its answer may be told.
     pub async fn request(&self, request: Request) -> Result<Answer<Reply>, RequestError> {
         let inner = &self.0;
-        if inner.work.is_closed() {
-            return Err(RequestError::Ended("stopped".into()));
-        }
+        inner.driver.check_running()?;
         if inner.quorum.leading().map_err(told)?.is_none() {
             return Err(RequestError::NotController { leader: inner.elsewhere() });
         }
-        if inner.waiting.borrow().len() >= REQUESTS_WAITING_MAX {
-            return Err(RequestError::Busy);
-        }
-        let token = Token(inner.next_token.get());
-        inner.next_token.set(token.0 + 1);
-        inner.waiting.borrow_mut().insert(token, Slot::Open(None));
-        inner.asked.borrow_mut().push_back((token, request));
-        inner.work.raise(inner.work.value() + 1);
-        Waiting { inner, token }.filled().await
+        inner.driver.enqueue(request)?.reply().await
     }
 
     /// Ends it: requests that wait are told.
     pub fn stop(&self) {
-        self.0.work.close();
-        self.0.tell_all(|| RequestError::Ended("stopped".into()));
+        let stopped = RequestError::Ended("stopped".into());
+        self.0.in_flight.borrow().complete(Err(stopped.clone()));
+        self.0.driver.end(stopped);
     }
 
     async fn run(self) {
         let inner = &self.0;
         let mut changes = inner.quorum.changes();
-        while !inner.work.is_closed() {
+        while !inner.driver.has_ended() {
             let turn = inner.quorum.turn().await;
             let _ = inner.quorum.introduce().await;
             drop(turn);
             inner.published.set_controller(inner.quorum.leader());
             match inner.quorum.leading() {
                 Err(error) => {
-                    if !inner.work.is_closed() {
+                    if !inner.driver.has_ended() {
                         tracing::error!(%error, "the controller has ended");
                         inner.published.fail(error.to_string());
                     }
-                    inner.work.close();
-                    inner.tell_all(|| told(error.clone()));
+                    inner.driver.end(told(error));
                 }
                 Ok(None) => {
                     let leader = inner.elsewhere();
-                    inner.tell_all(|| RequestError::NotController { leader });
-                    let stopped = async {
-                        let never = inner.work.reach(u64::MAX).await;
-                        debug_assert!(never.is_err(), "so many requests are never asked");
-                    };
-                    future::or(inner.quorum.changed(&mut changes), stopped).await;
+                    inner.driver.fail_all(&RequestError::NotController { leader });
+                    future::or(inner.quorum.changed(&mut changes), inner.driver.ended()).await;
                 }
                 Ok(Some(term)) => {
                     let shown = count_of(term);
@@ -168,18 +195,16 @@ impl<E: Env> Inner<E> {
 
     /// Decides for as long as this node leads in `term`.
     async fn lead(&self, term: u64, changes: &mut Changes) {
-        #[allow(clippy::let_unit_value, reason = "how much a machine may forget is its own affair")]
-        let mut soft = Soft::default();
+        self.driver.reset();
         // Introducing a voter was tried in vain; the next news may allow it.
         let mut tried = false;
-        while !self.work.is_closed() && self.leads(term) {
-            let seen = self.work.value();
-            let due = Controller::deadline(&soft);
-            let idle = self.asked.borrow().is_empty()
-                && due.is_none_or(|due| due > self.env.now())
+        while !self.driver.has_ended() && self.leads(term) {
+            let idle = !self.driver.has_queued()
+                && !self.is_due()
                 && (tried || !self.quorum.has_to_introduce());
             if idle {
-                self.rest(seen, due, changes).await;
+                let work = async { _ = self.driver.sleep(self.driver.deadline()).await };
+                future::or(work, self.quorum.changed(changes)).await;
                 tried = false;
                 continue;
             }
@@ -195,9 +220,14 @@ impl<E: Env> Inner<E> {
                 self.quorum.changed(changes).await;
                 continue;
             }
-            let batch = self.decide(&mut soft, at);
-            if !self.carry_out(&turn, term, at, batch, &mut soft, changes).await {
-                return;
+            let records = self.decide(at);
+            let result = self.replicate(&turn, term, at, records, changes).await;
+            self.in_flight.borrow().complete(result.clone().map_err(told));
+            match result {
+                Ok(_) => {}
+                // The soft state may refer to the refused records.
+                Err(ProposeError::NoSpace) => self.driver.reset(),
+                Err(_) => return,
             }
         }
     }
@@ -206,173 +236,50 @@ impl<E: Env> Inner<E> {
         self.quorum.leading() == Ok(Some(term))
     }
 
-    /// Waits for a request, a deadline, or news of the quorum.
-    async fn rest(&self, seen: u64, due: Option<Instant>, changes: &mut Changes) {
-        let asked = async {
-            let _ = self.work.reach(seen + 1).await;
-        };
-        let either = future::or(asked, self.quorum.changed(changes));
-        match due {
-            Some(due) => future::or(either, self.env.sleep_until(due)).await,
-            None => either.await,
-        }
+    fn is_due(&self) -> bool {
+        self.driver.deadline().is_some_and(|due| due <= self.env.now())
     }
 
-    /// Decides what is due and what was asked, in order. One turn, from the first line to the last.
-    fn decide(&self, soft: &mut Soft, at: Offset) -> Batch {
-        let (mut hard, _) = self.published.committed();
-        let moment = || Moment {
-            now: self.env.now(),
-            wall: self.env.wall(),
-            ages_by: self.env.wall_for_ages(),
-            random: [self.env.random(), self.env.random()],
-        };
-        let (records, replies, tokens) = Default::default();
-        let mut batch = Batch { records, bytes: 0, replies, tokens };
-        if Controller::deadline(soft).is_some_and(|due| due <= self.env.now()) {
-            let mut out = Outcome::default();
-            let seen = Seen { hard: &hard, config: &self.config, at: moment() };
-            Controller::expire(seen, soft, &mut out);
-            if let Err(error) = self.take(out, &mut hard, at, &mut batch) {
-                tracing::error!(%error, "what time brought about was not remembered");
-            }
+    /// Runs the timers, then decides queued requests. Returns the records of the entry at `at`.
+    fn decide(&self, at: Offset) -> Vec<Vec<u8>> {
+        let (cluster, commit) = (self.published.committed().0, EntryCommit::default());
+        self.in_flight.replace(commit.clone());
+        let mut entry = Entry { at, cluster, records: Vec::new(), bytes: 0, commit };
+        if self.is_due()
+            && let Err(error) = self.driver.expire(&mut entry)
+        {
+            // A reset would renew the sessions of all brokers.
+            tracing::error!(%error, "the records of the controller's timers were refused");
         }
-        while batch.bytes < ENTRY_BYTES {
-            let Some((token, request)) = self.asked.borrow_mut().pop_front() else { break };
-            if !self.waiting.borrow().contains_key(&token) {
-                // The asker does not wait any more.
-                continue;
-            }
-            let mut out = Outcome::default();
-            let seen = Seen { hard: &hard, config: &self.config, at: moment() };
-            Controller::decide(seen, soft, token, request, &mut out);
-            match self.take(out, &mut hard, at, &mut batch) {
-                Ok(()) => batch.tokens.push(token),
-                Err(refused) => {
-                    // Soft state may speak of records that do not exist.
-                    *soft = Soft::default();
-                    self.fill(token, Err(RequestError::Refused(refused)));
-                }
-            }
+        while entry.bytes < ENTRY_BYTES && self.driver.has_queued() {
+            self.driver.decide_next(&mut entry);
         }
-        batch
+        entry.records
     }
 
-    /// Takes an outcome into the batch; not if it is more than one request may bring about, nor if
-    /// older nodes could not read it: they would end.
-    fn take(
-        &self,
-        out: Outcome<Controller>,
-        hard: &mut <Controller as Machine>::Hard,
-        at: Offset,
-        batch: &mut Batch,
-    ) -> Result<(), journal::ProposeError> {
-        let values: Vec<Vec<u8>> = out.records.iter().map(|record| record.encode()).collect();
-        let bytes: usize = values.iter().map(Vec::len).sum();
-        if bytes > BATCH_BYTES_MAX as usize {
-            return Err(journal::ProposeError::TooLarge { max: BATCH_BYTES_MAX });
-        }
-        let level = hard.feature(METADATA_VERSION);
-        let needed = values.iter().filter_map(|value| Record::version_needed(value)).max();
-        if let Some(needed) = needed.filter(|needed| level != 0 && *needed > level) {
-            return Err(journal::ProposeError::Ahead { needed, level });
-        }
-        for record in &out.records {
-            Controller::apply(hard, at, record);
-        }
-        batch.records.extend(values);
-        batch.bytes += bytes;
-        assert!(out.early.is_empty(), "the controller speaks of what is remembered only");
-        batch.replies.extend(out.replies);
-        Ok(())
-    }
-
-    /// Appends what was decided and answers; whether this node goes on leading.
-    async fn carry_out(
+    /// Commits `records`, if there are any, as the entry at `at`. Returns the end of the log.
+    async fn replicate(
         &self,
         turn: &Turn<'_>,
         term: u64,
         at: Offset,
-        batch: Batch,
-        soft: &mut Soft,
+        records: Vec<Vec<u8>>,
         changes: &mut Changes,
-    ) -> bool {
-        if batch.records.is_empty() {
-            self.answer(batch.replies, at);
-            return true;
+    ) -> Result<Offset, ProposeError> {
+        if records.is_empty() {
+            return Ok(at);
         }
-        let room = batch.bytes + batch.records.len() * 16;
-        let lost = match self.quorum.reserve(room as u64).await {
-            Err(ProposeError::NoSpace) => {
-                *soft = Soft::default();
-                let full = || RequestError::Refused(journal::ProposeError::NoSpace);
-                self.tell(&batch, full);
-                return true;
+        self.quorum.reserve(records.iter().map(|record| record.len() as u64 + 16).sum()).await?;
+        let decided = Decided { wall: self.env.wall(), records: records.into() };
+        let deposed = async {
+            while self.leads(term) {
+                self.quorum.changed(changes).await;
             }
-            Err(error) => Some(error),
-            Ok(()) => {
-                let decided =
-                    Decided { wall: self.env.wall(), records: batch.records.clone().into() };
-                let proposed = async { self.quorum.propose(turn, term, decided).await };
-                let deposed = async {
-                    while self.leads(term) {
-                        self.quorum.changed(changes).await;
-                    }
-                    Err(ProposeError::NotLeader { leader: self.elsewhere() })
-                };
-                match future::or(proposed, deposed).await {
-                    Ok(committed) => {
-                        assert_eq!(committed, at, "whoever has the turn appends alone");
-                        None
-                    }
-                    Err(error) => Some(error),
-                }
-            }
+            Err(ProposeError::NotLeader { leader: self.elsewhere() })
         };
-        match lost {
-            None => {
-                self.answer(batch.replies, at.plus(1));
-                true
-            }
-            Some(error) => {
-                self.tell(&batch, || told(error.clone()));
-                false
-            }
-        }
-    }
-
-    /// Hands out replies that are true of everything below `at`.
-    fn answer(&self, replies: Vec<(Token, Reply)>, at: Offset) {
-        for (token, reply) in replies {
-            self.fill(token, Ok(Answer { reply, at }));
-        }
-    }
-
-    /// Tells everybody whom a batch concerns that nothing comes of it.
-    fn tell(&self, batch: &Batch, why: impl Fn() -> RequestError) {
-        let replied = batch.replies.iter().map(|(token, _)| token);
-        for token in batch.tokens.iter().chain(replied) {
-            self.fill(*token, Err(why()));
-        }
-    }
-
-    fn tell_all(&self, why: impl Fn() -> RequestError) {
-        self.asked.borrow_mut().clear();
-        let tokens: Vec<Token> = self.waiting.borrow().keys().copied().collect();
-        for token in tokens {
-            self.fill(token, Err(why()));
-        }
-    }
-
-    fn fill(&self, token: Token, answer: Result<Answer<Reply>, RequestError>) {
-        let mut waiting = self.waiting.borrow_mut();
-        // Gone: whoever asked does not wait any more. Filled: the first word counts.
-        let Some(slot @ Slot::Open(_)) = waiting.get_mut(&token) else { return };
-        let before = std::mem::replace(slot, Slot::Filled(answer));
-        drop(waiting);
-        if let Slot::Open(Some(waker)) = before {
-            waker.wake();
-        }
+        let committed = future::or(self.quorum.propose(turn, term, decided), deposed).await?;
+        assert_eq!(committed, at, "only the holder of the turn appends");
+        Ok(at.plus(1))
     }
 }
 
@@ -382,31 +289,5 @@ fn told(error: ProposeError) -> RequestError {
         ProposeError::NotLeader { leader } => RequestError::NotController { leader },
         ProposeError::NoSpace => RequestError::Refused(journal::ProposeError::NoSpace),
         ProposeError::Ended(why) => RequestError::Ended(why),
-    }
-}
-
-/// A request's place among those that wait; leaves it when dropped.
-struct Waiting<'a, E: Env> {
-    inner: &'a Inner<E>,
-    token: Token,
-}
-
-impl<E: Env> Waiting<'_, E> {
-    async fn filled(&self) -> Result<Answer<Reply>, RequestError> {
-        poll_fn(|context| {
-            let mut waiting = self.inner.waiting.borrow_mut();
-            let slot = waiting.get_mut(&self.token).expect("it leaves only when dropped");
-            match std::mem::replace(slot, Slot::Open(Some(context.waker().clone()))) {
-                Slot::Open(_) => Poll::Pending,
-                Slot::Filled(answer) => Poll::Ready(answer),
-            }
-        })
-        .await
-    }
-}
-
-impl<E: Env> Drop for Waiting<'_, E> {
-    fn drop(&mut self) {
-        self.inner.waiting.borrow_mut().remove(&self.token);
     }
 }

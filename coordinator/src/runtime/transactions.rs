@@ -4,11 +4,11 @@
 
 use engine::env::Env;
 use engine::ids::{Offset, ProducerEpoch, ProducerId};
-use replication::partition::Commit;
 use replication::{Marker, Verification};
 
-use super::{Answer, Inner, RequestError, Runtime, Seeing};
-use crate::journal::{Entry, InTransaction, ProposeError};
+use super::driver::{Log, PendingCommit};
+use super::{Answer, RequestError, Runtime};
+use crate::journal::{Entry, InTransaction};
 use crate::machine::Machine;
 
 impl<E: Env, M: Machine> Runtime<E, M> {
@@ -40,24 +40,13 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     /// in the log for good; from then on the machine's answers show it. May come again.
     pub async fn end_transaction(&self, marker: &Marker) -> Result<(), RequestError> {
         let inner = &self.0;
-        inner.ready().await?;
-        let (end, commit) = inner.end_transaction(marker)?;
-        inner.reach(&commit, end).await
-    }
-}
-
-impl<E: Env, M: Machine> Inner<E, M> {
-    /// Appends and applies a marker, in one turn.
-    fn end_transaction(&self, marker: &Marker) -> Result<(Offset, Commit), ProposeError> {
-        let state = &mut *self.state.borrow_mut();
-        if self.journal.end_transaction(marker)? {
-            M::apply_end(&mut state.hard, marker.producer, marker.commit);
-            state.end = state.end.plus(1);
-            assert_eq!(self.journal.end(), state.end, "the machine alone writes its log");
-            let (hard, end, commit) = (&state.hard, state.end, self.journal.commit());
-            (self.observer)(Seeing { hard, end, commit, replayed: false });
+        inner.ready()?;
+        if inner.journal.end_transaction(marker)? {
+            M::apply_end(&mut inner.hard.borrow_mut(), marker.producer, marker.commit);
+            inner.applied.set(inner.applied.get().plus(1));
+            assert!(!inner.is_stale(), "the machine alone writes its log");
         }
-        Ok((state.end, self.journal.commit()))
+        inner.writer().pending().wait().await.map(drop)
     }
 }
 

@@ -1,0 +1,329 @@
+//! The driver of every machine. It owns the soft state and the waiting requests, calls the machine,
+//! and holds replies and effects until the state that they show is committed.
+//!
+//! The hard state belongs to the [`Log`], whose owner also chooses when the machine decides:
+//! [`super::Runtime`] as soon as a request arrives, [`crate::metadata`] once for each quorum entry.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use engine::env::{Env, Queue};
+use engine::ids::Offset;
+use engine::time::{Instant, Timestamp};
+use engine::wait::Watch;
+use futures_lite::future;
+
+use super::{Answer, Mutant, RequestError};
+use crate::config::{ANSWERS_AT_ONCE_MAX, REQUESTS_WAITING_MAX};
+use crate::journal::ProposeError;
+use crate::machine::{Machine, Moment, Outcome, Seen, Token};
+
+/// The pause between two slices of replies, in which the reactor runs.
+const SLICE_PAUSE: Duration = Duration::from_micros(1);
+
+/// The log under a machine.
+pub trait Log<M: Machine, C: PendingCommit> {
+    /// The state after all appended records, committed or not.
+    fn hard(&self) -> impl Deref<Target = M::Hard>;
+    /// Appends and applies all records, or none.
+    fn append(&mut self, records: &[M::Record], wall: Timestamp) -> Result<(), ProposeError>;
+    /// The exclusive end of the committed records.
+    fn committed(&self) -> Offset;
+    /// The commit of all records appended so far.
+    fn pending(&self) -> C;
+}
+
+/// A commit that may still fail.
+pub trait PendingCommit: Clone + 'static {
+    /// Waits for the commit and returns its exclusive end.
+    async fn wait(&self) -> Result<Offset, RequestError>;
+}
+
+/// Drives one machine on one shard.
+pub struct Driver<E: Env, M: Machine, C> {
+    env: E,
+    config: M::Config,
+    sink: Rc<dyn Fn(M::Effect)>,
+    state: RefCell<State<M, C>>,
+    /// Rises with each decision and each queued request. Closed when the driver ends.
+    activity: Watch,
+}
+
+struct State<M: Machine, C> {
+    soft: M::Soft,
+    /// [`Machine::begin`] has set `soft` up.
+    begun: bool,
+    next_token: u64,
+    /// Undecided requests. They have the newest tokens.
+    queued: VecDeque<(Token, M::Request)>,
+    /// All requests whose callers wait: queued, parked by the machine, or held until a commit.
+    waiting: BTreeMap<Token, Waiter<M::Reply, C>>,
+    ended: Option<RequestError>,
+}
+
+enum Waiter<R, C> {
+    Open(Option<Waker>),
+    Held(R, C),
+    Done(Result<Answer<R>, RequestError>),
+}
+
+impl<R, C> Waiter<R, C> {
+    /// Stores a result, unless there is one, and returns the caller's waker.
+    fn complete(&mut self, result: Self) -> Option<Waker> {
+        let Waiter::Open(waker) = self else { return None };
+        let waker = waker.take();
+        *self = result;
+        waker
+    }
+
+    fn fail(&mut self, error: &RequestError) {
+        self.complete(Waiter::Done(Err(error.clone()))).into_iter().for_each(Waker::wake);
+    }
+}
+
+impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
+    /// `sink` receives the effects of committed decisions.
+    pub fn new(env: &E, config: M::Config, sink: impl Fn(M::Effect) + 'static) -> Self {
+        let (soft, queued, waiting) = Default::default();
+        let state = State { soft, begun: false, next_token: 0, queued, waiting, ended: None };
+        let (sink, activity) = (Rc::new(sink), Watch::new(0));
+        Driver { env: env.clone(), config, sink, state: state.into(), activity }
+    }
+
+    pub fn mutant(&self) -> Option<Mutant> {
+        M::runtime_mutant(&self.config)
+    }
+
+    /// Decides a request now.
+    pub fn decide(
+        &self,
+        log: &mut impl Log<M, C>,
+        request: M::Request,
+    ) -> Result<Waiting<'_, M, C>, RequestError> {
+        let waiting = self.admit()?;
+        self.decide_as(log, waiting.token, request);
+        Ok(waiting)
+    }
+
+    /// Queues a request for [`Driver::decide_next`].
+    pub fn enqueue(&self, request: M::Request) -> Result<Waiting<'_, M, C>, RequestError> {
+        let waiting = self.admit()?;
+        self.state.borrow_mut().queued.push_back((waiting.token, request));
+        self.activity.raise(self.activity.value() + 1);
+        Ok(waiting)
+    }
+
+    pub fn has_queued(&self) -> bool {
+        !self.state.borrow().queued.is_empty()
+    }
+
+    /// Decides the oldest queued request, or drops it if its caller has stopped waiting.
+    pub fn decide_next(&self, log: &mut impl Log<M, C>) {
+        let Some((token, request)) = self.state.borrow_mut().queued.pop_front() else { return };
+        if self.state.borrow().waiting.contains_key(&token) {
+            self.decide_as(log, token, request);
+        }
+    }
+
+    fn admit(&self) -> Result<Waiting<'_, M, C>, RequestError> {
+        let state = &mut *self.state.borrow_mut();
+        if state.waiting.len() >= REQUESTS_WAITING_MAX {
+            return Err(RequestError::Busy);
+        }
+        let token = Token(state.next_token);
+        state.next_token += 1;
+        state.waiting.insert(token, Waiter::Open(None));
+        Ok(Waiting { state: &self.state, token })
+    }
+
+    fn decide_as(&self, log: &mut impl Log<M, C>, token: Token, request: M::Request) {
+        let decided = self.begin(log).and_then(|()| {
+            self.act(log, |seen, soft, out| M::decide(seen, soft, token, request, out))
+        });
+        if let Err(error) = decided {
+            if let Some(waiter) = self.state.borrow_mut().waiting.get_mut(&token) {
+                waiter.fail(&error.into());
+            }
+            // The soft state may refer to the refused records.
+            self.reset();
+        }
+    }
+
+    /// Sets the soft state up if it is new. After an error it is new again.
+    pub fn begin(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
+        if std::mem::replace(&mut self.state.borrow_mut().begun, true) {
+            return Ok(());
+        }
+        self.act(log, M::begin).inspect_err(|_| {
+            let state = &mut *self.state.borrow_mut();
+            (state.soft, state.begun) = Default::default();
+        })
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.state.borrow().begun
+    }
+
+    /// When the machine's next timer is due.
+    pub fn deadline(&self) -> Option<Instant> {
+        M::deadline(&self.state.borrow().soft)
+    }
+
+    /// Runs the timers that are due. After an error the soft state may refer to refused records.
+    pub fn expire(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
+        self.begin(log)?;
+        self.act(log, M::expire)
+    }
+
+    /// Sleeps until `deadline` and returns true. Returns false earlier if a request is queued, the
+    /// machine decides, or the driver ends.
+    pub async fn sleep(&self, deadline: Option<Instant>) -> bool {
+        let disturbed = async {
+            let _ = self.activity.reach(self.activity.value() + 1).await;
+            false
+        };
+        let Some(deadline) = deadline else { return disturbed.await };
+        let due = async {
+            self.env.sleep_until(deadline).await;
+            true
+        };
+        future::or(disturbed, due).await
+    }
+
+    /// Calls the machine, appends its records, and passes its replies and effects on. Never waits.
+    fn act(
+        &self,
+        log: &mut impl Log<M, C>,
+        act: impl FnOnce(Seen<'_, M>, &mut M::Soft, &mut Outcome<M>),
+    ) -> Result<(), ProposeError> {
+        let env = &self.env;
+        let random = [env.random(), env.random()];
+        let at = Moment { now: env.now(), wall: env.wall(), ages_by: env.wall_for_ages(), random };
+        let (mut out, config) = (Outcome::default(), &self.config);
+        act(Seen { hard: &*log.hard(), config, at }, &mut self.state.borrow_mut().soft, &mut out);
+        if !out.records.is_empty() {
+            log.append(&out.records, at.wall).inspect_err(|error| {
+                if matches!(error, ProposeError::TooLarge { .. }) {
+                    tracing::error!(%error, records = out.records.len(), "a decision is lost");
+                }
+            })?;
+        }
+        self.activity.raise(self.activity.value() + 1);
+        self.release(out, log.committed(), log.pending());
+        Ok(())
+    }
+
+    fn release(&self, mut out: Outcome<M>, committed: Offset, commit: C) {
+        if self.mutant() == Some(Mutant::ReplyBeforeCommit) {
+            out.early.append(&mut out.replies);
+        }
+        let complete =
+            |token, result| self.state.borrow_mut().waiting.get_mut(&token)?.complete(result);
+        let early = |(to, reply)| complete(to, Waiter::Done(Ok(Answer { reply, at: committed })));
+        out.early.into_iter().filter_map(early).for_each(Waker::wake);
+        let hold = |(to, reply)| complete(to, Waiter::Held(reply, commit.clone()));
+        let held: Vec<Waker> = out.replies.into_iter().filter_map(hold).collect();
+        if !out.effects.is_empty() {
+            let (sink, commit, effects) = (self.sink.clone(), commit.clone(), out.effects);
+            self.env.spawn(Queue::Request, async move {
+                // After a failed commit the machine is replayed and states its effects again.
+                if commit.wait().await.is_ok() {
+                    effects.into_iter().for_each(|effect| sink(effect));
+                }
+            });
+        }
+        if held.len() > ANSWERS_AT_ONCE_MAX {
+            self.env.spawn(Queue::Request, wake_in_slices(self.env.clone(), commit, held));
+        } else {
+            held.into_iter().for_each(Waker::wake);
+        }
+    }
+
+    /// Drops the soft state and fails the requests that were parked in it. Queued requests stay.
+    pub fn reset(&self) {
+        let state = &mut *self.state.borrow_mut();
+        (state.soft, state.begun) = Default::default();
+        let undecided = state.queued.front().map_or(Token(state.next_token), |(token, _)| *token);
+        for (_, waiter) in state.waiting.range_mut(..undecided) {
+            waiter.fail(&RequestError::Lost);
+        }
+    }
+
+    /// Drops the soft state and fails all parked and queued requests. A held reply still depends
+    /// on its commit alone.
+    pub fn fail_all(&self, error: &RequestError) {
+        let state = &mut *self.state.borrow_mut();
+        (state.soft, state.begun, state.queued) = Default::default();
+        state.waiting.values_mut().for_each(|waiter| waiter.fail(error));
+    }
+
+    /// Ends the driver. The first reason counts.
+    pub fn end(&self, reason: RequestError) {
+        let reason = self.state.borrow_mut().ended.get_or_insert(reason).clone();
+        self.activity.close();
+        self.fail_all(&reason);
+    }
+
+    /// Fails with the reason if the driver has ended.
+    pub fn check_running(&self) -> Result<(), RequestError> {
+        self.state.borrow().ended.clone().map_or(Ok(()), Err)
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.activity.is_closed()
+    }
+
+    /// Waits until the driver ends.
+    pub async fn ended(&self) {
+        let _ = self.activity.reach(u64::MAX).await;
+    }
+}
+
+/// An admitted request. It counts against [`REQUESTS_WAITING_MAX`] until it is dropped.
+pub struct Waiting<'a, M: Machine, C> {
+    state: &'a RefCell<State<M, C>>,
+    token: Token,
+}
+
+impl<M: Machine, C: PendingCommit> Waiting<'_, M, C> {
+    /// Waits until the machine has replied and the reply may be sent.
+    pub async fn reply(self) -> Result<Answer<M::Reply>, RequestError> {
+        let completed = poll_fn(|context| {
+            let state = &mut *self.state.borrow_mut();
+            let waiter = state.waiting.get_mut(&self.token).expect("only drop removes it");
+            if let Waiter::Open(waker) = waiter {
+                *waker = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            Poll::Ready(std::mem::replace(waiter, Waiter::Open(None)))
+        });
+        match completed.await {
+            Waiter::Held(reply, commit) => Ok(Answer { reply, at: commit.wait().await? }),
+            Waiter::Done(result) => result,
+            Waiter::Open(_) => unreachable!("an open request is pending"),
+        }
+    }
+}
+
+impl<M: Machine, C> Drop for Waiting<'_, M, C> {
+    fn drop(&mut self) {
+        self.state.borrow_mut().waiting.remove(&self.token);
+    }
+}
+
+/// Wakes callers a few at a time after the commit. A thousand replies at once would stall the shard
+/// while they are sent, and again when all their clients send the next request.
+async fn wake_in_slices<E: Env>(env: E, commit: impl PendingCommit, wakers: Vec<Waker>) {
+    // Each caller learns of a failed commit by itself.
+    let _ = commit.wait().await;
+    let mut left = wakers.into_iter().peekable();
+    while left.peek().is_some() {
+        left.by_ref().take(ANSWERS_AT_ONCE_MAX).for_each(Waker::wake);
+        env.sleep_until(env.now().after(SLICE_PAUSE)).await;
+    }
+}
