@@ -9,7 +9,7 @@
 //! of what they are ([`consumer`]); a group goes over from one protocol to the other while it lives
 //! ([`consumer::convert`]).
 //!
-//! Invariants, tried by `tests/groups.rs` on seeds, and by [`mutant`] on the code itself:
+//! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
 //! * **OneOwnerPerGeneration**: within a generation no two members are told the same partition.
 //! * **CommittedOffsetsNeverRegress**: what was acknowledged is what is fetched, until somebody
 //!   who may commits something else.

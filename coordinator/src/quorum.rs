@@ -10,7 +10,7 @@
 //! DIR/log/…                            entries
 //! DIR/snapshot.00000000000000001234    every entry below 1234; the two newest are kept
 //! ```
-//! Invariants, proved by `tests/quorum.rs` on the simulator:
+//! Invariants, proved by `tests/simulated/quorum.rs` on the simulator:
 //! - OneLeaderPerTerm: a vote is durable before it is told.
 //! - CommittedIsNeverLost: an entry is acknowledged when it is durable, never earlier.
 //! - PrefixesAgree: what two nodes applied is the same as far as both have come.

@@ -1,6 +1,6 @@
 //! What groups allow and refuse, case by case. Expectations are Kafka's.
 
-#[path = "groups/alone.rs"]
+#[path = "simulated/groups/alone.rs"]
 mod alone;
 
 use std::time::Duration;

@@ -16,7 +16,7 @@
 //! answer and append records; [`soft::Soft`] is what may be forgotten. They look at topics through
 //! [`topics::Topics`], and are called by the machine of groups.
 //!
-//! Invariants, tried by `tests/consumer_groups.rs` on seeds, and by [`mutant`] on the code itself:
+//! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
 //! * **OneOwnerPerPartition**: no partition is in the hands of two members who do what they are
 //!   told.
 //! * **EpochsNeverRegress**: what a member is told of its epoch only grows while it is a member.

@@ -1,5 +1,5 @@
 //! Bugs on purpose: each has been in Kafka or Redpanda, or is the obvious way to get transactions
-//! wrong. The simulation (`tests/transactions.rs`) proves that it sees each of them within a
+//! wrong. The simulation (`tests/simulated/transactions.rs`) proves that it sees each of them within a
 //! thousand seeds. A broker has no way to set one.
 
 /// One bug.

@@ -43,15 +43,15 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// Those on the way between protocols, which `tests/mixed_groups.rs` sees.
+    /// Those on the way between protocols, which `tests/simulated/groups.rs` sees.
     pub const MIGRATION: [Mutant; 3] =
         [Mutant::UpgradeForgetsOwners, Mutant::DowngradeTakenForAssigned, Mutant::WaitersForgotten];
 
-    /// Those that no random run comes across; `tests/consumer_cases.rs` sees them, case by case.
+    /// Those that no random run comes across; `tests/simulated/consumer_cases.rs` sees them, case by case.
     pub const CASES: [Mutant; 3] =
         [Mutant::OwnTimesForgotten, Mutant::LateTargetUnchecked, Mutant::RefusedPlaceForgotten];
 
-    /// Those inside of a consumer group, which `tests/consumer_groups.rs` sees.
+    /// Those inside of a consumer group, which `tests/simulated/groups.rs` sees.
     pub const ALL: [Mutant; 8] = [
         Mutant::UnreleasedGivenEarly,
         Mutant::RevocationNotAwaited,

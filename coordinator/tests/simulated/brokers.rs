@@ -1,0 +1,50 @@
+//! Brokers that crash, lose what they had, hear late and ask late, against one controller; and
+//! what must hold whatever they do:
+//! AckedIsNeverLost · LastReplicaStanding · OneLeaderPerEpoch · LeaderIsInSync · FencedIsOutside ·
+//! EpochsOnlyGrow · SilentIsFenced · ReplayIsState · EverythingHealsAgain.
+//!
+//! The data of a partition is a count: how many acknowledged records a replica has. A controller
+//! that elects the wrong one, or believes the wrong one in sync, is seen by it.
+
+mod oracle;
+mod world;
+
+use coordinator::controller::Mutant;
+use world::World;
+
+use crate::kit;
+
+/// Steps of one run before everything heals.
+const STEPS: usize = 160;
+
+fn run(seed: u64, mutant: Option<Mutant>) {
+    let mut world = World::new(seed, mutant);
+    for _ in 0..STEPS {
+        world.step();
+    }
+    world.heal();
+    world.replay();
+}
+
+#[test]
+fn whatever_brokers_do_the_invariants_hold() {
+    kit::each_seed(600, |seed| run(seed, None));
+}
+
+#[test]
+fn mutants_are_caught() {
+    for mutant in Mutant::ALL {
+        kit::catch(mutant, 0, run);
+    }
+}
+
+#[test]
+fn the_same_seed_is_the_same_story() {
+    let story = |seed| {
+        let mut world = World::new(seed, None);
+        (0..STEPS).for_each(|_| world.step());
+        world.log
+    };
+    assert!(story(3) == story(3));
+    assert!(story(3) != story(4));
+}

@@ -1,0 +1,153 @@
+//! Offsets that are committed in transactions, case by case. Expectations are Kafka's.
+
+use std::time::Duration;
+
+use coordinator::group::request::*;
+use coordinator::group::{GroupConfig, Groups};
+use coordinator::machine::{Machine, Moment, Outcome, Seen, Token};
+use engine::ids::{Offset, ProducerId};
+use engine::time::Timestamp;
+
+use crate::groups::alone::*;
+
+const A: ProducerId = ProducerId(1);
+const B: ProducerId = ProducerId(2);
+
+fn commit_of(member: &str, generation: i32, offset: i64) -> CommitOffsets {
+    CommitOffsets {
+        group: "g".into(),
+        member: member.into(),
+        generation,
+        transactional: true,
+        topics: vec![("t".into(), vec![OffsetOf { offset, ..OffsetOf::default() }])],
+        ..CommitOffsets::default()
+    }
+}
+
+/// TxnOffsetCommit in an open transaction of `producer`.
+fn commit(g: &mut Alone, producer: ProducerId, commit: CommitOffsets) -> Result<(), GroupFault> {
+    let mut out = Outcome::default();
+    let wall = Timestamp(1_000_000 + (g.now.nanos() / 1_000_000) as i64);
+    let at = Moment { now: g.now, wall, ages_by: wall, random: [0, 0] };
+    let seen = Seen { hard: &g.hard, config: &g.config, at };
+    Groups::decide(seen, &mut g.soft, Token(0), Request::CommitOffsets(commit), &mut out);
+    for record in &out.records {
+        Groups::apply_pending(&mut g.hard, Offset::new(g.log.len() as u64), producer, record);
+        // It takes its place; who reads the log alone passes over it here.
+        g.log.push((Some(vec![0, 99]), None));
+    }
+    match out.replies.remove(0).1 {
+        Reply::OffsetsCommitted(outcome) => {
+            outcome.map(|topics| assert_eq!(topics[0].1[0].1, None))
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+fn end(g: &mut Alone, producer: ProducerId, commit: bool) {
+    Groups::apply_end(&mut g.hard, producer, commit);
+}
+
+/// A fetch that requires stable offsets: of one partition, and of all.
+fn stable(g: &mut Alone) -> [Result<Option<i64>, GroupFault>; 2] {
+    [Some(vec![("t".into(), vec![0])]), None].map(|topics| {
+        let fetch = FetchOffsets { group: "g".into(), topics, require_stable: true, member: None };
+        let Reply::Offsets(fetched) = g.now(Request::FetchOffsets(vec![fetch])) else { panic!() };
+        let topics = fetched[0].topics.clone().unwrap();
+        let Some((_, partitions)) = topics.first() else { return Ok(None) };
+        let offset = partitions[0].committed.as_ref().map(|committed| committed.offset);
+        partitions[0].fault.map_or(Ok(offset), Err)
+    })
+}
+
+#[test]
+fn offsets_count_once_their_transaction_is_committed() {
+    let mut g = Alone::new(GroupConfig::default());
+    g.commit("", -1, 3);
+    assert_eq!(stable(&mut g), [Ok(Some(3)); 2]);
+    commit(&mut g, A, commit_of("", -1, 5)).unwrap();
+    assert_eq!(g.fetch("t", 0), Some(3));
+    assert_eq!(stable(&mut g), [Err(GroupFault::UnstableOffsetCommit); 2]);
+    end(&mut g, A, false);
+    assert_eq!(stable(&mut g), [Ok(Some(3)); 2]);
+    commit(&mut g, A, commit_of("", -1, 6)).unwrap();
+    commit(&mut g, A, commit_of("", -1, 7)).unwrap();
+    end(&mut g, B, true);
+    assert_eq!(g.fetch("t", 0), Some(3), "somebody else's transaction");
+    end(&mut g, A, true);
+    assert_eq!(stable(&mut g), [Ok(Some(7)); 2]);
+    end(&mut g, A, true);
+    assert_eq!(g.fetch("t", 0), Some(7));
+}
+
+#[test]
+fn the_newest_record_counts_however_transactions_end() {
+    let mut g = Alone::new(GroupConfig::default());
+    commit(&mut g, A, commit_of("", -1, 5)).unwrap();
+    g.commit("", -1, 6);
+    assert_eq!(stable(&mut g), [Ok(Some(6)); 2], "nothing will change it any more");
+    end(&mut g, A, true);
+    assert_eq!(g.fetch("t", 0), Some(6));
+    commit(&mut g, A, commit_of("", -1, 7)).unwrap();
+    commit(&mut g, B, commit_of("", -1, 8)).unwrap();
+    end(&mut g, B, true);
+    end(&mut g, A, true);
+    assert_eq!(g.fetch("t", 0), Some(8));
+    commit(&mut g, A, commit_of("", -1, 9)).unwrap();
+    commit(&mut g, B, commit_of("", -1, 10)).unwrap();
+    end(&mut g, A, true);
+    assert_eq!(g.fetch("t", 0), Some(9));
+    end(&mut g, B, true);
+    assert_eq!(g.fetch("t", 0), Some(10));
+}
+
+#[test]
+fn members_commit_in_transactions_also_while_the_group_rebalances() {
+    let mut g = Alone::new(GroupConfig::default());
+    let (me, join) = g.enter(consumer());
+    g.pass_ms(3_000);
+    assert_eq!(g.joined(join).unwrap().generation.unwrap().id, 1);
+    assert_eq!(g.state(), "CompletingRebalance");
+    assert_eq!(g.commit(&me, 1, 1), Some(GroupFault::RebalanceInProgress));
+    assert_eq!(commit(&mut g, A, commit_of(&me, 1, 1)), Ok(()));
+    let old = commit(&mut g, A, commit_of(&me, 0, 1));
+    assert_eq!(old, Err(GroupFault::IllegalGeneration));
+    let unknown = commit(&mut g, A, commit_of("x", 1, 1));
+    assert_eq!(unknown, Err(GroupFault::UnknownMemberId));
+    // Old producers name no member.
+    assert_eq!(g.commit("", -1, 1), Some(GroupFault::UnknownMemberId));
+    assert_eq!(commit(&mut g, A, commit_of("", -1, 2)), Ok(()));
+    end(&mut g, A, true);
+    assert_eq!(g.fetch("t", 0), Some(2));
+    let mut other = commit_of(&me, 1, 1);
+    other.group = "h".into();
+    assert_eq!(commit(&mut g, A, other), Err(GroupFault::GroupIdNotFound));
+}
+
+#[test]
+fn a_deleted_group_leaves_nothing_pending() {
+    let mut g = Alone::new(GroupConfig::default());
+    commit(&mut g, A, commit_of("", -1, 5)).unwrap();
+    assert_eq!(g.delete("g"), Some(GroupFault::GroupIdNotFound), "it is not there yet");
+    g.commit_with(CommitOffsets {
+        topics: vec![("u".into(), vec![OffsetOf::default()])],
+        transactional: false,
+        ..commit_of("", -1, 0)
+    });
+    assert_eq!(g.delete("g"), None);
+    end(&mut g, A, true);
+    assert_eq!(g.describe("g").fault, Some(GroupFault::GroupIdNotFound));
+}
+
+#[test]
+fn offsets_do_not_expire_while_a_transaction_is_about_to_change_them() {
+    let mut g = Alone::new(GroupConfig::default());
+    g.commit("", -1, 3);
+    commit(&mut g, A, commit_of("", -1, 5)).unwrap();
+    g.pass(Duration::from_secs(8 * 24 * 3600));
+    assert_eq!(g.fetch("t", 0), Some(3));
+    end(&mut g, A, true);
+    assert_eq!(g.fetch("t", 0), Some(5));
+    g.pass(Duration::from_secs(8 * 24 * 3600));
+    assert_eq!(g.fetch("t", 0), None);
+}

@@ -1,0 +1,22 @@
+//! All tests of this crate that do not depend on real time, in one binary.
+//!
+//! `SEED=n cargo test -p coordinator --test simulated NAME` repeats one seed of a simulation.
+
+mod assignors;
+mod brokers;
+mod consumer_cases;
+mod controller;
+mod controller_wire;
+mod coordinators;
+mod crash;
+mod group_runtime;
+mod group_transactions;
+mod groups;
+mod kit;
+mod members;
+mod quorum;
+mod returns;
+mod runtime;
+mod simulation;
+mod transaction_cases;
+mod transactions;

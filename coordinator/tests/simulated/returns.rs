@@ -1,0 +1,161 @@
+//! Brokers come back with a directory that may not be what it was, with copies of it, with damaged
+//! partitions, and with clocks that are wrong.
+
+use std::time::Duration;
+
+use coordinator::cluster::{Incarnation, Partition};
+use coordinator::config::Config;
+use coordinator::controller::{Assignment, Heartbeat, NewTopic, Registration, Reply, Request, Why};
+use engine::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
+use engine::time::Timestamp;
+
+use crate::controller::alone::{Alone, registration};
+
+fn make(c: &mut Alone, name: &str, replicas: &[i32]) -> TopicPartition {
+    let replicas = replicas.iter().copied().map(BrokerId).collect();
+    let assignments = vec![Assignment { partition: PartitionIndex(0), replicas }];
+    let topic = NewTopic {
+        name: name.into(),
+        partitions: -1,
+        replication_factor: -1,
+        assignments,
+        overrides: vec![],
+    };
+    let made = c.ask(Request::CreateTopics { topics: vec![topic], validate_only: false });
+    let Reply::CreatedTopics(mut made) = made else { panic!("{made:?}") };
+    let topic = made.pop().unwrap().1.unwrap().topic.id;
+    TopicPartition { topic, partition: PartitionIndex(0) }
+}
+
+fn isr(partition: &Partition) -> Vec<i32> {
+    partition.isr.iter().map(|one| one.0).collect()
+}
+
+/// A run of broker `id` in a directory that remembers `previous`.
+fn run_after(id: i32, previous: &[Incarnation]) -> Registration {
+    Registration { previous: Some(previous.to_vec()), ..registration(id) }
+}
+
+#[test]
+fn a_directory_that_missed_a_session_is_in_sync_with_nothing() {
+    let mut c = Alone::new(Config::default(), 1);
+    c.join(registration(1));
+    let first = run_after(2, &[]);
+    c.join(first.clone());
+    make(&mut c, "shared", &[2, 1]);
+    make(&mut c, "own", &[2]);
+    c.join(run_after(2, &[first.incarnation]));
+    assert_eq!(isr(c.partition("own", 0)), [2]);
+    // The directory as it was before that.
+    c.pass(Duration::from_secs(2), &[1]);
+    let restored = run_after(2, &[first.incarnation]);
+    c.register(restored.clone()).unwrap();
+    let shared = c.partition("shared", 0);
+    assert_eq!((isr(shared), shared.leader, shared.elr.len()), (vec![1], Some(BrokerId(1)), 0));
+    // What nobody else has is served as it is there.
+    assert!(!c.beat(2).fenced);
+    assert_eq!(c.partition("own", 0).leader, Some(BrokerId(2)));
+    // The next run in it is believed again, though its predecessor had not heard the answer.
+    let next = run_after(2, &[first.incarnation, restored.incarnation]);
+    c.register(next).unwrap();
+    assert_eq!(isr(c.partition("own", 0)), [2]);
+    assert_eq!(c.replayed(), c.cluster);
+}
+
+#[test]
+fn an_old_copy_leads_nothing_of_which_others_may_have_more() {
+    let mut c = Alone::new(Config::default(), 1);
+    let first = run_after(2, &[]);
+    c.join(registration(1));
+    c.join(first.clone());
+    make(&mut c, "t", &[2, 1]);
+    // Broker 1 has left, and then 2 was alone with what came.
+    c.pass(Duration::from_secs(2), &[2]);
+    let second = run_after(2, &[first.incarnation]);
+    c.join(second);
+    assert_eq!(isr(c.partition("t", 0)), [2]);
+    c.pass(Duration::from_secs(2), &[]);
+    c.join(run_after(2, &[first.incarnation]));
+    assert_eq!(c.partition("t", 0).leader, None, "that is for an operator to decide");
+}
+
+#[test]
+fn a_copy_beside_the_original_is_refused() {
+    let mut c = Alone::new(Config::default(), 1);
+    let original = run_after(1, &[]);
+    c.join(original.clone());
+    let copy = Registration { succeeds: false, ..run_after(1, &[original.incarnation]) };
+    // It may be a restart after all.
+    assert_eq!(c.register(copy.clone()).unwrap_err().why, Why::DuplicateBroker);
+    c.pass(Duration::from_millis(1_000), &[1]);
+    assert_eq!(c.register(copy.clone()).unwrap_err().why, Why::DuplicateBroker);
+    c.pass(Duration::from_millis(600), &[1]);
+    let refused = c.register(copy.clone()).unwrap_err();
+    assert_eq!(refused.why, Why::RegistrationInvalid);
+    assert!(refused.message.contains("copy") && refused.message.contains("b1:9092"), "{refused}");
+    assert_eq!(c.cluster.broker(BrokerId(1)).unwrap().incarnation, original.incarnation);
+    // The same run after a restart in place is let in at once …
+    let restarted = run_after(1, &[original.incarnation]);
+    c.join(restarted.clone());
+    // … and the copy when nobody is there any more, as what it is.
+    assert_eq!(c.register(copy.clone()).unwrap_err().why, Why::DuplicateBroker);
+    c.pass(Duration::from_secs(2), &[]);
+    c.register(copy).unwrap();
+}
+
+#[test]
+fn the_time_is_that_of_most_clocks() {
+    const DAY: i64 = 86_400_000;
+    let mut c = Alone::new(Config { own_clock: false, ..Config::default() }, 1);
+    (1..=3).for_each(|id| drop(c.join(registration(id))));
+    let beat = |c: &mut Alone, id: i32, wall: i64| {
+        let known = c.cluster.broker(BrokerId(id)).unwrap();
+        let (broker, epoch, clock) = (known.id, known.epoch, Some(Timestamp(wall)));
+        let reached = Offset::MAX;
+        let beat = Heartbeat { broker, epoch, reached, want_shutdown: false, clock };
+        let Reply::Heartbeat(pulse) = c.ask(Request::Heartbeat(beat)) else { panic!() };
+        pulse.unwrap().clock
+    };
+    beat(&mut c, 1, 1_000);
+    beat(&mut c, 2, 1_001);
+    assert_eq!(beat(&mut c, 3, 10 * DAY), Some(Timestamp(1_001)), "it is told that it is wrong");
+    c.now = c.now.after(Duration::from_millis(500));
+    assert_eq!(beat(&mut c, 1, 1_400), Some(Timestamp(1_501)), "the others' go on");
+    assert_eq!(beat(&mut c, 1, -DAY), None, "only one is left that is right");
+    // A controller that has not heard of all does not know yet.
+    c.soft = Default::default();
+    assert_eq!(beat(&mut c, 3, 10 * DAY), None);
+    assert_eq!(beat(&mut c, 2, 2_000), None);
+    assert_eq!(beat(&mut c, 1, 2_000), Some(Timestamp(2_000)));
+    // All were down, and the one that is wrong is there first.
+    c.pass(Duration::from_secs(2), &[]);
+    assert_eq!(beat(&mut c, 3, 10 * DAY), None);
+    c.pass(Duration::from_secs(61), &[3]);
+    assert_eq!(beat(&mut c, 3, 10 * DAY), Some(Timestamp(10 * DAY)), "it stays alone");
+}
+
+#[test]
+fn a_damaged_copy_is_made_anew_where_others_have_everything() {
+    let mut c = Alone::with_brokers(3);
+    let (led, own) = (make(&mut c, "led", &[1, 2, 3]), make(&mut c, "own", &[1]));
+    let lose = |c: &mut Alone, broker: i32, partitions: Vec<TopicPartition>| {
+        let epoch = c.cluster.broker(BrokerId(broker)).unwrap().epoch;
+        let broker = BrokerId(broker);
+        match c.ask(Request::LostReplicas { broker, epoch, partitions }) {
+            Reply::LostReplicas(replaced) => replaced.unwrap(),
+            other => panic!("{other:?}"),
+        }
+    };
+    let term = c.partition("led", 0).leader_epoch;
+    assert_eq!(lose(&mut c, 1, vec![led, own]), [led]);
+    let now = c.partition("led", 0);
+    assert_eq!((now.leader, isr(now), now.elr.len()), (Some(BrokerId(2)), vec![2, 3], 0));
+    assert!(now.leader_epoch > term);
+    assert_eq!(c.partition("own", 0).leader, Some(BrokerId(1)), "it is the best copy there is");
+    // A follower's leader begins a new term, too: it forgets what the follower had.
+    let term = c.partition("led", 0).leader_epoch;
+    assert_eq!(lose(&mut c, 3, vec![led]), [led]);
+    assert!(isr(c.partition("led", 0)) == [2] && c.partition("led", 0).leader_epoch > term);
+    assert_eq!(lose(&mut c, 2, vec![led]), [], "the last one");
+    assert_eq!(c.replayed(), c.cluster);
+}
