@@ -8,10 +8,10 @@
 //! protocol (KIP-848) store their whole state ([`consumer`]). A live group can convert from one
 //! protocol to the other ([`consumer::convert`]).
 //!
-//! Invariants, tested by `tests/groups.rs` on seeds, and by [`mutant`] on the code itself:
-//! * **OneOwnerPerGeneration**: within a generation no two members are given the same partition.
-//! * **CommittedOffsetsNeverRegress**: a fetch returns the acknowledged offset, until a client
-//!   that may commit replaces it.
+//! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
+//! * **OneOwnerPerGeneration**: within a generation no two members are told the same partition.
+//! * **CommittedOffsetsNeverRegress**: what was acknowledged is what is fetched, until somebody
+//!   who may commits something else.
 //! * **GenerationNeverRegresses**: an assigned generation is followed by larger ones only, as long
 //!   as the group is there.
 //! * **EveryoneIsServed**: once faults end, every member that behaves gets an assignment.

@@ -10,8 +10,8 @@
 //! DIR/log/…                            entries
 //! DIR/snapshot.00000000000000001234    every entry below 1234; the two newest are kept
 //! ```
-//! Invariants, proved by `tests/quorum.rs` on the simulator:
-//! - OneLeaderPerTerm: a vote is durable before it is sent.
+//! Invariants, proved by `tests/simulated/quorum.rs` on the simulator:
+//! - OneLeaderPerTerm: a vote is durable before it is told.
 //! - CommittedIsNeverLost: an entry is acknowledged when it is durable, never earlier.
 //! - PrefixesAgree: two nodes have applied the same entries, as far as both have come.
 //! - A voter is its id and its directory. A voter that has lost its history, or returns with an

@@ -248,12 +248,7 @@ impl<E: Env> Journal<E> {
         self.0.writes.clone()
     }
 
-    /// Bytes that wait for the device.
-    pub fn waiting_bytes(&self) -> usize {
-        self.0.waiting.get()
-    }
-
-    /// Closes the journal cleanly, after all logs: the next start has nothing to replay.
+    /// Ends it in good order, after all logs: the next start has nothing to do.
     pub async fn close(&self) -> io::Result<()> {
         let journal = &self.0;
         for part in 0..PARTS {

@@ -28,11 +28,11 @@
 //! | any of these, during a truncation | a prefix of the old log, at least as long as the new one; once that has ended, the new one |
 //! | stored bits flip | the damage is reported with its position, never served (checksums are verified when bytes come from the device: [`log::span`]) and never cut; checkpoints and indexes are rebuilt |
 //!
-//! In every case, deleted records stay deleted, a retry of an idempotent producer is recognised,
-//! and a torn tail is cut and reported. The format has two gaps: a batch's checksum does not cover
-//! its leader epoch, and recovery cannot always tell whether a whole lost sector at the very end
-//! had been synced (`log::judge` says when it can). `tests/crash.rs` tests all of this at every
-//! write boundary, and [`log::mutant`] proves that the test detects bugs.
+//! And always: what was deleted stays deleted, a retry of an idempotent producer is recognised, a
+//! torn tail is cut and reported. Two things the format leaves open: a batch's checksum does not
+//! cover its leader epoch, and whether a whole lost sector at the very end had been synced cannot
+//! always be told ([`log::recovery::cases`] says when it can). `tests/simulated` tries all of this at every
+//! write boundary, and [`log::mutant`] proves that it can see.
 //!
 //! ## Map
 //!

@@ -8,14 +8,15 @@
 //!    │ segments or in the journal  │ the segments' page cache  │
 //! ```
 //! Both ends are exclusive. Appending is synchronous: when `append` returns, the batch has its
-//! offsets, is in its segment and can be read. [`Log::synced`] reports when it survives power loss.
-//! A log that requires this uses the journal ([`crate::journal`]); any other is flushed when its
-//! settings say so. The modules: `writer` (putting batches into segments, rolling, device errors),
-//! `syncs` (making them durable), [`replicated`] (a leader's batches on a follower), [`truncation`]
-//! (removing the end), [`read`], [`time`] (lookups by timestamp), [`transactions`], `cursor`
-//! (walking a file), [`recovery`] and `judge` (opening after a crash), [`retention`], `checkpoints`
-//! (small durable state), [`compact`] (keeping each key's newest record), `swap` (a new segment for
-//! old ones), `holes` (legitimately missing offsets), [`mutant`] (mutants for the crash test).
+//! offsets, stands in its segment and can be read. [`Log::synced`] tells when it survives power loss:
+//! a log that asks for that has the journal do it ([`crate::journal`]), any other is flushed when its
+//! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
+//! device says no), `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
+//! elsewhere), [`truncation`] (taking back the end), [`read`], [`time`] (lookups by timestamp),
+//! [`transactions`], `cursor` (walking a file), [`recovery`] (open after a crash),
+//! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
+//! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
+//! on purpose).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -51,7 +52,6 @@ mod cursor;
 mod disk;
 mod holes;
 mod index_file;
-mod judge;
 mod swap;
 mod syncs;
 mod writer;
@@ -313,9 +313,9 @@ pub enum AppendError {
     Epochs(#[from] TooManyEpochs),
 }
 
-/// The decision about a batch that is to be appended.
-enum Judged {
-    /// The batch gets the next offsets.
+/// What becomes of a batch that is to be appended.
+enum Admission {
+    /// It gets the next offsets.
     New,
     /// The batch is already in the log.
     Known(Written),
@@ -329,30 +329,30 @@ impl<E: Env> Log<E> {
     pub fn append(&self, batch: &Checked<'_>, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
         self.append_if(batch, epoch, |producers| {
             Ok(match producers.check(batch)? {
-                Verdict::Append => Judged::New,
-                Verdict::Duplicate(written) => Judged::Known(written),
+                Verdict::Append => Admission::New,
+                Verdict::Duplicate(written) => Admission::Known(written),
             })
         })
     }
 
-    /// Appends a batch if `judge` finds that it is new.
+    /// Appends a batch unless `admit` refuses it or finds it in the log.
     fn append_if(
         &self,
         batch: &Checked<'_>,
         epoch: LeaderEpoch,
-        judge: impl FnOnce(&Producers) -> Result<Judged, ProducerError>,
+        admit: impl FnOnce(&Producers) -> Result<Admission, ProducerError>,
     ) -> Result<Appended, AppendError> {
         let mut guard = self.0.state.borrow_mut();
         let state = &mut *guard;
         state.ready(&self.0.shared.disk, self.0.flushed.value())?;
         let stamped = state.config.timestamp_type == TimestampType::LogAppendTime;
-        let known = match judge(&state.producers)? {
-            Judged::New => None,
-            Judged::Known(written) => {
+        let known = match admit(&state.producers)? {
+            Admission::New => None,
+            Admission::Known(written) => {
                 let time = if stamped { written.timestamp } else { Timestamp::NONE };
                 Some((written.base_offset, written.last_offset().plus(1), time))
             }
-            Judged::Nothing => Some((state.end, state.end, Timestamp::NONE)),
+            Admission::Nothing => Some((state.end, state.end, Timestamp::NONE)),
         };
         if let Some((base, end, log_append_time)) = known {
             return Ok(Appended { base, end, duplicate: true, log_append_time });

@@ -295,9 +295,9 @@ impl Producers {
         self.entries.is_empty()
     }
 
-    /// Decides about a checked batch from a client or a coordinator. Batches without a producer are
-    /// new, and so are control batches ([`Producers::check_marker`] decides about those). Batches
-    /// without a sequence are validated by their epoch only.
+    /// Decides about a batch of a client or of a coordinator, which was checked. Batches without a
+    /// producer are new, and so are control batches ([`Producers::check_marker`] decides about
+    /// those). Batches without a sequence are validated by their epoch only.
     pub fn check(&self, batch: &Header) -> Result<Verdict, ProducerError> {
         let attributes = batch.attributes();
         match batch.producer().filter(|_| !attributes.is_control()) {

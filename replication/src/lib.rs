@@ -1,8 +1,8 @@
 //! # replication: one log on several brokers
 //!
-//! This crate's invariants. `tests/simulation.rs` checks each on thousands of seeds, and
-//! `tests/mutants.rs` proves that it detects violations ([`mutant`]):
-//! * **AckedIsNeverLost**: a batch that was acknowledged with acks=all stays, at its
+//! What this crate promises, by name; `tests/simulated` tries each on thousands of seeds, and
+//! proves that it can see ([`mutant`]):
+//! * **AckedIsNeverLost**: a batch whose producer asked for all and was answered stays, at its
 //!   offset, as long as the controller elects from the ISR or the ELR.
 //! * **LogMatching**: two replicas with a record of the same epoch at the same offset are equal up
 //!   to there.

@@ -1,8 +1,8 @@
 //! Mutants: each is a bug that Kafka really had, or the obvious way to get this wrong. They prove
 //! that the simulation detects bugs: each one, switched on in
 //! [`crate::config::ReplicationConfig::mutant`], must break a named invariant within a thousand
-//! seeds (`tests/mutants.rs`). They live here and not in a patch, so every test run checks the
-//! current code. A broker has no way to set one.
+//! seeds (`tests/simulated`). They live here and not in a patch so that the proof runs with every
+//! test run, on the code as it is. A broker has no way to set one.
 
 /// One bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,7 +65,7 @@ impl Mutant {
         Mutant::KeepOldPromise,
     ];
 
-    /// The transaction mutants, which are found on real logs (`tests/cluster/transactions.rs`).
+    /// Those that are about transactions: seen on real logs (`tests/simulated/cluster.rs`).
     pub const OF_TRANSACTIONS: [Mutant; 3] =
         [Mutant::WatermarkTwice, Mutant::KeepGuards, Mutant::AnyCoordinator];
 }

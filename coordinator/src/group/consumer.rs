@@ -16,10 +16,11 @@
 //! answer and append records; [`soft::Soft`] is what may be forgotten. They look at topics through
 //! [`topics::Topics`], and are called by the machine of groups.
 //!
-//! Invariants, tested by `tests/consumer_groups.rs` on seeds, and by [`mutant`] on the code itself:
-//! * **OneOwnerPerPartition**: two members that follow the protocol never own the same partition.
-//! * **EpochsNeverRegress**: the epoch that a member receives only grows while it is a member.
-//! * **EveryoneIsServed**: once faults end, every member reaches the target, which is complete.
+//! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
+//! * **OneOwnerPerPartition**: no partition is in the hands of two members who do what they are
+//!   told.
+//! * **EpochsNeverRegress**: what a member is told of its epoch only grows while it is a member.
+//! * **EveryoneIsServed**: once faults end, everybody has the target assignment, which is whole.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

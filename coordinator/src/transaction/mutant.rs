@@ -1,6 +1,6 @@
-//! Mutants: each was a bug in Kafka or Redpanda, or is an obvious way to get transactions wrong.
-//! The simulation (`tests/transactions.rs`) proves that it detects each within a thousand seeds. A
-//! broker has no way to set one.
+//! Bugs on purpose: each has been in Kafka or Redpanda, or is the obvious way to get transactions
+//! wrong. The simulation (`tests/simulated/transactions.rs`) proves that it sees each of them within a
+//! thousand seeds. A broker has no way to set one.
 
 /// One bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

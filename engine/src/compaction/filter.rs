@@ -1,4 +1,4 @@
-//! Decides from a map of keys which records of a batch stay, and adds a batch's keys to the map.
+//! What stays of a batch, decided by a map of keys; and telling the map of a batch.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,8 @@ impl Fate<'_> {
     }
 }
 
-/// The filter of one round. It must see batches in offset order, starting with the log's first.
+/// A round's filter. Batches are shown in the order of their offsets, from the first one of the
+/// log on.
 #[derive(Clone)]
 pub struct Filter {
     map: Arc<KeyMap>,
@@ -106,8 +107,8 @@ impl Filter {
         self
     }
 
-    /// Decides the fate of a batch.
-    pub fn judge<'s>(
+    /// What becomes of a batch.
+    pub fn decide<'s>(
         &mut self,
         batch: &Batch<'_>,
         place: Place,

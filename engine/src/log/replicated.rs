@@ -1,10 +1,10 @@
 //! Appending a leader's batches on a follower. They already have their offsets and leader epochs,
 //! and are stored unchanged.
 //!
-//! A follower decides nothing. It does not validate sequences: the leader did, and its log is the
-//! truth, so the follower only updates its producer state. It checks what can go wrong between two
-//! brokers: batches must follow the log end, with a hole only where one is expected, and epochs
-//! must not fall (Kafka's `UnifiedLog.appendAsFollower`).
+//! A follower decides nothing. Sequences are not validated: the leader has, and its log is the truth,
+//! so that producers are only told. What is checked is what can be wrong between two brokers: that
+//! the batches follow the end, with a hole only where one is expected, and that epochs do not fall
+//! (Kafka's `UnifiedLog.appendAsFollower`).
 
 use super::holes::Holes;
 use super::{AppendError, Log};

@@ -41,15 +41,15 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// The mutants of migration between protocols, which `tests/mixed_groups.rs` detects.
+    /// Those on the way between protocols, which `tests/simulated/groups.rs` sees.
     pub const MIGRATION: [Mutant; 3] =
         [Mutant::UpgradeForgetsOwners, Mutant::DowngradeTakenForAssigned, Mutant::WaitersForgotten];
 
-    /// The mutants that no random run reaches. `tests/consumer_cases.rs` detects them case by case.
+    /// Those that no random run comes across; `tests/simulated/consumer_cases.rs` sees them, case by case.
     pub const CASES: [Mutant; 3] =
         [Mutant::OwnTimesForgotten, Mutant::LateTargetUnchecked, Mutant::RefusedPlaceForgotten];
 
-    /// The mutants within a consumer group, which `tests/consumer_groups.rs` detects.
+    /// Those inside of a consumer group, which `tests/simulated/groups.rs` sees.
     pub const ALL: [Mutant; 8] = [
         Mutant::UnreleasedGivenEarly,
         Mutant::RevocationNotAwaited,

@@ -159,8 +159,9 @@ impl Content {
         bytes.into()
     }
 
-    /// The bytes that the worst possible power cut would leave.
-    pub fn durable(&self) -> Vec<u8> {
+    /// What would be left if a power cut took everything that it may take.
+    #[cfg(test)]
+    fn durable(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.durable.len as usize];
         self.durable.get(0, &mut bytes);
         bytes

@@ -1,0 +1,152 @@
+//! The crash test: a log lives on a simulated disk, the power is cut or the process killed at a
+//! write boundary, and what comes back is compared with what was promised. Every boundary of every
+//! seed's life is tried; the recovery itself is crashed, too; and what survived goes on and has to
+//! survive once more. `faults` does the same with disks that rot, fail or are full.
+
+mod cases;
+mod compaction;
+mod faults;
+mod moving;
+mod mutants;
+mod promise;
+mod replica;
+mod upgrade;
+mod workload;
+
+use std::ops::Range;
+
+use engine::env::Env;
+use engine::env::sim::{Cut, End, Random, Side, Stream, seeds};
+use engine::log::Mutant;
+use engine::log::recovery::cases::Case;
+
+use promise::{Invariant, Kept, broken};
+use workload::World;
+
+/// Creates the world of a seed.
+type Make<'a> = &'a dyn Fn(u64) -> World;
+
+/// Most crashes of one recovery.
+const RECOVERY_CRASHES_MAX: u64 = 10;
+
+/// Runs a seed's workload once without a crash; returns its write boundaries.
+fn boundaries(seed: u64, make: Make<'_>) -> Kept<Range<u64>> {
+    let world = make(seed);
+    let first = world.node.disk().steps();
+    world.live(world.steps)?;
+    Ok(first..world.node.disk().steps())
+}
+
+/// Runs a seed's workload up to the cut, reopens, compares, continues, and crashes again.
+fn crash(seed: u64, make: Make<'_>, cut: Cut) -> Kept {
+    let world = make(seed);
+    world.node.disk().cut_at(cut);
+    if world.live(world.steps)? {
+        world.node.end(cut.end);
+    }
+    let random = Random::new(seed, Stream::Workload, 1_000 + cut.step);
+    let end = reopen(&world, &random, cut.end)?;
+    // The log took more batches, which must now survive too.
+    world.node.end(end);
+    reopen(&world, &random, end)?;
+    Ok(())
+}
+
+/// Opens a log after a crash, with more crashes on the way; compares it with the promise; appends
+/// some more. Returns the kind of the next crash.
+fn reopen(world: &World, random: &Random, mut end: End) -> Kept<End> {
+    let crashes = if random.chance(1, 4) { random.between(1, RECOVERY_CRASHES_MAX) } else { 0 };
+    let mut least_end = world.promise.borrow().least_end(end);
+    for _ in 0..crashes {
+        let step = world.node.disk().steps() + random.below(6);
+        let side = if random.chance(1, 2) { Side::Before } else { Side::After };
+        end = if random.chance(1, 2) { End::Kill } else { End::PowerCut };
+        let env = world.node.env();
+        world.node.disk().cut_at(Cut { step, side, end });
+        let opened = world.node.run(world.open(&env));
+        if let Some(Err(error)) = opened {
+            return broken(Invariant::OpensAfterACrash, error.to_string());
+        }
+        world.node.end(end);
+        // Unsynced batches may be lost now.
+        least_end = least_end.min(world.promise.borrow().least_end(end));
+    }
+    let env = world.node.env();
+    let checked = world.node.run(async {
+        let (log, _) = match world.open(&env).await {
+            Ok(opened) => opened,
+            Err(error) => return broken(Invariant::OpensAfterACrash, error.to_string()),
+        };
+        let life = world.life(&env, log, 2 + world.node.disk().steps());
+        let mut promise = world.promise.take();
+        let kept = promise.check(&life.log, least_end, env.wall().0).await;
+        *world.promise.borrow_mut() = promise;
+        kept?;
+        for _ in 0..random.below(3) {
+            life.append()?;
+            match random.below(3) {
+                0 => drop(life.log.flush().await),
+                1 => env.sleep_until(env.now().after(std::time::Duration::from_micros(300))).await,
+                _ => {}
+            }
+        }
+        Ok(())
+    });
+    checked.expect("nobody ends the node")?;
+    world.note_durable();
+    Ok(if random.chance(1, 2) { End::Kill } else { End::PowerCut })
+}
+
+/// All cuts of one seed.
+fn crash_everywhere(seed: u64, mutant: Option<Mutant>) -> Kept<u64> {
+    crash_each(seed, &|seed| World::new(seed, mutant))
+}
+
+fn crash_each(seed: u64, make: Make<'_>) -> Kept<u64> {
+    let steps = boundaries(seed, make)?;
+    let random = Random::new(seed, Stream::Workload, 999);
+    for step in steps.clone() {
+        let side = if random.chance(1, 2) { Side::Before } else { Side::After };
+        let end = if random.chance(1, 2) { End::Kill } else { End::PowerCut };
+        let cut = Cut { step, side, end };
+        crash(seed, make, cut)?;
+    }
+    Ok(steps.end - steps.start)
+}
+
+/// Runs the first `count` seeds, and the seeds that once found a bug.
+fn each_seed<T: Send>(count: u64, run: impl Fn(u64) -> Kept<T> + Sync) -> Vec<T> {
+    let once_failed =
+        [85, 2_668, 3_649].into_iter().filter(|&seed| seed >= count && seeds::are_default());
+    seeds::all(seeds::chosen(count).chain(once_failed), |seed| {
+        run(seed).map_err(|broken| broken.to_string())
+    })
+}
+
+#[test]
+fn every_crash_leaves_what_was_promised() {
+    let runs = each_seed(150, |seed| Ok((crash_everywhere(seed, None)?, workload::CASES.take())));
+    if seeds::are_default() {
+        let cuts: u64 = runs.iter().map(|(cuts, _)| cuts).sum();
+        assert!(cuts > 150 * 10, "{cuts} boundaries: the lives are too short");
+        for case in [Case::Unwritten, Case::ShortFile, Case::LostSector] {
+            assert!(runs.iter().any(|(_, cases)| cases.contains(&case)), "no crash left {case:?}");
+        }
+    }
+}
+
+/// A batch bypasses the journal and loses its last sector. The journal replays the next batch into
+/// that sector, which then no longer reads as zeros. Recovery takes the torn tail for damage.
+#[test]
+#[ignore = "an open bug: the log stays offline after a power cut"]
+fn a_torn_batch_before_a_replayed_one_is_cut() {
+    let cut = Cut { step: 47, side: Side::After, end: End::PowerCut };
+    crash(205, &|seed| World::new(seed, None), cut).unwrap();
+}
+
+#[test]
+fn every_crash_of_a_compacted_log_leaves_what_was_promised() {
+    let cuts: u64 =
+        each_seed(40, |seed| crash_each(seed, &|seed| World::compacting(seed, None))).iter().sum();
+    assert!(!seeds::are_default() || cuts > 40 * 20, "{cuts} boundaries: the lives are too short");
+}

@@ -1,0 +1,75 @@
+//! The crash test must catch each mutant of the log. `scripts/mutants` prints the seeds.
+
+use engine::env::sim::seeds;
+use engine::log::Mutant;
+
+use super::promise::Kept;
+use super::workload::World;
+use super::{crash_each, crash_everywhere, faults};
+
+/// Tries one seed with a bug.
+type Scenario = fn(u64, Option<Mutant>) -> Kept;
+
+/// The scenario that should catch a mutant.
+fn scenario(mutant: Mutant) -> Scenario {
+    match mutant {
+        Mutant::SkipSync
+        | Mutant::AnswerEarly
+        | Mutant::ForgetDirSync
+        | Mutant::ForgetNothing
+        | Mutant::ReuseUnsettled
+        | Mutant::ReplayTwice
+        | Mutant::ReplayTorn
+        | Mutant::ReplayOtherDevice
+        | Mutant::CheckpointEarly
+        | Mutant::RemoveEarly
+        | Mutant::KeepCutBytes
+        | Mutant::ForgetProducers
+        | Mutant::CutUnsynced
+        | Mutant::CutForwards
+        | Mutant::CheckpointBeyondCut
+        | Mutant::KeepCutEpochs
+        | Mutant::KeepCutProducers
+        | Mutant::ForgetCut
+        | Mutant::ForgetOpen
+        | Mutant::ExpireOpen
+        | Mutant::KeepCutMarkers
+        | Mutant::ForgetAborted => |seed, mutant| crash_everywhere(seed, mutant).map(drop),
+        Mutant::SwapUnsynced
+        | Mutant::SwapForwards
+        | Mutant::RemoveMarksEarly
+        | Mutant::CleanUnknown
+        | Mutant::CleanActive
+        | Mutant::ForgetHoles
+        | Mutant::RemoveMarkersEarly
+        | Mutant::CleanForAborted => {
+            |seed, mutant| crash_each(seed, &|seed| World::compacting(seed, mutant)).map(drop)
+        }
+        Mutant::IgnoreFailedSync => faults::fail,
+        Mutant::KeepRefused => faults::fill,
+        Mutant::BlameDevice => faults::starve,
+        Mutant::CutDamage | Mutant::TrustIndex => faults::rot,
+    }
+}
+
+#[test]
+fn mutants_are_caught() {
+    for mutant in Mutant::ALL {
+        let first = match mutant {
+            Mutant::RemoveMarkersEarly => 554,
+            Mutant::CleanForAborted | Mutant::SwapForwards => 92,
+            Mutant::CutForwards => 130,
+            Mutant::KeepCutEpochs => 41,
+            Mutant::CutUnsynced => 22,
+            Mutant::SwapUnsynced
+            | Mutant::RemoveMarksEarly
+            | Mutant::CleanUnknown
+            | Mutant::ForgetHoles => 9,
+            _ => 0,
+        };
+        let run = scenario(mutant);
+        seeds::catch(mutant, first, |seed, mutant| {
+            run(seed, mutant).map_err(|broken| broken.to_string())
+        });
+    }
+}
