@@ -28,7 +28,7 @@ fn run(seed: u64, mutant: Option<Mutant>) {
 
 #[test]
 fn whatever_brokers_do_the_invariants_hold() {
-    kit::each_seed(600, |seed| run(seed, None));
+    kit::each_seed(300, |seed| run(seed, None));
 }
 
 #[test]

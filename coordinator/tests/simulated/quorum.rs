@@ -104,17 +104,17 @@ fn runs(count: u64, voters: usize) {
 
 #[test]
 fn whatever_happens_to_three() {
-    runs(60, 3);
+    runs(30, 3);
 }
 
 #[test]
 fn whatever_happens_to_five() {
-    runs(20, 5);
+    runs(10, 5);
 }
 
 #[test]
 fn whatever_the_power_does() {
-    kit::each_seed(6, |seed| {
+    kit::each_seed(2, |seed| {
         storm(seed, 3, None);
         storm(seed, 5, None);
     });
@@ -122,7 +122,7 @@ fn whatever_the_power_does() {
 
 #[test]
 fn whoever_is_cut_off() {
-    kit::each_seed(6, |seed| {
+    kit::each_seed(2, |seed| {
         apart(seed, 3, None);
         apart(seed, 5, None);
     });

@@ -7,12 +7,10 @@ use coordinator::cluster::{
     ClusterId, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Topic,
 };
 use coordinator::controller::*;
-use engine::env::sim::Random;
+use engine::env::sim::random::mix;
 use engine::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
-
-use crate::kit;
 
 /// How many kinds of requests there are.
 pub const REQUESTS: u8 = 16;
@@ -94,19 +92,21 @@ const REASONS: [Why; 27] = [
 ];
 
 /// A generator: the same seed, the same values.
-pub struct Any(Random);
+pub struct Any(u64);
 
 impl Any {
     pub fn new(seed: u64) -> Any {
-        Any(kit::random(seed))
+        Any(seed)
     }
 
     fn word(&mut self) -> u64 {
-        self.0.next()
+        // The checksums of the first layout depend on exactly this sequence.
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        mix(self.0)
     }
 
     fn below(&mut self, limit: u64) -> u64 {
-        self.0.below(limit)
+        self.word() % limit
     }
 
     fn bool(&mut self) -> bool {

@@ -79,6 +79,7 @@ enum Event {
     Alarm { node: usize },
     Commit { node: usize },
     Fault,
+    Failover,
     Kill { node: usize },
 }
 
@@ -270,7 +271,11 @@ impl World {
                 self.release(node);
             }
             Event::Fault if self.faults => self.on_fault(),
-            Event::Fault | Event::Commit { .. } => {}
+            Event::Failover if self.faults => {
+                kit::note(format!("{} ms: Failover after a conversion", self.now));
+                self.fail_over();
+            }
+            Event::Fault | Event::Failover | Event::Commit { .. } => {}
             Event::Kill { node } => self.nodes[node].up = false,
         }
     }
@@ -333,6 +338,10 @@ impl World {
                 1 + self.random.below(if slow { 600 } else { 80 }),
                 Event::Commit { node: at },
             );
+        }
+        // Random failovers seldom fall between a conversion and the members' next requests.
+        if leads && before.zip(after).is_some_and(|(a, b)| a != b) && self.random.percent(30) {
+            self.after(self.random.below(200), Event::Failover);
         }
         for (token, reply) in out.early {
             self.tell(at, token, reply);
