@@ -21,7 +21,7 @@ use engine::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::machine::{Machine, Outcome, Seen, Token};
+use crate::machine::{Machine, Observed, Outcome, Token};
 use crate::records::Record;
 
 mod access;
@@ -70,7 +70,7 @@ impl Machine for Controller {
     type Effect = Infallible;
 
     fn decide(
-        seen: Seen<'_, Self>,
+        seen: Observed<'_, Self>,
         soft: &mut Soft,
         from: Token,
         request: Request,
@@ -89,7 +89,7 @@ impl Machine for Controller {
                 Reply::AlteredPartitions(isr::alter(seen, broker, epoch, partitions, records))
             }
             Request::NewTerms { broker, epoch, partitions } => {
-                Reply::NewTerms(isr::renew_terms(seen, broker, epoch, &partitions, records))
+                Reply::NewTerms(isr::renew_leaderships(seen, broker, epoch, &partitions, records))
             }
             Request::LostReplicas { broker, epoch, partitions } => {
                 Reply::LostReplicas(isr::lose(seen, broker, epoch, partitions, records))
@@ -140,7 +140,7 @@ impl Machine for Controller {
         out.reply(from, reply);
     }
 
-    fn expire(seen: Seen<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
+    fn expire(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
         liveness::expire(seen, soft, &mut out.records);
         if !out.records.is_empty() {
             soft.plan_rebalance(seen);

@@ -27,10 +27,10 @@ use std::time::Duration;
 use engine::ids::{Offset, ProducerId};
 use engine::time::Instant;
 
-use crate::machine::{Machine, Outcome, Seen, Stored, Token};
+use crate::machine::{Machine, Observed, Outcome, Stored, Token};
 use crate::runtime;
 use classic::Live;
-use classic::desk::Desk;
+use classic::context::ClassicContext;
 use classic::member::Member;
 use consumer::patterns::Amount;
 use consumer::topics::View;
@@ -134,14 +134,14 @@ impl Machine for Groups {
     type Record = Record;
     type Effect = Infallible;
 
-    fn begin(seen: Seen<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
+    fn begin(seen: Observed<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
         soft.sweep.begin(seen.config, seen.at.now, &mut soft.timers);
         for (name, group) in seen.hard.groups.iter() {
             match group {
                 Group::Classic(Some(value)) if !value.members.is_empty() => {
                     let mut live = Live::from_value(value);
-                    let mut desk = desk(seen, name.clone(), &mut soft.timers, out);
-                    live.take_up(&mut desk, value.leader.is_some());
+                    let mut context = context(seen, name.clone(), &mut soft.timers, out);
+                    live.take_up(&mut context, value.leader.is_some());
                     soft.live.insert(name.clone(), live);
                 }
                 Group::Classic(_) => {}
@@ -176,7 +176,7 @@ impl Machine for Groups {
     }
 
     fn decide(
-        seen: Seen<'_, Groups>,
+        seen: Observed<'_, Groups>,
         soft: &mut Soft,
         from: Token,
         request: Request,
@@ -202,9 +202,16 @@ impl Machine for Groups {
             Request::CommitOffsets(commit) => {
                 let name = commit.group.as_str().into();
                 let live = soft.live.get_mut(&*commit.group);
-                let mut desk = desk(seen, name, &mut soft.timers, out);
+                let mut context = context(seen, name, &mut soft.timers, out);
                 let topics = &soft.topics;
-                return offsets::commit::commit(seen.hard, live, topics, &mut desk, from, commit);
+                return offsets::commit::commit(
+                    seen.hard,
+                    live,
+                    topics,
+                    &mut context,
+                    from,
+                    commit,
+                );
             }
             Request::FetchOffsets(groups) => {
                 let fetch = |one| offsets::fetch::fetch(seen.hard, one);
@@ -250,7 +257,7 @@ impl Machine for Groups {
         out.reply(from, reply);
     }
 
-    fn expire(seen: Seen<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
+    fn expire(seen: Observed<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
         let (mut counted, mut bytes) = (0, 0);
         loop {
             for (key, value) in out.records[counted..].iter().map(Stored::store) {
@@ -280,11 +287,11 @@ impl Machine for Groups {
                 Alarm::Join(name) | Alarm::Sync(name) | Alarm::Session(name, _) => name.clone(),
             };
             let Some(live) = soft.live.get_mut(&name) else { continue };
-            let mut desk = desk(seen, name.clone(), &mut soft.timers, out);
+            let mut context = context(seen, name.clone(), &mut soft.timers, out);
             match &alarm {
-                Alarm::Join(_) => live.on_join_alarm(&mut desk),
-                Alarm::Sync(_) => live.on_sync_alarm(&mut desk),
-                Alarm::Session(_, member) => live.on_session_alarm(&mut desk, member),
+                Alarm::Join(_) => live.on_join_alarm(&mut context),
+                Alarm::Sync(_) => live.on_sync_alarm(&mut context),
+                Alarm::Session(_, member) => live.on_session_alarm(&mut context, member),
                 Alarm::Sweep | Alarm::Consumer(_) => unreachable!("handled above"),
             }
             soft.tidy(&name);
@@ -371,17 +378,17 @@ impl Soft {
     }
 }
 
-fn desk<'a>(
-    seen: Seen<'a, Groups>,
+fn context<'a>(
+    seen: Observed<'a, Groups>,
     group: Rc<str>,
     timers: &'a mut Timers,
     out: &'a mut Outcome<Groups>,
-) -> Desk<'a> {
+) -> ClassicContext<'a> {
     let written = match seen.hard.groups.get(&group) {
         Some(Group::Classic(value)) => value.cloned(),
         Some(Group::Consumer(_)) | None => None,
     };
-    Desk { config: seen.config, at: seen.at, group, written, timers, out }
+    ClassicContext { config: seen.config, at: seen.at, group, written, timers, out }
 }
 
 fn check_name(group: &str) -> Result<(), GroupFault> {
@@ -389,7 +396,7 @@ fn check_name(group: &str) -> Result<(), GroupFault> {
 }
 
 /// Validates a join: its names must fit into the log, and its session timeout must be in bounds.
-fn check_join(seen: Seen<'_, Groups>, join: &Join) -> Result<(), GroupFault> {
+fn check_join(seen: Observed<'_, Groups>, join: &Join) -> Result<(), GroupFault> {
     check_name(&join.group)?;
     let millis = |limit: std::time::Duration| i64::try_from(limit.as_millis()).unwrap_or(i64::MAX);
     let bounds = millis(seen.config.session_min)..=millis(seen.config.session_max);
@@ -407,7 +414,7 @@ fn check_join(seen: Seen<'_, Groups>, join: &Join) -> Result<(), GroupFault> {
 }
 
 /// Refuses a member if the metadata of other members has used up the limit.
-fn check_room(seen: Seen<'_, Groups>, soft: &mut Soft, join: &Join) -> Result<(), GroupFault> {
+fn check_room(seen: Observed<'_, Groups>, soft: &mut Soft, join: &Join) -> Result<(), GroupFault> {
     let before = soft.live.get(&*join.group).and_then(|live| live.members().get(&*join.member));
     let before = before.map_or(0, Member::bytes);
     let bytes = classic::member::bytes(&join.protocols);
@@ -427,7 +434,7 @@ fn check_room(seen: Seen<'_, Groups>, soft: &mut Soft, join: &Join) -> Result<()
 }
 
 fn decide_join(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     from: Token,
     mut join: Join,
@@ -461,21 +468,21 @@ fn decide_join(
         _ => Live::new(seen.at.wall),
     });
     let before = out.records.len();
-    let mut desk = desk(seen, name.clone(), &mut soft.timers, out);
-    live.join(&mut desk, from, join);
+    let mut context = context(seen, name.clone(), &mut soft.timers, out);
+    live.join(&mut context, from, join);
     if !is_there && !live.is_over() {
-        if desk.out.records.len() == before {
+        if context.out.records.len() == before {
             // The group exists from now on, and appears in lists of groups.
-            desk.remember(Live::new(seen.at.wall).to_value());
+            context.remember(Live::new(seen.at.wall).to_value());
         }
         let gone = |change| Record::Consumer(consumer::Record { group: name.clone(), change });
-        desk.out.records.splice(before..before, makes_room.into_iter().map(gone));
+        context.out.records.splice(before..before, makes_room.into_iter().map(gone));
     }
     soft.tidy(&name);
 }
 
 fn decide_sync(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     from: Token,
     mut sync: Sync,
@@ -490,7 +497,7 @@ fn decide_sync(
         .and_then(|()| soft.live.get_mut(&name).ok_or(GroupFault::UnknownMemberId));
     match found {
         Ok(live) => {
-            live.sync(&mut desk(seen, name.clone(), &mut soft.timers, out), from, sync);
+            live.sync(&mut context(seen, name.clone(), &mut soft.timers, out), from, sync);
             soft.tidy(&name);
         }
         Err(why) => out.reply(from, Reply::Synced(Err(why))),
@@ -498,7 +505,7 @@ fn decide_sync(
 }
 
 fn decide_heartbeat(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     from: Token,
     mut beat: Heartbeat,
@@ -517,13 +524,13 @@ fn decide_heartbeat(
     let found = check_name(&name)
         .and_then(|()| soft.live.get_mut(&name).ok_or(GroupFault::UnknownMemberId));
     match found {
-        Ok(live) => live.heartbeat(&mut desk(seen, name, &mut soft.timers, out), from, &beat),
+        Ok(live) => live.heartbeat(&mut context(seen, name, &mut soft.timers, out), from, &beat),
         Err(why) => out.reply(from, Reply::Heartbeat(Err(why))),
     }
 }
 
 fn decide_leave(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     mut leave: Leave,
     out: &mut Outcome<Groups>,
@@ -542,13 +549,13 @@ fn decide_leave(
         });
         return Ok(nobody.collect());
     };
-    let left = live.leave(&mut desk(seen, name.clone(), &mut soft.timers, out), leave.members);
+    let left = live.leave(&mut context(seen, name.clone(), &mut soft.timers, out), leave.members);
     soft.tidy(&name);
     Ok(left)
 }
 
 fn decide_delete(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     mut names: Vec<String>,
     out: &mut Outcome<Groups>,

@@ -296,7 +296,7 @@ impl<E: Env> Journal<E> {
         self.partition.log().is_open()
     }
 
-    /// Where the log begins: what is before it was compacted or deleted.
+    /// The log's start offset. Earlier records were compacted or deleted.
     pub fn start(&self) -> Offset {
         self.partition.log().start()
     }

@@ -12,7 +12,7 @@
 //! There are two kinds of log. The controller's is that of the [`quorum`]: an odd number of nodes
 //! agree on it, and [`metadata`] drives the controller on the one that leads; brokers without a
 //! vote follow it with an [`observer`]. A machine on the log of a partition is driven by
-//! [`runtime`].
+//! [`runtime`], through a [`journal`] (not the engine's). Both use the same driver.
 //!
 //! ```text
 //! request ─► decide ─► records ─► append ─► apply ──────────► reply waits …
@@ -21,11 +21,11 @@
 //! ```
 //!
 //! Invariants:
-//! - replay(log) = state: only `apply` changes hard state, and it reads nothing but the record.
+//! - replay(log) = state: only `apply` changes the stored state, and it reads nothing but the record.
 //! - Neither a reply nor an image ever reveals uncommitted state.
 //! - One request's records are one batch of the log: after a crash all of them are there or none.
 //! - An image is a prefix of the metadata log.
-//! - No core here reads a clock, draws a random number, waits, or touches a file; all of that is
+//! - No machine reads a clock, draws a random number, waits, or touches a file; all of that is
 //!   in [`journal`], [`runtime`], [`metadata`] and [`quorum`].
 //!
 //! The crate knows nothing of sockets, Kafka's wire protocol or the data in partitions.

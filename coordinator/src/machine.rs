@@ -64,7 +64,7 @@ pub trait Machine: Sized + 'static {
 
     /// Sets up new soft state from the hard state, before any decision. Called once for each soft
     /// state. Emits again the effects that may not have finished. By default does nothing.
-    fn begin(_seen: Seen<'_, Self>, _soft: &mut Self::Soft, _out: &mut Outcome<Self>) {}
+    fn begin(_seen: Observed<'_, Self>, _soft: &mut Self::Soft, _out: &mut Outcome<Self>) {}
 
     /// Whether deciding `request` may lead to records. If not, it is decided also while the log
     /// takes none.
@@ -80,7 +80,7 @@ pub trait Machine: Sized + 'static {
     /// Decides one request. Neither waits nor changes hard state: changes go to `out.records`, and
     /// responses (to this or to earlier requests) go to `out.replies`.
     fn decide(
-        seen: Seen<'_, Self>,
+        seen: Observed<'_, Self>,
         soft: &mut Self::Soft,
         from: Token,
         request: Self::Request,
@@ -88,7 +88,7 @@ pub trait Machine: Sized + 'static {
     );
 
     /// Handles the deadlines that are due by `seen.at.now`.
-    fn expire(seen: Seen<'_, Self>, soft: &mut Self::Soft, out: &mut Outcome<Self>);
+    fn expire(seen: Observed<'_, Self>, soft: &mut Self::Soft, out: &mut Outcome<Self>);
 
     /// When [`Machine::expire`] wants to be called next, if at all.
     fn deadline(soft: &Self::Soft) -> Option<Instant>;
@@ -115,7 +115,7 @@ pub trait Machine: Sized + 'static {
 }
 
 /// The inputs that a machine may read while it decides.
-pub struct Seen<'a, M: Machine> {
+pub struct Observed<'a, M: Machine> {
     /// Its hard state, including everything appended so far.
     pub hard: &'a M::Hard,
     /// Its limits and defaults.
@@ -124,13 +124,13 @@ pub struct Seen<'a, M: Machine> {
     pub at: Moment,
 }
 
-impl<M: Machine> Clone for Seen<'_, M> {
+impl<M: Machine> Clone for Observed<'_, M> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<M: Machine> Copy for Seen<'_, M> {}
+impl<M: Machine> Copy for Observed<'_, M> {}
 
 /// The output of a decision.
 pub struct Outcome<M: Machine> {

@@ -11,7 +11,7 @@
 //! DIR/snapshot.00000000000000001234    every entry below 1234; the two newest are kept
 //! ```
 //! Invariants, proved by `tests/simulated/quorum.rs` on the simulator:
-//! - OneLeaderPerTerm: a vote is durable before it is told.
+//! - OneLeaderPerTerm: a vote is durable before it is sent.
 //! - CommittedIsNeverLost: an entry is acknowledged when it is durable, never earlier.
 //! - PrefixesAgree: two nodes have applied the same entries, as far as both have come.
 //! - A voter is its id and its directory. A voter that has lost its history, or returns with an
@@ -40,7 +40,7 @@ use memory::{Applier, State, apply_to, photograph};
 use network::Lines;
 use outbox::Outbox;
 use peers::Peers;
-use receive::Desk;
+use receive::Receiving;
 use runtime::{Lock, World};
 use snapshots::{Snapshots, end_of};
 use storage::Storage;
@@ -69,7 +69,7 @@ pub use facts::FactsError as IdentityError;
 pub use layout::SealError;
 pub use log::LogError as EntriesError;
 pub use members::ChangeError;
-pub use memory::{Memory, Picture};
+pub use memory::{LazySnapshot, Memory};
 pub use mutant::Mutant;
 pub use status::{Progress, Status};
 pub use wire::Refusal;
@@ -198,7 +198,7 @@ struct Inner<E: Env, S: Memory> {
     options: Options,
     world: World,
     raft: Raft<E, S>,
-    desk: Desk<E, S>,
+    receiving: Receiving<E, S>,
     log: Entries<E>,
     facts: Facts<E>,
     peers: Peers<E>,
@@ -305,7 +305,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let peers = Peers::new(env, &options, facts, log, state);
         let outbox = Outbox::new();
         let raft = found.take_part(env, &options, &world, memory, (&peers, &outbox)).await?;
-        let desk = Desk {
+        let receiving = Receiving {
             raft: raft.clone(),
             peers: peers.clone(),
             log: log.clone(),
@@ -316,7 +316,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             options,
             world,
             raft,
-            desk,
+            receiving,
             log: log.clone(),
             facts: facts.clone(),
             peers,
@@ -386,7 +386,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
 
     /// The response to another controller's message. Never fails: a refusal is a response too.
     pub async fn receive(&self, message: &[u8]) -> Vec<u8> {
-        self.0.world.within(self.0.desk.receive(message)).await
+        self.0.world.within(self.0.receiving.receive(message)).await
     }
 
     /// Messages to the other controllers, for the transport to deliver.

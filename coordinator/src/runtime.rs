@@ -101,10 +101,10 @@ pub enum RequestError {
 type Loading<M> = ReplayError<<<M as Machine>::Record as Stored>::Error>;
 
 impl<E: Env, M: Machine> Runtime<E, M> {
-    /// Serves a log that this broker leads, for the term of `journal`. Returns at once and loads
-    /// in the background; meanwhile requests are answered [`RequestError::Loading`]. Ends by
-    /// itself with the term: from then on every request, also one that waits, is answered
-    /// [`RequestError::NotCoordinator`]. If the log cannot be loaded, [`RequestError::Ended`].
+    /// Serves a log that this broker leads, for the leader epoch of `journal`. Returns at once and
+    /// loads in the background; meanwhile requests get [`RequestError::Loading`]. Stops by itself
+    /// when the epoch ends: all waiting and later requests get [`RequestError::NotCoordinator`]. If
+    /// the log cannot be loaded, they get [`RequestError::Ended`].
     pub fn lead(env: &E, journal: Journal<E>, config: M::Config) -> Runtime<E, M>
     where
         M: Machine<Effect = Infallible>,
@@ -194,7 +194,7 @@ impl From<ProposeError> for RequestError {
 }
 
 impl<E: Env, M: Machine> Inner<E, M> {
-    /// The machine has seen what will never be: the log gave it up.
+    /// Whether the machine has applied records that the log gave up.
     fn is_stale(&self) -> bool {
         self.applied.get() != self.journal.end()
     }
@@ -333,13 +333,13 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
         Ok(bytes) => {
             let took = inner.env.now().since(begun);
             tracing::info!(epoch = %inner.journal.epoch(), bytes, ?took, "a machine is loaded");
-            // What fails here is tried again before the next request.
+            // A failure here is retried before the next request.
             let _ = inner.driver.begin(&mut inner.writer());
         }
     }
 }
 
-/// Ends the machine with the term.
+/// Stops the machine when its leader epoch ends.
 async fn keep_term<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
     while !inner.driver.has_ended() {
         future::or(inner.journal.led(), inner.driver.ended()).await;

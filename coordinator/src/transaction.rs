@@ -32,7 +32,7 @@ use std::time::Duration;
 use engine::ids::{Offset, ProducerEpoch};
 use engine::time::Instant;
 
-use crate::machine::{Machine, Outcome, Seen, Token};
+use crate::machine::{Machine, Observed, Outcome, Token};
 use crate::runtime;
 use crate::timers::Timers;
 use records::Record;
@@ -89,7 +89,7 @@ impl Machine for Transactions {
     type Record = Record;
     type Effect = WriteMarkers;
 
-    fn begin(seen: Seen<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
+    fn begin(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
         sweep::begin(seen, soft);
         let is = |mutant| seen.config.mutant == Some(mutant);
         for (id, transaction) in seen.hard {
@@ -115,7 +115,7 @@ impl Machine for Transactions {
     }
 
     fn decide(
-        seen: Seen<'_, Self>,
+        seen: Observed<'_, Self>,
         soft: &mut Soft,
         from: Token,
         request: Request,
@@ -147,7 +147,7 @@ impl Machine for Transactions {
         }
     }
 
-    fn expire(seen: Seen<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
+    fn expire(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
         let mut room = seen.config.records_bytes_max;
         while let Some(alarm) = soft.timers.due(seen.at.now) {
             match alarm {
@@ -189,7 +189,7 @@ impl Machine for Transactions {
 impl Soft {
     /// Sets the alarm for a transaction's timeout. A machine that takes over counts from when the
     /// transaction began, by the wall clock.
-    fn watch(&mut self, seen: Seen<'_, Transactions>, id: &Rc<str>, transaction: &Transaction) {
+    fn watch(&mut self, seen: Observed<'_, Transactions>, id: &Rc<str>, transaction: &Transaction) {
         let timeout = Duration::from_millis(transaction.timeout_ms.max(0).unsigned_abs().into());
         let begun = transaction.started.unwrap_or(transaction.updated);
         let passed = Duration::from_millis(seen.at.wall.millis_since(begun));

@@ -35,7 +35,7 @@ mod records;
 pub use build::{BatchBuilder, BatchFull, EndMarker, Marker, NewRecord, RecordHeader};
 pub use check::{
     BatchError, Checked, Depth, GZIP_IN_TURN_BYTES_MAX, IN_TURN_BYTES_MAX, IN_TURN_RECORDS_MAX,
-    Kept, NotTaken, PLAIN_IN_TURN_BYTES_MAX, Rules, TimestampRule, check, check_trusted,
+    NotTaken, OwnedBatch, PLAIN_IN_TURN_BYTES_MAX, Rules, TimestampRule, check, check_trusted,
     check_within, named_max,
 };
 pub use compress::{Compression, ZSTD_WINDOW_LOG_MAX};

@@ -24,8 +24,8 @@ mod random;
 mod threads;
 mod trouble;
 
+pub mod activity;
 pub mod epoll;
-pub mod pulse;
 pub mod sim;
 pub mod uring;
 

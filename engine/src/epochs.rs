@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_term_ended() {
+    fn where_a_leadership_ended() {
         let epochs = epochs(&[(2, 10), (4, 20), (7, 50)]);
         let end = |epoch| {
             let found = epochs.end_of(LeaderEpoch(epoch), Offset::new(90));
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(end(-1), None, "undefined stays undefined");
         assert_eq!(end(0), Some((0, 10)), "older than the log: its beginning");
         assert_eq!(end(2), Some((2, 20)));
-        assert_eq!(end(3), Some((2, 20)), "a term that wrote nothing here: the one below");
+        assert_eq!(end(3), Some((2, 20)), "a leadership that wrote nothing here: the one below");
         assert_eq!(end(4), Some((4, 50)));
         assert_eq!(end(7), Some((7, 90)), "the latest ends with the log");
         assert_eq!(end(8), None, "above all that is known");
@@ -185,7 +185,7 @@ mod tests {
         let mut epochs = epochs(&[(2, 10), (4, 20)]);
         assert_eq!(epochs.assign(LeaderEpoch(4), Offset::new(30)), Ok(false));
         assert_eq!(epochs.assign(LeaderEpoch(5), Offset::new(20)), Ok(true));
-        assert_eq!(epochs.entries(), [at(2, 10), at(5, 20)], "term 4 wrote nothing");
+        assert_eq!(epochs.entries(), [at(2, 10), at(5, 20)], "leadership 4 wrote nothing");
         assert_eq!(epochs.assign(LeaderEpoch(3), Offset::new(40)), Ok(true));
         assert_eq!(epochs.entries(), [at(2, 10), at(3, 40)]);
         assert_eq!(epochs.assign(LeaderEpoch(-1), Offset::new(50)), Ok(false));
@@ -224,14 +224,14 @@ mod tests {
         fn agrees_with_a_log_that_remembers_each_record(
             steps in prop::collection::vec(step(), 0..40)
         ) {
-            let (mut epochs, mut log, mut start, mut term) = (Epochs::default(), vec![], 0, 0);
+            let (mut epochs, mut log, mut start, mut leadership) = (Epochs::default(), vec![], 0, 0);
             for step in steps {
                 match step {
                     Step::Append { later, records } => {
-                        term += later;
+                        leadership += later;
                         let end = Offset::new(log.len() as u64);
-                        epochs.assign(LeaderEpoch(term), end).unwrap();
-                        log.extend(std::iter::repeat_n(term, records as usize));
+                        epochs.assign(LeaderEpoch(leadership), end).unwrap();
+                        log.extend(std::iter::repeat_n(leadership, records as usize));
                     }
                     Step::Truncate(end) => {
                         let end = end.clamp(start, log.len() as u64);
@@ -250,7 +250,7 @@ mod tests {
                 let found = epochs.epoch_at(Offset::new(offset)).map(|epoch| epoch.0);
                 prop_assert_eq!(found, Some(log[offset as usize]));
             }
-            for asked in 0..=term {
+            for asked in 0..=leadership {
                 let Some(found) = epochs.end_of(LeaderEpoch(asked), Offset::new(end)) else {
                     // Nothing above it was written, and nothing of it is left.
                     prop_assert!(log[start as usize..].iter().all(|&epoch| epoch < asked));

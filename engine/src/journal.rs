@@ -248,7 +248,7 @@ impl<E: Env> Journal<E> {
         self.0.writes.clone()
     }
 
-    /// Ends it in good order, after all logs: the next start has nothing to do.
+    /// Closes the journal cleanly, after all logs: the next start has nothing to replay.
     pub async fn close(&self) -> io::Result<()> {
         let journal = &self.0;
         for part in 0..PARTS {

@@ -32,7 +32,7 @@
 //! torn tail is cut and reported. Two things the format leaves open: a batch's checksum does not
 //! cover its leader epoch, and whether a whole lost sector at the very end had been synced cannot
 //! always be told ([`log::recovery::cases`] says when it can). `tests/simulated` tries all of this at every
-//! write boundary, and [`log::mutant`] proves that it can see.
+//! write boundary, and [`log::mutant`] holds bugs that these tests have to catch.
 //!
 //! ## Map
 //!
@@ -44,7 +44,8 @@
 //! * [`batch`]: Kafka's record batch v2, the only record format, as a checked view over bytes.
 //!   Bytes on the wire are bytes on disk.
 //! * [`segment`]: one file of a log and its index, which is rebuilt and never trusted.
-//! * [`producers`]: idempotence. [`epochs`]: which leader wrote which part.
+//! * [`producers`]: sequence numbers, and the open transactions that set the last stable offset.
+//! * [`epochs`]: which leader wrote which part.
 //!   [`checkpoint`]: small durable state, in two slots.
 //! * [`compaction`]: keeps the newest record of each key; its decisions are pure.
 //! * [`config`]: settings with Kafka's names, from one table.

@@ -30,7 +30,7 @@ use crate::env::{Env, Queue};
 use crate::epochs::{Epochs, TooManyEpochs};
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::{Journal, Place};
-use crate::producers::{ProducerError, Producers, Verdict, Written};
+use crate::producers::{ProducerError, Producers, SequenceCheck, Written};
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 use crate::wait::{Closed, Gate, Turns, Watch};
@@ -313,9 +313,9 @@ pub enum AppendError {
     Epochs(#[from] TooManyEpochs),
 }
 
-/// What becomes of a batch that is to be appended.
+/// The decision about a batch that is to be appended.
 enum Admission {
-    /// It gets the next offsets.
+    /// The batch gets the next offsets.
     New,
     /// The batch is already in the log.
     Known(Written),
@@ -329,8 +329,8 @@ impl<E: Env> Log<E> {
     pub fn append(&self, batch: &Checked<'_>, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
         self.append_if(batch, epoch, |producers| {
             Ok(match producers.check(batch)? {
-                Verdict::Append => Admission::New,
-                Verdict::Duplicate(written) => Admission::Known(written),
+                SequenceCheck::Append => Admission::New,
+                SequenceCheck::Duplicate(written) => Admission::Known(written),
             })
         })
     }
@@ -425,7 +425,7 @@ impl<E: Env> Log<E> {
         // If `flush.messages` was lowered, unsynced batches must be synced.
         self.0.maybe_sync();
         if self.required() != was {
-            // Recovery goes by the class that the last checkpoint names.
+            // After a crash, recovery then scans only batches of the new class.
             self.0.start(Queue::Background, checkpoints::write_soon(self.0.strong()));
         }
     }

@@ -81,7 +81,7 @@ impl Written {
 /// Whether a batch is to be appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub enum Verdict {
+pub enum SequenceCheck {
     /// It is new: append it, then [`Producers::update`].
     Append,
     /// The batch was already appended as this one. Respond with its offsets once they are durable.
@@ -298,13 +298,13 @@ impl Producers {
     /// Decides about a batch of a client or of a coordinator, which was checked. Batches without a
     /// producer are new, and so are control batches ([`Producers::check_marker`] decides about
     /// those). Batches without a sequence are validated by their epoch only.
-    pub fn check(&self, batch: &Header) -> Result<Verdict, ProducerError> {
+    pub fn check(&self, batch: &Header) -> Result<SequenceCheck, ProducerError> {
         let attributes = batch.attributes();
         match batch.producer().filter(|_| !attributes.is_control()) {
             Some(producer) => {
                 self.check_from(producer, batch.last_offset_delta(), attributes.is_transactional())
             }
-            None => Ok(Verdict::Append),
+            None => Ok(SequenceCheck::Append),
         }
     }
 
@@ -315,7 +315,7 @@ impl Producers {
         producer: Producer,
         last_offset_delta: u32,
         transactional: bool,
-    ) -> Result<Verdict, ProducerError> {
+    ) -> Result<SequenceCheck, ProducerError> {
         let Producer { id, epoch, .. } = producer;
         let Some(entry) = self.entries.get(&id) else {
             // Unknown: never seen, expired, evicted or truncated away. Any sequence will do.
@@ -326,7 +326,7 @@ impl Producers {
         }
         if let Some(found) = producer.base_sequence {
             if let Some(written) = entry.duplicate(&producer, last_offset_delta) {
-                return Ok(Verdict::Duplicate(*written));
+                return Ok(SequenceCheck::Duplicate(*written));
             }
             entry.ensure_follows(&producer, found)?;
         }
@@ -334,17 +334,17 @@ impl Producers {
             Some(_) if !transactional || epoch != entry.epoch => {
                 Err(ProducerError::InTransaction { id, epoch })
             }
-            Some(_) => Ok(Verdict::Append),
+            Some(_) => Ok(SequenceCheck::Append),
             None => self.admit(transactional),
         }
     }
 
     /// A batch that would begin a transaction, if it is `transactional`, needs room for that.
-    fn admit(&self, transactional: bool) -> Result<Verdict, ProducerError> {
+    fn admit(&self, transactional: bool) -> Result<SequenceCheck, ProducerError> {
         let max = self.limits.producers_max;
         match transactional && self.transactions.open.len() >= max {
             true => Err(ProducerError::TooManyOpen { max }),
-            false => Ok(Verdict::Append),
+            false => Ok(SequenceCheck::Append),
         }
     }
 

@@ -22,6 +22,40 @@ use index::Index;
 /// Largest segment, in bytes: positions are 32 bits wide in Kafka (`segment.bytes` is an int).
 pub const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
+/// The unit in which devices lose data, in bytes.
+pub(crate) const SECTOR: u64 = 512;
+
+/// The end of a batch that the journal does not have, from the last sector boundary on.
+///
+/// The journal takes these bytes with the next batch. Otherwise a replay could restore half of a lost
+/// sector, and recovery would take the torn batch before it for damage.
+#[derive(Default)]
+pub(crate) struct SectorStart {
+    bytes: Vec<u8>,
+    end: u64,
+}
+
+impl SectorStart {
+    /// Notes bytes that were written at `pos` without the journal.
+    pub fn note<'b>(&mut self, pos: u64, parts: impl Iterator<Item = &'b [u8]>) {
+        self.bytes.truncate(self.before(pos).len());
+        self.end = pos;
+        for part in parts {
+            self.end += part.len() as u64;
+            let inside = (self.end % SECTOR) as usize;
+            if part.len() >= inside {
+                self.bytes.clear();
+            }
+            self.bytes.extend_from_slice(&part[part.len().saturating_sub(inside)..]);
+        }
+    }
+
+    /// The noted bytes, if they end at `pos`.
+    pub fn before(&self, pos: u64) -> &[u8] {
+        if self.end == pos { &self.bytes } else { &[] }
+    }
+}
+
 /// One segment. Shared by the log and readers in flight.
 pub(crate) struct Segment<E: Env> {
     pub base: Offset,
@@ -31,6 +65,8 @@ pub(crate) struct Segment<E: Env> {
     pub size: Cell<u64>,
     /// The segment has bytes that no flush has started to cover.
     pub dirty: Cell<bool>,
+    /// The bytes of its last sector that did not go through the journal.
+    pub unjournaled: RefCell<SectorStart>,
     /// The segment has a successor, and is entirely durable.
     pub finished: Cell<bool>,
     /// Covers the first `indexed` bytes; `None` until it is needed.
@@ -62,6 +98,7 @@ impl<E: Env> Segment<E> {
             file: RefCell::new(None),
             size: Cell::new(size),
             dirty: Cell::new(false),
+            unjournaled: RefCell::default(),
             finished: Cell::new(false),
             index: RefCell::new(None),
             indexed: Cell::new(0),

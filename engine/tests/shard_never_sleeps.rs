@@ -164,12 +164,12 @@ fn a_shard_with_work_never_sleeps() {
             if count != was.1 {
                 *was = (was.0, count, Instant::now());
             }
-            let pulse = &shards.pulses()[0];
+            let activity = &shards.activities()[0];
             assert!(
                 was.2.elapsed() < STOP_MAX,
                 "{} stands still at {count} with {} runnable tasks after {:?}: {:?}",
                 was.0,
-                pulse.runnable(),
+                activity.runnable(),
                 began.elapsed(),
                 rounds.all(),
             );

@@ -121,7 +121,7 @@ pub trait NetEnv: Env {
     /// Its listening ports.
     type Listener: Listener<Stream = Self::Stream>;
     /// One shard's part of a port that was bound before the shards started.
-    type Door: 'static;
+    type Binding: 'static;
     /// Sending end of a lane.
     type LaneTx<T: Send + 'static>: LaneSend<T>;
     /// Receiving end of a lane.
@@ -129,7 +129,7 @@ pub trait NetEnv: Env {
 
     /// Opens this shard's listener. Connections arrive once the port's first shard has opened its
     /// listener, and stop when that shard drops it.
-    fn listen(&self, door: Self::Door) -> impl Future<Output = io::Result<Self::Listener>>;
+    fn listen(&self, binding: Self::Binding) -> impl Future<Output = io::Result<Self::Listener>>;
     /// The address behind `host:port`; names are looked up, where there are any.
     fn resolve(&self, address: &str) -> impl Future<Output = io::Result<SocketAddr>>;
     /// Connects to a peer.

@@ -1,6 +1,6 @@
 //! A history of client operations, and a check that a correct broker could have produced it.
 //!
-//! Clients in any language, and simulated ones, write a history. [`History::judge`] looks for
+//! Clients in any language, and simulated ones, write a history. [`History::evaluate`] looks for
 //! records that were lost, duplicated, reordered, changed, or read although their write was
 //! refused. The definitions are those of Jepsen's Kafka checker (`jepsen/tests/kafka.clj`), without
 //! transactions, over single operations. [`Anomaly`] names them, and adds some.
@@ -69,7 +69,7 @@
 //! ] {
 //!     history.line(line)?;
 //! }
-//! let report = history.judge();
+//! let report = history.evaluate();
 //! assert_eq!(report.count(Anomaly::Unseen), 1);
 //! # Ok::<(), net::history::HistoryError>(())
 //! ```
@@ -78,8 +78,8 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead};
 use std::sync::Arc;
 
+mod checker;
 mod gaps;
-mod judge;
 mod line;
 mod report;
 #[cfg(test)]

@@ -201,11 +201,11 @@ pub async fn ask<E: NetEnv, M: Hosted<E>>(
     key: &str,
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
-    let home = locate::<E, M>(shard, key).ok_or(ErrorCode::NotCoordinator)?;
-    if home.leader != Some(shard.options().me) {
+    let location = locate::<E, M>(shard, key).ok_or(ErrorCode::NotCoordinator)?;
+    if location.leader != Some(shard.options().me) {
         return Err(ErrorCode::NotCoordinator);
     }
-    ask_partition::<E, M>(shard, home.partition, request).await
+    ask_partition::<E, M>(shard, location.partition, request).await
 }
 
 /// Asks the machine of one partition, on whichever shard of this broker it is.

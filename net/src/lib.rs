@@ -11,35 +11,38 @@
 //! | room | holds |
 //! |---|---|
 //! | [`wire`] | frames to messages and back, and the table of APIs |
-//! | [`env`](mod@env) | the seams to sockets and lanes: on epoll, on io_uring, on a seed |
+//! | [`env`](mod@env) | traits for sockets and for queues between shards: on epoll, io_uring and the simulator |
 //! | [`config`], [`metrics`] | the settings; the counters |
 //! | [`client`], [`history`] | a small blocking client, and a checker of what clients saw: for tests and tools |
-//! | [`transport`] | framing, the memory budget, links to other nodes |
+//! | [`transport`] | TLS, framing, the memory budget, links to other nodes |
 //! | [`broker`] | a shard, its partitions, and calls between shards |
 //! | [`replica`] | the leader's and the follower's side of replication |
 //! | [`hosted`] | groups and transactions: machines whose state is an internal topic |
-//! | [`api`] | the handlers |
-//! | [`server`] | a client's connection: order, limits, and what ends when the client hangs up |
+//! | [`api`] | the context of a request, the authorizer, the quotas, and the handlers |
+//! | [`server`] | a client's connection: its limits, its authentication, and the [`server::pipeline`] of its requests |
 //! | [`cluster`] | the broker's lifecycle, the metadata image, the controller's client and server |
 //! | [`process`] | command line, start-up checks, a shard from start to stop, signals |
 //!
 //! ## The way of a Produce
 //!
-//! `server` reads the frame → `wire` borrows the request from it → `api::produce::start` finds the owner of
+//! `server` reads the frame → its `pipeline` checks the login and the quota → `wire` borrows the request
+//! from the frame → `api::produce::start` authorizes each topic, finds the owner of
 //! each partition, and sends one call to each other shard → `broker::append` checks each batch once →
 //! `replication::Partition::append` writes it from the frame into the page cache → the shard's journal
-//! makes it durable → the ticket is done → `server` answers.
+//! makes it durable → the in-sync followers confirm it → the append's `Ticket` completes, as early as
+//! `acks` allows → `server` answers.
 //!
 //! ## The way of a Fetch
 //!
 //! `api::fetch` queries the owners → `broker::read` returns a copy of a few batches, or the
 //! location of many in the page cache → the connection's own shard sends them, the latter by
-//! `sendfile`. With too little to send, the Fetch parks on the high watermarks until it times out
-//! or its client disconnects.
+//! `sendfile`. With too little to send, the Fetch parks on the high watermarks until enough arrives,
+//! it times out, or its client disconnects.
 //!
 //! ## Absent on purpose
 //!
-//! These paths have no lock and no polling loop. They need no other thread as long as a batch can be
+//! These paths have no polling loop, and a lock only for a client with a quota.
+//! They need no other thread as long as a batch can be
 //! checked in one turn of the shard. There are no JSON schemas and no generated code. Every API in
 //! [`wire::apis::APIS`] works, and ApiVersions answers from that table.
 

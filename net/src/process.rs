@@ -17,7 +17,7 @@ use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
 use crate::config::{BrokerConfig, IoRuntime, Resolved};
 use crate::env::epoll::EpollEnv;
-use crate::env::port::{Door, bind};
+use crate::env::port::{Binding, bind};
 use crate::env::uring::UringEnv;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, Threads, mesh};
 use crate::metrics;
@@ -63,9 +63,9 @@ struct Directory {
 }
 
 /// The resources that a shard starts with.
-struct Seat<E: Threads> {
+struct Startup<E: Threads> {
     ends: ShardEnds<E>,
-    doors: Vec<(String, Door)>,
+    bindings: Vec<(String, Binding)>,
     stop: E::LaneRx<()>,
     /// Says that the data directory knows of the registration.
     noted: E::LaneRx<()>,
@@ -94,7 +94,7 @@ type Stopped = Box<dyn std::error::Error>;
 
 fn serve<E: Threads>(mut resolved: Resolved) -> Result<(), Stopped>
 where
-    Seat<E>: Send,
+    Startup<E>: Send,
 {
     let began = Instant::now();
     let signals = StopSignals::block()?;
@@ -130,9 +130,9 @@ where
     if !serves {
         nix::sys::prctl::set_thp_disable(true)?;
     }
-    let (doors, addresses) = bind_all(config, shards)?;
+    let (bindings, addresses) = bind_all(config, shards)?;
     let (news_tx, news) = mpsc::channel();
-    let (seats, to_shards) = seats::<E>(doors, &news_tx);
+    let (startups, to_shards) = startups::<E>(bindings, &news_tx);
     let mut banner = Banner::new(config, &identity, addresses, shards, notes);
     let admin = config.admin.clone();
     let quorum = quorum_options(config, &session);
@@ -146,9 +146,9 @@ where
         let served = served.map_err(|error| checks::port(address, error))?;
         banner.lines.push(format!("metrics at http://{served}/metrics"));
     }
-    let body = move |env: E, seat: Seat<E>| run_shard(env, seat, options.clone());
+    let body = move |env: E, startup: Startup<E>| run_shard(env, startup, options.clone());
     let shard_options = ShardOptions { pin: true, ..ShardOptions::default() };
-    let running = E::start(&shard_options, seats, body)?;
+    let running = E::start(&shard_options, startups, body)?;
     let directory = RefCell::new(Directory { session, others });
     let outcome = watch(
         &running,
@@ -197,44 +197,47 @@ fn quorum_options(config: &BrokerConfig, session: &Session) -> Option<QuorumOpti
 }
 
 /// For each shard, its socket of each listener.
-type Doors = Vec<Vec<(String, Door)>>;
+type Bindings = Vec<Vec<(String, Binding)>>;
 
 /// Binds every listener, once for each shard; where a port was left to the system, notes which.
-fn bind_all(config: &mut BrokerConfig, shards: usize) -> Result<(Doors, Vec<SocketAddr>), Stopped> {
-    let mut doors: Doors = (0..shards).map(|_| Vec::new()).collect();
+fn bind_all(
+    config: &mut BrokerConfig,
+    shards: usize,
+) -> Result<(Bindings, Vec<SocketAddr>), Stopped> {
+    let mut bindings: Bindings = (0..shards).map(|_| Vec::new()).collect();
     let mut addresses = Vec::new();
     for listener in &config.listeners {
         let address = resolve(&listener.host, listener.port)?;
         let bound = bind_patiently(address, shards)?;
-        let local = bound.first().map_or(address, Door::local);
+        let local = bound.first().map_or(address, Binding::local);
         for advertised in &mut config.advertised {
             if advertised.listener == listener.name && advertised.port == 0 {
                 advertised.port = local.port();
             }
         }
         addresses.push(local);
-        for (doors, door) in doors.iter_mut().zip(bound) {
-            doors.push((listener.name.clone(), door));
+        for (bindings, binding) in bindings.iter_mut().zip(bound) {
+            bindings.push((listener.name.clone(), binding));
         }
     }
     if let Some(control) = config.cluster.as_ref().and_then(|cluster| cluster.control.as_ref()) {
         // Controllers are few, and shard 0 has the data that they ask for.
         let bound = bind_patiently(resolve(&control.host, control.port)?, 1)?;
-        for door in bound {
-            addresses.push(door.local());
-            doors[0].push((control.name.clone(), door));
+        for binding in bound {
+            addresses.push(binding.local());
+            bindings[0].push((control.name.clone(), binding));
         }
     }
-    Ok((doors, addresses))
+    Ok((bindings, addresses))
 }
 
 /// A predecessor that was killed may hold its port for a moment yet: the kernel tears io_uring's
 /// sockets down after the process is gone.
-fn bind_patiently(address: SocketAddr, shards: usize) -> Result<Vec<Door>, checks::Failed> {
+fn bind_patiently(address: SocketAddr, shards: usize) -> Result<Vec<Binding>, checks::Failed> {
     let until = Instant::now() + PORT_WAIT_MAX;
     loop {
         match bind(address, shards) {
-            Ok(doors) => return Ok(doors),
+            Ok(bindings) => return Ok(bindings),
             Err(error)
                 if error.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < until =>
             {
@@ -251,18 +254,22 @@ struct ToShard<E: Threads> {
     noted: E::LaneTx<()>,
 }
 
-fn seats<E: Threads>(doors: Doors, news: &mpsc::Sender<News>) -> (Vec<Seat<E>>, Vec<ToShard<E>>) {
-    let shards = doors.len();
+fn startups<E: Threads>(
+    bindings: Bindings,
+    news: &mpsc::Sender<News>,
+) -> (Vec<Startup<E>>, Vec<ToShard<E>>) {
+    let shards = bindings.len();
     let calls: Vec<LaneEnds<E, _>> = mesh(shards, LANE_LEN_MAX);
     let answers: Vec<LaneEnds<E, _>> = mesh(shards, LANE_LEN_MAX);
     let mut to_shards = Vec::with_capacity(shards);
-    let seats = calls.into_iter().zip(answers).zip(doors).map(|((calls, answers), doors)| {
-        let (stop_tx, stop) = E::lane::<()>(1);
-        let (noted_tx, noted) = E::lane::<()>(1);
-        to_shards.push(ToShard { stop: stop_tx, noted: noted_tx });
-        Seat { ends: Ends { calls, answers }, doors, stop, noted, news: news.clone() }
-    });
-    (seats.collect(), to_shards)
+    let startups =
+        calls.into_iter().zip(answers).zip(bindings).map(|((calls, answers), bindings)| {
+            let (stop_tx, stop) = E::lane::<()>(1);
+            let (noted_tx, noted) = E::lane::<()>(1);
+            to_shards.push(ToShard { stop: stop_tx, noted: noted_tx });
+            Startup { ends: Ends { calls, answers }, bindings, stop, noted, news: news.clone() }
+        });
+    (startups.collect(), to_shards)
 }
 
 /// The main thread, as a shard sees it.
@@ -287,19 +294,19 @@ impl<E: Threads> Process for MainThread<E> {
     }
 }
 
-async fn run_shard<E: Threads>(env: E, seat: Seat<E>, options: Arc<Options>) {
-    let Seat { ends, doors, stop, noted, news } = seat;
-    let (index, count) = env.seat();
+async fn run_shard<E: Threads>(env: E, startup: Startup<E>, options: Arc<Options>) {
+    let Startup { ends, bindings, stop, noted, news } = startup;
+    let (index, count) = env.position();
     let main = MainThread::<E> { news: news.clone(), noted };
     let stop = async move {
         stop.recv().await;
     };
     let serves = options.broker.cluster.as_ref().is_none_or(|cluster| cluster.serves);
     let ended = if serves {
-        node::run_shard(env, (index, count), options, ends, doors, main, stop).await
+        node::run_shard(env, (index, count), options, ends, bindings, main, stop).await
     } else {
-        let (_, door) = doors.into_iter().next().expect("a coordinator has its listener");
-        node::run_coordinator(env, options, door, || main.ready(), stop).await
+        let (_, binding) = bindings.into_iter().next().expect("a coordinator has its listener");
+        node::run_coordinator(env, options, binding, || main.ready(), stop).await
     };
     let _ = news.send(News::Ended(index, ended));
 }

@@ -17,7 +17,7 @@ use engine::epochs::EpochEnd;
 use engine::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
-use replication::ask::{AnswerPart, FetchAsk, FetchFault, FetchPart, Outcome, Position};
+use replication::messages::{AnswerPart, FetchAsk, FetchFault, FetchPart, Outcome, Position};
 use replication::role::PartitionEpoch;
 
 use crate::wire::fetch::{

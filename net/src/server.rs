@@ -224,7 +224,12 @@ impl<E: NetEnv> Connection<E> {
         }
         let turns = self.shard.connections().handshakes(self.listener.role);
         let handshake = authentication.handshake(self.shard.env(), &self.channel, turns);
-        self.unless_stopping(handshake.boxed_local()).await?;
+        // A connection that the guard closes leaves the queue of handshakes.
+        let ended = async {
+            let _ = self.left.reach(1).await;
+            Err(io::ErrorKind::ConnectionAborted.into())
+        };
+        self.unless_stopping(future::or(ended, handshake).boxed_local()).await?;
         loop {
             self.is_stranger.set(authentication.is_stranger());
             inbox.limit(authentication.frame_bytes_max(bytes_max));
@@ -302,8 +307,9 @@ impl<E: NetEnv> Connection<E> {
             }
             inbox.filled(read);
         };
-        if let Some(begun) = begun {
-            self.shard.took(i16::from_be_bytes([frame[0], frame[1]]), Stage::Receive, begun);
+        // Only for Produce and Fetch: a histogram for each API would make the metrics too long.
+        if let (Some(begun), [0, key @ (0 | 1), ..]) = (begun, &*frame) {
+            self.shard.took(i16::from(*key), Stage::Receive, begun);
         }
         self.times.arrived(self.shard.env().now());
         self.goes_on.set(false);

@@ -21,10 +21,11 @@ use source::Source;
 const LINE: [&str; 6] = ["engine", "replication", "coordinator", "security", "net", "perf"];
 
 /// The entries at the top of the repository, except dot-files.
-const TOP: [&str; 11] = [
+const TOP: [&str; 12] = [
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",
+    "OPERATE.md",
     "README.md",
     "coordinator",
     "engine",

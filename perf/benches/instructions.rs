@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use coordinator::group::request::{CommitOffsets, OffsetOf, Request};
 use coordinator::group::{GroupConfig, Groups, Hard, Soft};
-use coordinator::machine::{Machine, Moment, Outcome, Seen, Token};
+use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use engine::batch::{BatchBuilder, Checked, NewRecord, Rules, check};
 use engine::config::{EngineLimits, LogConfig};
 use engine::env::sim::{Node, Sim, SimEnv};
@@ -23,10 +23,10 @@ use gungraun::{library_benchmark, library_benchmark_group, main};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 use net::wire::produce::{self, ProduceRequest, ProduceResponse};
 use net::wire::{Encoded, FRAME_LEN_BYTES, Reader, Records, RequestHeader, encode_response};
-use replication::ask::{FetchPart, ReplicaFetch};
 use replication::config::ReplicationConfig;
 use replication::divergence::View;
 use replication::leader::Leader;
+use replication::messages::{FetchPart, ReplicaFetch};
 use replication::role::{Assignment, PartitionEpoch};
 
 const NOW: Timestamp = Timestamp(1_000_000);
@@ -226,7 +226,7 @@ fn group_commit(
 ) -> Outcome<Groups> {
     let at = Moment { now: Instant::ZERO, wall: NOW, ages_by: NOW, random: [1, 2] };
     let mut out = Outcome::default();
-    let seen = Seen { hard: &hard, config: &config, at };
+    let seen = Observed { hard: &hard, config: &config, at };
     Groups::decide(seen, &mut soft, Token(1), request, &mut out);
     out
 }

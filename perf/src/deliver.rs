@@ -15,7 +15,7 @@ use crate::error::{PerfError, accepted};
 use crate::latency::Latencies;
 use crate::load::{self, Clock, Run};
 use crate::template::{Mark, marks};
-use crate::topic::{self, Seat, Topic};
+use crate::topic::{self, Route, Topic};
 
 /// How long a fetch waits for something to come.
 const WAIT_MS: i32 = 100;
@@ -64,8 +64,8 @@ pub fn follow(
     let warm = run.warm_up.as_nanos() as u64;
     let window = warm..warm + run.time.as_nanos() as u64;
     let mut threads = Vec::new();
-    for seat in topic.seats(leaders.len()) {
-        let mut consumer = Consumer::new(topic, seat, from, clock, window.clone())?;
+    for route in topic.routes(leaders.len()) {
+        let mut consumer = Consumer::new(topic, route, from, clock, window.clone())?;
         consumer.isolation_level = committed.into();
         let progress = progress.clone();
         threads.push(std::thread::spawn(move || consumer.follow(&progress)));
@@ -78,8 +78,8 @@ pub fn read_all(topic: &Topic, from: &[i64]) -> Result<Vec<Mark>, PerfError> {
     let ends = topic::ends(topic)?;
     let mut marks = Vec::new();
     let leaders: std::collections::BTreeSet<_> = topic.leaders.iter().collect();
-    for seat in topic.seats(leaders.len()) {
-        let mut consumer = Consumer::new(topic, seat, from, load::clock(), 0..0)?;
+    for route in topic.routes(leaders.len()) {
+        let mut consumer = Consumer::new(topic, route, from, load::clock(), 0..0)?;
         let mut arrivals = Vec::new();
         while consumer.next.iter().any(|(&partition, &next)| next < ends[partition as usize]) {
             consumer.fetch(&mut arrivals)?;
@@ -110,7 +110,7 @@ struct Consumer {
     version: i16,
     isolation_level: i8,
     topic: Topic,
-    seat: Seat,
+    route: Route,
     next: BTreeMap<i32, i64>,
     clock: Clock,
     window: std::ops::Range<u64>,
@@ -122,19 +122,19 @@ struct Consumer {
 impl Consumer {
     fn new(
         topic: &Topic,
-        seat: Seat,
+        route: Route,
         from: &[i64],
         clock: Clock,
         window: std::ops::Range<u64>,
     ) -> Result<Consumer, PerfError> {
-        let client = connect(&seat.leader)?;
+        let client = connect(&route.leader)?;
         Ok(Consumer {
             version: topic.version_of::<FetchRequest<'_>>(&client, 12)?,
             client,
             isolation_level: 0,
             topic: topic.clone(),
-            next: seat.partitions.iter().map(|&p| (p, from[p as usize])).collect(),
-            seat,
+            next: route.partitions.iter().map(|&p| (p, from[p as usize])).collect(),
+            route,
             clock,
             window,
             last: BTreeMap::new(),
@@ -189,7 +189,7 @@ impl Consumer {
         let mut scratch = Vec::new();
         for topic in &response.topics {
             for partition in &topic.partitions {
-                let what = || format!("fetching from {:?}", self.seat);
+                let what = || format!("fetching from {:?}", self.route);
                 accepted(what(), partition.error_code)?;
                 let number = partition.partition_index;
                 let bytes = partition.records.map_or(&[][..], |records| records.bytes());

@@ -167,7 +167,7 @@ fn write(
     Ok(())
 }
 
-/// A connection for each seat, reading its partitions in turns.
+/// A connection for each route, reading its partitions in turns.
 fn lanes(
     topic: &Topic,
     ranges: &[(i64, i64)],
@@ -175,8 +175,8 @@ fn lanes(
     size: usize,
 ) -> Result<Vec<Lane>, PerfError> {
     let mut lanes = Vec::new();
-    for seat in topic.seats(connections) {
-        let mut client = broker::connect(&seat.leader)?;
+    for route in topic.routes(connections) {
+        let mut client = broker::connect(&route.leader)?;
         let version = topic.version_of::<FetchRequest<'_>>(&client, 12)?;
         let mut ask = FetchAsk {
             topic: topic.clone(),
@@ -186,7 +186,7 @@ fn lanes(
             next: 0,
             frame: Vec::new(),
         };
-        for &partition in &seat.partitions {
+        for &partition in &route.partitions {
             let (start, end) = ranges[partition as usize];
             if start < end {
                 let step = ask.step(&mut client, partition, start)?;

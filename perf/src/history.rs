@@ -53,7 +53,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         None => Vec::new(),
     };
     let too_long = show_gaps(&gaps, &args.limit);
-    let report = history.judge();
+    let report = history.evaluate();
     println!("{report}");
     if let Some(kind) = too_long {
         return Err(PerfError::Wrong(format!("a partition was unavailable too long at: {kind}")));

@@ -218,7 +218,7 @@ fn wait_until_stored(
     }
 }
 
-/// A connection for each seat, with one frame per partition ready to be sent.
+/// A connection for each route, with one frame per partition ready to be sent.
 pub fn lanes(
     load: &LoadArgs,
     topic: &Topic,
@@ -226,14 +226,14 @@ pub fn lanes(
     batch: &[u8],
 ) -> Result<Vec<Lane>, PerfError> {
     let mut lanes = Vec::new();
-    for seat in topic.seats(load.connections) {
-        let client = broker::connect(&seat.leader)?;
+    for route in topic.routes(load.connections) {
+        let client = broker::connect(&route.leader)?;
         let version = topic.version_of::<ProduceRequest<'_>>(&client, 12)?;
         let frame = |&index: &i32| {
             let bytes = produce_frame(topic, index, acks, batch, version);
             Template::new(bytes, batch)
         };
-        let frames = seat.partitions.iter().map(frame).collect();
+        let frames = route.partitions.iter().map(frame).collect();
         let ask = Box::new(ProduceAsk { frames, next: 0 });
         let take = Box::new(ProduceTake { version, bytes: batch.len() as u64 });
         lanes.push(Lane { client, ask, take });

@@ -48,14 +48,14 @@ pub struct RawLog {
     space: Space,
     /// Bytes per write, a multiple of the block size.
     bytes: usize,
-    slots: Vec<Slot>,
+    slots: Vec<Lane>,
     files: u32,
     pos: u64,
     reserved: u64,
     in_flight: usize,
 }
 
-struct Slot {
+struct Lane {
     memory: Vec<u8>,
     /// First aligned byte in it.
     from: usize,
@@ -67,7 +67,7 @@ impl RawLog {
     pub fn new(dir: &Path, bytes: usize, depth: usize, space: Space) -> io::Result<RawLog> {
         let bytes = align_up(bytes);
         let ring = IoUring::new(depth.next_power_of_two() as u32)?;
-        let slots = (0..depth).map(|slot| Slot::new(bytes, slot as u8)).collect();
+        let slots = (0..depth).map(|slot| Lane::new(bytes, slot as u8)).collect();
         let (file, reserved) = match space {
             Space::Reserved => (create(dir, 0)?, 0),
             Space::Written => (written(dir)?, OVERWRITTEN_BYTES),
@@ -151,11 +151,11 @@ impl RawLog {
     }
 }
 
-impl Slot {
-    fn new(bytes: usize, fill: u8) -> Slot {
+impl Lane {
+    fn new(bytes: usize, fill: u8) -> Lane {
         let memory = vec![fill | 1; bytes + engine::env::BLOCK_ALIGN];
         let from = memory.as_ptr().align_offset(engine::env::BLOCK_ALIGN);
-        Slot { memory, from, begun: Instant::now() }
+        Lane { memory, from, begun: Instant::now() }
     }
 }
 

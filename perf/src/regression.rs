@@ -38,7 +38,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         _ if growth.is_empty() => {
             Err(PerfError::Usage("the two runs have no system, promise and load in common".into()))
         }
-        _ => judge(&growth),
+        _ => evaluate(&growth),
     }
 }
 
@@ -84,7 +84,7 @@ fn relative(cell: &Cell<'_>) -> Option<f64> {
     all.map(|all| median(&all)).filter(|middle| *middle > 0.0)
 }
 
-fn judge(all: &[Growth]) -> Result<(), PerfError> {
+fn evaluate(all: &[Growth]) -> Result<(), PerfError> {
     let ratio = |[was, is]: [f64; 2]| is / was;
     let percent = |ratio: f64| format!("{:+.0} %", (ratio - 1.0) * 100.0);
     let row = |one: &Growth| {

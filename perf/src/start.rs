@@ -224,14 +224,14 @@ fn write_until_acked(client: &mut Client, topic: &Topic, partition: i32) -> Resu
 /// Writes one small batch to each partition; all are in flight together.
 pub fn write_to_each(topic: &Topic, acks: Acks) -> Result<(), PerfError> {
     let batch = batch_of(200).expect("there is one of 200 bytes");
-    for seat in topic.seats(topic.leaders.len().min(4)) {
-        let client = broker::connect(&seat.leader)?;
+    for route in topic.routes(topic.leaders.len().min(4)) {
+        let client = broker::connect(&route.leader)?;
         let version = topic.version_of::<ProduceRequest<'_>>(&client, 12)?;
         let (mut sender, mut receiver) = client.split();
-        for &partition in &seat.partitions {
+        for &partition in &route.partitions {
             sender.send_frame(&mut produce_frame(topic, partition, acks, &batch, version))?;
         }
-        for _ in &seat.partitions {
+        for _ in &route.partitions {
             let answer = receiver.receive()?;
             first_error(&answer.decode(version).map_err(ClientError::from)?)?;
         }

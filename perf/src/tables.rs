@@ -209,7 +209,8 @@ fn stages(cells: &[Cell<'_>]) -> Sheet {
         for known in &cell.turns[0].stages {
             let of = |turn: &Turn| turn.stages.iter().find(|one| one.stage == known.stage).cloned();
             // Stages also count the warm-up, so the requests have to come from the same histograms.
-            let requests = |turn: &Turn| Some(turn.stages.iter().find(|one| one.stage == "append")?.count);
+            let requests =
+                |turn: &Turn| Some(turn.stages.iter().find(|one| one.stage == "append")?.count);
             let per_request = |turn: &Turn| Some(of(turn)?.count as f64 / requests(turn)? as f64);
             rows.push(row![
                 cell.promise,

@@ -31,7 +31,7 @@ pub struct Topic {
 
 /// One connection's share of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seat {
+pub struct Route {
     /// The leader of its partitions.
     pub leader: String,
     /// Its partitions.
@@ -52,13 +52,13 @@ impl Topic {
 
     /// Gives each of `connections` its partitions: each connection talks to one leader, leaders
     /// share the connections, and connections of a leader share its partitions.
-    pub fn seats(&self, connections: usize) -> Vec<Seat> {
+    pub fn routes(&self, connections: usize) -> Vec<Route> {
         let mut by_leader: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for (partition, leader) in self.leaders.iter().enumerate() {
             by_leader.entry(leader).or_default().push(partition as i32);
         }
         let leaders: Vec<_> = by_leader.into_iter().collect();
-        let seat = |i: usize| {
+        let route = |i: usize| {
             let (leader, partitions) = &leaders[i % leaders.len()];
             let place = i / leaders.len();
             let mates = connections / leaders.len()
@@ -68,9 +68,9 @@ impl Topic {
             if mine.is_empty() {
                 mine.push(partitions[place % partitions.len()]);
             }
-            Seat { leader: (*leader).to_owned(), partitions: mine }
+            Route { leader: (*leader).to_owned(), partitions: mine }
         };
-        (0..connections).map(seat).collect()
+        (0..connections).map(route).collect()
     }
 }
 
@@ -199,14 +199,14 @@ pub fn delete(client: &mut Client, topic: &Topic) -> Result<(), PerfError> {
 /// [`net::wire::list_offsets`].
 pub fn offsets(topic: &Topic, at: i64) -> Result<Vec<i64>, PerfError> {
     let mut offsets = vec![-1; topic.leaders.len()];
-    for seat in topic.seats(distinct(&topic.leaders)) {
-        let mut client = connect(&seat.leader)?;
+    for route in topic.routes(distinct(&topic.leaders)) {
+        let mut client = connect(&route.leader)?;
         let ask = |&partition_index| list_offsets::RequestPartition {
             partition_index,
             timestamp: at,
             ..Default::default()
         };
-        let partitions = seat.partitions.iter().map(ask).collect();
+        let partitions = route.partitions.iter().map(ask).collect();
         let asked = list_offsets::RequestTopic { name: &topic.name, partitions };
         let topics = vec![asked].into();
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
@@ -240,19 +240,19 @@ mod tests {
         Topic { name: "t".into(), id: TopicId::ZERO, leaders }
     }
 
-    fn seats(leaders: &[&str], connections: usize) -> Vec<(String, Vec<i32>)> {
-        let seats = topic(leaders).seats(connections);
-        seats.into_iter().map(|seat| (seat.leader, seat.partitions)).collect()
+    fn routes(leaders: &[&str], connections: usize) -> Vec<(String, Vec<i32>)> {
+        let routes = topic(leaders).routes(connections);
+        routes.into_iter().map(|route| (route.leader, route.partitions)).collect()
     }
 
     #[test]
     fn connections_share_partitions_and_leaders() {
         let a = || "a".to_owned();
         let b = || "b".to_owned();
-        assert_eq!(seats(&["a"; 5], 2), [(a(), vec![0, 2, 4]), (a(), vec![1, 3])]);
-        assert_eq!(seats(&["a"; 2], 3), [(a(), vec![0]), (a(), vec![1]), (a(), vec![0])]);
+        assert_eq!(routes(&["a"; 5], 2), [(a(), vec![0, 2, 4]), (a(), vec![1, 3])]);
+        assert_eq!(routes(&["a"; 2], 3), [(a(), vec![0]), (a(), vec![1]), (a(), vec![0])]);
         assert_eq!(
-            seats(&["a", "b", "a", "b", "a"], 3),
+            routes(&["a", "b", "a", "b", "a"], 3),
             [(a(), vec![0, 4]), (b(), vec![1, 3]), (a(), vec![2])]
         );
     }
@@ -262,7 +262,7 @@ mod tests {
         for leaders in [&["a", "a", "b", "c", "c", "c", "b"][..], &["a"; 11]] {
             for connections in 3..20 {
                 let mut seen: Vec<i32> =
-                    seats(leaders, connections).into_iter().flat_map(|(_, p)| p).collect();
+                    routes(leaders, connections).into_iter().flat_map(|(_, p)| p).collect();
                 seen.sort_unstable();
                 seen.dedup();
                 assert_eq!(seen.len(), leaders.len(), "{leaders:?} over {connections}");

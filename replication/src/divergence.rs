@@ -9,7 +9,7 @@
 use engine::epochs::{EpochEnd, EpochStart, Epochs};
 use engine::ids::{LeaderEpoch, Offset};
 
-use crate::ask::{FetchFault, Position};
+use crate::messages::{FetchFault, Position};
 use crate::mutant::Mutant;
 
 /// The state of a log that the pure cores need.
@@ -33,21 +33,21 @@ impl View<'_> {
     }
 }
 
-/// Where `epoch` ended in the log of a leader whose own leader epoch is `term`: the largest epoch
+/// Where `epoch` ended in the log of a leader whose own leader epoch is `leadership`: the largest epoch
 /// not above the one asked for, and its exclusive end. `None`: it is above the leader's own.
 ///
 /// A leader epoch gets an entry in the log only with its first record. Its start counts even before
 /// that (KAFKA-7415). Otherwise a follower with records of an epoch in between would seem to match.
 pub fn end_of(
     view: &View<'_>,
-    term: EpochStart,
+    leadership: EpochStart,
     epoch: LeaderEpoch,
     mutant: Option<Mutant>,
 ) -> Option<EpochEnd> {
-    if epoch > term.epoch {
+    if epoch > leadership.epoch {
         return None;
     }
-    if epoch == term.epoch {
+    if epoch == leadership.epoch {
         return Some(EpochEnd { epoch, end: view.end });
     }
     if let Some(found) = view.epochs.end_of(epoch, view.end)
@@ -60,26 +60,26 @@ pub fn end_of(
         return Some(EpochEnd { epoch, end: view.end });
     }
     let epoch = view.epochs.latest().map_or(epoch, |latest| latest.epoch);
-    Some(EpochEnd { epoch, end: term.start })
+    Some(EpochEnd { epoch, end: leadership.start })
 }
 
 /// Leader's side: where a follower at `position` diverges from this log. `None` if it does not, in
 /// which case this log has all of the follower's records.
 pub fn parting(
     view: &View<'_>,
-    term: EpochStart,
+    leadership: EpochStart,
     position: Position,
     mutant: Option<Mutant>,
 ) -> Result<Option<EpochEnd>, FetchFault> {
     if let Some(last) = position.last_epoch {
-        let found = end_of(view, term, last, mutant).ok_or(FetchFault::UnknownEpoch)?;
+        let found = end_of(view, leadership, last, mutant).ok_or(FetchFault::UnknownEpoch)?;
         let other = found.epoch < last && mutant != Some(Mutant::CompareOffsetsOnly);
         if other || found.end < position.offset {
             return Ok(Some(found));
         }
         // The follower's records all lie before this log's start, in an epoch that this log lacks.
         // They cannot be compared with the deleted records, and they are of no use either.
-        let earliest = view.epochs.earliest().map_or(term.epoch, |first| first.epoch);
+        let earliest = view.epochs.earliest().map_or(leadership.epoch, |first| first.epoch);
         if last < earliest && position.offset <= view.start {
             return Err(FetchFault::OutOfRange { start: view.start, end: view.end });
         }
@@ -129,22 +129,26 @@ mod tests {
     #[test]
     fn a_leader_names_the_epoch_that_both_may_share() {
         let history = epochs(&[(1, 0), (3, 10)]);
-        let (log, term) = (view(&history, 0, 20), start_of(6, 15));
-        let parting = |position| super::parting(&log, term, position, None).unwrap();
+        let (log, leadership) = (view(&history, 0, 20), start_of(6, 15));
+        let parting = |position| super::parting(&log, leadership, position, None).unwrap();
         assert_eq!(parting(at(3, 15)), None);
         assert_eq!(parting(at(3, 16)), Some(ended(3, 15)), "beyond its end (KIP-101)");
         assert_eq!(parting(at(2, 10)), Some(ended(1, 10)), "same end, other epoch (KIP-279)");
-        assert_eq!(parting(at(5, 15)), Some(ended(3, 15)), "a term that wrote nothing here");
+        assert_eq!(parting(at(5, 15)), Some(ended(3, 15)), "a leadership that wrote nothing here");
         assert_eq!(parting(at(1, 4)), None);
         assert_eq!(parting(at(-1, 0)), None, "an empty log parts from none");
-        let newer = super::parting(&log, term, at(7, 3), None);
+        let newer = super::parting(&log, leadership, at(7, 3), None);
         assert_eq!(newer, Err(FetchFault::UnknownEpoch));
         let kept = epochs(&[(3, 12)]);
         let deleted = view(&kept, 12, 20);
         let range = FetchFault::OutOfRange { start: Offset::new(12), end: Offset::new(20) };
-        assert_eq!(super::parting(&deleted, term, at(1, 4), None), Err(range));
-        assert_eq!(super::parting(&deleted, term, at(2, 12), None), Err(range), "cannot be told");
-        assert_eq!(super::parting(&deleted, term, at(-1, 12), None), Ok(None));
+        assert_eq!(super::parting(&deleted, leadership, at(1, 4), None), Err(range));
+        assert_eq!(
+            super::parting(&deleted, leadership, at(2, 12), None),
+            Err(range),
+            "cannot be told"
+        );
+        assert_eq!(super::parting(&deleted, leadership, at(-1, 12), None), Ok(None));
     }
 
     #[test]
@@ -160,7 +164,7 @@ mod tests {
     /// Takes two logs with a shared prefix. After the rounds of fetching and truncating, the rest
     /// of the follower's log matches the leader's. No shared record is truncated, except ends of
     /// whole common epochs that cannot be told apart.
-    fn converge(leader: &[i32], follower: &[i32], term: i32) -> usize {
+    fn converge(leader: &[i32], follower: &[i32], leadership: i32) -> usize {
         let of = |log: &[i32]| {
             let mut epochs = Epochs::default();
             for (offset, &epoch) in log.iter().enumerate() {
@@ -169,14 +173,14 @@ mod tests {
             epochs
         };
         let theirs = of(leader);
-        let term = start_of(term, leader.len() as u64);
+        let leadership = start_of(leadership, leader.len() as u64);
         let mut end = follower.len();
         for _round in 0..=follower.len() {
             let mine = of(&follower[..end]);
             let log = view(&mine, 0, end as u64);
             let asked = log.position();
             let whole = view(&theirs, 0, leader.len() as u64);
-            match parting(&whole, term, asked, None).expect("in range") {
+            match parting(&whole, leadership, asked, None).expect("in range") {
                 None => return end,
                 Some(found) => {
                     let to = truncation(&log, found).value() as usize;
@@ -195,23 +199,23 @@ mod tests {
             tails in prop::collection::vec((0..3i32, any::<bool>()), 0..14),
         ) {
             // Epochs rise; each belongs to one of the two tails.
-            let mut term = 0;
+            let mut leadership = 0;
             let mut shared = Vec::new();
             for step in common {
-                term += step;
-                shared.push(term);
+                leadership += step;
+                shared.push(leadership);
             }
             let (mut leader, mut follower) = (shared.clone(), shared.clone());
-            term += 1;
+            leadership += 1;
             let mut owner = true;
             for (step, mine) in tails {
                 if step > 0 || mine != owner {
-                    term += 1 + step;
+                    leadership += 1 + step;
                     owner = mine;
                 }
-                if owner { leader.push(term) } else { follower.push(term) }
+                if owner { leader.push(leadership) } else { follower.push(leadership) }
             }
-            let end = converge(&leader, &follower, term + 1);
+            let end = converge(&leader, &follower, leadership + 1);
             prop_assert_eq!(end, shared.len());
         }
     }

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::time::Instant;
 
-use crate::ask::{AnswerPart, FetchAsk, FetchPart};
 use crate::config::ReplicationConfig;
+use crate::messages::{AnswerPart, FetchAsk, FetchPart};
 
 /// The stream to one leader.
 #[derive(Debug, Clone)]

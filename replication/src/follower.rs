@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use engine::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 
-use crate::ask::{AnswerPart, FetchFault, FetchPart, Outcome, Position};
 use crate::config::ReplicationConfig;
 use crate::divergence::{View, truncation};
+use crate::messages::{AnswerPart, FetchFault, FetchPart, Outcome, Position};
 use crate::mutant::Mutant;
 use crate::role::{Assignment, PartitionEpoch};
 

@@ -25,9 +25,9 @@ use engine::epochs::{EpochEnd, EpochStart};
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use engine::time::Instant;
 
-use crate::ask::{AlterIsr, FetchFault, IsrAnswer, Position, ReplicaFetch};
 use crate::config::ReplicationConfig;
 use crate::divergence::{self, View};
+use crate::messages::{AlterIsr, FetchFault, IsrAnswer, Position, ReplicaFetch};
 use crate::mutant::Mutant;
 use crate::role::{Assignment, PartitionEpoch};
 
@@ -42,7 +42,7 @@ use isr::Proposal;
 pub enum Acks {
     /// 0: no response at all; the batch is in the leader's memory.
     None,
-    /// 1: the leader's device has taken the write.
+    /// 1: the batch is in the leader's page cache. It survives `kill -9`, but not a power cut.
     Leader,
     /// all (-1): every in-sync replica holds it durably.
     All,
@@ -53,7 +53,7 @@ pub enum Acks {
 pub struct Leader {
     me: BrokerId,
     /// The epoch, and where this log ended when it began.
-    term: EpochStart,
+    leadership: EpochStart,
     partition_epoch: PartitionEpoch,
     /// All replicas but this one.
     peers: BTreeMap<BrokerId, Peer>,
@@ -152,7 +152,7 @@ pub fn check_epoch(current: LeaderEpoch, asked: Option<LeaderEpoch>) -> Result<(
 /// The leader's decision on a replica's fetch, before it reads anything.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
-pub enum Verdict {
+pub enum LogMatch {
     /// The logs match. The high watermark may have risen.
     Fits,
     /// The logs diverge: the largest epoch not above the replica's last one, and its end here.
@@ -178,7 +178,7 @@ impl Leader {
         isr.insert(me);
         let mut leader = Leader {
             me,
-            term: EpochStart { epoch: assignment.leader_epoch, start: view.end },
+            leadership: EpochStart { epoch: assignment.leader_epoch, start: view.end },
             partition_epoch: assignment.partition_epoch,
             peers: others.map(|&id| (id, Peer::new(now, since))).collect(),
             isr,
@@ -200,12 +200,12 @@ impl Leader {
 
     /// The leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
-        self.term.epoch
+        self.leadership.epoch
     }
 
     /// The leader epoch and the log end with which it began.
-    pub fn term(&self) -> EpochStart {
-        self.term
+    pub fn leadership(&self) -> EpochStart {
+        self.leadership
     }
 
     /// The version of the partition.
@@ -221,7 +221,7 @@ impl Leader {
     /// Whether the high watermark has caught up with the start of the leader epoch. Before that, a
     /// client could see "the latest offset" run backwards (KIP-207).
     pub fn is_settled(&self) -> bool {
-        self.high_watermark >= self.term.start
+        self.high_watermark >= self.leadership.start
     }
 
     /// The committed in-sync replicas.
@@ -281,12 +281,12 @@ impl Leader {
 
     /// Compares the epoch that a client named, if it did (KIP-320).
     pub fn check_epoch(&self, asked: Option<LeaderEpoch>) -> Result<(), EpochMismatch> {
-        check_epoch(self.term.epoch, asked)
+        check_epoch(self.leadership.epoch, asked)
     }
 
     /// Where an epoch ended here (OffsetForLeaderEpoch).
     pub fn end_of(&self, epoch: LeaderEpoch, view: &View<'_>) -> Option<EpochEnd> {
-        divergence::end_of(view, self.term, epoch, self.config.mutant)
+        divergence::end_of(view, self.leadership, epoch, self.config.mutant)
     }
 
     /// A replica fetches: its promise counts from now on.
@@ -295,14 +295,14 @@ impl Leader {
         fetch: &ReplicaFetch,
         view: &View<'_>,
         now: Instant,
-    ) -> Result<Verdict, FetchFault> {
+    ) -> Result<LogMatch, FetchFault> {
         let part = &fetch.part;
         match self.check_epoch(Some(part.leader_epoch)) {
             Ok(()) => {}
             Err(EpochMismatch::Fenced { .. }) => return Err(FetchFault::Fenced),
             Err(EpochMismatch::Unknown { .. }) => return Err(FetchFault::UnknownEpoch),
         }
-        let (term, config, end) = (self.term, self.config, self.end);
+        let (leadership, config, end) = (self.leadership, self.config, self.end);
         let peer = self.peers.get_mut(&fetch.replica).ok_or(FetchFault::NotReplica)?;
         match peer.broker_epoch {
             Some(known) if fetch.broker_epoch < known => return Err(FetchFault::NotReplica),
@@ -315,8 +315,8 @@ impl Leader {
                 if part.partition_epoch < peer.since && !config.has(Mutant::KeepOldPromise) {
                     return Err(FetchFault::UnknownEpoch);
                 }
-                if let Some(parts) = compare(peer, view, term, position, config.mutant)? {
-                    return Ok(Verdict::Diverging(parts));
+                if let Some(parts) = compare(peer, view, leadership, position, config.mutant)? {
+                    return Ok(LogMatch::Diverging(parts));
                 }
                 peer.promise = part.durable_end.min(position.offset);
             }
@@ -332,7 +332,7 @@ impl Leader {
         peer.caught_up_at = peer.caught_up_at.max(caught_up.unwrap_or(Instant::ZERO));
         peer.fetched = Some((now, end));
         self.advance();
-        Ok(Verdict::Fits)
+        Ok(LogMatch::Fits)
     }
 
     /// Whether a replica may be served from its cursor on.
@@ -347,7 +347,7 @@ impl Leader {
     /// A newer version of the partition in the same leader epoch. Returns whether the high
     /// watermark rose.
     pub fn on_assignment(&mut self, new: &Assignment, now: Instant) -> bool {
-        assert_eq!(new.leader_epoch, self.term.epoch, "another term is another leader");
+        assert_eq!(new.leader_epoch, self.leadership.epoch, "another leadership is another leader");
         // A version already known from the controller's response may still change the replicas.
         if new.partition_epoch < self.partition_epoch {
             return false;
@@ -409,12 +409,12 @@ impl Leader {
 fn compare(
     peer: &mut Peer,
     view: &View<'_>,
-    term: EpochStart,
+    leadership: EpochStart,
     position: Position,
     mutant: Option<Mutant>,
 ) -> Result<Option<EpochEnd>, FetchFault> {
     peer.forget_promise();
-    let parts = divergence::parting(view, term, position, mutant)?;
+    let parts = divergence::parting(view, leadership, position, mutant)?;
     peer.fits = parts.is_none();
     Ok(parts)
 }

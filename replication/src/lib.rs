@@ -1,6 +1,6 @@
 //! # replication: one log on several brokers
 //!
-//! What this crate promises, by name; `tests/simulated` tries each on thousands of seeds, and
+//! These are the invariants of this crate. `tests/simulated` tries each on thousands of seeds, and
 //! proves that it can see ([`mutant`]):
 //! * **AckedIsNeverLost**: a batch whose producer asked for all and was answered stays, at its
 //!   offset, as long as the controller elects from the ISR or the ELR.
@@ -24,16 +24,16 @@
 //! * [`leader`]: the in-sync set and the high watermark. [`follower`]: responses, and how much is
 //!   committed. [`divergence`]: where two logs diverge.
 //! * [`fetcher`] and [`stream`]: the two ends of a fetch stream.
-//! * [`ask`]: the messages between brokers and to the controller, as data.
+//! * [`messages`]: the messages between brokers and to the controller, as data.
 //! * [`partition`]: the driver that joins a role with a log. The one async file.
 //! * [`config`], [`mutant`].
 
-pub mod ask;
 pub mod config;
 pub mod divergence;
 pub mod fetcher;
 pub mod follower;
 pub mod leader;
+pub mod messages;
 pub mod mutant;
 pub mod partition;
 pub mod role;

@@ -23,10 +23,10 @@ use engine::time::{Instant, Timestamp};
 use engine::wait::Watch;
 use futures_lite::future;
 
-use crate::ask::{AlterIsr, IsrAnswer};
 use crate::config::ReplicationConfig;
 use crate::divergence::View;
 use crate::leader::{Acks, EpochMismatch, Leader, NotEnoughReplicas, check_epoch};
+use crate::messages::{AlterIsr, IsrAnswer};
 use crate::mutant::Mutant;
 use crate::role::{Assignment, Change, PartitionEpoch, Replica};
 
@@ -406,8 +406,8 @@ impl<E: Env> Partition<E> {
     }
 
     /// Runs the log's maintenance.
-    pub async fn tend(&self) -> Result<(), ReadError> {
-        self.0.log.tend().await
+    pub async fn maintain(&self) -> Result<(), ReadError> {
+        self.0.log.maintain().await
     }
 
     /// Applies the log's retention by age and size, below the high watermark.
@@ -472,7 +472,7 @@ impl<E: Env> Inner<E> {
             Change::Ignored => return change,
             Change::Version => {}
             Change::Leads | Change::Follows { .. } | Change::Stands => {
-                tracing::info!(id = %self.log.identity(), %epoch, ?change, "new term");
+                tracing::info!(id = %self.log.identity(), %epoch, ?change, "new leadership");
                 self.verifications.borrow_mut().clear();
                 let ended = self.ended.replace(Rc::default());
                 let high_watermark = self.replica.borrow().high_watermark();

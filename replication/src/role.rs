@@ -8,11 +8,11 @@
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::time::Instant;
 
-use crate::ask::{AnswerPart, Outcome};
 use crate::config::ReplicationConfig;
 use crate::divergence::{self, View};
 use crate::follower::{Follower, Step};
 use crate::leader::Leader;
+use crate::messages::{AnswerPart, Outcome};
 use crate::mutant::Mutant;
 
 /// Version of a partition's metadata; rises with every change of leader or in-sync set.
@@ -189,14 +189,14 @@ impl Replica {
         now: Instant,
     ) -> Change {
         let known = (self.epoch(), self.partition_epoch());
-        let same_term = self.assignment.as_ref().is_some_and(|known| {
+        let same_leadership = self.assignment.as_ref().is_some_and(|known| {
             known.leader_epoch == new.leader_epoch && known.leader == new.leader
         });
         if (new.leader_epoch, new.partition_epoch) <= known {
             return Change::Ignored;
         }
         let is_replica = new.replicas.contains(&self.me);
-        if same_term && is_replica && !matches!(self.role, Role::Standby) {
+        if same_leadership && is_replica && !matches!(self.role, Role::Standby) {
             match &mut self.role {
                 Role::Leader(leader) => {
                     leader.on_assignment(&new, now);

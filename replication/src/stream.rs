@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use engine::epochs::EpochEnd;
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 
-use crate::ask::{FetchAsk, FetchFault, FetchPart, Outcome, ReplicaFetch};
-use crate::leader::Verdict;
+use crate::leader::LogMatch;
+use crate::messages::{FetchAsk, FetchFault, FetchPart, Outcome, ReplicaFetch};
 
 /// One follower's session.
 #[derive(Debug, Clone)]
@@ -189,15 +189,20 @@ impl Stream {
     }
 
     /// Records the partition's verdict on its part of request `seq`.
-    pub fn on_verdict(&mut self, seq: u64, part: &FetchPart, verdict: Result<Verdict, FetchFault>) {
+    pub fn on_verdict(
+        &mut self,
+        seq: u64,
+        part: &FetchPart,
+        verdict: Result<LogMatch, FetchFault>,
+    ) {
         let Some(cursor) = self.cursors.get_mut(&part.id) else { return };
         if seq < cursor.placed {
             return;
         }
         match (verdict, part.position) {
-            (Ok(Verdict::Fits), Some(position)) => cursor.next = Some(position.offset),
-            (Ok(Verdict::Fits), None) => {}
-            (Ok(Verdict::Diverging(end)), _) => self.stop(part.id, Trouble::Diverging(end)),
+            (Ok(LogMatch::Fits), Some(position)) => cursor.next = Some(position.offset),
+            (Ok(LogMatch::Fits), None) => {}
+            (Ok(LogMatch::Diverging(end)), _) => self.stop(part.id, Trouble::Diverging(end)),
             (Err(fault), _) => self.stop(part.id, Trouble::Failed(fault)),
         }
     }

@@ -252,7 +252,7 @@ def security(ask, on):
 
 
 def login(ask, on):
-    """A second login, as the super user with the wrong password. It ends the connection."""
+    """A second login, as the super user with the wrong password."""
     ask("SaslHandshake", [1], Mechanism="PLAIN")
     ask("SaslAuthenticate", [2], AuthBytes=b"\0super\0wrong")
 

@@ -119,6 +119,18 @@ impl Server {
         credentials: &dyn Credentials,
         now_ms: i64,
     ) -> Result<Step, Failure> {
+        let step = self.advance(token, credentials, now_ms);
+        wipe_stack();
+        step
+    }
+
+    #[inline(never)]
+    fn advance(
+        &mut self,
+        token: &[u8],
+        credentials: &dyn Credentials,
+        now_ms: i64,
+    ) -> Result<Step, Failure> {
         let failure = |why: &str| Failure {
             for_client: format!("Authentication failed: {why}"),
             for_log: why.into(),
@@ -145,6 +157,12 @@ impl Server {
         self.0 = Some(next);
         Ok(Step::Challenge(challenge.into()))
     }
+}
+
+/// Overwrites 32 KiB below the caller, where hash functions leave copies of their input.
+#[inline(never)]
+fn wipe_stack() {
+    std::hint::black_box(&mut [0u8; 32 << 10]);
 }
 
 fn plain(users: &BTreeMap<String, [u8; 32]>, token: &str) -> Result<Step, String> {

@@ -11,7 +11,7 @@ use crate::cluster::access::{Access, AccessChange, Credential, Hidden, Mechanism
 use crate::cluster::acl::{Acl, CLUSTER_NAME, Filter, ResourceType};
 use crate::cluster::features::ACCESS;
 use crate::cluster::quota::{self, CONNECTION_RATE, Entity, Kind, Value};
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 pub(super) mod edit;
@@ -48,7 +48,7 @@ pub fn admit_access(cluster: &Cluster, edits: usize) -> Result<(), Refusal> {
 }
 
 pub(super) fn alter(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     edits: Vec<AccessEdit>,
     validate_only: bool,
     records: &mut Vec<Record>,
@@ -66,7 +66,7 @@ pub(super) fn alter(
 }
 
 /// Removes the tokens that have expired.
-pub(super) fn sweep(seen: Seen<'_, Controller>, records: &mut Vec<Record>) {
+pub(super) fn sweep(seen: Observed<'_, Controller>, records: &mut Vec<Record>) {
     let tokens = seen.hard.access().tokens.iter();
     let expired = tokens.filter(|(_, token)| token.expires_ms < seen.at.ages_by.0);
     let removals = expired.map(|(id, _)| AccessChange::TokenRemoved(id.to_string()));
@@ -91,7 +91,7 @@ fn valid(holds: bool, message: impl ToString) -> Result<(), Refusal> {
 
 /// The changes of one request so far.
 struct Pending<'a> {
-    seen: Seen<'a, Controller>,
+    seen: Observed<'a, Controller>,
     /// The state after `records`.
     access: Access,
     records: Vec<Record>,

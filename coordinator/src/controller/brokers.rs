@@ -8,12 +8,12 @@ use super::changes::Changes;
 use super::{Controller, Loss, Mutant, Refusal, Registered, Registration, Soft, Why, features};
 use crate::cluster::features::{self as levels, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DirectoryId, Incarnation};
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 /// A broker begins an uptime session, fenced; the first one ever also gives the cluster its name.
 pub(super) fn register(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     soft: &mut Soft,
     registration: Registration,
     records: &mut Vec<Record>,
@@ -74,7 +74,7 @@ pub(super) fn register(
 }
 
 /// The data that a returning broker has lost, as far as that can be known.
-fn loss(seen: Seen<'_, Controller>, known: &Broker, registration: &Registration) -> Loss {
+fn loss(seen: Observed<'_, Controller>, known: &Broker, registration: &Registration) -> Loss {
     let Registration { directory, lost, .. } = registration;
     let same = known.directory == *directory && *directory != DirectoryId::UNKNOWN;
     match seen.config.mutant {
@@ -106,7 +106,7 @@ fn is_other(one: DirectoryId, other: DirectoryId) -> bool {
 
 /// Refuses an invalid registration.
 fn check(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     soft: &mut Soft,
     registration: &Registration,
 ) -> Result<(), Refusal> {
@@ -176,7 +176,7 @@ fn rivalry(known: &Broker, directory: DirectoryId) -> String {
 
 /// Removes a broker from the cluster.
 pub(super) fn unregister(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     soft: &mut Soft,
     broker: BrokerId,
     records: &mut Vec<Record>,

@@ -133,7 +133,7 @@ impl Target {
             leader_epoch: before.leader_epoch,
             epoch: before.epoch,
         };
-        if self.begins_term(before, &after) {
+        if self.begins_leadership(before, &after) {
             after.leader_epoch.0 += 1;
         }
         if after == *before {
@@ -254,7 +254,7 @@ impl Target {
     /// replica is removed, so that the leader forgets that replica's progress, even if the replica
     /// is added again before the leader sees the removal. It does when an in-sync replica returns
     /// with a loss, so that a leader that still counts it as in sync commits nothing with it.
-    fn begins_term(&self, before: &Partition, after: &Partition) -> bool {
+    fn begins_leadership(&self, before: &Partition, after: &Partition) -> bool {
         let removed = before.replicas.iter().any(|one| !after.replicas.contains(one));
         let lossy = before.isr.iter().any(|one| self.has_lost(*one));
         let led = after.leader != before.leader || self.spent;

@@ -8,18 +8,18 @@ use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use super::change::{Candidates, Election, Target};
 use super::{Controller, Loss, Rules};
 use crate::cluster::{Partition, Topic};
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 /// Partitions as they will be.
 pub(super) struct Changes<'a> {
-    seen: Seen<'a, Controller>,
+    seen: Observed<'a, Controller>,
     changed: BTreeMap<TopicId, BTreeMap<PartitionIndex, Partition>>,
     count: usize,
 }
 
 impl<'a> Changes<'a> {
-    pub fn new(seen: Seen<'a, Controller>) -> Changes<'a> {
+    pub fn new(seen: Observed<'a, Controller>) -> Changes<'a> {
         Changes { seen, changed: BTreeMap::new(), count: 0 }
     }
 
@@ -63,7 +63,7 @@ impl<'a> Changes<'a> {
         most: usize,
         target: impl Fn(&Partition, &Rules) -> Option<Target>,
     ) {
-        let Seen { hard, config, .. } = self.seen;
+        let Observed { hard, config, .. } = self.seen;
         for topic in hard.topics() {
             let mut rules = None;
             for (partition, before) in topic.partitions() {

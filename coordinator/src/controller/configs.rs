@@ -15,12 +15,12 @@ use super::{
 use crate::cluster::features::GROUP_SETTINGS;
 use crate::cluster::{NO_GROUP, Overrides, Topic, broker_settings, change_overrides};
 use crate::group::NAME_BYTES_MAX;
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 /// The overrides of a new topic. Refused if one has no value or is invalid.
 pub(super) fn of_new_topic(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     wanted: &[(String, Option<String>)],
 ) -> Result<Overrides, Refusal> {
     let nulls: Vec<&str> =
@@ -38,7 +38,7 @@ pub(super) fn of_new_topic(
 }
 
 pub(super) fn alter(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     changes: Vec<ConfigChange>,
     validate_only: bool,
     records: &mut Vec<Record>,
@@ -53,7 +53,7 @@ pub(super) fn alter(
 }
 
 pub(super) fn alter_groups(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     changes: Vec<ConfigChange>,
     validate_only: bool,
     records: &mut Vec<Record>,
@@ -90,7 +90,7 @@ fn each(
 /// Records changed overrides and their effect on the topic's partitions. With a lower minimum,
 /// eligible replicas may miss records committed from now on. With unclean elections allowed, any
 /// live replica may lead.
-fn follow(seen: Seen<'_, Controller>, change: &Record, records: &mut Vec<Record>) {
+fn follow(seen: Observed<'_, Controller>, change: &Record, records: &mut Vec<Record>) {
     records.push(change.clone());
     let Record::TopicOverridesChanged { topic, changes } = change else { return };
     let Some(before) = seen.hard.topic_by_id(*topic) else { return };
@@ -106,7 +106,7 @@ fn follow(seen: Seen<'_, Controller>, change: &Record, records: &mut Vec<Record>
 
 /// Applies changed cluster-wide settings to the partitions of topics that do not override them, as
 /// in [`follow`].
-fn follow_brokers(seen: Seen<'_, Controller>, change: &Record, records: &mut Vec<Record>) {
+fn follow_brokers(seen: Observed<'_, Controller>, change: &Record, records: &mut Vec<Record>) {
     let Record::GroupOverridesChanged { group, changes } = change else { return };
     if *group != broker_settings(None) {
         return;
@@ -126,7 +126,7 @@ fn follow_brokers(seen: Seen<'_, Controller>, change: &Record, records: &mut Vec
 
 /// The record for the change; none if nothing changes.
 fn alter_topic(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     change: ConfigChange,
 ) -> Result<Option<Record>, Refusal> {
     if change.name.is_empty() {
@@ -149,7 +149,7 @@ fn alter_topic(
 /// A name that no group may have stands for a broker's settings. The broker that received the
 /// request has validated those.
 fn alter_group(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     change: ConfigChange,
     room: &mut usize,
 ) -> Result<Option<Record>, Refusal> {
@@ -184,7 +184,7 @@ fn alter_group(
 
 /// The overrides after `change`.
 fn changed(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     before: &Overrides,
     change: Change,
 ) -> Result<Overrides, Refusal> {
@@ -247,18 +247,16 @@ fn edited(before: &Overrides, edits: Vec<(String, Edit)>) -> Result<Overrides, R
             }
             Edit::Append(value) => {
                 let mut list = list_of(&after, &name, "APPEND")?;
-                for item in value.unwrap_or_default().split(',') {
-                    if !list.iter().any(|present| present == item) {
-                        list.push(item.to_string());
-                    }
-                }
+                let mut present: BTreeSet<String> = list.iter().cloned().collect();
+                let items = value.iter().flat_map(|items| items.split(',')).map(str::to_owned);
+                list.extend(items.filter(|item| present.insert(item.clone())));
                 after.insert(name, list.join(","));
             }
             Edit::Subtract(value) => {
                 let mut list = list_of(&after, &name, "SUBTRACT")?;
-                for item in value.unwrap_or_default().split(',') {
-                    list.retain(|present| present != item);
-                }
+                let items: BTreeSet<&str> =
+                    value.iter().flat_map(|items| items.split(',')).collect();
+                list.retain(|present| !items.contains(&**present));
                 after.insert(name, list.join(","));
             }
         }
@@ -277,7 +275,7 @@ fn list_of(overrides: &Overrides, name: &str, edit: &str) -> Result<Vec<String>,
 }
 
 /// Refuses overrides that a topic cannot have.
-fn check(seen: Seen<'_, Controller>, overrides: &Overrides) -> Result<(), Refusal> {
+fn check(seen: Observed<'_, Controller>, overrides: &Overrides) -> Result<(), Refusal> {
     check_lengths(seen, overrides)?;
     for (name, value) in overrides {
         let refused = |error: ConfigError| Refusal::new(Why::ConfigInvalid, error.to_string());
@@ -286,12 +284,12 @@ fn check(seen: Seen<'_, Controller>, overrides: &Overrides) -> Result<(), Refusa
     Ok(())
 }
 
-fn check_lengths(seen: Seen<'_, Controller>, overrides: &Overrides) -> Result<(), Refusal> {
+fn check_lengths(seen: Observed<'_, Controller>, overrides: &Overrides) -> Result<(), Refusal> {
     check_length(seen, overrides.iter())
 }
 
 fn check_length<'a>(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     mut given: impl Iterator<Item = (&'a String, &'a String)>,
 ) -> Result<(), Refusal> {
     let most = seen.config.override_bytes_max;

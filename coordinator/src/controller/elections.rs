@@ -6,14 +6,14 @@ use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::{Controller, ElectionKind, Refusal, Rules, Why};
 use crate::cluster::Partition;
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 /// The result for each partition.
 type Elected = Vec<(String, PartitionIndex, Result<(), Refusal>)>;
 
 pub(super) fn elect(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     kind: ElectionKind,
     partitions: Option<Vec<(String, PartitionIndex)>>,
     records: &mut Vec<Record>,
@@ -33,7 +33,11 @@ pub(super) fn elect(
     elected
 }
 
-fn elect_all(changes: &mut Changes<'_>, seen: Seen<'_, Controller>, kind: ElectionKind) -> Elected {
+fn elect_all(
+    changes: &mut Changes<'_>,
+    seen: Observed<'_, Controller>,
+    kind: ElectionKind,
+) -> Elected {
     let mut elected = Elected::new();
     for topic in seen.hard.topics() {
         for (index, partition) in topic.partitions() {
@@ -55,7 +59,7 @@ fn is_needed(kind: ElectionKind, partition: &Partition) -> bool {
 
 fn elect_one(
     changes: &mut Changes<'_>,
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     kind: ElectionKind,
     name: &str,
     partition: PartitionIndex,

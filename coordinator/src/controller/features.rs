@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::cluster::features::{
     FEATURES, FeatureRange, METADATA_VERSION, NO_WAY_BACK, SILENT, feature_named,
 };
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 /// A cluster that has no features yet (a new one, or one of an older release) gets those of this
@@ -32,7 +32,11 @@ fn initial(ranges: &BTreeMap<String, FeatureRange>) -> impl Iterator<Item = (&'s
 }
 
 /// Refuses an operation whose records the cluster has not enabled: older nodes cannot read them.
-pub(super) fn require(seen: Seen<'_, Controller>, what: &str, level: i16) -> Result<(), Refusal> {
+pub(super) fn require(
+    seen: Observed<'_, Controller>,
+    what: &str,
+    level: i16,
+) -> Result<(), Refusal> {
     match seen.config.mutant {
         Some(Mutant::FormatsUngated) => Ok(()),
         _ => require_of(seen.hard, what, level),
@@ -79,7 +83,7 @@ pub(super) fn check_ranges(
 
 /// Changes levels, all or none; the error names the feature that is to blame.
 pub(super) fn update(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     updates: Vec<FeatureUpdate>,
     validate_only: bool,
     records: &mut Vec<Record>,

@@ -7,11 +7,11 @@ use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::{AlteredPartitions, Controller, IsrChange, Loss, Mutant, Refusal, Rules, Why, brokers};
 use crate::cluster::{Partition, PartitionEpoch};
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 pub(super) fn alter(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     broker: BrokerId,
     epoch: BrokerEpoch,
     wanted: Vec<IsrChange>,
@@ -28,7 +28,7 @@ pub(super) fn alter(
 }
 
 fn alter_one(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     broker: BrokerId,
     wanted: &IsrChange,
     changes: &mut Changes<'_>,
@@ -61,8 +61,8 @@ fn alter_one(
 
 /// Begins new leader epochs for partitions whose leader cannot continue in its epoch. Another live
 /// in-sync replica takes over if there is one, because this leader's device was full.
-pub(super) fn renew_terms(
-    seen: Seen<'_, Controller>,
+pub(super) fn renew_leaderships(
+    seen: Observed<'_, Controller>,
     broker: BrokerId,
     epoch: BrokerEpoch,
     spent: &[(TopicPartition, LeaderEpoch)],
@@ -72,10 +72,10 @@ pub(super) fn renew_terms(
     let mut changes = Changes::new(seen);
     let others =
         Candidates { except: Some(broker), except_keeps: true, ..Candidates::of(seen.hard) };
-    for &(id, term) in spent {
+    for &(id, leadership) in spent {
         let Some(topic) = seen.hard.topic_by_id(id.topic) else { continue };
         let Some(before) = changes.partition(id) else { continue };
-        if before.leader != Some(broker) || before.leader_epoch != term {
+        if before.leader != Some(broker) || before.leader_epoch != leadership {
             continue;
         }
         let rules = Rules::of(topic, seen.hard, seen.config);
@@ -92,7 +92,7 @@ pub(super) fn renew_terms(
 /// A broker has lost its copies of partitions. It leaves the ISR where other replicas have
 /// everything and one of them leads. A new leader epoch makes the leader forget its progress.
 pub(super) fn lose(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     broker: BrokerId,
     epoch: BrokerEpoch,
     lost: Vec<TopicPartition>,
@@ -129,7 +129,7 @@ pub(super) fn lose(
 
 /// Refuses an ISR change that this leader may not make.
 fn check(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     broker: BrokerId,
     wanted: &IsrChange,
     before: &Partition,
@@ -177,7 +177,11 @@ fn check(
 }
 
 /// Why a broker cannot be in sync, if it cannot.
-fn ineligible(seen: Seen<'_, Controller>, member: BrokerId, epoch: BrokerEpoch) -> Option<String> {
+fn ineligible(
+    seen: Observed<'_, Controller>,
+    member: BrokerId,
+    epoch: BrokerEpoch,
+) -> Option<String> {
     let mutant = seen.config.mutant;
     let Some(known) = seen.hard.broker(member) else {
         return Some("not registered".into());

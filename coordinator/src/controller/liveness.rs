@@ -10,10 +10,10 @@ use engine::time::{Instant, Timestamp};
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::clocks::{Reading, agreed};
-use super::{Controller, Heartbeat, Mutant, Pulse, Refusal, access, brokers};
+use super::{BrokerHeartbeatReply, Controller, Heartbeat, Mutant, Refusal, access, brokers};
 use crate::cluster::{Broker, BrokerChange, Cluster, Incarnation};
 use crate::config::Config;
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 /// How long a broker that has left still counts in the vote on the time. A remaining broker may be
@@ -52,7 +52,7 @@ struct Session {
 
 impl Soft {
     /// On the controller's first turn, gives a fresh session to every broker that seems alive.
-    pub(super) fn begin(&mut self, seen: Seen<'_, Controller>) {
+    pub(super) fn begin(&mut self, seen: Observed<'_, Controller>) {
         if std::mem::replace(&mut self.begun, true) {
             return;
         }
@@ -69,13 +69,13 @@ impl Soft {
     }
 
     /// Schedules the removal of expired tokens. It repeats as long as there are tokens.
-    pub(super) fn plan_token_sweep(&mut self, seen: Seen<'_, Controller>) {
+    pub(super) fn plan_token_sweep(&mut self, seen: Observed<'_, Controller>) {
         self.next_token_sweep.get_or_insert(seen.at.now.after(TOKEN_SWEEP));
     }
 
     /// Schedules a leader rebalance: after a change, some partition may not have its preferred
     /// leader. An idle cluster sets no timer.
-    pub(super) fn plan_rebalance(&mut self, seen: Seen<'_, Controller>) {
+    pub(super) fn plan_rebalance(&mut self, seen: Observed<'_, Controller>) {
         if self.next_rebalance.is_none() {
             self.next_rebalance =
                 seen.config.leader_rebalance.map(|every| seen.at.now.after(every));
@@ -91,7 +91,7 @@ impl Soft {
     /// Notes contact with a broker in this session, with its metadata offset and clock if known.
     pub(super) fn heard(
         &mut self,
-        seen: Seen<'_, Controller>,
+        seen: Observed<'_, Controller>,
         broker: BrokerId,
         epoch: BrokerEpoch,
         reached: Option<Offset>,
@@ -113,14 +113,14 @@ impl Soft {
     }
 
     /// A broker's session is over.
-    pub(super) fn ended(&mut self, seen: Seen<'_, Controller>, broker: BrokerId) {
+    pub(super) fn ended(&mut self, seen: Observed<'_, Controller>, broker: BrokerId) {
         self.sessions.remove(&broker);
         self.left = Some(seen.at.now);
         self.plan(seen.config);
     }
 
     /// Whether the broker's present session is not over.
-    pub(super) fn has_session(&self, seen: Seen<'_, Controller>, broker: &Broker) -> bool {
+    pub(super) fn has_session(&self, seen: Observed<'_, Controller>, broker: &Broker) -> bool {
         self.sessions.get(&broker.id).is_some_and(|session| {
             session.epoch == broker.epoch
                 && seen
@@ -135,7 +135,7 @@ impl Soft {
     /// stopped.
     pub(super) fn rivals(
         &mut self,
-        seen: Seen<'_, Controller>,
+        seen: Observed<'_, Controller>,
         broker: BrokerId,
         run: Incarnation,
     ) -> bool {
@@ -151,7 +151,7 @@ impl Soft {
     }
 
     /// The time on which most clocks agree, once all brokers that are active have been heard of.
-    pub(super) fn clock(&self, seen: Seen<'_, Controller>) -> Option<Timestamp> {
+    pub(super) fn clock(&self, seen: Observed<'_, Controller>) -> Option<Timestamp> {
         let active = seen.hard.brokers().filter(|broker| broker.is_active());
         let beats = |broker: &BrokerId| self.sessions.get(broker).is_some_and(|s| s.beat.is_some());
         if !active.map(|broker| broker.id).all(|broker| beats(&broker)) {
@@ -182,16 +182,16 @@ impl Soft {
 }
 
 pub(super) fn heartbeat(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     soft: &mut Soft,
     heartbeat: Heartbeat,
     records: &mut Vec<Record>,
-) -> Result<Pulse, Refusal> {
+) -> Result<BrokerHeartbeatReply, Refusal> {
     let Heartbeat { broker: id, epoch, reached, want_shutdown, clock } = heartbeat;
     let broker = brokers::in_session(seen.hard, id, epoch)?;
     soft.heard(seen, id, epoch, Some(reached), clock);
     let clock = soft.clock(seen);
-    let go = Pulse { fenced: true, stopping: false, should_shut_down: true, clock };
+    let go = BrokerHeartbeatReply { fenced: true, stopping: false, should_shut_down: true, clock };
     if broker.fenced {
         if want_shutdown {
             return Ok(go);
@@ -201,10 +201,20 @@ pub(super) fn heartbeat(
         if applied {
             unfence(seen, broker, records);
         }
-        return Ok(Pulse { fenced: !applied, stopping: false, should_shut_down: false, clock });
+        return Ok(BrokerHeartbeatReply {
+            fenced: !applied,
+            stopping: false,
+            should_shut_down: false,
+            clock,
+        });
     }
     if !want_shutdown && broker.stopping.is_none() {
-        return Ok(Pulse { fenced: false, stopping: false, should_shut_down: false, clock });
+        return Ok(BrokerHeartbeatReply {
+            fenced: false,
+            stopping: false,
+            should_shut_down: false,
+            clock,
+        });
     }
     let ready = match broker.stopping {
         None => !begin_stop(seen, broker, records),
@@ -215,12 +225,12 @@ pub(super) fn heartbeat(
         fence(seen, broker, records);
         return Ok(go);
     }
-    Ok(Pulse { fenced: false, stopping: true, should_shut_down: false, clock })
+    Ok(BrokerHeartbeatReply { fenced: false, stopping: true, should_shut_down: false, clock })
 }
 
 /// Moves leaderships away from a stopping broker. Returns whether there were any; if not, no record
 /// is written.
-fn begin_stop(seen: Seen<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) -> bool {
+fn begin_stop(seen: Observed<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) -> bool {
     let mut changes = Changes::new(seen);
     changes.leave(broker.id, true);
     let moved = changes.iter().any(|(id, after)| {
@@ -236,14 +246,14 @@ fn begin_stop(seen: Seen<'_, Controller>, broker: &Broker, records: &mut Vec<Rec
     moved
 }
 
-fn fence(seen: Seen<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) {
+fn fence(seen: Observed<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) {
     let mut changes = Changes::new(seen);
     changes.leave(broker.id, false);
     changes.record(records);
     records.push(changed(broker, BrokerChange::Fenced));
 }
 
-fn unfence(seen: Seen<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) {
+fn unfence(seen: Observed<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) {
     records.push(changed(broker, BrokerChange::Unfenced));
     let mut changes = Changes::new(seen);
     changes.welcome(broker.id);
@@ -256,7 +266,7 @@ fn changed(broker: &Broker, change: BrokerChange) -> Record {
 
 /// Handles timed events. Ends sessions, one at a time so that each fencing sees the previous one,
 /// removes expired tokens, and elects preferred leaders.
-pub(super) fn expire(seen: Seen<'_, Controller>, soft: &mut Soft, records: &mut Vec<Record>) {
+pub(super) fn expire(seen: Observed<'_, Controller>, soft: &mut Soft, records: &mut Vec<Record>) {
     soft.begin(seen);
     let now = seen.at.now;
     if let (Some(timeout), Some(end)) = (seen.config.session_timeout, soft.next_end)
@@ -279,7 +289,7 @@ pub(super) fn expire(seen: Seen<'_, Controller>, soft: &mut Soft, records: &mut 
 
 /// Ends the session that expired first. `late`: how overdue this check is.
 fn end_session(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     soft: &mut Soft,
     timeout: Duration,
     late: Duration,
@@ -302,7 +312,7 @@ fn end_session(
 }
 
 /// Elects preferred leaders where other replicas lead. Returns whether it finished.
-fn rebalance(seen: Seen<'_, Controller>, records: &mut Vec<Record>) -> bool {
+fn rebalance(seen: Observed<'_, Controller>, records: &mut Vec<Record>) -> bool {
     let (most, mutant) = (seen.config.elections_max.max(1), seen.config.mutant);
     let mut changes = Changes::new(seen);
     changes.sweep(&Candidates::of(seen.hard), most, |before, _| {

@@ -10,11 +10,11 @@ use super::changes::Changes;
 use super::topics::check_assignment;
 use super::{Controller, Reassignment, Refusal, Rules, Why};
 use crate::cluster::Partition;
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 pub(super) fn alter(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     wanted: Vec<Reassignment>,
     keep_factor: bool,
     records: &mut Vec<Record>,
@@ -33,7 +33,7 @@ pub(super) fn alter(
 
 fn alter_one(
     changes: &mut Changes<'_>,
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     wanted: &Reassignment,
     keep_factor: bool,
 ) -> Result<(), Refusal> {

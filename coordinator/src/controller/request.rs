@@ -156,7 +156,7 @@ pub enum Reply {
     /// To `AllocateProducerIds`.
     AllocatedProducerIds(Result<ProducerIdBlock, Refusal>),
     /// To `Heartbeat`.
-    Heartbeat(Result<Pulse, Refusal>),
+    Heartbeat(Result<BrokerHeartbeatReply, Refusal>),
     /// To `AlterPartitions`: one per partition, in request order, or a refusal of the broker
     /// itself.
     AlteredPartitions(Result<AlteredPartitions, Refusal>),
@@ -238,7 +238,7 @@ pub struct Heartbeat {
 
 /// The response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pulse {
+pub struct BrokerHeartbeatReply {
     /// Whether it is fenced.
     pub fenced: bool,
     /// Whether it is in controlled shutdown.
@@ -312,7 +312,7 @@ pub struct Registered {
     pub cluster: ClusterId,
     /// Its uptime session.
     pub epoch: BrokerEpoch,
-    /// The time, as in [`Pulse`].
+    /// The time, as in [`BrokerHeartbeatReply`].
     pub clock: Option<Timestamp>,
 }
 

@@ -12,7 +12,7 @@ use super::{
     check_topic_name, configs, is_internal, placement,
 };
 use crate::cluster::{Cluster, Partition, Topic, unify};
-use crate::machine::Seen;
+use crate::machine::Observed;
 use crate::records::Record;
 
 /// The name of Kafka's own metadata log, which no client may create.
@@ -20,7 +20,7 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// The topics and partitions that one request has added to the cluster so far.
 struct Taking<'a> {
-    seen: Seen<'a, Controller>,
+    seen: Observed<'a, Controller>,
     topics: usize,
     partitions: usize,
     /// Unified names (see [`unify`]) of topics that this request creates.
@@ -28,7 +28,7 @@ struct Taking<'a> {
 }
 
 impl<'a> Taking<'a> {
-    fn new(seen: Seen<'a, Controller>) -> Taking<'a> {
+    fn new(seen: Observed<'a, Controller>) -> Taking<'a> {
         Taking { seen, topics: 0, partitions: 0, unified: BTreeMap::new() }
     }
 
@@ -78,7 +78,7 @@ fn duplicate_name() -> Refusal {
 }
 
 pub(super) fn create(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     topics: Vec<NewTopic>,
     validate_only: bool,
     records: &mut Vec<Record>,
@@ -263,7 +263,7 @@ pub(super) fn check_assignment(
 }
 
 pub(super) fn widen(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     topics: Vec<MorePartitions>,
     validate_only: bool,
     records: &mut Vec<Record>,
@@ -352,7 +352,7 @@ pub(super) fn unknown_topic() -> Refusal {
 }
 
 pub(super) fn delete(
-    seen: Seen<'_, Controller>,
+    seen: Observed<'_, Controller>,
     topics: Vec<TopicRef>,
     records: &mut Vec<Record>,
 ) -> Vec<Deletion> {
@@ -391,7 +391,7 @@ pub(super) fn delete(
 /// The topic, if it may be deleted. It may not when it is mentioned more than once (`duplicate`:
 /// in the same way; `twice`: by name and by identity), or `deletions` are too many already.
 fn check_deletion<'a>(
-    seen: Seen<'a, Controller>,
+    seen: Observed<'a, Controller>,
     topic: &TopicRef,
     found: Option<&'a Arc<Topic>>,
     duplicate: bool,

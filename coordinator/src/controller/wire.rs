@@ -15,7 +15,7 @@
 use engine::time::Timestamp;
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::{Heartbeat, Pulse, Registered, Registration, Reply, Request};
+use super::{BrokerHeartbeatReply, Heartbeat, Registered, Registration, Reply, Request};
 use crate::cluster::Incarnation;
 use crate::quorum::SealError;
 use crate::quorum::layout::{after_seal, seal, unseal};
@@ -112,7 +112,7 @@ impl Reply {
         let mut bytes = seal(REPLY_MAGIC, VERSION, &self.plain());
         let clock = match self {
             Reply::Registered(Ok(Registered { clock, .. })) => *clock,
-            Reply::Heartbeat(Ok(Pulse { clock, .. })) => *clock,
+            Reply::Heartbeat(Ok(BrokerHeartbeatReply { clock, .. })) => *clock,
             _ => None,
         };
         Later::of_clock(clock).append_to(&mut bytes);
@@ -126,7 +126,7 @@ impl Reply {
         let later = Later::behind(bytes)?;
         match &mut reply {
             Reply::Registered(Ok(registered)) => registered.clock = later.clock(),
-            Reply::Heartbeat(Ok(pulse)) => pulse.clock = later.clock(),
+            Reply::Heartbeat(Ok(beat_reply)) => beat_reply.clock = later.clock(),
             _ => {}
         }
         Ok(reply)

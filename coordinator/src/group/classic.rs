@@ -20,12 +20,12 @@ use engine::time::Timestamp;
 use super::mutant::Mutant;
 use super::records::{ClassicValue, MemberValue};
 use super::request::{CommitOffsets, GroupFault, Protocol};
-use desk::Desk;
+use context::ClassicContext;
 use member::Member;
 use members::Members;
 use pending::PendingIds;
 
-pub mod desk;
+pub mod context;
 pub mod join;
 pub mod leave;
 pub mod member;
@@ -291,7 +291,7 @@ impl Live {
     /// `ClassicGroup.validateOffsetCommit`.
     pub(super) fn admit_commit(
         &mut self,
-        desk: &mut Desk<'_>,
+        context: &mut ClassicContext<'_>,
         request: &CommitOffsets,
     ) -> Result<(), GroupFault> {
         let stranger =
@@ -305,7 +305,7 @@ impl Live {
             return told.ok_or(GroupFault::UnknownMemberId);
         }
         self.check_member(&request.member, request.instance.as_deref())?;
-        let blind = desk.config.mutant == Some(Mutant::StaleGenerationCommits);
+        let blind = context.config.mutant == Some(Mutant::StaleGenerationCommits);
         if request.generation != self.generation && !blind {
             return Err(GroupFault::IllegalGeneration);
         }
@@ -313,7 +313,7 @@ impl Live {
             // The member has joined this generation but has no assignment yet, so it cannot commit.
             Phase::Completing if !request.transactional => Err(GroupFault::RebalanceInProgress),
             _ => {
-                self.renew(desk, &request.member);
+                self.renew(context, &request.member);
                 Ok(())
             }
         }

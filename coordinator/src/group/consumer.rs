@@ -35,7 +35,6 @@ pub mod classic;
 pub mod config;
 pub mod convert;
 pub mod describe;
-mod draft;
 pub mod embedded;
 pub mod expiry;
 mod fault;
@@ -44,6 +43,7 @@ pub mod mutant;
 pub mod names;
 pub mod offsets;
 pub mod patterns;
+mod pending;
 pub mod reconcile;
 pub mod records;
 pub mod soft;
@@ -52,9 +52,9 @@ pub mod times;
 pub mod topics;
 
 pub use config::ConsumerConfig;
-pub use draft::{DEPARTURE_BYTES_MAX, Effects, Scene};
 pub use fault::Fault;
 pub use mutant::Mutant;
+pub use pending::{ConsumerContext, DEPARTURE_BYTES_MAX, Effects};
 pub use records::Record;
 pub use soft::Soft;
 pub use times::Times;
@@ -266,6 +266,18 @@ impl ConsumerGroup {
             let resolved = member.pattern.as_ref().and_then(|text| self.patterns.get(text));
             member.topics.contains(topic) || resolved.is_some_and(|p| p.topics.contains(topic))
         })
+    }
+
+    /// All topics that members subscribe to, for a caller that asks about many.
+    pub fn subscribed(&self) -> std::collections::BTreeSet<&str> {
+        let used: std::collections::BTreeSet<_> =
+            self.members.values().flat_map(|member| &member.pattern).collect();
+        let matched = used.into_iter().filter_map(|text| self.patterns.get(text));
+        let named =
+            self.members.values().flat_map(|member| member.topics.iter().map(|name| &name[..]));
+        named
+            .chain(matched.flat_map(|pattern| pattern.topics.iter().map(|name| &name[..])))
+            .collect()
     }
 
     /// The tombstones that delete the group, dependent records first.

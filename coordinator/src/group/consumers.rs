@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::classic::{CONSUMER, Live, Phase};
-use super::consumer::heartbeat::{Beaten, Heartbeat, heartbeat};
+use super::consumer::heartbeat::{Heartbeat, HeartbeatReply, heartbeat};
 use super::consumer::patterns::{Amount, GROUP_MAX, MACHINE_MAX};
 use super::consumer::topics::{Topics, UNKNOWN, View};
 use super::consumer::{
-    self, ConsumerGroup, Effects, Fault, JOIN_EPOCH, Mutant, Scene, convert, expiry,
+    self, ConsumerContext, ConsumerGroup, Effects, Fault, JOIN_EPOCH, Mutant, convert, expiry,
 };
 use super::records::{ClassicValue, Record};
 use super::request::{
     self, ConsumerHeartbeat, Generation, GroupFault, Join, Joined, Leave, Left, Reply, Sync, Synced,
 };
 use super::timers::Alarm;
-use super::{Group, Groups, Hard, Soft, check_name, desk};
-use crate::machine::{Outcome, Seen, Token};
+use super::{Group, Groups, Hard, Soft, check_name, context};
+use crate::machine::{Observed, Outcome, Token};
 
 /// How long the expiry of silent members is postponed when it needs topics that are not known yet.
 const TOPICS_PAUSE: Duration = Duration::from_secs(1);
@@ -38,14 +38,14 @@ struct Sight {
     patterns_max: Amount,
 }
 
-fn scene<'a>(seen: Seen<'a, Groups>, sight: &'a Sight, group: &str) -> Scene<'a> {
+fn inputs<'a>(seen: Observed<'a, Groups>, sight: &'a Sight, group: &str) -> ConsumerContext<'a> {
     let (config, Sight { topics, patterns_max }) = (&seen.config.consumer, sight);
     let times = topics.own(group).within(&config.times);
-    Scene { config, times, topics, patterns_max: *patterns_max, at: seen.at }
+    ConsumerContext { config, times, topics, patterns_max: *patterns_max, at: seen.at }
 }
 
 /// The regular expressions that groups use.
-pub(super) fn patterns(seen: Seen<'_, Groups>, soft: &Soft) -> BTreeSet<Arc<str>> {
+pub(super) fn patterns(seen: Observed<'_, Groups>, soft: &Soft) -> BTreeSet<Arc<str>> {
     let groups = soft.patterns.keys().filter_map(|name| find(seen.hard, name));
     groups.flat_map(|(_, group)| group.pattern_texts()).map(Arc::from).collect()
 }
@@ -76,7 +76,7 @@ impl Soft {
     }
 
     /// Switches to the topics of `view`, unless newer ones are known.
-    pub(super) fn see(&mut self, seen: Seen<'_, Groups>, mut view: View) {
+    pub(super) fn see(&mut self, seen: Observed<'_, Groups>, mut view: View) {
         self.topics.take_brought(&mut view);
         if view.version() <= self.topics.version() {
             return;
@@ -89,10 +89,10 @@ impl Soft {
     }
 
     /// Applies their own settings to groups that were loaded before those settings were known.
-    fn take_up_times(&mut self, seen: Seen<'_, Groups>) {
+    fn take_up_times(&mut self, seen: Observed<'_, Groups>) {
         for (name, mut life) in std::mem::take(&mut self.consumers) {
             if let Some((_, group)) = find(seen.hard, &name) {
-                let times = scene(seen, &self.sight(&name), &name).times;
+                let times = inputs(seen, &self.sight(&name), &name).times;
                 life.take_up_times(group, &times, seen.at.now);
             }
             self.watch(name, life);
@@ -119,7 +119,7 @@ impl Soft {
     /// Carries out a decision. `life` becomes the group's soft state.
     fn keep(
         &mut self,
-        seen: Seen<'_, Groups>,
+        seen: Observed<'_, Groups>,
         name: Rc<str>,
         life: consumer::Soft,
         effects: Effects,
@@ -130,21 +130,21 @@ impl Soft {
         let Some(classic) = effects.downgraded else { return };
         tracing::info!(group = %name, members = classic.members.len(), "is a classic group now");
         let mut live = Live::from_consumers(classic, seen.at.wall);
-        let mut desk = desk(seen, name.clone(), &mut self.timers, out);
+        let mut context = context(seen, name.clone(), &mut self.timers, out);
         // A coordinator that takes over before the members reassign must know that they have not.
         let mut value = ClassicValue { leader: None, ..live.to_value() };
         if seen.config.consumer.mutant == Some(Mutant::DowngradeTakenForAssigned) {
             value = live.to_value();
         }
-        desk.remember(value);
-        live.come_from_consumers(&mut desk);
+        context.remember(value);
+        live.come_from_consumers(&mut context);
         self.live.insert(name, live);
     }
 }
 
 /// Begins to watch the members of a group that a machine found in its log.
 pub(super) fn take_up(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     name: &Rc<str>,
     group: &ConsumerGroup,
@@ -161,7 +161,7 @@ pub(super) fn take_up(
 
 /// Something is due for a member of the group.
 pub(super) fn on_alarm(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     name: &Rc<str>,
     out: &mut Outcome<Groups>,
@@ -170,7 +170,7 @@ pub(super) fn on_alarm(
     let Some(mut life) = soft.consumers.remove(name) else { return };
     let (sight, mut effects) = (soft.sight(name), Effects::default());
     let before = (sight.topics.version() == UNKNOWN).then(|| life.clone());
-    expiry::expire(name, group, &mut life, scene(seen, &sight, name), &mut effects);
+    expiry::expire(name, group, &mut life, inputs(seen, &sight, name), &mut effects);
     if let Some(before) = before.filter(|_| effects.downgraded.is_some()) {
         // The names of its members' topics are unknown. Either a heartbeat soon brings the topics,
         // or those members are gone too.
@@ -183,7 +183,7 @@ pub(super) fn on_alarm(
 
 /// ConsumerGroupHeartbeat.
 pub(super) fn decide_heartbeat(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     from: Token,
     asked: ConsumerHeartbeat,
@@ -213,17 +213,17 @@ pub(super) fn decide_heartbeat(
 
 /// A heartbeat to a group that is there.
 fn stay(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     name: &Rc<str>,
     group: &ConsumerGroup,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
-) -> Result<Beaten, Fault> {
+) -> Result<HeartbeatReply, Fault> {
     let mut life = soft.consumers.remove(name).unwrap_or_default();
     let (sight, mut effects) = (soft.sight(name), Effects::default());
-    let scene = scene(seen, &sight, name);
-    let answer = heartbeat(name, Some(group), &mut life, scene, beat, &mut effects);
+    let inputs = inputs(seen, &sight, name);
+    let answer = heartbeat(name, Some(group), &mut life, inputs, beat, &mut effects);
     soft.keep(seen, name.clone(), life, effects, out);
     answer
 }
@@ -231,52 +231,53 @@ fn stay(
 /// A heartbeat to a missing group or an empty classic one. The classic group is replaced; its name
 /// and offsets stay.
 fn begin(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     name: Rc<str>,
     classic: Option<&Rc<ClassicValue>>,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
-) -> Result<Beaten, Fault> {
+) -> Result<HeartbeatReply, Fault> {
     let (mut life, mut effects) = (consumer::Soft::default(), Effects::default());
     let sight = soft.sight(&name);
-    let scene = scene(seen, &sight, &name);
-    let beaten = heartbeat(&name, None, &mut life, scene, beat, &mut effects)?;
+    let inputs = inputs(seen, &sight, &name);
+    let replied = heartbeat(&name, None, &mut life, inputs, beat, &mut effects)?;
     if let Some(mut live) = soft.live.remove(&name) {
-        live.dissolve(&mut desk(seen, name.clone(), &mut soft.timers, out));
+        live.dissolve(&mut context(seen, name.clone(), &mut soft.timers, out));
     }
     if classic.is_some() {
         out.record(Record::Classic(name.to_string(), None));
     }
     soft.keep(seen, name, life, effects, out);
-    Ok(beaten)
+    Ok(replied)
 }
 
 /// A heartbeat to a classic group with members. If the member is joining, the group becomes a
 /// consumer group. If it cannot, Kafka reports that there is no such group.
 fn upgrade(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     name: &Rc<str>,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
-) -> Result<Beaten, Fault> {
+) -> Result<HeartbeatReply, Fault> {
     let live = soft.live.get(name).expect("the caller found it");
     if beat.epoch != JOIN_EPOCH || live.protocol_type() != Some(CONSUMER) {
         return Err(Fault::GroupIdNotFound);
     }
     let sight = soft.sight(name);
-    let scene = scene(seen, &sight, name);
-    let (group, records) = convert::upgrade(name, &live.to_consumers(), &scene).map_err(|why| {
-        tracing::info!(group = %name, %why, "cannot become a consumer group");
-        Fault::GroupIdNotFound
-    })?;
+    let inputs = inputs(seen, &sight, name);
+    let (group, records) =
+        convert::upgrade(name, &live.to_consumers(), &inputs).map_err(|why| {
+            tracing::info!(group = %name, %why, "cannot become a consumer group");
+            Fault::GroupIdNotFound
+        })?;
     let (mut life, mut effects) = (consumer::Soft::default(), Effects::default());
     let careful = seen.config.consumer.mutant != Some(Mutant::WaitersForgotten);
     if careful {
-        life.take_up(&group, &seen.config.consumer, &scene.times, seen.at.now);
+        life.take_up(&group, &seen.config.consumer, &inputs.times, seen.at.now);
     }
-    let beaten = heartbeat(name, Some(&group), &mut life, scene, beat, &mut effects)?;
+    let replied = heartbeat(name, Some(&group), &mut life, inputs, beat, &mut effects)?;
     let bytes: usize = records.iter().chain(&effects.records).map(consumer::Record::bytes).sum();
     if bytes > seen.config.records_bytes_max {
         return Err(Fault::GroupTooLarge);
@@ -284,17 +285,17 @@ fn upgrade(
     tracing::info!(group = %name, members = group.members().len(), "is a consumer group now");
     let mut live = soft.live.remove(name).expect("it was just there");
     if careful {
-        live.dissolve(&mut desk(seen, name.clone(), &mut soft.timers, out));
+        live.dissolve(&mut context(seen, name.clone(), &mut soft.timers, out));
     }
     out.record(Record::Classic(name.to_string(), None));
     out.records.extend(records.into_iter().map(Record::Consumer));
     soft.keep(seen, name.clone(), life, effects, out);
-    Ok(beaten)
+    Ok(replied)
 }
 
 /// JoinGroup of a member of the classic protocol to a consumer group with members.
 pub(super) fn decide_join(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     (name, group): (&Rc<str>, &ConsumerGroup),
     join: Join,
@@ -314,8 +315,8 @@ pub(super) fn decide_join(
         client_id: join.client_id,
         client_host: join.client_host,
     };
-    let scene = scene(seen, &sight, name);
-    let answer = consumer::classic::join(name, group, &mut life, scene, asked, &mut effects);
+    let inputs = inputs(seen, &sight, name);
+    let answer = consumer::classic::join(name, group, &mut life, inputs, asked, &mut effects);
     soft.keep(seen, name.clone(), life, effects, out);
     match answer {
         Ok(joined) => {
@@ -340,7 +341,7 @@ pub(super) fn decide_join(
 
 /// SyncGroup of a member of the classic protocol.
 pub(super) fn decide_sync(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     (name, group): (&Rc<str>, &ConsumerGroup),
     sync: Sync,
@@ -355,8 +356,8 @@ pub(super) fn decide_sync(
     };
     let mut life = soft.consumers.remove(name).unwrap_or_default();
     let sight = soft.sight(name);
-    let (scene, protocol) = (scene(seen, &sight, name), sync.protocol.as_deref());
-    let answer = consumer::classic::sync(group, &mut life, scene, &present, protocol);
+    let (inputs, protocol) = (inputs(seen, &sight, name), sync.protocol.as_deref());
+    let answer = consumer::classic::sync(group, &mut life, inputs, &present, protocol);
     soft.watch(name.clone(), life);
     let assignment = answer?;
     Ok(Synced { protocol_type: Some(CONSUMER.into()), protocol: sync.protocol, assignment })
@@ -364,7 +365,7 @@ pub(super) fn decide_sync(
 
 /// Heartbeat of a member of the classic protocol.
 pub(super) fn decide_classic_heartbeat(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     (name, group): (&Rc<str>, &ConsumerGroup),
     beat: request::Heartbeat,
@@ -376,15 +377,15 @@ pub(super) fn decide_classic_heartbeat(
     };
     let mut life = soft.consumers.remove(name).unwrap_or_default();
     let sight = soft.sight(name);
-    let scene = scene(seen, &sight, name);
-    let answer = consumer::classic::heartbeat(group, &mut life, scene, &present);
+    let inputs = inputs(seen, &sight, name);
+    let answer = consumer::classic::heartbeat(group, &mut life, inputs, &present);
     soft.watch(name.clone(), life);
     Ok(answer?)
 }
 
 /// LeaveGroup from a consumer group.
 pub(super) fn decide_leave(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     (name, group): (&Rc<str>, &ConsumerGroup),
     leave: Leave,
@@ -394,8 +395,8 @@ pub(super) fn decide_leave(
         leave.members.into_iter().map(|leaver| (leaver.member, leaver.instance)).collect();
     let mut life = soft.consumers.remove(name).unwrap_or_default();
     let (sight, mut effects) = (soft.sight(name), Effects::default());
-    let scene = scene(seen, &sight, name);
-    let left = consumer::classic::leave(name, group, &mut life, scene, &leavers, &mut effects);
+    let inputs = inputs(seen, &sight, name);
+    let left = consumer::classic::leave(name, group, &mut life, inputs, &leavers, &mut effects);
     soft.keep(seen, name.clone(), life, effects, out);
     let told = |((member, instance), left): ((String, Option<String>), Result<(), Fault>)| Left {
         member,
@@ -407,7 +408,7 @@ pub(super) fn decide_leave(
 
 /// ConsumerGroupDescribe.
 pub(super) fn describe(
-    seen: Seen<'_, Groups>,
+    seen: Observed<'_, Groups>,
     name: String,
 ) -> (String, Result<consumer::describe::Described, GroupFault>) {
     let described = check_name(&name).and_then(|()| match seen.hard.groups.get(&name) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use engine::ids::LeaderEpoch;
 use engine::time::Timestamp;
 
-use super::consumer::heartbeat::Beaten;
+use super::consumer::heartbeat::HeartbeatReply;
 use super::consumer::topics::{Matches, View};
 use super::consumer::{self, Fault};
 
@@ -71,7 +71,7 @@ pub enum Reply {
     /// To [`Request::DeleteOffsets`]: the error of each requested partition, if any.
     OffsetsDeleted(Result<Vec<Outcomes>, GroupFault>),
     /// To [`Request::ConsumerHeartbeat`].
-    ConsumerHeartbeat(Result<Beaten, Fault>),
+    ConsumerHeartbeat(Result<HeartbeatReply, Fault>),
     /// To [`Request::DescribeConsumers`], group by group as asked.
     ConsumersDescribed(Vec<(String, Result<consumer::describe::Described, GroupFault>)>),
     /// To [`Request::Describe`], group by group as asked.

@@ -30,10 +30,10 @@ impl Group<'_> {
 
 /// Every group that is there.
 #[derive(Clone, Default, Debug)]
-pub struct GroupTable(BTreeMap<Rc<str>, Slot>);
+pub struct GroupTable(BTreeMap<Rc<str>, Entry>);
 
 /// `None`: it only committed offsets.
-type Slot = Option<Rc<Kind>>;
+type Entry = Option<Rc<Kind>>;
 
 #[derive(Clone, Debug)]
 enum Kind {
@@ -41,7 +41,7 @@ enum Kind {
     Consumer(Box<ConsumerGroup>),
 }
 
-fn seen<'a>((name, slot): (&'a Rc<str>, &'a Slot)) -> (&'a Rc<str>, Group<'a>) {
+fn seen<'a>((name, slot): (&'a Rc<str>, &'a Entry)) -> (&'a Rc<str>, Group<'a>) {
     let group = match slot.as_deref() {
         None => Group::Classic(None),
         Some(Kind::Classic(value)) => Group::Classic(Some(value)),

@@ -63,7 +63,7 @@ impl BrokerDifference {
 
 /// A partition before and after, for a broker that keeps it or kept it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Duty<'a> {
+pub struct ReplicaChange<'a> {
     /// The partition.
     pub id: TopicPartition,
     /// Its topic; the old one if the topic was deleted.
@@ -152,7 +152,7 @@ impl Delta {
 
     /// The changed partitions that `broker` hosts or hosted: created, deleted, or with another
     /// leader, epoch, ISR or set of replicas.
-    pub fn duties(&self, broker: BrokerId) -> impl Iterator<Item = Duty<'_>> {
+    pub fn replica_changes(&self, broker: BrokerId) -> impl Iterator<Item = ReplicaChange<'_>> {
         let created = self.created.iter().map(|topic| (None, Some(topic)));
         let deleted = self.deleted.iter().map(|topic| (Some(topic), None));
         let changed = self.changed.iter().map(|one| (Some(&one.before), Some(&one.after)));
@@ -164,7 +164,7 @@ impl Delta {
                 let was = before.and_then(|topic| topic.partition(partition)).filter(kept);
                 let is = after.and_then(|topic| topic.partition(partition)).filter(kept);
                 let id = TopicPartition { topic: topic.id, partition };
-                (was != is).then_some(Duty { id, topic, before: was, after: is })
+                (was != is).then_some(ReplicaChange { id, topic, before: was, after: is })
             })
         })
     }

@@ -196,7 +196,7 @@ impl<E: Env> Inner<E> {
     /// Decides for as long as this node leads in `term`.
     async fn lead(&self, term: u64, changes: &mut Changes) {
         self.driver.reset();
-        // Introducing a voter was tried in vain; the next news may allow it.
+        // Introducing a voter failed; the next change in the quorum may allow it.
         let mut tried = false;
         while !self.driver.has_ended() && self.leads(term) {
             let idle = !self.driver.has_queued()

@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::controller::Controller;
 use crate::image::Image;
 use crate::machine::{Machine, Stored};
-use crate::quorum::{Memory, Picture};
+use crate::quorum::{LazySnapshot, Memory};
 use crate::records::{Record, snapshot};
 
 /// Every entry that is committed, applied; nothing else.
@@ -116,7 +116,7 @@ impl Memory for Published {
         Ok(())
     }
 
-    fn picture(&self) -> Picture {
+    fn snapshot(&self) -> LazySnapshot {
         let (cluster, end) = self.committed();
         Box::new(move || snapshot::encode(&cluster, end))
     }

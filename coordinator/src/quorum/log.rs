@@ -55,7 +55,7 @@ impl<E: Env> Clone for Entries<E> {
 
 struct Inner<E: Env> {
     facts: Facts<E>,
-    kept: RefCell<Kept>,
+    kept: RefCell<Cached>,
     commands: RefCell<VecDeque<Command>>,
     /// Rises with each command; closed when the writer is to end.
     work: Watch,
@@ -67,13 +67,13 @@ struct Inner<E: Env> {
 }
 
 /// Entries in memory.
-struct Kept {
+struct Cached {
     /// Index of the first one.
     first: u64,
     entries: VecDeque<Entry>,
 }
 
-impl Kept {
+impl Cached {
     fn end(&self) -> u64 {
         self.first + self.entries.len() as u64
     }
@@ -134,7 +134,7 @@ impl<E: Env> Entries<E> {
         let memberships = entries.iter().filter_map(membership).collect();
         let log = Entries(Rc::new(Inner {
             facts: facts.clone(),
-            kept: Kept { first, entries: entries.into() }.into(),
+            kept: Cached { first, entries: entries.into() }.into(),
             commands: RefCell::default(),
             work: Watch::new(0),
             record_bytes: Cell::new(record_bytes),

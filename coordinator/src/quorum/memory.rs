@@ -15,7 +15,7 @@ use super::snapshots::{Snapshot, Snapshots, end_of};
 use super::types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
 
 /// The state at one moment. Calling it serializes that state.
-pub type Picture = Box<dyn FnOnce() -> Vec<u8>>;
+pub type LazySnapshot = Box<dyn FnOnce() -> Vec<u8>>;
 
 /// A machine's state, which the quorum updates. The machine's driver shares it and reads it.
 pub trait Memory: 'static {
@@ -24,7 +24,7 @@ pub trait Memory: 'static {
     fn apply(&self, at: Offset, records: &[Vec<u8>]) -> Result<(), String>;
 
     /// Captures the current state, to be serialized later and elsewhere.
-    fn picture(&self) -> Picture;
+    fn snapshot(&self) -> LazySnapshot;
 
     /// Replaces the state with the snapshot `bytes`, which covers every entry below `end`.
     fn restore(&self, bytes: &[u8], end: Offset) -> Result<(), String>;
@@ -142,7 +142,7 @@ impl<E: Env, S: Memory> RaftStateMachine<Types> for Applier<E, S> {
         if taken.is_none() && !force {
             return None;
         }
-        let (snapshots, memory) = (self.snapshots.clone(), self.memory.picture());
+        let (snapshots, memory) = (self.snapshots.clone(), self.memory.snapshot());
         let meta = self.state.meta();
         Some(Taken { snapshots, taken, now: Some((meta, memory)) })
     }
@@ -186,8 +186,8 @@ pub(super) async fn photograph<E: Env, S: Memory>(
     state: &State,
     snapshots: &Snapshots<E>,
 ) -> io::Result<()> {
-    let (meta, picture) = (state.meta(), memory.picture());
-    let body: Rc<[u8]> = picture().into();
+    let (meta, snapshot) = (state.meta(), memory.snapshot());
+    let body: Rc<[u8]> = snapshot().into();
     snapshots.save(&meta, &body).await?;
     tracing::info!(end = end_of(&meta), "took a snapshot of the metadata");
     *state.taken.borrow_mut() = Some(Snapshot { meta, body });
@@ -198,7 +198,7 @@ pub(super) async fn photograph<E: Env, S: Memory>(
 pub(super) struct Taken<E: Env> {
     snapshots: Snapshots<E>,
     taken: Option<Snapshot>,
-    now: Option<(SnapshotMeta, Picture)>,
+    now: Option<(SnapshotMeta, LazySnapshot)>,
 }
 
 impl<E: Env> RaftSnapshotBuilder<Types> for Taken<E> {
@@ -208,8 +208,8 @@ impl<E: Env> RaftSnapshotBuilder<Types> for Taken<E> {
         if let Some(Snapshot { meta, body }) = self.taken.take() {
             return Ok(RaftSnapshot { meta, snapshot: body });
         }
-        let (meta, picture) = self.now.take().expect("a builder builds one snapshot");
-        let body: Rc<[u8]> = picture().into();
+        let (meta, snapshot) = self.now.take().expect("a builder builds one snapshot");
+        let body: Rc<[u8]> = snapshot().into();
         self.snapshots.save(&meta, &body).await?;
         Ok(RaftSnapshot { meta, snapshot: body })
     }

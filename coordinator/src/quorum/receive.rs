@@ -22,7 +22,7 @@ use super::types::{Directory, Entry, LogId, SnapshotMeta, Types, Vote};
 use super::wire::{AskBodyV1, AskV1, RefusalV1, ReplyBodyV1, VoteAskV1};
 
 /// Where messages arrive.
-pub(super) struct Desk<E: Env, S: Memory> {
+pub(super) struct Receiving<E: Env, S: Memory> {
     pub raft: Raft<E, S>,
     pub peers: Peers<E>,
     pub log: Entries<E>,
@@ -38,7 +38,7 @@ pub(super) struct Incoming {
     bytes: Vec<u8>,
 }
 
-impl<E: Env, S: Memory> Desk<E, S> {
+impl<E: Env, S: Memory> Receiving<E, S> {
     /// The response to a message. Never fails: a refusal is a response too.
     pub async fn receive(&self, message: &[u8]) -> Vec<u8> {
         let body = match AskV1::decode(message) {

@@ -21,7 +21,7 @@ use futures_lite::future;
 use super::{Answer, Mutant, RequestError};
 use crate::config::{ANSWERS_AT_ONCE_MAX, REQUESTS_WAITING_MAX};
 use crate::journal::ProposeError;
-use crate::machine::{Machine, Moment, Outcome, Seen, Token};
+use crate::machine::{Machine, Moment, Observed, Outcome, Token};
 
 /// The pause between two slices of replies, in which the reactor runs.
 const SLICE_PAUSE: Duration = Duration::from_micros(1);
@@ -199,13 +199,17 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     fn act(
         &self,
         log: &mut impl Log<M, C>,
-        act: impl FnOnce(Seen<'_, M>, &mut M::Soft, &mut Outcome<M>),
+        act: impl FnOnce(Observed<'_, M>, &mut M::Soft, &mut Outcome<M>),
     ) -> Result<(), ProposeError> {
         let env = &self.env;
         let random = [env.random(), env.random()];
         let at = Moment { now: env.now(), wall: env.wall(), ages_by: env.wall_for_ages(), random };
         let (mut out, config) = (Outcome::default(), &self.config);
-        act(Seen { hard: &*log.hard(), config, at }, &mut self.state.borrow_mut().soft, &mut out);
+        act(
+            Observed { hard: &*log.hard(), config, at },
+            &mut self.state.borrow_mut().soft,
+            &mut out,
+        );
         if !out.records.is_empty() {
             log.append(&out.records, at.wall).inspect_err(|error| {
                 if matches!(error, ProposeError::TooLarge { .. }) {

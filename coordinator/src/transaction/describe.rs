@@ -2,7 +2,7 @@
 
 use super::request::{Described, Fault, List, Listed};
 use super::{Hard, Transactions};
-use crate::machine::Seen;
+use crate::machine::Observed;
 
 /// Each id in full, as asked.
 pub(super) fn describe(hard: &Hard, ids: Vec<String>) -> Vec<(String, Result<Described, Fault>)> {
@@ -24,7 +24,7 @@ pub(super) fn describe(hard: &Hard, ids: Vec<String>) -> Vec<(String, Result<Des
 }
 
 /// The transactions that `list` asks for.
-pub(super) fn list(seen: Seen<'_, Transactions>, list: &List) -> Vec<Listed> {
+pub(super) fn list(seen: Observed<'_, Transactions>, list: &List) -> Vec<Listed> {
     let transactions = seen.hard.iter().filter(|(_, transaction)| {
         // Kafka measures a transaction that never began from the Unix epoch.
         let started = transaction.started.map_or(-1, |started| started.0);

@@ -6,11 +6,11 @@ use std::rc::Rc;
 use super::request::{Decision, EndTxn, Fault, Producer};
 use super::state::{EPOCH_MAX, State, Transaction};
 use super::{Alarm, Mutant, Soft, Transactions, remember};
-use crate::machine::{Outcome, Seen};
+use crate::machine::{Observed, Outcome};
 
 /// Decides a transaction for its client. Returns the producer of the next one.
 pub(super) fn end(
-    seen: Seen<'_, Transactions>,
+    seen: Observed<'_, Transactions>,
     soft: &mut Soft,
     end: EndTxn,
     out: &mut Outcome<Transactions>,
@@ -78,7 +78,7 @@ pub(super) fn end(
 /// Aborts an open transaction and fences its producer. `goes_on`: the same producer may go on with
 /// the next epoch; otherwise another one takes over.
 pub(super) fn fence(
-    seen: Seen<'_, Transactions>,
+    seen: Observed<'_, Transactions>,
     soft: &mut Soft,
     id: &Rc<str>,
     known: &Transaction,
@@ -119,7 +119,7 @@ fn decide(
 
 /// All partitions have the markers of `decision`.
 pub(super) fn complete(
-    seen: Seen<'_, Transactions>,
+    seen: Observed<'_, Transactions>,
     decision: &Decision,
     out: &mut Outcome<Transactions>,
 ) {

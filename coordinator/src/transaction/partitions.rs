@@ -9,11 +9,11 @@ use super::request::{AddPartitions, Fault, Missing, Producer};
 use super::state::{State, Transaction};
 use super::{Mutant, Soft, Transactions, remember};
 use crate::group::records::bytes::STRING_BYTES_MAX;
-use crate::machine::{Outcome, Seen};
+use crate::machine::{Observed, Outcome};
 
 /// Decides for one transaction after the other.
 pub(super) fn add(
-    seen: Seen<'_, Transactions>,
+    seen: Observed<'_, Transactions>,
     soft: &mut Soft,
     all: Vec<AddPartitions>,
     out: &mut Outcome<Transactions>,
@@ -35,7 +35,7 @@ pub(super) fn add(
 }
 
 fn add_one(
-    seen: Seen<'_, Transactions>,
+    seen: Observed<'_, Transactions>,
     soft: &mut Soft,
     add: &AddPartitions,
     room: &mut usize,

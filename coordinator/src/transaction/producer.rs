@@ -9,11 +9,11 @@ use super::request::{Fault, InitProducerId, Producer};
 use super::state::{EPOCH_MAX, State, Transaction};
 use super::{Mutant, Soft, Transactions, end, remember};
 use crate::group::records::bytes::STRING_BYTES_MAX;
-use crate::machine::{Outcome, Seen};
+use crate::machine::{Observed, Outcome};
 
 /// The producer that the transactional id has from now on.
 pub(super) fn init(
-    seen: Seen<'_, Transactions>,
+    seen: Observed<'_, Transactions>,
     soft: &mut Soft,
     init: InitProducerId,
     out: &mut Outcome<Transactions>,

@@ -8,19 +8,23 @@ use super::config::{LOOKS_MAX, STEP_PAUSE, TOMBSTONES_MAX};
 use super::records::Record;
 use super::state::{State, Transaction};
 use super::{Alarm, Soft, Transactions};
-use crate::machine::{Outcome, Seen};
+use crate::machine::{Observed, Outcome};
 
 /// Upper bound of a tombstone's size in the log beyond its id, in bytes.
 const TOMBSTONE_BYTES: usize = 64;
 
 /// The next walk begins an interval from now.
-pub(super) fn begin(seen: Seen<'_, Transactions>, soft: &mut Soft) {
+pub(super) fn begin(seen: Observed<'_, Transactions>, soft: &mut Soft) {
     let pause = seen.config.id_expiration_check.max(STEP_PAUSE);
     soft.timers.set(Alarm::Sweep, seen.at.now.after(pause));
 }
 
 /// Looks at some more ids.
-pub(super) fn step(seen: Seen<'_, Transactions>, soft: &mut Soft, out: &mut Outcome<Transactions>) {
+pub(super) fn step(
+    seen: Observed<'_, Transactions>,
+    soft: &mut Soft,
+    out: &mut Outcome<Transactions>,
+) {
     let from = soft.swept.take().map_or(Bound::Unbounded, Bound::Excluded);
     let mut room = seen.config.records_bytes_max;
     for (looks, (id, transaction)) in
@@ -39,7 +43,7 @@ pub(super) fn step(seen: Seen<'_, Transactions>, soft: &mut Soft, out: &mut Outc
     begin(seen, soft);
 }
 
-fn expires(seen: Seen<'_, Transactions>, transaction: &Transaction) -> bool {
+fn expires(seen: Observed<'_, Transactions>, transaction: &Transaction) -> bool {
     let is_idle = transaction.state == State::Empty || transaction.state.is_complete();
     let idle_ms = seen.at.ages_by.millis_since(transaction.updated);
     is_idle && u128::from(idle_ms) >= seen.config.id_expiration.as_millis()

@@ -93,7 +93,7 @@ fn group(random: &Random, same: bool) -> (Vec<Member>, BTreeMap<TopicId, i32>) {
         .map(|i| {
             let mut topics = if same { shared.clone() } else { choose(random) };
             if random.index(10) == 0 {
-                // One that does not exist is no reason to stop.
+                // A missing topic must not stop the assignor.
                 topics.extend(same.then(|| topic(99)));
             }
             Member {
@@ -132,7 +132,7 @@ fn everything_has_one_owner_and_homogeneous_groups_are_even() {
                 assert!(most - least <= 1, "seed {seed}: {least}..{most}");
             }
             settle(&mut members, assigned);
-            // Somebody changes its mind, or what it has is damaged.
+            // A member changes its subscription, or its assignment is damaged.
             let at = random.index(members.len());
             if !same {
                 members[at].topics.remove(&topic(random.index(6)));

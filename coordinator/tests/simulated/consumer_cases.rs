@@ -8,7 +8,7 @@ use std::time::Duration;
 use coordinator::group::assignor::Partitions;
 use coordinator::group::consumer::config::Migration;
 use coordinator::group::consumer::embedded::{self, Named};
-use coordinator::group::consumer::heartbeat::{Beaten, Heartbeat as Beat};
+use coordinator::group::consumer::heartbeat::{Heartbeat as Beat, HeartbeatReply};
 use coordinator::group::consumer::patterns::{Found, GROUP_MAX, MACHINE_MAX};
 use coordinator::group::consumer::times::{Bounds, Own};
 use coordinator::group::consumer::topics::View;
@@ -23,29 +23,29 @@ use crate::groups::alone::*;
 use crate::groups::topics::Table;
 
 /// A machine, and the topics that it is shown.
-struct Desk {
+struct Fixture {
     g: Alone,
     topics: Table,
 }
 
-impl Desk {
-    fn new() -> Desk {
+impl Fixture {
+    fn new() -> Fixture {
         let mut config = GroupConfig::default();
         // Each step takes effect at once.
         config.consumer.times.usual.assignment_interval = Duration::ZERO;
-        Desk::with(config)
+        Fixture::with(config)
     }
 
-    fn with(config: GroupConfig) -> Desk {
-        Desk { g: Alone::new(config), topics: Table::new(&[("t", 4), ("u", 2)]) }
+    fn with(config: GroupConfig) -> Fixture {
+        Fixture { g: Alone::new(config), topics: Table::new(&[("t", 4), ("u", 2)]) }
     }
 
-    fn beat(&mut self, beat: Beat) -> Result<Beaten, Fault> {
+    fn beat(&mut self, beat: Beat) -> Result<HeartbeatReply, Fault> {
         self.beat_in("g", beat)
     }
 
     /// Resolves the regular expression if the machine has not seen it.
-    fn beat_in(&mut self, group: &str, beat: Beat) -> Result<Beaten, Fault> {
+    fn beat_in(&mut self, group: &str, beat: Beat) -> Result<HeartbeatReply, Fault> {
         match self.beat_seeing(group, beat.clone(), self.topics.view()) {
             Err(Fault::PatternUnknown) => {
                 let pattern = beat.pattern.clone().expect("it brought one");
@@ -56,7 +56,12 @@ impl Desk {
         }
     }
 
-    fn beat_seeing(&mut self, group: &str, beat: Beat, topics: View) -> Result<Beaten, Fault> {
+    fn beat_seeing(
+        &mut self,
+        group: &str,
+        beat: Beat,
+        topics: View,
+    ) -> Result<HeartbeatReply, Fault> {
         let asked = ConsumerHeartbeat { group: group.into(), beat, topics };
         match self.g.now(Request::ConsumerHeartbeat(Box::new(asked))) {
             Reply::ConsumerHeartbeat(answer) => answer,
@@ -193,48 +198,51 @@ fn having(member: &str, epoch: i32, owned: &Partitions) -> Beat {
 
 #[test]
 fn members_share_and_go_on_after_a_failover() {
-    let mut desk = Desk::new();
-    let a = desk.beat(joining("a")).expect("it joins");
-    assert_eq!((a.epoch, a.assignment), (1, Some(desk.topics.of("t", 0..4))));
-    assert_eq!(desk.beat(joining("b")).expect("it joins").assignment, Some(Partitions::new()));
-    desk.beat(living("a", 1)).expect("it lives");
-    let before = format!("{:?}", desk.g.hard.groups);
-    desk.g.fail_over();
-    assert_eq!(format!("{:?}", desk.g.hard.groups), before, "the log is the group");
+    let mut fixture = Fixture::new();
+    let a = fixture.beat(joining("a")).expect("it joins");
+    assert_eq!((a.epoch, a.assignment), (1, Some(fixture.topics.of("t", 0..4))));
+    assert_eq!(fixture.beat(joining("b")).expect("it joins").assignment, Some(Partitions::new()));
+    fixture.beat(living("a", 1)).expect("it lives");
+    let before = format!("{:?}", fixture.g.hard.groups);
+    fixture.g.fail_over();
+    assert_eq!(format!("{:?}", fixture.g.hard.groups), before, "the log is the group");
 
     // a was revoking partitions: its timeout restarts in full, and is no longer than that.
-    let kept = desk.topics.of("t", 0..2);
-    desk.g.pass_ms(4_900);
-    assert_eq!(desk.beat(having("a", 1, &kept)).expect("it lives").epoch, 2);
-    let b = desk.beat(living("b", 2)).expect("it lives");
-    assert_eq!(b.assignment, Some(desk.topics.of("t", 2..4)));
-    let described = desk.describe().expect("it is there");
+    let kept = fixture.topics.of("t", 0..2);
+    fixture.g.pass_ms(4_900);
+    assert_eq!(fixture.beat(having("a", 1, &kept)).expect("it lives").epoch, 2);
+    let b = fixture.beat(living("b", 2)).expect("it lives");
+    assert_eq!(b.assignment, Some(fixture.topics.of("t", 2..4)));
+    let described = fixture.describe().expect("it is there");
     assert_eq!((described.state, described.epoch, described.members.len()), ("Stable", 2, 2));
     assert_eq!(described.members[1].client_host, "/h");
 
     // A silent member expires, even if no request has arrived since a failover.
-    desk.g.fail_over();
-    desk.see();
-    desk.g.pass_ms(44_900);
-    assert_eq!(desk.describe().expect("it is there").members.len(), 2);
-    desk.g.pass_ms(200);
-    let described = desk.describe().expect("it is there");
+    fixture.g.fail_over();
+    fixture.see();
+    fixture.g.pass_ms(44_900);
+    assert_eq!(fixture.describe().expect("it is there").members.len(), 2);
+    fixture.g.pass_ms(200);
+    let described = fixture.describe().expect("it is there");
     assert_eq!((described.state, described.members.len()), ("Empty", 0));
-    assert_eq!(desk.beat(living("a", 2)), Err(Fault::UnknownMemberId));
-    assert_eq!(desk.beat(joining("a")).expect("it joins").assignment.map(|all| all.len()), Some(1));
+    assert_eq!(fixture.beat(living("a", 2)), Err(Fault::UnknownMemberId));
+    assert_eq!(
+        fixture.beat(joining("a")).expect("it joins").assignment.map(|all| all.len()),
+        Some(1)
+    );
 }
 
 /// A group of `a` on brokers whose sessions are of 6 to 60 seconds, usually the shortest.
-fn with_own(own: Own, mutant: Option<Mutant>) -> Desk {
+fn with_own(own: Own, mutant: Option<Mutant>) -> Fixture {
     let mut config = GroupConfig::default();
     config.consumer.times.min.session = Duration::from_secs(6);
     config.consumer.times.usual.session = Duration::from_secs(6);
     config.consumer.mutant = mutant;
-    let mut desk = Desk::with(config);
-    desk.topics.set_own("g", own);
-    desk.topics.set_own("another", Own { session: Some(Duration::from_secs(9)), ..own });
-    desk.beat(joining("a")).expect("it joins");
-    desk
+    let mut fixture = Fixture::with(config);
+    fixture.topics.set_own("g", own);
+    fixture.topics.set_own("another", Own { session: Some(Duration::from_secs(9)), ..own });
+    fixture.beat(joining("a")).expect("it joins");
+    fixture
 }
 
 fn slow() -> Own {
@@ -244,45 +252,45 @@ fn slow() -> Own {
 
 #[test]
 fn a_group_goes_by_its_own_times_and_is_told_when_they_change() {
-    let mut desk = with_own(slow(), None);
+    let mut fixture = with_own(slow(), None);
     for _ in 0..3 {
-        desk.g.pass_ms(59_900);
-        let told = desk.beat(living("a", 1)).expect("its session is its group's");
+        fixture.g.pass_ms(59_900);
+        let told = fixture.beat(living("a", 1)).expect("its session is its group's");
         assert_eq!(told.interval, Duration::from_secs(15));
     }
     // The broker's setting applies from the next heartbeat on.
-    desk.topics.set_own("g", Own::default());
-    desk.g.pass_ms(59_900);
-    let told = desk.beat(living("a", 1)).expect("it was told 15 seconds");
+    fixture.topics.set_own("g", Own::default());
+    fixture.g.pass_ms(59_900);
+    let told = fixture.beat(living("a", 1)).expect("it was told 15 seconds");
     assert_eq!(told.interval, Duration::from_secs(5));
-    desk.g.pass_ms(5_900);
-    desk.beat(living("a", 1)).expect("it lives");
-    desk.g.pass_ms(6_100);
-    assert_eq!(desk.beat(living("a", 1)), Err(Fault::UnknownMemberId));
+    fixture.g.pass_ms(5_900);
+    fixture.beat(living("a", 1)).expect("it lives");
+    fixture.g.pass_ms(6_100);
+    assert_eq!(fixture.beat(living("a", 1)), Err(Fault::UnknownMemberId));
 
     // Values outside the broker's bounds are clamped.
     let (long, short) = (Duration::from_secs(100), Duration::from_secs(1));
     let own = Own { session: Some(long), heartbeat_interval: Some(short), ..Own::default() };
-    let mut desk = with_own(own, None);
-    let told = desk.beat(living("a", 1)).expect("it lives");
+    let mut fixture = with_own(own, None);
+    let told = fixture.beat(living("a", 1)).expect("it lives");
     assert_eq!(told.interval, Bounds::default().min.heartbeat_interval);
-    desk.g.pass_ms(59_900);
-    desk.beat(living("a", 1)).expect("it lives");
-    desk.g.pass_ms(60_100);
-    assert_eq!(desk.beat(living("a", 1)), Err(Fault::UnknownMemberId));
+    fixture.g.pass_ms(59_900);
+    fixture.beat(living("a", 1)).expect("it lives");
+    fixture.g.pass_ms(60_100);
+    assert_eq!(fixture.beat(living("a", 1)), Err(Fault::UnknownMemberId));
 }
 
 #[test]
 fn a_machine_that_takes_over_does_not_end_what_it_does_not_know() {
     let after = |own: Own, mutant: Option<Mutant>, sees: bool, millis: u64| {
-        let mut desk = with_own(own, mutant);
-        desk.g.fail_over();
-        desk.g.pass_ms(10);
+        let mut fixture = with_own(own, mutant);
+        fixture.g.fail_over();
+        fixture.g.pass_ms(10);
         if sees {
-            desk.see();
+            fixture.see();
         }
-        desk.g.pass_ms(millis);
-        desk.beat(living("a", 1)).map(|told| told.interval.as_secs())
+        fixture.g.pass_ms(millis);
+        fixture.beat(living("a", 1)).map(|told| told.interval.as_secs())
     };
     let (gone, usual) = (Err(Fault::UnknownMemberId), Own::default());
     // The group's session timeout is longer than the broker's, but the machine has not seen it.
@@ -297,28 +305,30 @@ fn a_machine_that_takes_over_does_not_end_what_it_does_not_know() {
 
 #[test]
 fn members_who_come_at_once_share_a_target() {
-    let mut desk = Desk::with(GroupConfig::default());
-    let epochs = |desk: &mut Desk| {
-        let described = desk.describe().expect("it is there");
+    let mut fixture = Fixture::with(GroupConfig::default());
+    let epochs = |fixture: &mut Fixture| {
+        let described = fixture.describe().expect("it is there");
         (described.epoch, described.assignment_epoch)
     };
-    let a = desk.beat(joining("a")).expect("it joins");
-    assert_eq!(a.assignment, Some(desk.topics.of("t", 0..4)), "the first is assigned at once");
+    let a = fixture.beat(joining("a")).expect("it joins");
+    assert_eq!(a.assignment, Some(fixture.topics.of("t", 0..4)), "the first is assigned at once");
     for member in ["b", "c", "d"] {
-        desk.g.pass_ms(300);
-        desk.beat(joining(member)).expect("it joins");
+        fixture.g.pass_ms(300);
+        fixture.beat(joining(member)).expect("it joins");
     }
-    assert_eq!(epochs(&mut desk), (4, 1));
-    desk.g.pass_ms(99);
-    desk.beat(living("a", 1)).expect("it lives");
-    assert_eq!(epochs(&mut desk), (4, 1), "a second is not over");
-    desk.g.pass_ms(1);
-    desk.beat(living("a", 1)).expect("it lives");
-    assert_eq!(epochs(&mut desk), (4, 4));
+    assert_eq!(epochs(&mut fixture), (4, 1));
+    fixture.g.pass_ms(99);
+    fixture.beat(living("a", 1)).expect("it lives");
+    assert_eq!(epochs(&mut fixture), (4, 1), "a second is not over");
+    fixture.g.pass_ms(1);
+    fixture.beat(living("a", 1)).expect("it lives");
+    assert_eq!(epochs(&mut fixture), (4, 4));
     // A group with its own setting.
-    desk.topics.set_own("g", Own { assignment_interval: Some(Duration::ZERO), ..Own::default() });
-    desk.beat(joining("e")).expect("it joins");
-    assert_eq!(epochs(&mut desk), (5, 5));
+    fixture
+        .topics
+        .set_own("g", Own { assignment_interval: Some(Duration::ZERO), ..Own::default() });
+    fixture.beat(joining("e")).expect("it joins");
+    assert_eq!(epochs(&mut fixture), (5, 5));
 }
 
 /// `c` wants topic "large".
@@ -328,54 +338,57 @@ fn wanting_much(member: &str) -> Beat {
 
 #[test]
 fn what_one_batch_does_not_hold_is_refused_to_who_wants_it() {
-    let desk_with = |most: usize| {
-        let mut desk = Desk::new();
-        desk.beat(joining("a")).expect("it joins");
-        desk.topics.set("large", 1_000);
-        desk.g.config.consumer.records_bytes_max = most;
-        desk
+    let fixture_with = |most: usize| {
+        let mut fixture = Fixture::new();
+        fixture.beat(joining("a")).expect("it joins");
+        fixture.topics.set("large", 1_000);
+        fixture.g.config.consumer.records_bytes_max = most;
+        fixture
     };
     // Measure the size.
-    let mut desk = desk_with(1 << 20);
-    let before = desk.g.log.len();
-    desk.beat(wanting_much("c")).expect("it joins");
+    let mut fixture = fixture_with(1 << 20);
+    let before = fixture.g.log.len();
+    fixture.beat(wanting_much("c")).expect("it joins");
     let len = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-    let written = desk.g.log[before..].iter();
+    let written = fixture.g.log[before..].iter();
     let bytes: usize = written.map(|(key, value)| len(key) + len(value) + 64).sum();
     assert!(bytes > 4_000, "four bytes a partition");
 
-    let mut desk = desk_with(bytes);
-    let all = desk.topics.of("large", 0..1_000);
-    assert_eq!(desk.beat(wanting_much("c")).expect("just as much").assignment, Some(all));
-    let mut desk = desk_with(bytes - 1);
-    let described = desk.describe().expect("it is there");
-    let before = desk.g.log.len();
-    assert_eq!(desk.beat(wanting_much("c")), Err(Fault::GroupTooLarge));
-    assert_eq!((desk.g.log.len(), desk.describe().expect("it is there")), (before, described));
+    let mut fixture = fixture_with(bytes);
+    let all = fixture.topics.of("large", 0..1_000);
+    assert_eq!(fixture.beat(wanting_much("c")).expect("just as much").assignment, Some(all));
+    let mut fixture = fixture_with(bytes - 1);
+    let described = fixture.describe().expect("it is there");
+    let before = fixture.g.log.len();
+    assert_eq!(fixture.beat(wanting_much("c")), Err(Fault::GroupTooLarge));
+    assert_eq!(
+        (fixture.g.log.len(), fixture.describe().expect("it is there")),
+        (before, described)
+    );
     // The other members continue, and so does one that wants less.
-    assert_eq!(desk.beat(living("a", 1)).expect("it lives").epoch, 1);
-    assert_eq!(desk.beat(living("c", 1)), Err(Fault::UnknownMemberId));
-    desk.beat(joining("b")).expect("it joins");
+    assert_eq!(fixture.beat(living("a", 1)).expect("it lives").epoch, 1);
+    assert_eq!(fixture.beat(living("c", 1)), Err(Fault::UnknownMemberId));
+    fixture.beat(joining("b")).expect("it joins");
 }
 
 /// How many members there are after the session of a static one that went away, whose successor was
 /// refused because it wants too much.
 fn left_after_a_refused_return(mutant: Option<Mutant>) -> usize {
-    let mut desk = Desk::new();
-    desk.g.config.consumer.mutant = mutant;
-    desk.topics.set("large", 1_000);
-    desk.beat(joining("a")).expect("it joins");
+    let mut fixture = Fixture::new();
+    fixture.g.config.consumer.mutant = mutant;
+    fixture.topics.set("large", 1_000);
+    fixture.beat(joining("a")).expect("it joins");
     let named = |beat: Beat| Beat { instance: Some("i".into()), ..beat };
-    desk.beat(named(joining("s"))).expect("it joins");
-    desk.beat(named(living("s", -2))).expect("it goes away for a while");
-    desk.g.config.consumer.records_bytes_max = 3_000;
-    assert_eq!(desk.beat(named(wanting_much("s2"))), Err(Fault::GroupTooLarge));
-    desk.g.pass_ms(44_900);
-    desk.beat(living("a", 1)).expect("it lives");
-    assert_eq!(desk.describe().expect("it is there").members.len(), 2);
-    desk.g.pass_ms(200);
-    desk.beat(living("a", 1)).expect("it lives");
-    desk.describe().expect("it is there").members.len()
+    fixture.beat(named(joining("s"))).expect("it joins");
+    fixture.beat(named(living("s", -2))).expect("it goes away for a while");
+    fixture.g.config.consumer.records_bytes_max = 3_000;
+    assert_eq!(fixture.beat(named(wanting_much("s2"))), Err(Fault::GroupTooLarge));
+    fixture.g.pass_ms(44_900);
+    fixture.beat(living("a", 1)).expect("it lives");
+    assert_eq!(fixture.describe().expect("it is there").members.len(), 2);
+    fixture.g.pass_ms(200);
+    fixture.beat(living("a", 1)).expect("it lives");
+    fixture.describe().expect("it is there").members.len()
 }
 
 #[test]
@@ -386,93 +399,93 @@ fn who_could_not_be_replaced_keeps_its_place_for_its_session() {
 
 #[test]
 fn a_target_that_is_made_later_is_refused_to_who_wants_it_all_the_same() {
-    let epochs = |desk: &mut Desk| {
-        let described = desk.describe().expect("it is there");
+    let epochs = |fixture: &mut Fixture| {
+        let described = fixture.describe().expect("it is there");
         (described.epoch, described.assignment_epoch)
     };
     let late = |mutant: Option<Mutant>| {
-        let mut desk = Desk::with(GroupConfig::default());
-        desk.g.config.consumer.records_bytes_max = 3_000;
-        desk.g.config.consumer.mutant = mutant;
-        desk.beat(joining("a")).expect("it joins");
-        desk.topics.set("large", 1_000);
-        desk.g.pass_ms(300);
-        let joined = desk.beat(wanting_much("c")).map(|told| told.epoch);
+        let mut fixture = Fixture::with(GroupConfig::default());
+        fixture.g.config.consumer.records_bytes_max = 3_000;
+        fixture.g.config.consumer.mutant = mutant;
+        fixture.beat(joining("a")).expect("it joins");
+        fixture.topics.set("large", 1_000);
+        fixture.g.pass_ms(300);
+        let joined = fixture.beat(wanting_much("c")).map(|told| told.epoch);
         for _ in 0..3 {
-            desk.g.pass_ms(1_000);
-            desk.beat(living("a", 1)).expect("it lives");
+            fixture.g.pass_ms(1_000);
+            fixture.beat(living("a", 1)).expect("it lives");
         }
-        (joined, epochs(&mut desk))
+        (joined, epochs(&mut fixture))
     };
     assert_eq!(late(None), (Err(Fault::GroupTooLarge), (1, 1)));
     let (joined, epochs_then) = late(Some(Mutant::LateTargetUnchecked));
     assert!(joined.is_ok() && epochs_then == (2, 1), "{epochs_then:?}: it never gets anything");
 
     // A growing topic does not evict its consumers: they keep their assignments.
-    let mut desk = Desk::new();
-    desk.g.config.consumer.records_bytes_max = 3_000;
-    desk.topics.set("large", 100);
-    desk.beat(wanting_much("a")).expect("it joins");
-    desk.topics.set("large", 1_000);
-    let a = desk.beat(living("a", 1)).expect("it lives");
+    let mut fixture = Fixture::new();
+    fixture.g.config.consumer.records_bytes_max = 3_000;
+    fixture.topics.set("large", 100);
+    fixture.beat(wanting_much("a")).expect("it joins");
+    fixture.topics.set("large", 1_000);
+    let a = fixture.beat(living("a", 1)).expect("it lives");
     assert_eq!((a.epoch, a.assignment), (1, None));
-    assert_eq!(epochs(&mut desk), (2, 1));
-    assert_eq!(desk.beat(wanting_much("b")), Err(Fault::GroupTooLarge));
-    let before = desk.g.log.len();
-    desk.beat(living("a", 1)).expect("it lives");
-    assert_eq!(desk.g.log.len(), before);
+    assert_eq!(epochs(&mut fixture), (2, 1));
+    assert_eq!(fixture.beat(wanting_much("b")), Err(Fault::GroupTooLarge));
+    let before = fixture.g.log.len();
+    fixture.beat(living("a", 1)).expect("it lives");
+    assert_eq!(fixture.g.log.len(), before);
 }
 
 #[test]
 fn a_member_that_never_gives_up_is_out_also_after_a_failover() {
-    let mut desk = Desk::new();
-    desk.beat(joining("a")).expect("it joins");
-    desk.beat(joining("b")).expect("it joins");
-    desk.beat(living("a", 1)).expect("it lives");
-    desk.g.fail_over();
-    let all = desk.topics.of("t", 0..4);
+    let mut fixture = Fixture::new();
+    fixture.beat(joining("a")).expect("it joins");
+    fixture.beat(joining("b")).expect("it joins");
+    fixture.beat(living("a", 1)).expect("it lives");
+    fixture.g.fail_over();
+    let all = fixture.topics.of("t", 0..4);
     for _ in 0..4 {
-        desk.g.pass_ms(1_200);
-        desk.beat(having("a", 1, &all)).expect("it lives");
+        fixture.g.pass_ms(1_200);
+        fixture.beat(having("a", 1, &all)).expect("it lives");
     }
-    desk.g.pass_ms(300);
-    assert_eq!(desk.beat(having("a", 1, &all)), Err(Fault::UnknownMemberId));
-    let b = desk.beat(living("b", 2)).expect("it lives");
+    fixture.g.pass_ms(300);
+    assert_eq!(fixture.beat(having("a", 1, &all)), Err(Fault::UnknownMemberId));
+    let b = fixture.beat(living("b", 2)).expect("it lives");
     assert_eq!((b.epoch, b.assignment), (3, Some(all)));
 }
 
 #[test]
 fn quiet_heartbeats_write_nothing() {
-    let mut desk = Desk::new();
-    desk.beat(joining("a")).expect("it joins");
-    let end = desk.g.log.len();
+    let mut fixture = Fixture::new();
+    fixture.beat(joining("a")).expect("it joins");
+    let end = fixture.g.log.len();
     for _ in 0..3 {
-        desk.g.pass_ms(5_000);
-        assert_eq!(desk.beat(living("a", 1)).expect("it lives").assignment, None);
+        fixture.g.pass_ms(5_000);
+        assert_eq!(fixture.beat(living("a", 1)).expect("it lives").assignment, None);
     }
-    assert_eq!(desk.g.log.len(), end);
-    desk.topics.set("other", 3);
-    assert_eq!(desk.beat(living("a", 1)).expect("it lives").epoch, 1, "nothing to this group");
-    desk.topics.set("t", 5);
-    let a = desk.beat(living("a", 1)).expect("it lives");
-    assert_eq!((a.epoch, a.assignment), (2, Some(desk.topics.of("t", 0..5))));
+    assert_eq!(fixture.g.log.len(), end);
+    fixture.topics.set("other", 3);
+    assert_eq!(fixture.beat(living("a", 1)).expect("it lives").epoch, 1, "nothing to this group");
+    fixture.topics.set("t", 5);
+    let a = fixture.beat(living("a", 1)).expect("it lives");
+    assert_eq!((a.epoch, a.assignment), (2, Some(fixture.topics.of("t", 0..5))));
 }
 
 #[test]
 fn offsets_are_fenced_by_member_epochs() {
-    let mut desk = Desk::new();
-    assert_eq!(desk.g.commit("", -1, 3), None, "nobody is there");
-    assert_eq!(desk.kinds(), ["classic"]);
-    desk.beat(joining("a")).expect("it joins");
-    assert_eq!(desk.kinds(), ["consumer"]);
-    assert_eq!(desk.fetch_as(None), Ok(Some(3)), "the offsets stay");
-    assert_eq!(desk.g.commit("a", 1, 10), None);
-    assert_eq!(desk.g.commit("", -1, 4), Some(GroupFault::UnknownMemberId));
-    assert_eq!(desk.g.commit("a", 2, 4), Some(GroupFault::StaleMemberEpoch));
-    assert_eq!(desk.g.commit("x", 1, 4), Some(GroupFault::UnknownMemberId));
-    assert_eq!(desk.fetch_as(Some(("a", 1))), Ok(Some(10)));
-    assert_eq!(desk.fetch_as(Some(("a", 0))), Err(GroupFault::StaleMemberEpoch));
-    assert_eq!(desk.fetch_as(Some(("x", 1))), Err(GroupFault::UnknownMemberId));
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.g.commit("", -1, 3), None, "nobody is there");
+    assert_eq!(fixture.kinds(), ["classic"]);
+    fixture.beat(joining("a")).expect("it joins");
+    assert_eq!(fixture.kinds(), ["consumer"]);
+    assert_eq!(fixture.fetch_as(None), Ok(Some(3)), "the offsets stay");
+    assert_eq!(fixture.g.commit("a", 1, 10), None);
+    assert_eq!(fixture.g.commit("", -1, 4), Some(GroupFault::UnknownMemberId));
+    assert_eq!(fixture.g.commit("a", 2, 4), Some(GroupFault::StaleMemberEpoch));
+    assert_eq!(fixture.g.commit("x", 1, 4), Some(GroupFault::UnknownMemberId));
+    assert_eq!(fixture.fetch_as(Some(("a", 1))), Ok(Some(10)));
+    assert_eq!(fixture.fetch_as(Some(("a", 0))), Err(GroupFault::StaleMemberEpoch));
+    assert_eq!(fixture.fetch_as(Some(("x", 1))), Err(GroupFault::UnknownMemberId));
 
     // Before version 9 a commit cannot say which epoch it means.
     let old = |member: &str, generation| CommitOffsets {
@@ -484,16 +497,16 @@ fn offsets_are_fenced_by_member_epochs() {
         ..CommitOffsets::default()
     };
     for epoch in [0, 1, 2] {
-        assert_eq!(desk.g.commit_with(old("a", epoch)), Some(GroupFault::UnsupportedVersion));
+        assert_eq!(fixture.g.commit_with(old("a", epoch)), Some(GroupFault::UnsupportedVersion));
     }
-    assert_eq!(desk.g.commit_with(old("x", 1)), Some(GroupFault::UnknownMemberId));
-    assert_eq!(desk.fetch_as(None), Ok(Some(10)), "nothing came of it");
+    assert_eq!(fixture.g.commit_with(old("x", 1)), Some(GroupFault::UnknownMemberId));
+    assert_eq!(fixture.fetch_as(None), Ok(Some(10)), "nothing came of it");
 
     // b comes, and a gives up half: it may still commit in its old epoch what it kept.
-    desk.beat(joining("b")).expect("it joins");
-    desk.beat(living("a", 1)).expect("it lives");
-    desk.beat(having("a", 1, &desk.topics.of("t", 0..2))).expect("it lives");
-    assert_eq!(desk.g.commit("a", 1, 11), None);
+    fixture.beat(joining("b")).expect("it joins");
+    fixture.beat(living("a", 1)).expect("it lives");
+    fixture.beat(having("a", 1, &fixture.topics.of("t", 0..2))).expect("it lives");
+    assert_eq!(fixture.g.commit("a", 1, 11), None);
     let of = |partition| CommitOffsets {
         group: "g".into(),
         member: "a".into(),
@@ -501,18 +514,22 @@ fn offsets_are_fenced_by_member_epochs() {
         topics: vec![("t".into(), vec![OffsetOf { partition, ..OffsetOf::default() }])],
         ..CommitOffsets::default()
     };
-    assert_eq!(desk.g.commit_with(of(3)), Some(GroupFault::StaleMemberEpoch));
-    assert_eq!(desk.g.commit_with(CommitOffsets { generation: 2, ..of(3) }), None, "as in Kafka");
-    desk.g.fail_over();
-    assert_eq!(desk.fetch_as(None), Ok(Some(11)));
-    assert_eq!(desk.g.commit("a", 1, 12), Some(GroupFault::StaleMemberEpoch), "topics not seen");
-    assert_eq!(desk.g.commit("a", 2, 12), None);
+    assert_eq!(fixture.g.commit_with(of(3)), Some(GroupFault::StaleMemberEpoch));
+    assert_eq!(
+        fixture.g.commit_with(CommitOffsets { generation: 2, ..of(3) }),
+        None,
+        "as in Kafka"
+    );
+    fixture.g.fail_over();
+    assert_eq!(fixture.fetch_as(None), Ok(Some(11)));
+    assert_eq!(fixture.g.commit("a", 1, 12), Some(GroupFault::StaleMemberEpoch), "topics not seen");
+    assert_eq!(fixture.g.commit("a", 2, 12), None);
 }
 
 #[test]
 fn offsets_are_deleted_and_expire_unless_they_are_in_use() {
-    let mut desk = Desk::new();
-    desk.beat(joining("a")).expect("it joins");
+    let mut fixture = Fixture::new();
+    fixture.beat(joining("a")).expect("it joins");
     let of = |topic: &str| CommitOffsets {
         group: "g".into(),
         member: "a".into(),
@@ -521,242 +538,252 @@ fn offsets_are_deleted_and_expire_unless_they_are_in_use() {
         ..CommitOffsets::default()
     };
     for topic in ["t", "u", "v"] {
-        assert_eq!(desk.g.commit_with(of(topic)), None);
+        assert_eq!(fixture.g.commit_with(of(topic)), None);
     }
     let topics = vec![("t".into(), vec![0]), ("v".into(), vec![0])];
     let delete = Request::DeleteOffsets(DeleteOffsets { group: "g".into(), topics });
-    let Reply::OffsetsDeleted(Ok(outcomes)) = desk.g.now(delete) else { panic!("refused") };
+    let Reply::OffsetsDeleted(Ok(outcomes)) = fixture.g.now(delete) else { panic!("refused") };
     assert_eq!(outcomes[0].1, [(0, Some(GroupFault::GroupSubscribedToTopic))]);
     assert_eq!(outcomes[1].1, [(0, None)]);
-    assert_eq!(desk.g.fetch("v", 0), None);
+    assert_eq!(fixture.g.fetch("v", 0), None);
 
     // Offsets of unconsumed topics expire in a live group. The rest expire with the members, and
     // finally the group does.
     let hour = 3_600_000;
     for _ in 0..(169 * 120) {
-        desk.g.pass_ms(30_000);
-        desk.beat(living("a", 1)).expect("it lives");
+        fixture.g.pass_ms(30_000);
+        fixture.beat(living("a", 1)).expect("it lives");
     }
-    assert_eq!((desk.g.fetch("u", 0), desk.fetch_as(None)), (None, Ok(Some(5))));
-    desk.beat(living("a", LEAVE_EPOCH)).expect("it leaves");
-    desk.g.pass_ms(hour);
-    assert_eq!(desk.kinds(), [""; 0], "older than a week, and nobody is there");
-    desk.g.fail_over();
-    assert_eq!(desk.kinds(), [""; 0]);
+    assert_eq!((fixture.g.fetch("u", 0), fixture.fetch_as(None)), (None, Ok(Some(5))));
+    fixture.beat(living("a", LEAVE_EPOCH)).expect("it leaves");
+    fixture.g.pass_ms(hour);
+    assert_eq!(fixture.kinds(), [""; 0], "older than a week, and nobody is there");
+    fixture.g.fail_over();
+    assert_eq!(fixture.kinds(), [""; 0]);
 }
 
 #[test]
 fn groups_of_both_kinds_are_listed_described_and_deleted() {
-    let mut desk = Desk::new();
-    desk.beat(joining("a")).expect("it joins");
-    desk.g.enter(Join { group: "old".into(), ..consumer() });
+    let mut fixture = Fixture::new();
+    fixture.beat(joining("a")).expect("it joins");
+    fixture.g.enter(Join { group: "old".into(), ..consumer() });
     let consumer = ("g".to_owned(), "Stable", "consumer", "consumer".to_owned());
     let classic = ("old".to_owned(), "PreparingRebalance", "classic", "consumer".to_owned());
-    assert_eq!(desk.list(List::default()), [consumer.clone(), classic.clone()]);
+    assert_eq!(fixture.list(List::default()), [consumer.clone(), classic.clone()]);
     let types = |name: &str| List { types: vec![name.into()], ..List::default() };
-    assert_eq!(desk.list(types("Consumer")), std::slice::from_ref(&consumer));
-    assert_eq!(desk.list(types("classic")), [classic]);
+    assert_eq!(fixture.list(types("Consumer")), std::slice::from_ref(&consumer));
+    assert_eq!(fixture.list(types("classic")), [classic]);
     let stable = List { states: vec!["stable".into()], ..List::default() };
-    assert_eq!(desk.list(stable), [consumer]);
+    assert_eq!(fixture.list(stable), [consumer]);
 
-    let described = desk.g.describe("g");
+    let described = fixture.g.describe("g");
     assert_eq!((described.fault, described.state), (Some(GroupFault::OtherType), "Dead"));
-    match desk.g.now(Request::DescribeConsumers(vec!["old".into(), "".into()])) {
+    match fixture.g.now(Request::DescribeConsumers(vec!["old".into(), "".into()])) {
         Reply::ConsumersDescribed(all) => {
             assert_eq!(all[0].1, Err(GroupFault::OtherType));
             assert_eq!(all[1].1, Err(GroupFault::InvalidGroupId));
         }
         other => panic!("{other:?}"),
     }
-    assert_eq!(desk.g.commit("a", 1, 7), None);
-    assert_eq!(desk.g.delete("g"), Some(GroupFault::NonEmptyGroup));
-    desk.beat(living("a", LEAVE_EPOCH)).expect("it leaves");
-    assert_eq!(desk.g.delete("g"), None);
-    assert_eq!(desk.kinds(), ["classic"]);
-    assert_eq!(desk.g.delete("g"), Some(GroupFault::GroupIdNotFound));
+    assert_eq!(fixture.g.commit("a", 1, 7), None);
+    assert_eq!(fixture.g.delete("g"), Some(GroupFault::NonEmptyGroup));
+    fixture.beat(living("a", LEAVE_EPOCH)).expect("it leaves");
+    assert_eq!(fixture.g.delete("g"), None);
+    assert_eq!(fixture.kinds(), ["classic"]);
+    assert_eq!(fixture.g.delete("g"), Some(GroupFault::GroupIdNotFound));
     assert_eq!(
-        (desk.fetch_as(None), desk.beat(living("a", 1))),
+        (fixture.fetch_as(None), fixture.beat(living("a", 1))),
         (Ok(None), Err(Fault::GroupIdNotFound))
     );
-    desk.g.fail_over();
-    assert_eq!(desk.kinds(), ["classic"]);
+    fixture.g.fail_over();
+    assert_eq!(fixture.kinds(), ["classic"]);
 }
 
 #[test]
 fn a_classic_group_becomes_a_consumer_group_and_a_classic_one_again() {
-    let mut desk = Desk::new();
-    let (a, b) = desk.two_classic();
-    assert_eq!(desk.g.commit(&a, 1, 10), None);
-    let c = desk.beat(joining("c")).expect("it joins");
+    let mut fixture = Fixture::new();
+    let (a, b) = fixture.two_classic();
+    assert_eq!(fixture.g.commit(&a, 1, 10), None);
+    let c = fixture.beat(joining("c")).expect("it joins");
     assert_eq!((c.epoch, c.assignment), (2, Some(Partitions::new())));
-    assert_eq!((desk.kinds(), desk.fetch_as(None)), (vec!["consumer"], Ok(Some(10))));
-    assert_eq!(desk.g.heartbeat(&a, 1), Err(GroupFault::RebalanceInProgress));
-    assert_eq!(desk.g.commit(&a, 1, 11), None, "it goes on meanwhile");
-    desk.g.fail_over();
+    assert_eq!((fixture.kinds(), fixture.fetch_as(None)), (vec!["consumer"], Ok(Some(10))));
+    assert_eq!(fixture.g.heartbeat(&a, 1), Err(GroupFault::RebalanceInProgress));
+    assert_eq!(fixture.g.commit(&a, 1, 11), None, "it goes on meanwhile");
+    fixture.g.fail_over();
 
     // Each joins again; the last partition of one of them is for c.
     let mut owned = BTree::new();
     for (id, had) in [(&a, 0..2), (&b, 2..4)] {
         let had = named(had);
-        let joined = desk.classic_join(Join { member: id.clone(), ..classic(&had, 1) });
+        let joined = fixture.classic_join(Join { member: id.clone(), ..classic(&had, 1) });
         let generation = joined.generation.expect("it joins");
         assert_eq!(generation.protocol.as_deref(), Some("cooperative-sticky"));
         assert!(generation.leader != *id && generation.members.is_empty());
-        let has = desk.classic_sync(id, generation.id).expect("it is told");
+        let has = fixture.classic_sync(id, generation.id).expect("it is told");
         if has != had {
             let again = Join { member: id.clone(), ..classic(&has, generation.id) };
-            let generation = desk.classic_join(again).generation.expect("it joins");
+            let generation = fixture.classic_join(again).generation.expect("it joins");
             assert_eq!(generation.id, 2);
-            assert_eq!(desk.classic_sync(id, 2), Ok(has.clone()));
+            assert_eq!(fixture.classic_sync(id, 2), Ok(has.clone()));
         }
         owned.insert(id.clone(), has);
     }
-    let c = desk.beat(living("c", 2)).expect("it lives").assignment.expect("it is told");
+    let c = fixture.beat(living("c", 2)).expect("it lives").assignment.expect("it is told");
     let count: usize = owned.values().flat_map(|all| all.values()).map(Vec::len).sum();
     assert_eq!((count, coordinator::group::assignor::count(&c)), (3, 1));
-    assert_eq!(desk.describe().expect("it is there").state, "Stable");
+    assert_eq!(fixture.describe().expect("it is there").state, "Stable");
 
     // c leaves. The group becomes a classic group and rebalances.
-    desk.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
-    assert_eq!((desk.kinds(), desk.g.state()), (vec!["classic"], "PreparingRebalance"));
-    assert_eq!(desk.g.heartbeat(&b, 2), Err(GroupFault::RebalanceInProgress));
-    assert_eq!(desk.g.commit(&a, 2, 12), None);
-    assert_eq!(desk.fetch_as(None), Ok(Some(12)));
-    let join_a = desk.g.join(Join { member: a.clone(), ..classic(&owned[&a], 2) });
-    assert_eq!(desk.g.joined(join_a), None, "the other one is missing");
-    let join_b = desk.g.join(Join { member: b.clone(), ..classic(&owned[&b], 2) });
-    let generation = desk.g.joined(join_a).expect("all are there").generation.expect("it joins");
+    fixture.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
+    assert_eq!((fixture.kinds(), fixture.g.state()), (vec!["classic"], "PreparingRebalance"));
+    assert_eq!(fixture.g.heartbeat(&b, 2), Err(GroupFault::RebalanceInProgress));
+    assert_eq!(fixture.g.commit(&a, 2, 12), None);
+    assert_eq!(fixture.fetch_as(None), Ok(Some(12)));
+    let join_a = fixture.g.join(Join { member: a.clone(), ..classic(&owned[&a], 2) });
+    assert_eq!(fixture.g.joined(join_a), None, "the other one is missing");
+    let join_b = fixture.g.join(Join { member: b.clone(), ..classic(&owned[&b], 2) });
+    let generation = fixture.g.joined(join_a).expect("all are there").generation.expect("it joins");
     assert_eq!((generation.id, &generation.leader, generation.members.len()), (3, &a, 2));
-    assert!(desk.g.joined(join_b).is_some());
-    desk.g.fail_over();
-    assert_eq!(desk.kinds(), ["classic"]);
-    assert_eq!(desk.g.heartbeat(&a, 2), Err(GroupFault::RebalanceInProgress), "still called");
+    assert!(fixture.g.joined(join_b).is_some());
+    fixture.g.fail_over();
+    assert_eq!(fixture.kinds(), ["classic"]);
+    assert_eq!(fixture.g.heartbeat(&a, 2), Err(GroupFault::RebalanceInProgress), "still called");
 }
 
 type BTree = std::collections::BTreeMap<String, Named>;
 
 #[test]
 fn a_group_in_the_middle_of_a_rebalance_goes_over_and_who_waits_joins_again() {
-    let mut desk = Desk::new();
-    let (a, _) = desk.two_classic();
-    let waits = desk.g.join(Join { member: a.clone(), ..classic(&named(0..2), 1) });
-    assert_eq!(desk.g.joined(waits), None);
-    desk.beat(joining("c")).expect("it joins");
-    let answer = desk.g.joined(waits).expect("answered");
+    let mut fixture = Fixture::new();
+    let (a, _) = fixture.two_classic();
+    let waits = fixture.g.join(Join { member: a.clone(), ..classic(&named(0..2), 1) });
+    assert_eq!(fixture.g.joined(waits), None);
+    fixture.beat(joining("c")).expect("it joins");
+    let answer = fixture.g.joined(waits).expect("answered");
     assert_eq!(answer.generation, Err(GroupFault::RebalanceInProgress));
-    let again = desk.classic_join(Join { member: a.clone(), ..classic(&named(0..2), 1) });
+    let again = fixture.classic_join(Join { member: a.clone(), ..classic(&named(0..2), 1) });
     assert!(again.generation.is_ok());
-    desk.g.pass_ms(20_000);
-    assert_eq!(desk.describe().expect("it is there").members.len(), 1, "c alone is within time");
+    fixture.g.pass_ms(20_000);
+    assert_eq!(fixture.describe().expect("it is there").members.len(), 1, "c alone is within time");
 }
 
 #[test]
 fn what_may_not_go_over_is_not_there() {
-    let mut desk = Desk::new();
-    let (a, _) = desk.two_classic();
-    let end = desk.g.log.len();
-    assert_eq!(desk.beat(living("c", 1)), Err(Fault::GroupIdNotFound), "it does not join");
+    let mut fixture = Fixture::new();
+    let (a, _) = fixture.two_classic();
+    let end = fixture.g.log.len();
+    assert_eq!(fixture.beat(living("c", 1)), Err(Fault::GroupIdNotFound), "it does not join");
     let regex = Beat { pattern: Some("(".into()), ..joining("c") };
-    assert!(matches!(desk.beat(regex), Err(Fault::InvalidRegularExpression(_))));
-    desk.g.config.consumer.migration = Migration::Downgrade;
-    assert_eq!(desk.beat(joining("c")), Err(Fault::GroupIdNotFound));
-    desk.g.config.consumer.migration = Migration::Upgrade;
-    assert_eq!((desk.g.heartbeat(&a, 1), desk.g.log.len()), (Ok(()), end), "nothing came of it");
+    assert!(matches!(fixture.beat(regex), Err(Fault::InvalidRegularExpression(_))));
+    fixture.g.config.consumer.migration = Migration::Downgrade;
+    assert_eq!(fixture.beat(joining("c")), Err(Fault::GroupIdNotFound));
+    fixture.g.config.consumer.migration = Migration::Upgrade;
+    assert_eq!(
+        (fixture.g.heartbeat(&a, 1), fixture.g.log.len()),
+        (Ok(()), end),
+        "nothing came of it"
+    );
 
     // Other kinds of members stay among themselves.
-    let mut desk = Desk::new();
-    desk.g.enter(Join { protocol_type: "connect".into(), ..consumer() });
-    assert_eq!(desk.beat(joining("c")), Err(Fault::GroupIdNotFound));
+    let mut fixture = Fixture::new();
+    fixture.g.enter(Join { protocol_type: "connect".into(), ..consumer() });
+    assert_eq!(fixture.beat(joining("c")), Err(Fault::GroupIdNotFound));
 
     // A group that may not go back goes on as it is.
-    let mut desk = Desk::new();
-    desk.g.config.consumer.migration = Migration::Upgrade;
-    desk.two_classic();
-    desk.beat(joining("c")).expect("it joins");
-    desk.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
+    let mut fixture = Fixture::new();
+    fixture.g.config.consumer.migration = Migration::Upgrade;
+    fixture.two_classic();
+    fixture.beat(joining("c")).expect("it joins");
+    fixture.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
     assert_eq!(
-        (desk.kinds(), desk.g.heartbeat("x", 1)),
+        (fixture.kinds(), fixture.g.heartbeat("x", 1)),
         (vec!["consumer"], Err(GroupFault::UnknownMemberId))
     );
 }
 
 #[test]
 fn an_empty_group_makes_room_for_the_other_kind() {
-    let mut desk = Desk::new();
-    desk.beat(joining("c")).expect("it joins");
-    assert_eq!(desk.g.commit("c", 1, 5), None);
+    let mut fixture = Fixture::new();
+    fixture.beat(joining("c")).expect("it joins");
+    assert_eq!(fixture.g.commit("c", 1, 5), None);
     let classic_one = Join { member: "x".into(), ..classic(&Named::new(), -1) };
-    let generation = desk.classic_join(classic_one.clone()).generation.expect("it joins");
-    assert_eq!((generation.id, desk.kinds()), (2, vec!["consumer"]));
-    assert_eq!(desk.g.leave(vec![Leaver { member: "x".into(), ..Leaver::default() }]), [None]);
-    desk.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
-    assert_eq!(desk.classic_join(classic_one).generation, Err(GroupFault::UnknownMemberId));
-    assert_eq!(desk.kinds(), ["consumer"], "nothing came of it");
+    let generation = fixture.classic_join(classic_one.clone()).generation.expect("it joins");
+    assert_eq!((generation.id, fixture.kinds()), (2, vec!["consumer"]));
+    assert_eq!(fixture.g.leave(vec![Leaver { member: "x".into(), ..Leaver::default() }]), [None]);
+    fixture.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
+    assert_eq!(fixture.classic_join(classic_one).generation, Err(GroupFault::UnknownMemberId));
+    assert_eq!(fixture.kinds(), ["consumer"], "nothing came of it");
     let refused = Join { protocols: vec![], ..consumer() };
-    let refused = desk.classic_join(refused).generation;
+    let refused = fixture.classic_join(refused).generation;
     assert_eq!(refused, Err(GroupFault::InconsistentGroupProtocol));
-    assert_eq!(desk.kinds(), ["consumer"]);
+    assert_eq!(fixture.kinds(), ["consumer"]);
 
-    let (_, join) = desk.g.enter(consumer());
-    assert_eq!((desk.kinds(), desk.fetch_as(None)), (vec!["classic"], Ok(Some(5))));
-    desk.g.pass_ms(3_000);
-    assert_eq!(desk.g.joined(join).expect("it joins").generation.expect("it does").id, 1);
-    desk.g.fail_over();
-    assert_eq!((desk.kinds(), desk.g.state()), (vec!["classic"], "Empty"));
-    let c = desk.beat(joining("c")).expect("it joins");
-    assert_eq!((c.epoch, desk.kinds(), desk.fetch_as(None)), (1, vec!["consumer"], Ok(Some(5))));
-    desk.g.fail_over();
+    let (_, join) = fixture.g.enter(consumer());
+    assert_eq!((fixture.kinds(), fixture.fetch_as(None)), (vec!["classic"], Ok(Some(5))));
+    fixture.g.pass_ms(3_000);
+    assert_eq!(fixture.g.joined(join).expect("it joins").generation.expect("it does").id, 1);
+    fixture.g.fail_over();
+    assert_eq!((fixture.kinds(), fixture.g.state()), (vec!["classic"], "Empty"));
+    let c = fixture.beat(joining("c")).expect("it joins");
     assert_eq!(
-        (desk.kinds(), desk.beat(living("c", 1)).map(|c| c.epoch)),
+        (c.epoch, fixture.kinds(), fixture.fetch_as(None)),
+        (1, vec!["consumer"], Ok(Some(5)))
+    );
+    fixture.g.fail_over();
+    assert_eq!(
+        (fixture.kinds(), fixture.beat(living("c", 1)).map(|c| c.epoch)),
         (vec!["consumer"], Ok(1))
     );
 }
 
 #[test]
 fn a_static_member_changes_its_protocol_in_place() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let mut fixed = classic(&Named::new(), -1);
     fixed.instance = Some("i".into());
-    let (_, other) = desk.g.enter(classic(&Named::new(), -1));
-    let first = desk.g.join(fixed.clone());
-    desk.g.pass_ms(6_000);
-    assert!(desk.g.joined(first).is_some() && desk.g.joined(other).is_some());
+    let (_, other) = fixture.g.enter(classic(&Named::new(), -1));
+    let first = fixture.g.join(fixed.clone());
+    fixture.g.pass_ms(6_000);
+    assert!(fixture.g.joined(first).is_some() && fixture.g.joined(other).is_some());
     // The member restarts with the new protocol, without leaving first.
     let new = Beat { instance: Some("i".into()), ..joining("new") };
-    desk.beat(new).expect("it joins");
-    assert_eq!(desk.kinds(), ["consumer"]);
-    assert_eq!(desk.describe().expect("it is there").members.len(), 2);
+    fixture.beat(new).expect("it joins");
+    assert_eq!(fixture.kinds(), ["consumer"]);
+    assert_eq!(fixture.describe().expect("it is there").members.len(), 2);
     // And back: no member of the new protocol is left.
-    let back = desk.classic_join(fixed);
+    let back = fixture.classic_join(fixed);
     assert!(back.member.starts_with("i-"), "{back:?}");
     let generation = back.generation.expect("it joins").id;
-    assert_eq!(desk.kinds(), ["classic"]);
-    assert_eq!(desk.g.describe("g").members.len(), 2);
-    let sync = desk.classic_sync(&back.member, generation);
+    assert_eq!(fixture.kinds(), ["classic"]);
+    assert_eq!(fixture.g.describe("g").members.len(), 2);
+    let sync = fixture.classic_sync(&back.member, generation);
     assert_eq!(sync, Err(GroupFault::RebalanceInProgress));
 }
 
 #[test]
 fn whatever_is_cut_off_the_log_is_a_log() {
-    let mut desk = Desk::new();
-    let (a, _) = desk.two_classic();
-    desk.beat(joining("c")).expect("it joins");
-    desk.beat(Beat { pattern: Some("u|t".into()), ..joining("d") }).expect("it joins");
-    desk.classic_join(Join { member: a, ..classic(&named(0..2), 1) }).generation.expect("it joins");
-    desk.beat(living("d", LEAVE_EPOCH)).expect("it leaves");
-    desk.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
-    let log = desk.g.log.clone();
+    let mut fixture = Fixture::new();
+    let (a, _) = fixture.two_classic();
+    fixture.beat(joining("c")).expect("it joins");
+    fixture.beat(Beat { pattern: Some("u|t".into()), ..joining("d") }).expect("it joins");
+    fixture
+        .classic_join(Join { member: a, ..classic(&named(0..2), 1) })
+        .generation
+        .expect("it joins");
+    fixture.beat(living("d", LEAVE_EPOCH)).expect("it leaves");
+    fixture.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
+    let log = fixture.g.log.clone();
     for end in 0..=log.len() {
-        let mut desk = Desk::new();
-        desk.g.log = log[..end].to_vec();
-        desk.g.fail_over();
-        for (key, value) in &desk.g.log {
+        let mut fixture = Fixture::new();
+        fixture.g.log = log[..end].to_vec();
+        fixture.g.fail_over();
+        for (key, value) in &fixture.g.log {
             let record: Record = Stored::load(key.as_deref(), value.as_deref()).expect("ours");
             assert!(!matches!(record, Record::Unknown(_)));
         }
-        desk.g.pass_ms(120_000);
-        let c = desk.beat(joining("n")).expect("it joins");
-        assert_eq!(c.assignment, Some(desk.topics.of("t", 0..4)), "cut after {end}");
+        fixture.g.pass_ms(120_000);
+        let c = fixture.beat(joining("n")).expect("it joins");
+        assert_eq!(c.assignment, Some(fixture.topics.of("t", 0..4)), "cut after {end}");
     }
 }
 
@@ -766,37 +793,39 @@ fn matching(member: &str, pattern: &str) -> Beat {
 
 #[test]
 fn each_expression_in_use_is_looked_for_once_when_topics_come() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     // A member's new pattern is resolved against the current topics.
-    let view = desk.topics.view();
+    let view = fixture.topics.view();
     let unknown = Err(Fault::PatternUnknown);
-    assert_eq!(desk.beat_seeing("g", matching("a", "t.*"), view.clone()), unknown);
-    let early = view.with("t.*".into(), desk.topics.find("t.*"));
-    desk.topics.set("t2", 1);
-    desk.see();
-    assert_eq!(desk.beat_seeing("g", matching("a", "t.*"), early), unknown);
-    desk.beat(matching("a", "t.*")).expect("it joins");
-    desk.beat_seeing("g", matching("b", "t.*"), desk.topics.view()).expect("the group knows it");
-    desk.beat_in("h", matching("a", "t.*")).expect("it joins");
-    desk.beat_in("h", matching("b", "u")).expect("it joins");
-    desk.beat_in("i", joining("a")).expect("it joins");
+    assert_eq!(fixture.beat_seeing("g", matching("a", "t.*"), view.clone()), unknown);
+    let early = view.with("t.*".into(), fixture.topics.find("t.*"));
+    fixture.topics.set("t2", 1);
+    fixture.see();
+    assert_eq!(fixture.beat_seeing("g", matching("a", "t.*"), early), unknown);
+    fixture.beat(matching("a", "t.*")).expect("it joins");
+    fixture
+        .beat_seeing("g", matching("b", "t.*"), fixture.topics.view())
+        .expect("the group knows it");
+    fixture.beat_in("h", matching("a", "t.*")).expect("it joins");
+    fixture.beat_in("h", matching("b", "u")).expect("it joins");
+    fixture.beat_in("i", joining("a")).expect("it joins");
 
     for failed_over in [false, true] {
         if failed_over {
-            desk.g.fail_over();
+            fixture.g.fail_over();
         }
         let name = if failed_over { "t4" } else { "t3" };
-        desk.topics.set(name, 1);
-        let Reply::Patterns(used) = desk.g.now(Request::Patterns(desk.topics.view())) else {
+        fixture.topics.set(name, 1);
+        let Reply::Patterns(used) = fixture.g.now(Request::Patterns(fixture.topics.view())) else {
             panic!("another reply");
         };
         assert_eq!(used, ["t.*".into(), "u".into()].into());
-        let found = used.into_iter().map(|text| (text.clone(), desk.topics.find(&text)));
+        let found = used.into_iter().map(|text| (text.clone(), fixture.topics.find(&text)));
         let found = std::sync::Arc::new(found.collect());
-        assert_eq!(desk.g.now(Request::Matches(found)), Reply::Seen);
+        assert_eq!(fixture.g.now(Request::Matches(found)), Reply::Seen);
         for group in ["g", "h"] {
-            desk.beat_in(group, matching("a", "t.*")).expect("it joins again");
-            let Some(Group::Consumer(group)) = desk.g.hard.groups.get(group) else {
+            fixture.beat_in(group, matching("a", "t.*")).expect("it joins again");
+            let Some(Group::Consumer(group)) = fixture.g.hard.groups.get(group) else {
                 panic!("another kind");
             };
             assert!(group.is_subscribed(name));
@@ -806,25 +835,25 @@ fn each_expression_in_use_is_looked_for_once_when_topics_come() {
 
 #[test]
 fn the_groups_of_a_partition_share_room_for_expressions() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let groups = MACHINE_MAX.patterns / GROUP_MAX.patterns;
     for at in 0..MACHINE_MAX.patterns {
         let (group, member) = (format!("g{}", at % groups), format!("m{at}"));
-        desk.beat_in(&group, matching(&member, &format!("t|x{at}"))).expect("there is room");
+        fixture.beat_in(&group, matching(&member, &format!("t|x{at}"))).expect("there is room");
     }
-    assert_eq!(desk.beat_in("h", matching("a", "t")), Err(Fault::TooManyPatterns));
-    desk.beat_in("h", joining("a")).expect("it has none");
-    desk.beat_in("g0", living("m0", LEAVE_EPOCH)).expect("it leaves");
-    desk.beat_in("h", matching("b", "t")).expect("there is room again");
+    assert_eq!(fixture.beat_in("h", matching("a", "t")), Err(Fault::TooManyPatterns));
+    fixture.beat_in("h", joining("a")).expect("it has none");
+    fixture.beat_in("g0", living("m0", LEAVE_EPOCH)).expect("it leaves");
+    fixture.beat_in("h", matching("b", "t")).expect("there is room again");
 
     // The same for the topics that the patterns match.
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let names = (0..GROUP_MAX.names).map(|at| format!("{at:x}"));
     let topics = Ok(std::sync::Arc::new(names.collect()));
-    let found = Found { topics, ..desk.topics.find("t") };
+    let found = Found { topics, ..fixture.topics.find("t") };
     let mut beat = |group: &str| {
-        let view = desk.topics.view().with(".*".into(), found.clone());
-        desk.beat_seeing(group, matching("a", ".*"), view)
+        let view = fixture.topics.view().with(".*".into(), found.clone());
+        fixture.beat_seeing(group, matching("a", ".*"), view)
     };
     for at in 0..MACHINE_MAX.names / GROUP_MAX.names {
         beat(&format!("g{at}")).expect("there is room");
@@ -834,16 +863,16 @@ fn the_groups_of_a_partition_share_room_for_expressions() {
 
 #[test]
 fn members_may_name_so_many_topics_together() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let beat = |number: usize, list: usize| Beat {
         topics: Some((0..10_000).map(|at| format!("{list}-{at}")).collect()),
         ..joining(&format!("m{number}"))
     };
     for number in 0..10 {
-        desk.beat(beat(number, number)).unwrap();
+        fixture.beat(beat(number, number)).unwrap();
     }
-    assert_eq!(desk.beat(beat(10, 10)).unwrap_err(), Fault::TooManyTopics);
+    assert_eq!(fixture.beat(beat(10, 10)).unwrap_err(), Fault::TooManyTopics);
     // Members with the same subscription cost nothing extra.
-    desk.beat(beat(11, 9)).unwrap();
-    assert_eq!(desk.describe().unwrap().members.len(), 11);
+    fixture.beat(beat(11, 9)).unwrap();
+    assert_eq!(fixture.describe().unwrap().members.len(), 11);
 }

@@ -148,7 +148,7 @@ fn what_came_later_is_read_and_older_nodes_miss_nothing() {
         let mut later = reply.clone();
         match &mut later {
             Reply::Registered(Ok(registered)) => registered.clock = clock,
-            Reply::Heartbeat(Ok(pulse)) => pulse.clock = clock,
+            Reply::Heartbeat(Ok(beat_reply)) => beat_reply.clock = clock,
             _ => continue,
         }
         compared += 1;

@@ -70,11 +70,11 @@ async fn register(metadata: &Metadata<SimEnv>, told: &Shown) -> Result<BrokerEpo
     let reached = metadata.image().offset();
     let (broker, epoch, want_shutdown) = (BrokerId(1), registered.epoch, false);
     let heartbeat = Heartbeat { broker, epoch, reached, want_shutdown, clock: None };
-    let Reply::Heartbeat(pulse) = metadata.request(Request::Heartbeat(heartbeat)).await?.reply
+    let Reply::Heartbeat(beat_reply) = metadata.request(Request::Heartbeat(heartbeat)).await?.reply
     else {
         panic!()
     };
-    assert!(!pulse.unwrap().fenced);
+    assert!(!beat_reply.unwrap().fenced);
     Ok(registered.epoch)
 }
 

@@ -52,7 +52,7 @@ async fn partition(env: &SimEnv) -> Partition<SimEnv> {
 }
 
 /// The assignment of a leader epoch: the leader and the replicas, all of them in sync.
-fn term(leader: BrokerId, epoch: i32, version: i32, replicas: &[BrokerId]) -> Assignment {
+fn leadership(leader: BrokerId, epoch: i32, version: i32, replicas: &[BrokerId]) -> Assignment {
     Assignment {
         leader: Some(leader),
         leader_epoch: LeaderEpoch(epoch),
@@ -106,10 +106,10 @@ async fn pause(env: &SimEnv, millis: u64) {
 }
 
 #[test]
-fn a_term_begins_with_loading_and_ends_for_all_who_wait() {
+fn a_leadership_begins_with_loading_and_ends_for_all_who_wait() {
     on_sim(|env| async move {
         let partition = partition(&env).await;
-        assert_eq!(partition.assign(term(ME, 1, 1, &[ME])).await, Change::Leads);
+        assert_eq!(partition.assign(leadership(ME, 1, 1, &[ME])).await, Change::Leads);
         let first = lead(&env, &partition);
         // A spawned task may run at once.
         let asked = first.request(commit(1)).await;
@@ -118,20 +118,20 @@ fn a_term_begins_with_loading_and_ends_for_all_who_wait() {
         first.request(commit(5)).await.unwrap();
         assert_eq!(fetch(&first).await, Ok(Some(5)));
         // A new partition epoch is not a new leader epoch.
-        assert_eq!(partition.assign(term(ME, 1, 2, &[ME])).await, Change::Version);
+        assert_eq!(partition.assign(leadership(ME, 1, 2, &[ME])).await, Change::Version);
         assert_eq!(fetch(&first).await, Ok(Some(5)));
 
         let join = first.request(Request::Join(Join { takes_member_id: false, ..consumer() }));
         let end = async {
             pause(&env, 100).await;
-            _ = partition.assign(term(OTHER, 2, 3, &[OTHER, ME])).await;
+            _ = partition.assign(leadership(OTHER, 2, 3, &[OTHER, ME])).await;
         };
         let (told, ()) = zip(join, end).await;
         assert_eq!(told, Err(RequestError::NotCoordinator), "it was parked");
         assert_eq!(fetch(&first).await, Err(RequestError::NotCoordinator));
 
         // The same broker in a new leader epoch gets a new runtime.
-        let change = partition.assign(term(ME, 3, 4, &[ME])).await;
+        let change = partition.assign(leadership(ME, 3, 4, &[ME])).await;
         assert_eq!(change, Change::Leads);
         let second = lead(&env, &partition);
         second.loaded().await;
@@ -144,17 +144,19 @@ fn a_term_begins_with_loading_and_ends_for_all_who_wait() {
 }
 
 #[test]
-fn terms_that_end_at_once_leave_nothing_behind() {
+fn leaderships_that_end_at_once_leave_nothing_behind() {
     on_sim(|env| async move {
         let partition = partition(&env).await;
         for epoch in 0..20 {
-            _ = partition.assign(term(ME, 2 * epoch, 2 * epoch, &[ME])).await;
+            _ = partition.assign(leadership(ME, 2 * epoch, 2 * epoch, &[ME])).await;
             let runtime = lead(&env, &partition);
-            _ = partition.assign(term(OTHER, 2 * epoch + 1, 2 * epoch + 1, &[OTHER, ME])).await;
+            _ = partition
+                .assign(leadership(OTHER, 2 * epoch + 1, 2 * epoch + 1, &[OTHER, ME]))
+                .await;
             runtime.loaded().await;
             assert_eq!(fetch(&runtime).await, Err(RequestError::NotCoordinator));
         }
-        _ = partition.assign(term(ME, 40, 40, &[ME])).await;
+        _ = partition.assign(leadership(ME, 40, 40, &[ME])).await;
         let runtime = lead(&env, &partition);
         runtime.loaded().await;
         runtime.request(commit(1)).await.unwrap();
@@ -162,10 +164,10 @@ fn terms_that_end_at_once_leave_nothing_behind() {
 }
 
 #[test]
-fn stopping_ends_it_in_the_middle_of_a_term() {
+fn stopping_ends_it_in_the_middle_of_a_leadership() {
     on_sim(|env| async move {
         let partition = partition(&env).await;
-        _ = partition.assign(term(ME, 1, 1, &[ME])).await;
+        _ = partition.assign(leadership(ME, 1, 1, &[ME])).await;
         let runtime = lead(&env, &partition);
         runtime.stop();
         pause(&env, 100).await;
@@ -181,7 +183,7 @@ fn stopping_ends_it_in_the_middle_of_a_term() {
 fn a_sign_of_life_does_not_wait_for_others_commits() {
     on_sim(|env| async move {
         let partition = partition(&env).await;
-        _ = partition.assign(term(ME, 1, 1, &[ME])).await;
+        _ = partition.assign(leadership(ME, 1, 1, &[ME])).await;
         let runtime = lead(&env, &partition);
         runtime.loaded().await;
         let join = Join { takes_member_id: false, ..consumer() };
@@ -213,7 +215,7 @@ fn a_sign_of_life_does_not_wait_for_others_commits() {
 fn while_too_few_replicas_are_in_sync_members_live_on_and_nothing_is_written() {
     on_sim(|env| async move {
         let partition = partition(&env).await;
-        _ = partition.assign(term(ME, 1, 1, &[ME])).await;
+        _ = partition.assign(leadership(ME, 1, 1, &[ME])).await;
         let runtime = lead(&env, &partition);
         runtime.loaded().await;
         runtime.request(commit(5)).await.unwrap();
@@ -221,7 +223,7 @@ fn while_too_few_replicas_are_in_sync_members_live_on_and_nothing_is_written() {
         let joined = runtime.request(Request::Join(join)).await.unwrap().reply;
         let Reply::Joined(joined) = joined else { panic!("{joined:?}") };
         partition.configure(config(2));
-        let alone = Assignment { isr: vec![ME], ..term(ME, 1, 2, &[ME, OTHER]) };
+        let alone = Assignment { isr: vec![ME], ..leadership(ME, 1, 2, &[ME, OTHER]) };
         _ = partition.assign(alone).await;
         let refused = RequestError::Refused(ProposeError::NotEnoughReplicas);
         let end = partition.log().end();
@@ -249,7 +251,7 @@ fn append(partition: &Partition<SimEnv>, batch: Vec<u8>) {
 fn what_is_not_ours_in_the_log_is_passed_over() {
     on_sim(|env| async move {
         let partition = partition(&env).await;
-        _ = partition.assign(term(ME, 1, 1, &[ME])).await;
+        _ = partition.assign(leadership(ME, 1, 1, &[ME])).await;
         let runtime = lead(&env, &partition);
         runtime.loaded().await;
         runtime.request(commit(5)).await.unwrap();
@@ -276,7 +278,7 @@ fn what_is_not_ours_in_the_log_is_passed_over() {
 fn a_log_that_cannot_be_read_is_no_coordinator() {
     on_sim(|env| async move {
         let partition = partition(&env).await;
-        _ = partition.assign(term(ME, 1, 1, &[ME])).await;
+        _ = partition.assign(leadership(ME, 1, 1, &[ME])).await;
         let mut broken = BatchBuilder::new(1 << 20);
         let key = Some([0u8, 2, 0, 1].as_slice());
         let record = NewRecord { timestamp: Timestamp(1), key, value: None, headers: &[] };
@@ -299,7 +301,7 @@ fn what_was_acknowledged_survives_a_power_cut() {
             let (env, known) = (node.env(), told.clone());
             env.clone().spawn(Queue::Request, async move {
                 let partition = partition(&env).await;
-                _ = partition.assign(term(ME, round, round, &[ME])).await;
+                _ = partition.assign(leadership(ME, round, round, &[ME])).await;
                 let runtime = lead(&env, &partition);
                 runtime.loaded().await;
                 let found = fetch(&runtime).await.unwrap().unwrap_or(-1);
@@ -323,7 +325,7 @@ fn loading_gives_others_their_turn() {
     let env = node.env();
     node.run(async {
         let partition = partition(&env).await;
-        _ = partition.assign(term(ME, 1, 1, &[ME])).await;
+        _ = partition.assign(leadership(ME, 1, 1, &[ME])).await;
         let runtime = lead(&env, &partition);
         runtime.loaded().await;
         let metadata = "x".repeat(4_000);

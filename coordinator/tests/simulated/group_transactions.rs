@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coordinator::group::request::*;
 use coordinator::group::{GroupConfig, Groups};
-use coordinator::machine::{Machine, Moment, Outcome, Seen, Token};
+use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use engine::ids::{Offset, ProducerId};
 use engine::time::Timestamp;
 
@@ -29,7 +29,7 @@ fn commit(g: &mut Alone, producer: ProducerId, commit: CommitOffsets) -> Result<
     let mut out = Outcome::default();
     let wall = Timestamp(1_000_000 + (g.now.nanos() / 1_000_000) as i64);
     let at = Moment { now: g.now, wall, ages_by: wall, random: [0, 0] };
-    let seen = Seen { hard: &g.hard, config: &g.config, at };
+    let seen = Observed { hard: &g.hard, config: &g.config, at };
     Groups::decide(seen, &mut g.soft, Token(0), Request::CommitOffsets(commit), &mut out);
     for record in &out.records {
         Groups::apply_pending(&mut g.hard, Offset::new(g.log.len() as u64), producer, record);

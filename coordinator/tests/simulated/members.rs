@@ -224,28 +224,28 @@ fn a_spent_term_ends_with_another_leader_if_there_is_one() {
 }
 
 #[test]
-fn whoever_wants_to_stop_hands_over_what_others_can_lead() {
+fn one_that_wants_to_stop_hands_over_what_others_can_lead() {
     let mut c = Alone::with_brokers(2);
     on(&mut c, "shared", &[1, 2], 1);
     on(&mut c, "own", &[1], 1);
     let end = |c: &Alone| c.log.len() as u64;
-    let pulse = c.heartbeat(1, end(&c), true);
-    assert!(pulse.stopping && !pulse.should_shut_down && !pulse.fenced);
+    let beat_reply = c.heartbeat(1, end(&c), true);
+    assert!(beat_reply.stopping && !beat_reply.should_shut_down && !beat_reply.fenced);
     assert_eq!(c.partition("shared", 0).leader, Some(BrokerId(2)));
     assert_eq!(c.partition("own", 0).leader, Some(BrokerId(1)), "nobody else can");
     assert_eq!(c.create_one(topic("x", 1, 2)), None);
     assert_eq!(ids(&c.partition("x", 0).isr), [2], "it will be back");
-    let pulse = c.heartbeat(1, end(&c), true);
-    assert!(!pulse.should_shut_down, "the other has not heard of it");
+    let beat_reply = c.heartbeat(1, end(&c), true);
+    assert!(!beat_reply.should_shut_down, "the other has not heard of it");
     c.beat(2);
-    let pulse = c.heartbeat(1, end(&c), true);
-    assert!(pulse.should_shut_down && pulse.fenced);
+    let beat_reply = c.heartbeat(1, end(&c), true);
+    assert!(beat_reply.should_shut_down && beat_reply.fenced);
     let own = c.partition("own", 0);
     assert_eq!((own.leader, ids(&own.isr)), (None, vec![1]));
     c.join(registration(1));
     assert_eq!(c.partition("own", 0).leader, Some(BrokerId(1)));
-    let pulse = c.heartbeat(1, end(&c), true);
-    assert!(pulse.should_shut_down, "it leads nothing that another could lead");
+    let beat_reply = c.heartbeat(1, end(&c), true);
+    assert!(beat_reply.should_shut_down, "it leads nothing that another could lead");
 }
 
 #[test]
@@ -401,7 +401,7 @@ fn a_broker_that_is_unregistered_stays_only_where_nobody_else_has_everything() {
 }
 
 #[test]
-fn a_delta_tells_a_broker_its_duties() {
+fn a_delta_tells_a_broker_its_replica_changes() {
     let mut c = Alone::with_brokers(3);
     let id = on(&mut c, "t", &[1, 2], 1);
     on(&mut c, "u", &[3], 1);
@@ -413,17 +413,20 @@ fn a_delta_tells_a_broker_its_duties() {
     assert!(!delta.features_changed && delta.brokers.len() == 1);
     let one = &delta.brokers[0];
     assert!(one.id() == BrokerId(1) && one.has_restarted() && !one.is_up());
-    let duties: Vec<_> = delta.duties(BrokerId(2)).collect();
-    assert_eq!(duties.len(), 1);
-    assert_eq!((duties[0].id, duties[0].after.unwrap().leader), (id, Some(BrokerId(2))));
-    assert_eq!(delta.duties(BrokerId(3)).count(), 0);
+    let replica_changes: Vec<_> = delta.replica_changes(BrokerId(2)).collect();
+    assert_eq!(replica_changes.len(), 1);
+    assert_eq!(
+        (replica_changes[0].id, replica_changes[0].after.unwrap().leader),
+        (id, Some(BrokerId(2)))
+    );
+    assert_eq!(delta.replica_changes(BrokerId(3)).count(), 0);
     assert_eq!(reassign(&mut c, "t", Some(&[2])), Ok(()));
     let (before, after) = (after, image(&c));
     let delta = Delta::between(&before, &after);
-    let gone: Vec<_> = delta.duties(BrokerId(1)).collect();
+    let gone: Vec<_> = delta.replica_changes(BrokerId(1)).collect();
     assert!(gone.len() == 1 && gone[0].before.is_some() && gone[0].after.is_none());
     let all = Delta::between(&Image::empty(), &after);
-    assert_eq!(all.duties(BrokerId(2)).count(), 1, "a new image is all duties");
+    assert_eq!(all.replica_changes(BrokerId(2)).count(), 1, "a new image is all replica_changes");
     assert!(Delta::between(&after, &after.clone()).is_empty());
 }
 

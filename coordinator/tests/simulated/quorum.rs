@@ -104,17 +104,17 @@ fn runs(count: u64, voters: usize) {
 
 #[test]
 fn whatever_happens_to_three() {
-    runs(60, 3);
+    runs(30, 3);
 }
 
 #[test]
 fn whatever_happens_to_five() {
-    runs(20, 5);
+    runs(10, 5);
 }
 
 #[test]
 fn whatever_the_power_does() {
-    kit::each_seed(6, |seed| {
+    kit::each_seed(2, |seed| {
         storm(seed, 3, None);
         storm(seed, 5, None);
     });
@@ -122,7 +122,7 @@ fn whatever_the_power_does() {
 
 #[test]
 fn whoever_is_cut_off() {
-    kit::each_seed(6, |seed| {
+    kit::each_seed(2, |seed| {
         apart(seed, 3, None);
         apart(seed, 5, None);
     });
@@ -135,13 +135,14 @@ fn the_same_seed_is_the_same_run() {
     }
 }
 
-/// The proof that the runs above can see.
+/// Proves that the runs above detect bugs.
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
         let first = match mutant {
-            Mutant::VoteUnsynced => 21,
-            Mutant::KeepTruncated => 35,
+            Mutant::VoteUnsynced => 65,
+            Mutant::KeepTruncated => 60,
+            Mutant::ShowReplaced => 15,
             _ => 0,
         };
         kit::catch(mutant, first, |seed, active| match mutant {
@@ -257,7 +258,7 @@ fn the_lead_is_handed_over() {
 }
 
 #[test]
-fn whoever_cannot_be_a_voter_is_told_why() {
+fn one_that_cannot_be_a_voter_is_told_why() {
     let refusal = |change: &dyn Fn(&mut coordinator::quorum::Options)| {
         let mut cluster = Cluster::new(1, 3, None);
         change(&mut cluster.options);

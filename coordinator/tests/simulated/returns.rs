@@ -113,8 +113,8 @@ fn the_time_is_that_of_most_clocks() {
         let (broker, epoch, clock) = (known.id, known.epoch, Some(Timestamp(wall)));
         let reached = Offset::MAX;
         let beat = Heartbeat { broker, epoch, reached, want_shutdown: false, clock };
-        let Reply::Heartbeat(pulse) = c.ask(Request::Heartbeat(beat)) else { panic!() };
-        pulse.unwrap().clock
+        let Reply::Heartbeat(beat_reply) = c.ask(Request::Heartbeat(beat)) else { panic!() };
+        beat_reply.unwrap().clock
     };
     beat(&mut c, 1, 1_000);
     beat(&mut c, 2, 1_001);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coordinator::config::{ANSWERS_AT_ONCE_MAX, BATCH_BYTES_MAX, REQUESTS_WAITING_MAX};
 use coordinator::journal::{Journal, ProposeError};
-use coordinator::machine::{Machine, Outcome, Seen, Stored, Token};
+use coordinator::machine::{Machine, Observed, Outcome, Stored, Token};
 use coordinator::runtime::{RequestError, Runtime};
 use engine::config::LogConfig;
 use engine::env::sim::{Sim, SimEnv};
@@ -84,7 +84,7 @@ impl Machine for Sum {
     type Effect = Infallible;
 
     fn decide(
-        seen: Seen<'_, Sum>,
+        seen: Observed<'_, Sum>,
         parked: &mut BTreeMap<Token, Instant>,
         from: Token,
         request: Ask,
@@ -107,7 +107,11 @@ impl Machine for Sum {
         }
     }
 
-    fn expire(seen: Seen<'_, Sum>, parked: &mut BTreeMap<Token, Instant>, out: &mut Outcome<Sum>) {
+    fn expire(
+        seen: Observed<'_, Sum>,
+        parked: &mut BTreeMap<Token, Instant>,
+        out: &mut Outcome<Sum>,
+    ) {
         let due: Vec<Token> =
             parked.iter().filter(|(_, at)| **at <= seen.at.now).map(|(token, _)| *token).collect();
         for token in due {

@@ -301,22 +301,30 @@ impl<'a> Deref for Checked<'a> {
 
 /// A checked batch that owns its bytes, so that it may have been checked on another thread.
 #[derive(Debug)]
-pub struct Kept<B> {
+pub struct OwnedBatch<B> {
     sent: B,
     /// The same records, compressed anew.
     anew: Option<Vec<u8>>,
     times: Option<(TimestampType, Timestamp)>,
 }
 
-impl<B: Deref<Target = [u8]>> Kept<B> {
+impl<B: Deref<Target = [u8]>> OwnedBatch<B> {
     /// Does what [`check_within`] does.
-    pub fn check(sent: B, rules: &Rules, inflatable: &mut u64) -> Result<Kept<B>, BatchError> {
+    pub fn check(
+        sent: B,
+        rules: &Rules,
+        inflatable: &mut u64,
+    ) -> Result<OwnedBatch<B>, BatchError> {
         let times = check_within(&sent, rules, inflatable)?.times;
-        Ok(Kept { sent, anew: None, times })
+        Ok(OwnedBatch { sent, anew: None, times })
     }
 
     /// Does what [`Checked::recompressed`] does.
-    pub fn recompress(mut self, how: Compression, rules: &Rules) -> Result<Kept<B>, BatchError> {
+    pub fn recompress(
+        mut self,
+        how: Compression,
+        rules: &Rules,
+    ) -> Result<OwnedBatch<B>, BatchError> {
         let mut anew = Vec::new();
         self.batch().recompressed(how, rules, &mut anew)?;
         self.anew = (!anew.is_empty()).then_some(anew);

@@ -260,7 +260,21 @@ pub(super) fn foreign(codec: Codec, bytes: &[u8]) -> Option<&'static str> {
     match codec {
         Codec::Lz4 => lz4_fault(bytes).err(),
         Codec::Snappy => xerial_fault(bytes).err(),
-        Codec::None | Codec::Gzip | Codec::Zstd => None,
+        Codec::Zstd => zstd_fault(bytes).err(),
+        Codec::None | Codec::Gzip => None,
+    }
+}
+
+/// Refuses frames from before zstd 0.8, which only the C library reads. The decoder reports damage.
+fn zstd_fault(mut bytes: &[u8]) -> Result<(), &'static str> {
+    loop {
+        if let [0x1e..=0x27, 0xb5, 0x2f, 0xfd, ..] = bytes {
+            return Err("a frame has a format from before RFC 8878");
+        }
+        match zstd::zstd_safe::find_frame_compressed_size(bytes) {
+            Ok(len) if (1..bytes.len()).contains(&len) => bytes = &bytes[len..],
+            _ => return Ok(()),
+        }
     }
 }
 

@@ -267,7 +267,7 @@ fn a_batch_that_owns_its_bytes_is_compressed_as_the_topic_says() {
     let plain = three(Codec::None);
     for codec in Codec::ALL {
         let mut left = u64::MAX;
-        let kept = Kept::check(plain.clone(), &rules(), &mut left).unwrap();
+        let kept = OwnedBatch::check(plain.clone(), &rules(), &mut left).unwrap();
         let kept = kept.recompress(codec.into(), &rules()).unwrap();
         let (batch, mut scratch) = (kept.batch(), Vec::new());
         assert_eq!(batch.attributes().codec(), Some(codec));
@@ -276,7 +276,7 @@ fn a_batch_that_owns_its_bytes_is_compressed_as_the_topic_says() {
         assert!(check(batch.bytes(), &rules()).is_ok(), "{codec:?}");
     }
     let small = Rules { batch_bytes_max: plain.len() as u32, ..rules() };
-    let kept = Kept::check(plain, &small, &mut { u64::MAX }).unwrap();
+    let kept = OwnedBatch::check(plain, &small, &mut { u64::MAX }).unwrap();
     let larger = kept.recompress(Codec::Gzip.into(), &small).map(|_| ()).unwrap_err();
     assert!(matches!(larger, BatchError::TooLarge { .. }), "{larger:?}");
 }
@@ -294,7 +294,7 @@ fn compressing_ends_where_the_batch_is_too_large() {
     let plain = builder.build().unwrap();
     let kept = |codec: Codec, most| {
         let large = Rules { batch_bytes_max: u32::MAX, ..rules() };
-        let kept = Kept::check(plain.clone(), &large, &mut { u64::MAX }).unwrap();
+        let kept = OwnedBatch::check(plain.clone(), &large, &mut { u64::MAX }).unwrap();
         kept.recompress(codec.into(), &Rules { batch_bytes_max: most, ..large }).map(|_| ())
     };
     for codec in &Codec::ALL[1..] {
@@ -480,4 +480,11 @@ fn forged_batches_never_panic_and_what_passes_is_readable() {
         }
     }
     assert!(passed > 1000, "forging must leave some batches good: {passed}");
+}
+
+#[test]
+fn legacy_zstd_frames_are_refused() {
+    let (sound, legacy) = (zstd::encode_all(&b"x"[..], 1).unwrap(), [0x27, 0xb5, 0x2f, 0xfd, 0]);
+    assert_eq!(super::compress::foreign(Codec::Zstd, &sound.repeat(2)), None);
+    assert!(super::compress::foreign(Codec::Zstd, &[&sound[..], &legacy].concat()).is_some());
 }

@@ -1,4 +1,4 @@
-//! What stays of a batch, decided by a map of keys; and telling the map of a batch.
+//! Filters a batch by a map of keys, and adds the keys of a batch to that map.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,7 +107,7 @@ impl Filter {
         self
     }
 
-    /// What becomes of a batch.
+    /// The filter's decision for a batch.
     pub fn decide<'s>(
         &mut self,
         batch: &Batch<'_>,

@@ -11,10 +11,10 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use crate::env::activity::{Activity, Tracked};
 use crate::env::calls::{self, Apart, millis};
-use crate::env::pulse::{Pulse, Tracked};
 use crate::env::random::Random;
-use crate::env::threads::Seat;
+use crate::env::threads::Startup;
 use crate::env::{Entry, Env, Open, PagedFile, Queue, Space};
 use crate::time::{Clock, Instant, Timestamp};
 
@@ -39,7 +39,7 @@ struct Shard {
     shards: usize,
     /// Zero of the monotonic clock, the same in every shard of a start.
     origin: std::time::Instant,
-    pulse: std::sync::Arc<Pulse>,
+    activity: std::sync::Arc<Activity>,
     random: Random,
     /// How often the thread had slept when [`Env::turn`] last looked, and since when it has worked.
     turn_seen: Cell<u64>,
@@ -49,12 +49,12 @@ struct Shard {
 }
 
 impl EpollEnv {
-    fn new(seat: Seat, random: Random) -> EpollEnv {
+    fn new(startup: Startup, random: Random) -> EpollEnv {
         EpollEnv(Rc::new(Shard {
-            index: seat.index,
-            shards: seat.shards,
-            origin: seat.origin,
-            pulse: seat.pulse,
+            index: startup.index,
+            shards: startup.shards,
+            origin: startup.origin,
+            activity: startup.activity,
             random,
             turn_seen: Cell::new(0),
             turn_since: Cell::new(Instant::ZERO),
@@ -123,7 +123,7 @@ impl Env for EpollEnv {
     }
 
     fn spawn(&self, _queue: Queue, task: impl Future<Output = ()> + 'static) {
-        drop(tokio::task::spawn_local(Tracked::new(self.0.pulse.clone(), task)));
+        drop(tokio::task::spawn_local(Tracked::new(self.0.activity.clone(), task)));
     }
 
     async fn turn(&self) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::pulse::Pulse;
+use super::activity::Activity;
 use super::random::Random;
 
 /// Runs the tasks of one shard; created on the shard's thread.
@@ -24,7 +24,7 @@ pub(crate) trait Executor: Sized {
     fn run<Fut: Future>(
         &self,
         random: Random,
-        seat: Seat,
+        startup: Startup,
         body: impl FnOnce(Self::Env) -> Fut,
     ) -> Fut::Output;
 }
@@ -79,23 +79,23 @@ pub enum StartError {
 }
 
 /// The start-up parameters of a shard.
-pub(crate) struct Seat {
+pub(crate) struct Startup {
     pub(crate) index: usize,
     pub(crate) shards: usize,
     pub(crate) origin: std::time::Instant,
-    pub(crate) pulse: Arc<Pulse>,
+    pub(crate) activity: Arc<Activity>,
 }
 
 /// Running shards.
 pub struct Shards<T> {
     threads: Vec<JoinHandle<Option<T>>>,
-    pulses: Vec<Arc<Pulse>>,
+    activities: Vec<Arc<Activity>>,
 }
 
 impl<T> Shards<T> {
     /// The counters that each shard publishes, in order.
-    pub fn pulses(&self) -> &[Arc<Pulse>] {
-        &self.pulses
+    pub fn activities(&self) -> &[Arc<Activity>] {
+        &self.activities
     }
 
     /// Waits until every shard's body has returned; an `Err` is a shard's panic (only with
@@ -127,12 +127,12 @@ where
 {
     let (origin, shards, body) = (std::time::Instant::now(), ends.len(), Arc::new(body));
     let (ready_tx, ready_rx) = mpsc::channel();
-    let mut running = Shards { threads: Vec::new(), pulses: Vec::new() };
+    let mut running = Shards { threads: Vec::new(), activities: Vec::new() };
     // Dropping a gate without opening it ends its shard.
     let mut gates = Vec::new();
     for (index, end) in ends.into_iter().enumerate() {
-        let pulse = Pulse::new(options.abort_on_panic);
-        let seat = Seat { index, shards, origin, pulse: pulse.clone() };
+        let activity = Activity::new(options.abort_on_panic);
+        let startup = Startup { index, shards, origin, activity: activity.clone() };
         let (options, body, ready_tx) = (options.clone(), body.clone(), ready_tx.clone());
         let (gate_tx, gate_rx) = mpsc::channel::<()>();
         let shard = move || {
@@ -144,14 +144,14 @@ where
             drop(ready_tx.send(outcome));
             let (executor, random, _processor) = executor?;
             gate_rx.recv().ok()?;
-            Some(executor.run(random, seat, |env| body(env, end)))
+            Some(executor.run(random, startup, |env| body(env, end)))
         };
         let thread = std::thread::Builder::new()
             .name(format!("shard-{index}"))
             .spawn(shard)
             .map_err(|source| StartError::Thread { shard: index, source })?;
         running.threads.push(thread);
-        running.pulses.push(pulse);
+        running.activities.push(activity);
         gates.push(gate_tx);
     }
     for _ in 0..shards {
@@ -171,8 +171,8 @@ pub(crate) fn run<X: Executor, Fut: Future>(
     let options = ShardOptions { abort_on_panic: false, ..ShardOptions::default() };
     let (executor, random, _) = make::<X>(&options, 0)?;
     let origin = std::time::Instant::now();
-    let seat = Seat { index: 0, shards: 1, origin, pulse: Pulse::new(false) };
-    Ok(executor.run(random, seat, body))
+    let startup = Startup { index: 0, shards: 1, origin, activity: Activity::new(false) };
+    Ok(executor.run(random, startup, body))
 }
 
 /// An executor, its random numbers, and the processor that it has for itself.

@@ -9,7 +9,7 @@
 //! although tasks are runnable. Hence: the preempt timer is so long that it never fires
 //! ([`start`]), no queue is latency-sensitive (its completions would land in that ring), fairness
 //! comes from the tasks ([`Env::turn`]), and every task is counted as runnable from wake-up to poll
-//! ([`crate::env::pulse`]), so that a watchdog can see the one thing that must never be: a parked thread with
+//! ([`crate::env::activity`]), so that a watchdog can see the one thing that must never be: a parked thread with
 //! runnable tasks.
 //!
 //! **Yielding does not poll IO.** Only a timer in the future does, so a turn is a timer of 1 µs
@@ -27,10 +27,10 @@ use std::time::{Duration, SystemTime};
 use glommio::timer::Timer;
 use glommio::{Latency, Shares, TaskQueueHandle};
 
+use crate::env::activity::{Activity, Tracked};
 use crate::env::calls::{self, Apart, millis};
-use crate::env::pulse::{Pulse, Tracked};
 use crate::env::random::Random;
-use crate::env::threads::Seat;
+use crate::env::threads::Startup;
 use crate::env::{Entry, Env, Open, PagedFile, Queue, Space};
 use crate::time::{Clock, Instant, Timestamp};
 
@@ -63,7 +63,7 @@ struct Shard {
     shards: usize,
     /// Zero of the monotonic clock, the same in every shard of a start.
     origin: std::time::Instant,
-    pulse: std::sync::Arc<Pulse>,
+    activity: std::sync::Arc<Activity>,
     queues: [TaskQueueHandle; 4],
     random: Random,
     /// The executor's run time when [`Env::turn`] last saw it change, and when that was.
@@ -78,17 +78,17 @@ struct Shard {
 
 impl UringEnv {
     /// Creates the environment of the executor that runs on this thread.
-    fn new(seat: Seat, random: Random) -> UringEnv {
+    fn new(startup: Startup, random: Random) -> UringEnv {
         let executor = glommio::executor();
         // Shares are out of 1,000: work for clients goes first, background work last.
         let queue = |shares, name| {
             executor.create_task_queue(Shares::Static(shares), Latency::NotImportant, name)
         };
         UringEnv(Rc::new(Shard {
-            index: seat.index,
-            shards: seat.shards,
-            origin: seat.origin,
-            pulse: seat.pulse,
+            index: startup.index,
+            shards: startup.shards,
+            origin: startup.origin,
+            activity: startup.activity,
             queues: [
                 queue(1_000, "request"),
                 queue(800, "replication"),
@@ -115,8 +115,8 @@ impl UringEnv {
     }
 
     /// The counters that this shard publishes for the watchdog.
-    pub fn pulse(&self) -> &std::sync::Arc<Pulse> {
-        &self.0.pulse
+    pub fn activity(&self) -> &std::sync::Arc<Activity> {
+        &self.0.activity
     }
 
     /// Whether files in `dir` bypass the page cache. `false` where the file system refuses
@@ -161,7 +161,7 @@ impl Env for UringEnv {
             Queue::Storage => 2,
             Queue::Background => 3,
         }];
-        glommio::spawn_local_into(Tracked::new(self.0.pulse.clone(), task), queue)
+        glommio::spawn_local_into(Tracked::new(self.0.activity.clone(), task), queue)
             .expect("the shard's queues live as long as its executor")
             .detach();
     }

@@ -112,8 +112,8 @@ impl<E: Env> Inner<E> {
             if !state.status.is_at_work() {
                 return Err(io::Error::other("the log ended before its checkpoint"));
             }
-            let picture = self.picture(&state, before.sequence + 1);
-            (picture, state.synced.clone(), state.put_bytes)
+            let snapshot = self.snapshot(&state, before.sequence + 1);
+            (snapshot, state.synced.clone(), state.put_bytes)
         };
         if !self.shared.bounds.has(Mutant::CheckpointEarly) {
             let gone = |_| io::Error::other("the log was truncated before its checkpoint");
@@ -151,7 +151,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// A checkpoint of the log's current state.
-    pub(super) fn picture(&self, state: &State<E>, sequence: u64) -> Checkpoint {
+    pub(super) fn snapshot(&self, state: &State<E>, sequence: u64) -> Checkpoint {
         let active = state.active();
         let mut producers = state.producers.snapshot();
         if self.shared.bounds.has(Mutant::ForgetOpen) {

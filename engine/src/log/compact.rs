@@ -189,7 +189,7 @@ impl<E: Env> Inner<E> {
         CompactError::Device(error)
     }
 
-    /// What failed has been handled where it did; or what was to be stored was given up.
+    /// The failure is handled already, or the data to store was given up.
     fn why_no_checkpoint(&self, error: io::Error) -> CompactError {
         match error.kind() {
             _ if Trouble::of(&error) == Trouble::Full => CompactError::NoSpace,
@@ -340,7 +340,7 @@ impl<E: Env> Round<'_, E> {
         learnt
     }
 
-    /// What becomes of a batch that takes longer than a turn.
+    /// Filters a batch that takes longer than a turn.
     async fn decide_aside(
         &self,
         filter: &mut Filter,
@@ -446,7 +446,7 @@ impl<E: Env> Round<'_, E> {
         }
     }
 
-    /// What cannot be read may just not be part of the log any more.
+    /// An unreadable segment may simply no longer be part of the log.
     fn read_failure(&self, error: ReadError) -> CompactError {
         match self.log.holds(&self.segments[self.behind..]) {
             true => CompactError::Unreadable(error),

@@ -84,7 +84,7 @@ pub struct Recovered {
     pub cut: Option<(Offset, u64)>,
     /// The case that applied to the last bad batch.
     pub case: Option<Case>,
-    /// No log was there; an empty one was made.
+    /// No log was there; an empty one was created.
     pub created: bool,
 }
 

@@ -2,7 +2,7 @@
 //! and are stored unchanged.
 //!
 //! A follower decides nothing. Sequences are not validated: the leader has, and its log is the truth,
-//! so that producers are only told. What is checked is what can be wrong between two brokers: that
+//! so that producers are only told. The checks cover what can go wrong between two brokers: that
 //! the batches follow the end, with a hole only where one is expected, and that epochs do not fall
 //! (Kafka's `UnifiedLog.appendAsFollower`).
 

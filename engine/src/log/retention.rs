@@ -97,7 +97,7 @@ impl<E: Env> Log<E> {
 
     /// Maintenance of an open log: expires producers, and writes a checkpoint if data came in since
     /// the last one.
-    pub async fn tend(&self) -> Result<(), ReadError> {
+    pub async fn maintain(&self) -> Result<(), ReadError> {
         let Some(_pass) = self.0.gate.enter().filter(|_| self.is_open()) else { return Ok(()) };
         let now = self.0.env.wall_for_ages();
         if self.0.shared.bounds.has(Mutant::ExpireOpen) {

@@ -195,7 +195,7 @@ impl<E: Env> Inner<E> {
         if offset >= end {
             let changed = self.state.borrow_mut().epochs.truncate_to(end);
             if changed {
-                let now = self.picture(&self.state.borrow(), 0);
+                let now = self.snapshot(&self.state.borrow(), 0);
                 self.store_both(&turn, now).await?;
             }
             return Ok(end);
@@ -290,7 +290,7 @@ impl<E: Env> Inner<E> {
         let (base, pos, end) = (cut.segment.base, cut.pos, cut.end);
         // Open the file before the point of no return: there may be no descriptor.
         let file = self.patient_file(&cut.segment).await?;
-        let now = self.picture(&self.state.borrow(), 0);
+        let now = self.snapshot(&self.state.borrow(), 0);
         let then = Checkpoint {
             segment: base.value(),
             position: pos,
@@ -331,7 +331,7 @@ impl<E: Env> Inner<E> {
     /// Makes the log empty, at `offset`.
     async fn empty(&self, turn: &Turn<'_, E>, offset: Offset) -> Result<(), TruncateError> {
         let limits = self.state.borrow().config.producer_limits();
-        let now = self.picture(&self.state.borrow(), 0);
+        let now = self.snapshot(&self.state.borrow(), 0);
         let first = self.segment_of(Offset::new(now.log_start));
         // Until all segments are gone, the checkpoint vouches for none of them.
         let emptying = Checkpoint {

@@ -115,12 +115,21 @@ impl<E: Env> Inner<E> {
             return Err(error.into());
         }
         let synced = state.required() == Durability::Synced;
+        let mut unjournaled = segment.unjournaled.take();
+        let before = unjournaled.before(pos);
         match self.shared.journal().zip(self.place.as_ref()) {
-            Some((journal, place)) if synced && journal.takes(&place.name, len) => {
-                let at = At { segment: segment.base, pos, end };
-                journal.put(place, at, state.mark_after(end, len), len, parts());
+            Some((journal, place)) if synced && journal.takes(&place.name, before.len() + len) => {
+                let at = At { segment: segment.base, pos: pos - before.len() as u64, end };
+                let own =
+                    stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
+                let parts = std::iter::once(before).chain(own);
+                journal.put(place, at, state.mark_after(end, len), before.len() + len, parts);
             }
-            _ => state.reached.loose = end.value(),
+            _ => {
+                state.reached.loose = end.value();
+                unjournaled.note(pos, parts());
+                segment.unjournaled.replace(unjournaled);
+            }
         }
         stamped().for_each(|(header, batch)| state.note(segment, header, batch, now));
         file.begin_write_back(if synced { WRITE_BACK_SYNCED_BYTES } else { WRITE_BACK_BYTES });

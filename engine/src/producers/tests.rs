@@ -36,8 +36,8 @@ fn check(
 ) -> Result<Option<u64>, ProducerError> {
     let bytes = batch(id, epoch, sequence, count, 0);
     match producers.check(Header::peek(&bytes).unwrap())? {
-        Verdict::Append => Ok(None),
-        Verdict::Duplicate(written) => Ok(Some(written.base_offset.value())),
+        SequenceCheck::Append => Ok(None),
+        SequenceCheck::Duplicate(written) => Ok(Some(written.base_offset.value())),
     }
 }
 

@@ -1,7 +1,7 @@
-//! The crash test: a log lives on a simulated disk, the power is cut or the process killed at a
-//! write boundary, and what comes back is compared with what was promised. Every boundary of every
-//! seed's life is tried; the recovery itself is crashed, too; and what survived goes on and has to
-//! survive once more. `faults` does the same with disks that rot, fail or are full.
+//! The crash test: a log runs on a simulated disk, and the power is cut or the process killed at a
+//! write boundary. The recovered log is then compared with its promises. Every boundary of every
+//! seed's workload is tried. Recovery itself is crashed too, and the recovered log continues and
+//! must survive another crash. `faults` does the same with disks that rot, fail or are full.
 
 mod cases;
 mod compaction;
@@ -136,12 +136,10 @@ fn every_crash_leaves_what_was_promised() {
 }
 
 /// A batch bypasses the journal and loses its last sector. The journal replays the next batch into
-/// that sector, which then no longer reads as zeros. Recovery takes the torn tail for damage.
+/// that sector, which then no longer reads as zeros. Recovery once took that for damage.
 #[test]
-#[ignore = "an open bug: the log stays offline after a power cut"]
 fn a_torn_batch_before_a_replayed_one_is_cut() {
-    let cut = Cut { step: 47, side: Side::After, end: End::PowerCut };
-    crash(205, &|seed| World::new(seed, None), cut).unwrap();
+    crash_everywhere(205, None).unwrap();
 }
 
 #[test]

@@ -171,7 +171,7 @@ impl World {
                 assert_eq!(self.log.synced().value(), self.end());
             }
             16 => self.delete().await,
-            17 => self.tend().await,
+            17 => self.maintain().await,
             18 => self.configure(),
             _ if self.random.chance(1, 3) => self.reopen().await,
             _ => {
@@ -288,7 +288,7 @@ impl World {
         above.expect_err("above the high watermark");
     }
 
-    async fn tend(&mut self) {
+    async fn maintain(&mut self) {
         let durable = self.log.durable().value();
         let bytes = self.random.below(50_000);
         let by_size = self.random.chance(1, 2);
@@ -297,7 +297,7 @@ impl World {
             self.log.configure(Rc::new(self.config));
         }
         self.log.retain(Offset::new(durable)).await.unwrap();
-        self.log.tend().await.unwrap();
+        self.log.maintain().await.unwrap();
         self.log.rest();
         let start = self.log.start().value();
         assert!(start <= durable);

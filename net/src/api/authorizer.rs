@@ -16,7 +16,7 @@ use coordinator::group::consumer::topics::Visible;
 use coordinator::image::Image;
 use security::{Principal, Settings};
 
-use super::context::{Policy, RequestContext};
+use super::context::{Policy, RequestContext, Role};
 use crate::broker::errors;
 use crate::broker::shard::Options;
 use crate::wire::ErrorCode;
@@ -27,6 +27,8 @@ use crate::wire::metadata::OPERATIONS_UNKNOWN;
 pub const AUDIT_DENIED: &str = "audit::denied";
 /// The log target of administrative changes.
 pub const AUDIT_CHANGE: &str = "audit::change";
+/// The log target of changes to ACLs, users and quotas. A flood of a tenant's changes cannot hide them.
+pub const AUDIT_ACCESS: &str = "audit::access";
 
 /// Whether a client may do the operation, and the rule that says so.
 fn decide<'i>(
@@ -63,6 +65,13 @@ impl RequestContext<'_> {
 
     fn decide(&self, operation: Operation, resource: Resource<'_>) -> (bool, &dyn fmt::Display) {
         let Policy { settings, image, .. } = self.policy;
+        // A controller listens before it has the metadata, so its ACLs may be missing or out of date.
+        if self.listener.role == Role::Controller
+            && settings.authorizer
+            && !settings.super_users.contains(&self.principal.name)
+        {
+            return (false, &"a controller listener admits only super.users");
+        }
         decide(settings, image, (self.principal, self.peer), operation, resource)
     }
 
@@ -148,7 +157,13 @@ impl RequestContext<'_> {
     /// an `audit.log.file`.
     pub fn audit(&self, change: fmt::Arguments<'_>) {
         if self.has_authorizer() || self.policy.settings.audit_file.is_some() {
-            tracing::info!(target: AUDIT_CHANGE, "{}", self.audit_line(change));
+            match (self.api.name, self.audit_line(change)) {
+                (
+                    "CreateAcls" | "DeleteAcls" | "AlterClientQuotas" | "AlterUserScramCredentials",
+                    line,
+                ) => tracing::info!(target: AUDIT_ACCESS, "{line}"),
+                (_, line) => tracing::info!(target: AUDIT_CHANGE, "{line}"),
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use coordinator::image::Image;
 use engine::ids::PartitionIndex;
 
 use super::context::RequestContext;
-use super::describe_groups::{ANSWER_BYTES_MAX, by_home, named};
+use super::describe_groups::{ANSWER_BYTES_MAX, by_coordinator, named};
 use super::groups::{ENTRIES_MAX, host, view};
 use crate::broker::errors::{of_consumer, of_group};
 use crate::broker::shard::Shard;
@@ -176,7 +176,7 @@ pub async fn describe<E: NetEnv>(
     };
     let image = shard.image();
     let (here, codes) = match is_on(shard, &image) {
-        true => by_home(shard, context, Operation::Describe, &groups),
+        true => by_coordinator(shard, context, Operation::Describe, &groups),
         false => (Default::default(), vec![ErrorCode::UnsupportedVersion; groups.len()]),
     };
     let mut told: Vec<DescribedGroup<'_>> =

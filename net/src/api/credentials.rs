@@ -21,7 +21,9 @@ use crate::wire::scram_credentials::{
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// The users and delegation tokens of an image, for logins.
-pub struct Stored<'i>(pub &'i Image);
+///
+/// A token is valid only under the `delegation.token.secret.key` that issued it, as in Kafka.
+pub struct Stored<'i>(pub &'i Image, pub &'i security::Settings);
 
 impl sasl::Credentials for Stored<'_> {
     fn user(&self, name: &str, hash: scram::Hash) -> Option<scram::Credential> {
@@ -29,7 +31,17 @@ impl sasl::Credentials for Stored<'_> {
     }
 
     fn token(&self, id: &str, hash: scram::Hash) -> Option<(scram::Credential, String, i64)> {
-        let token = self.0.cluster().access().tokens.get(id)?;
+        let hmac = security::zeroize::Zeroizing::new(security::token::hmac(
+            self.1.token_secret.as_ref()?,
+            id,
+        ));
+        let token = self
+            .0
+            .cluster()
+            .access()
+            .tokens
+            .get(id)
+            .filter(|token| token.digest.0 == security::token::digest(&hmac))?;
         Some((for_login(&token.credentials, hash)?, token.owner.clone(), token.expires_ms))
     }
 }
@@ -109,7 +121,7 @@ pub fn describe<E: NetEnv>(
             }
         };
         DescribedUser {
-            user,
+            user: if allowed.is_ok() { user } else { "" },
             error_code,
             error_message: Some(message.into()),
             ..Default::default()

@@ -29,6 +29,12 @@ use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// The time in a response with an error.
 const NO_TIME: i64 = -1;
+/// Most bytes of renewers that go on to the controller, which has the exact limits.
+const RENEWERS_BYTES_MAX: usize = 64 << 10;
+
+/// A renewal needs no ACL and makes the controller scan all tokens, so a shard sends one at a time.
+#[derive(Default)]
+struct Renewals(engine::wait::Turns);
 
 /// Answers CreateDelegationToken.
 pub async fn create<E: NetEnv>(
@@ -72,6 +78,10 @@ async fn issue<E: NetEnv>(
     }
     if request.renewers.iter().chain([split(owner)]).any(|one| one.principal_type != "User") {
         return Err(ErrorCode::InvalidPrincipalType);
+    }
+    let bytes: usize = request.renewers.iter().map(|one| join(one).len()).sum();
+    if bytes > RENEWERS_BYTES_MAX {
+        return Err(ErrorCode::PolicyViolation);
     }
     let id = token::new_id();
     let hmac = Zeroizing::new(token::hmac(secret, &id));
@@ -143,6 +153,7 @@ async fn set_expiry<E: NetEnv>(
         return (code, NO_TIME);
     }
     let (digest, by) = (Hidden(token::digest(hmac).into()), context.principal.name.clone());
+    let _turn = shard.state::<Renewals>().0.take().await;
     match decide(shard, context, AccessEdit::ExpireToken { digest, by, after_ms }).await {
         Ok(edited) => (ErrorCode::None, edited.token.map_or(NO_TIME, |(_, expires_ms)| expires_ms)),
         Err(code) => (code, NO_TIME),

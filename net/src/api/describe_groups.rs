@@ -33,24 +33,25 @@ pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 pub(super) const LIST_BYTES_MAX: usize = 32 << 20;
 
 /// The indexes of a request's groups, by the partition that stores them.
-type Homes = BTreeMap<TopicPartition, Vec<usize>>;
+type ByCoordinator = BTreeMap<TopicPartition, Vec<usize>>;
 
 /// Sorts the groups that this broker coordinates, and on which the client may do the operation. Also
 /// returns for each group the error that it gets if it is not among them.
-pub(super) fn by_home<E: NetEnv>(
+pub(super) fn by_coordinator<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     operation: Operation,
     groups: &[&str],
-) -> (Homes, Vec<ErrorCode>) {
-    let (mut here, mut codes) = (Homes::new(), vec![ErrorCode::NotCoordinator; groups.len()]);
+) -> (ByCoordinator, Vec<ErrorCode>) {
+    let (mut here, mut codes) =
+        (ByCoordinator::new(), vec![ErrorCode::NotCoordinator; groups.len()]);
     for (at, group) in groups.iter().enumerate() {
         if let Err(code) = context.authorize(operation, Resource::Group(group)) {
             codes[at] = code;
-        } else if let Some(home) = locate(shard, group)
-            && home.leader == Some(shard.options().me)
+        } else if let Some(location) = locate(shard, group)
+            && location.leader == Some(shard.options().me)
         {
-            here.entry(home.partition).or_default().push(at);
+            here.entry(location.partition).or_default().push(at);
         }
     }
     (here, codes)
@@ -71,7 +72,7 @@ pub async fn describe<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let groups: Vec<&str> = request.groups.iter().collect();
-    let (here, codes) = by_home(shard, context, Operation::Describe, &groups);
+    let (here, codes) = by_coordinator(shard, context, Operation::Describe, &groups);
     let failed = |at: usize, error_code| DescribedGroup {
         error_code,
         group_id: Cow::Borrowed(groups[at]),
@@ -205,7 +206,7 @@ pub async fn delete<E: NetEnv>(
     let mut groups: Vec<&str> = request.groups_names.iter().collect();
     groups.sort_unstable();
     groups.dedup();
-    let (here, codes) = by_home(shard, context, Operation::Delete, &groups);
+    let (here, codes) = by_coordinator(shard, context, Operation::Delete, &groups);
     let mut told: BTreeMap<String, ErrorCode> =
         groups.iter().map(|&name| name.to_owned()).zip(codes).collect();
     let fail = |told: &mut BTreeMap<String, ErrorCode>, places: &[usize], code| {

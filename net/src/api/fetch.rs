@@ -27,7 +27,7 @@ use super::context::RequestContext;
 use super::leaders::Leaders;
 use crate::broker::deadline;
 use crate::broker::errors;
-use crate::broker::fetch_session::{Key, Plan, Seen, TopicKey, Want};
+use crate::broker::fetch_session::{Key, Plan, Reported, TopicKey, Want};
 use crate::broker::partitions::Unavailable;
 use crate::broker::read::{self, Fault, Found, Growth, ReadPart, ReadSpec};
 use crate::broker::shard::Shard;
@@ -99,7 +99,16 @@ pub async fn start<E: NetEnv>(
     request: &FetchRequest<'_>,
 ) -> Fetch {
     find_session(shard, request).await;
-    let plan = plan(shard, request, context.version);
+    let (mut plan, mut allowed) = (plan(shard, request, context.version), Vec::new());
+    if let Ok(plan) = &mut plan
+        && context.has_authorizer()
+    {
+        allowed = authorize(context, &shard.image(), plan);
+        // A session would let a client without rights hold memory. It falls back to full fetches.
+        if allowed.iter().any(Result::is_err) {
+            shard.0.sessions.borrow_mut().take(std::mem::take(&mut plan.session));
+        }
+    }
     let bytes_max = shard.options().broker.fetch_bytes_max.min(context.quotas().fetch_bytes_max());
     Fetch {
         version: context.version,
@@ -108,10 +117,7 @@ pub async fn start<E: NetEnv>(
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
         isolation: read::isolation(request.isolation_level),
-        allowed: match &plan {
-            Ok(plan) if context.has_authorizer() => authorize(context, &shard.image(), plan),
-            _ => Vec::new(),
-        },
+        allowed,
         plan,
     }
 }
@@ -320,7 +326,7 @@ impl Fetch {
         let mut records: Vec<Vec<Piece>> = Vec::new();
         let mut current: Option<&TopicKey> = None;
         for ((key, _), part) in plan.wants.iter().zip(parts) {
-            let seen = Seen { high_watermark: part.high_watermark, log_start: part.log_start };
+            let seen = Reported { high_watermark: part.high_watermark, log_start: part.log_start };
             let news = shard.0.sessions.borrow_mut().is_news(plan.session, key, seen);
             let silent =
                 part.bytes == 0 && part.error == ErrorCode::None && part.diverging.is_none();

@@ -292,20 +292,20 @@ async fn fetch_all<E: NetEnv>(
         .iter()
         .map(|fetch| Err(fetch.as_ref().err().map_or(ErrorCode::NotCoordinator, |code| *code)))
         .collect();
-    let mut by_home = BTreeMap::new();
+    let mut by_coordinator = BTreeMap::new();
     for (at, fetch) in fetches.into_iter().enumerate() {
         let Ok(fetch) = fetch else { continue };
         let here = locate(shard, &fetch.group);
-        let here = here.filter(|home| home.leader == Some(shard.options().me));
-        if let Some(home) = here {
+        let here = here.filter(|location| location.leader == Some(shard.options().me));
+        if let Some(location) = here {
             let (places, asked): &mut (Vec<usize>, Vec<FetchOffsets>) =
-                by_home.entry(home.partition).or_default();
+                by_coordinator.entry(location.partition).or_default();
             places.push(at);
             asked.push(fetch);
         }
     }
     let mut left = ANSWER_BYTES_MAX;
-    for (partition, (places, asked)) in by_home {
+    for (partition, (places, asked)) in by_coordinator {
         if left == 0 {
             let full = ErrorCode::CoordinatorLoadInProgress;
             places.into_iter().for_each(|at| answers[at] = Err(full));

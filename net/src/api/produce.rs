@@ -6,7 +6,8 @@
 //! the order sent, even while earlier ones wait for the device. [`Produce::finish`] then waits for
 //! the tickets, at most `timeout_ms`, and encodes the response.
 //!
-//! A batch that begins a transaction comes with a guard ([`crate::hosted::verification`]).
+//! Before a transaction's first batch, the leader asks its coordinator whether the transaction is open
+//! (KIP-890, [`crate::hosted::verification`]).
 //!
 //! Deliberately absent: batches of the formats 0 and 1 (Kafka 4 has no down-conversion either).
 
@@ -85,7 +86,7 @@ fn authorize(
     let transaction = match request.transactional_id {
         _ if !is_transactional => None,
         Some(id) => write(Resource::TransactionalId(id)),
-        // Without this, any writer of a topic could add records to another client's transaction.
+        // Kafka refuses a transactional batch without an id in the same way.
         None => Some(ErrorCode::TransactionalIdAuthorizationFailed),
     };
     let each = request.topics.iter().map(|asked| {

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, Range};
 
 use engine::batch::{
-    BatchError, Checked, Codec, Compression, Header, IN_TURN_BYTES_MAX, Kept, Rules, check_within,
+    BatchError, Checked, Codec, Compression, Header, IN_TURN_BYTES_MAX, OwnedBatch, Rules,
+    check_within,
 };
 use engine::env::Queue;
 use engine::ids::TopicPartition;
@@ -168,18 +169,18 @@ impl Appending {
 }
 
 /// The inputs for validating a batch.
-struct Terms<E: NetEnv> {
+struct Target<E: NetEnv> {
     partition: Partition<E>,
     rules: Rules,
     /// The target compression, if it differs from the batch's.
     how: Option<Compression>,
 }
 
-fn terms<E: NetEnv>(
+fn target<E: NetEnv>(
     shard: &Shard<E>,
     call: &ProduceCall,
     part: &Part,
-) -> Result<Terms<E>, Failure> {
+) -> Result<Target<E>, Failure> {
     let partition = match shard.0.partitions.opened(part.id) {
         Some(partition) => partition,
         None => return Err(shard.0.partitions.why_not(shard, part.id).into()),
@@ -200,7 +201,7 @@ fn terms<E: NetEnv>(
         (rules.timestamps.before_max_ms, rules.timestamps.after_max_ms) = (u64::MAX, u64::MAX);
     }
     let how = config.compression.filter(|how| Some(how.codec) != codec);
-    Ok(Terms { partition, rules, how })
+    Ok(Target { partition, rules, how })
 }
 
 /// Validates and appends a batch; `None` if that takes longer than a turn.
@@ -210,8 +211,8 @@ fn in_turn<E: NetEnv>(
     part: &Part,
     inflatable: &mut u64,
 ) -> Option<Result<Ticket, Failure>> {
-    let Terms { partition, rules, how } = match terms(shard, call, part) {
-        Ok(terms) => terms,
+    let Target { partition, rules, how } = match target(shard, call, part) {
+        Ok(target) => target,
         Err(failure) => return Some(Err(failure)),
     };
     let bytes = &call.frame[part.range.clone()];
@@ -251,9 +252,9 @@ async fn aside<E: NetEnv>(
     part: &Part,
     inflatable: &mut u64,
 ) -> Result<Ticket, Failure> {
-    let Terms { partition, rules, how } = terms(shard, call, part)?;
+    let Target { partition, rules, how } = target(shard, call, part)?;
     let (sent, mut left) = (Sent(call.frame.clone(), part.range.clone()), *inflatable);
-    let look = move || (Kept::check(sent, &rules, &mut left), left);
+    let look = move || (OwnedBatch::check(sent, &rules, &mut left), left);
     let (env, shared) = (shard.env(), shard.0.stores.shared(0));
     let (kept, left) = shared.aside(env, Aside::Look, look).await;
     let inflated = std::mem::replace(inflatable, left) - left;

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Seen {
+    struct Counts {
         running: Cell<usize>,
         most: Cell<usize>,
         done: Cell<usize>,
@@ -67,7 +67,7 @@ mod tests {
 
     fn tasks(
         env: &SimEnv,
-        seen: &Rc<Seen>,
+        seen: &Rc<Counts>,
     ) -> impl Iterator<Item = impl Future<Output = ()> + use<>> + use<> {
         let (env, seen) = (env.clone(), seen.clone());
         (0..100).map(move |number| {
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn all_run_and_as_many_at_once_as_may() {
         let sim = Sim::new(1);
-        let (node, seen) = (sim.node(), Rc::new(Seen::default()));
+        let (node, seen) = (sim.node(), Rc::new(Counts::default()));
         let env = node.env();
         let all = bounded(&env, Queue::Background, 8, tasks(&env, &seen));
         node.run(all).expect("nobody kills it");
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn what_nobody_waits_for_is_not_begun() {
         let sim = Sim::new(1);
-        let (node, seen) = (sim.node(), Rc::new(Seen::default()));
+        let (node, seen) = (sim.node(), Rc::new(Counts::default()));
         let env = node.env();
         node.run(async {
             let all = bounded(&env, Queue::Background, 8, tasks(&env, &seen));

@@ -60,7 +60,7 @@ pub struct Want {
 
 /// The offsets last reported for one partition. A change must be reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct Reported {
     /// The high watermark.
     pub high_watermark: i64,
     /// First readable offset.
@@ -71,7 +71,7 @@ pub struct Seen {
 pub struct Session {
     /// The epoch that the next request must carry.
     epoch: i32,
-    partitions: BTreeMap<Key, (Want, Option<Seen>)>,
+    partitions: BTreeMap<Key, (Want, Option<Reported>)>,
     /// Memory that the partitions take.
     bytes: usize,
     used: Instant,
@@ -230,7 +230,7 @@ impl Sessions {
     }
 
     /// Records the offsets about to be reported for a partition. Returns whether they changed.
-    pub fn is_news(&mut self, session: i32, key: &Key, seen: Seen) -> bool {
+    pub fn is_news(&mut self, session: i32, key: &Key, seen: Reported) -> bool {
         let Some(session) = self.sessions.get_mut(&session) else { return true };
         match session.partitions.get_mut(key) {
             Some((_, known)) => known.replace(seen) != Some(seen),
@@ -239,7 +239,7 @@ impl Sessions {
     }
 
     /// Whether these offsets differ from the last reported ones. Records nothing.
-    pub fn would_be_news(&self, session: i32, key: &Key, seen: Seen) -> bool {
+    pub fn would_be_news(&self, session: i32, key: &Key, seen: Reported) -> bool {
         let known = self.sessions.get(&session).and_then(|session| session.partitions.get(key));
         known.is_none_or(|(_, known)| *known != Some(seen))
     }
@@ -362,10 +362,10 @@ mod tests {
         let mut sessions = Sessions::new(1);
         let all = vec![(key(0), want(0))];
         let id = sessions.plan(at(0), (0, 0), all, [].into_iter(), 7).unwrap().session;
-        let seen = Seen { high_watermark: 5, log_start: 0 };
+        let seen = Reported { high_watermark: 5, log_start: 0 };
         assert!(sessions.is_news(id, &key(0), seen));
         assert!(!sessions.is_news(id, &key(0), seen));
-        assert!(sessions.is_news(id, &key(0), Seen { high_watermark: 6, ..seen }));
+        assert!(sessions.is_news(id, &key(0), Reported { high_watermark: 6, ..seen }));
     }
 
     #[test]

@@ -101,8 +101,9 @@ async fn look_after<E: NetEnv>(
 pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     let (env, options) = (shard.env(), shard.options());
     env.spawn(Queue::Background, open_own(shard.clone()));
-    let tend = look_after(shard.clone(), options.maintain_every, async |log| log.tend().await);
-    env.spawn(Queue::Background, tend);
+    let maintain =
+        look_after(shard.clone(), options.maintain_every, async |log| log.maintain().await);
+    env.spawn(Queue::Background, maintain);
     let retain = look_after(shard.clone(), options.retain_every, async |log| log.retain().await);
     env.spawn(Queue::Background, retain);
     // A separate task: the others may wait for a descriptor that this one releases.

@@ -47,7 +47,7 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Clone for Mesh<E, C, A> {
 struct Inner<E: NetEnv, C: Send + 'static, A: Send + 'static> {
     calls: Vec<Option<Outbox<E, C>>>,
     answers: Vec<Option<Outbox<E, A>>>,
-    waiting: RefCell<BTreeMap<u64, Rc<Slot<A>>>>,
+    waiting: RefCell<BTreeMap<u64, Rc<OpenCall<A>>>>,
     next: Cell<u64>,
     /// Calls of others that can be forgotten, by the shard that made them and their number.
     forgettable: RefCell<BTreeMap<(usize, u64), Watch>>,
@@ -59,7 +59,7 @@ struct Outbox<E: NetEnv, T: Send + 'static> {
     pumping: Cell<bool>,
 }
 
-struct Slot<A> {
+struct OpenCall<A> {
     answer: RefCell<Option<A>>,
     waker: RefCell<Option<Waker>>,
 }
@@ -69,7 +69,7 @@ pub struct Awaited<E: NetEnv, C: Send + 'static, A: Send + 'static> {
     mesh: Mesh<E, C, A>,
     to: usize,
     number: u64,
-    slot: Rc<Slot<A>>,
+    slot: Rc<OpenCall<A>>,
 }
 
 impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
@@ -126,7 +126,7 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
     pub fn call(&self, env: &E, to: usize, call: C) -> Awaited<E, C, A> {
         let number = self.0.next.get();
         self.0.next.set(number + 1);
-        let slot = Rc::new(Slot { answer: RefCell::new(None), waker: RefCell::new(None) });
+        let slot = Rc::new(OpenCall { answer: RefCell::new(None), waker: RefCell::new(None) });
         self.0.waiting.borrow_mut().insert(number, slot.clone());
         let numbered = Numbered { number, value: Some(call) };
         let mesh = self.clone();

@@ -24,7 +24,7 @@ use crate::env::NetEnv;
 /// Roughly how many bytes are copied while the partition is closed: some 100 ms.
 const CLOSED_BYTES_MAX: u64 = 8 << 20;
 /// Pause before asking the controller again for a new leader epoch.
-const TERM_PAUSE: Duration = Duration::from_millis(500);
+const LEADERSHIP_PAUSE: Duration = Duration::from_millis(500);
 
 /// The moves of one shard.
 #[derive(Default)]
@@ -52,7 +52,7 @@ enum Stays {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("the controller began no new leader epoch")]
-    Term,
+    Leadership,
     #[error("no other replica that is in sync can lead meanwhile")]
     Alone,
 }
@@ -130,7 +130,7 @@ async fn carry_out<E: NetEnv>(
         }
     }
     if partition.isr().is_some_and(|isr| isr.len() > 1) {
-        begin_term(shard, id).await?;
+        begin_leadership(shard, id).await?;
         if is_led(shard, id) {
             return Err(Stays::Alone);
         }
@@ -153,8 +153,8 @@ async fn carry_out<E: NetEnv>(
         closed.fail(&format!("a copy in {} could not be removed: {error}", to.display()));
         return Ok(moved?);
     }
-    while begin_term(shard, id).await.is_err() && shard.0.phase.stopping.value() == 0 {
-        env.sleep_until(env.now().after(TERM_PAUSE)).await;
+    while begin_leadership(shard, id).await.is_err() && shard.0.phase.stopping.value() == 0 {
+        env.sleep_until(env.now().after(LEADERSHIP_PAUSE)).await;
     }
     drop(closed);
     partitions.get(shard, id).await?;
@@ -169,7 +169,7 @@ fn is_led<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> bool {
 
 /// Asks the controller for a new leader epoch of a partition that this broker leads. On return,
 /// this broker's images show the epoch.
-async fn begin_term<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> Result<(), Stays> {
+async fn begin_leadership<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> Result<(), Stays> {
     let (image, broker) = (shard.image(), shard.options().me);
     let Some(known) = image.partition(id.topic, id.partition) else { return Ok(()) };
     if !is_led(shard, id) {
@@ -179,6 +179,6 @@ async fn begin_term<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> Result<(
     let partitions = vec![(id, known.leader_epoch)];
     match shard.control(Request::NewTerms { broker, epoch, partitions }).await {
         Some(Reply::NewTerms(Ok(()))) => Ok(()),
-        _ => Err(Stays::Term),
+        _ => Err(Stays::Leadership),
     }
 }

@@ -262,14 +262,14 @@ impl<E: NetEnv> Partitions<E> {
         match opened {
             Ok(partition) => {
                 // Before any request may use the partition.
-                roles::settle(shard, id, &partition).await;
+                roles::apply_role(shard, id, &partition).await;
                 opening.end(Place::Open(partition.clone()));
                 // The partition also missed changes of settings while it was opening.
                 if let Some(topic) = shard.image().topic_by_id(id.topic) {
                     partition.configure(Rc::new(shard.log_config(topic)));
                 }
                 // The partition missed the images that arrived meanwhile.
-                roles::settle(shard, id, &partition).await;
+                roles::apply_role(shard, id, &partition).await;
             }
             Err(why) => opening.end(Place::Offline(why)),
         }

@@ -9,7 +9,7 @@ use engine::ids::BrokerId;
 
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::transport::link::{Answer, Link, LinkError};
+use crate::transport::link::{Link, LinkError, ResponseFrame};
 use crate::wire::Request;
 
 /// Idle connections to one broker that are kept.
@@ -34,7 +34,7 @@ impl<E: NetEnv> Peers<E> {
         request: &R,
         version: i16,
         within: Duration,
-    ) -> Result<Answer, LinkError> {
+    ) -> Result<ResponseFrame, LinkError> {
         let mut link = match self.idle(to).await {
             Some(link) => link,
             None => {

@@ -12,7 +12,7 @@ use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
-use replication::ask::{AlterIsr, IsrAnswer};
+use replication::messages::{AlterIsr, IsrAnswer};
 use replication::role::{self, Assignment};
 
 use crate::broker::shard::Shard;
@@ -38,7 +38,7 @@ pub fn assignment(partition: &cluster::Partition) -> Assignment {
 }
 
 /// Gives an opened partition the role that the newest image says.
-pub(crate) async fn settle<E: NetEnv>(
+pub(crate) async fn apply_role<E: NetEnv>(
     shard: &Shard<E>,
     id: TopicPartition,
     partition: &Partition<E>,
@@ -63,7 +63,7 @@ pub(crate) fn apply_soon<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) {
     let Some(partition) = shard.0.partitions.opened(id) else { return };
     let shard = shard.clone();
     shard.env().clone().spawn(Queue::Replication, async move {
-        settle(&shard, id, &partition).await;
+        apply_role(&shard, id, &partition).await;
     });
 }
 

@@ -468,17 +468,17 @@ impl<E: NetEnv> Shard<E> {
         let delta = Delta::between(&before, &image);
         let me = self.options().me;
         self.take_settings(&image);
-        for duty in delta.duties(me).filter(|duty| self.owns(duty.id)) {
-            match (duty.before, duty.after) {
-                (None, Some(_)) => _ = self.0.unopened.borrow_mut().insert(duty.id),
+        for replica in delta.replica_changes(me).filter(|replica| self.owns(replica.id)) {
+            match (replica.before, replica.after) {
+                (None, Some(_)) => _ = self.0.unopened.borrow_mut().insert(replica.id),
                 (Some(_), Some(_)) => {}
-                (_, None) => _ = self.0.unopened.borrow_mut().remove(&duty.id),
+                (_, None) => _ = self.0.unopened.borrow_mut().remove(&replica.id),
             }
-            match (duty.before, duty.after) {
-                (_, Some(_)) => roles::apply_soon(self, duty.id),
+            match (replica.before, replica.after) {
+                (_, Some(_)) => roles::apply_soon(self, replica.id),
                 // Deleted topics are forgotten below.
-                (Some(_), None) if image.topic_by_id(duty.id.topic).is_some() => {
-                    self.0.partitions.give_up(self, duty.id);
+                (Some(_), None) if image.topic_by_id(replica.id.topic).is_some() => {
+                    self.0.partitions.give_up(self, replica.id);
                 }
                 _ => {}
             }

@@ -27,12 +27,15 @@ use futures_lite::future;
 use security::Connector;
 
 use crate::api::context::{Client, Policy, RequestContext, Role};
+use crate::api::credentials::Stored;
 use crate::api::quorum;
 use crate::broker::errors;
 use crate::broker::shard::Options;
 use crate::cluster::upgrade;
 use crate::env::{Listener, NetEnv, Stream};
-use crate::server::authentication::{Authentication, Intercepted, STRANGER_TIME_MAX};
+use crate::server::authentication::{
+    Authentication, Intercepted, STRANGER_FRAME_BYTES_MAX, STRANGER_TIME_MAX,
+};
 use crate::transport::channel::Channel;
 use crate::transport::frame::Frame;
 use crate::transport::inbox::Inbox;
@@ -54,6 +57,9 @@ const DELIVERY_MAX: Duration = Duration::from_secs(5);
 const IDLE_LINKS_MAX: usize = 4;
 /// Connections of other nodes at the same time.
 const CONVERSATIONS_MAX: u64 = 4_096;
+/// A stranger is closed when this many newer connections have come, so that strangers cannot lock
+/// nodes out.
+const STRANGERS_MAX: u64 = 512;
 /// Pause after an accept that failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Longest wait for new metadata.
@@ -68,6 +74,8 @@ struct Server<E: NetEnv> {
     options: Arc<Options>,
     /// The queue of TLS handshakes.
     handshakes: Turns,
+    /// The number of connections so far.
+    accepted: Watch,
 }
 
 /// Accepts other nodes until `stopping` is raised to 1, then waits for pending responses.
@@ -85,6 +93,7 @@ pub async fn serve<E: NetEnv>(
         gate: Gate::default(),
         options,
         handshakes: Turns::default(),
+        accepted: Watch::new(0),
     });
     loop {
         let stopped = async {
@@ -126,13 +135,24 @@ impl<E: NetEnv> Server<E> {
         let name = &listener.ok_or("this node has no controller listener")?.name;
         let mut authentication =
             Authentication::new(security, name, Role::Controller, channel.socket.peer());
-        let stranger_until = self.env.now().after(STRANGER_TIME_MAX);
+        self.accepted.raise(self.accepted.value() + 1);
+        let stranger_until =
+            (self.env.now().after(STRANGER_TIME_MAX), self.accepted.value() + STRANGERS_MAX);
         let handshake = authentication.handshake(&self.env, channel, &self.handshakes);
         self.before(Some(stranger_until), handshake).await?;
         let mut inbox = Inbox::new(REQUEST_BYTES_MAX);
         loop {
-            let deadline = authentication.is_stranger().then_some(stranger_until);
-            inbox.limit(authentication.frame_bytes_max(REQUEST_BYTES_MAX));
+            // A user who is no node keeps the limits of a stranger.
+            let is_super =
+                broker.security.super_users.contains(&authentication.client().principal.name);
+            let is_node =
+                !authentication.is_stranger() && (is_super || !broker.security.authorizer);
+            let deadline = (!is_node).then_some(stranger_until);
+            inbox.limit(authentication.frame_bytes_max(if is_node {
+                REQUEST_BYTES_MAX
+            } else {
+                STRANGER_FRAME_BYTES_MAX
+            }));
             let frame = loop {
                 if let Some(frame) = inbox.take().map_err(|error| error.to_string())? {
                     break frame;
@@ -143,7 +163,12 @@ impl<E: NetEnv> Server<E> {
                 }
             };
             let (now, wall) = (self.env.now(), || self.env.wall());
-            let intercepted = authentication.intercept(&frame, &self.metadata.image(), now, &wall);
+            let intercepted = authentication.intercept(
+                &frame,
+                &Stored(&self.metadata.image(), &broker.security),
+                now,
+                &wall,
+            );
             let is_last = matches!(intercepted, Some(Intercepted::Close(_)));
             let response = match intercepted {
                 None => self.answer(authentication.client(), &frame).await?,
@@ -172,10 +197,11 @@ impl<E: NetEnv> Server<E> {
         }
     }
 
-    /// Waits for the socket, until the node stops or a stranger's time is over.
+    /// Waits for the socket, until the node stops or a stranger reaches its `deadline`: a time, and a
+    /// value of `accepted`.
     async fn before<T>(
         &self,
-        deadline: Option<Instant>,
+        deadline: Option<(Instant, u64)>,
         work: impl Future<Output = io::Result<T>>,
     ) -> Result<T, String> {
         let stopped = async {
@@ -183,8 +209,9 @@ impl<E: NetEnv> Server<E> {
             Err("the node is stopping".to_owned())
         };
         let late = async {
-            let Some(deadline) = deadline else { return future::pending().await };
-            self.env.sleep_until(deadline).await;
+            let Some((time, count)) = deadline else { return future::pending().await };
+            future::or(self.env.sleep_until(time), async { _ = self.accepted.reach(count).await })
+                .await;
             Err("the peer did not authenticate in time".to_owned())
         };
         future::or(
@@ -194,7 +221,7 @@ impl<E: NetEnv> Server<E> {
         .await
     }
 
-    /// Everything here except ApiVersions needs ClusterAction on the cluster.
+    /// Everything here except ApiVersions is for super users, if there is an authorizer.
     fn authorize(&self, client: &Client, header: &RequestHeader<'_>) -> Result<(), String> {
         let policy = Policy::new(&self.options, self.metadata.image());
         let context = RequestContext::new(header, client, &policy, self.env.now());
@@ -402,8 +429,8 @@ async fn deliver<E: NetEnv>(
     let Outbound { endpoint, message, reply, .. } = outbound;
     let known = idle.borrow_mut().get_mut(&endpoint).and_then(Vec::pop);
     let mut link = match known {
-        Some(link) => link,
-        None => Link::connect(env, connector, &endpoint, DELIVERY_MAX).await?,
+        Some(link) if !link.is_stale() => link,
+        _ => Link::connect(env, connector, &endpoint, DELIVERY_MAX).await?,
     };
     let request = QuorumRequest { message: &message };
     let answer = match link.call(&request, 0, DELIVERY_MAX).await {

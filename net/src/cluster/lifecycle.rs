@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinator::cluster::features::FEATURES;
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{
-    Heartbeat, Loss, Pulse, Refusal, Registered, Registration, Reply, Request, Why,
+    BrokerHeartbeatReply, Heartbeat, Loss, Refusal, Registered, Registration, Reply, Request, Why,
 };
 use engine::env::Queue;
 use engine::ids::{BrokerEpoch, Offset};
@@ -27,7 +27,7 @@ const TIME_MAX: Duration = Duration::from_secs(5);
 /// How long other brokers may take to assume this broker's leaderships when it stops.
 const LEAVE_MAX: Duration = Duration::from_secs(20);
 /// Most heartbeats in flight. Each response is held until the heartbeat's effects are committed.
-const PULSES_MAX: usize = 16;
+const HEARTBEATS_MAX: usize = 16;
 
 /// A registered broker. Cloning shares it.
 pub struct Lifecycle<E: NetEnv>(Rc<Inner<E>>);
@@ -43,7 +43,7 @@ struct Inner<E: NetEnv> {
     access: ControllerAccess<E>,
     registration: RefCell<Registration>,
     epoch: Cell<BrokerEpoch>,
-    pulses: Cell<usize>,
+    beats: Cell<usize>,
     leaving: Cell<bool>,
     /// Whether this machine's clock was far from those of the others when it was last compared.
     is_apart: Cell<bool>,
@@ -87,7 +87,7 @@ impl<E: NetEnv> Lifecycle<E> {
             access: access.clone(),
             registration: registration.into(),
             epoch: Cell::new(BrokerEpoch(-1)),
-            pulses: Cell::new(0),
+            beats: Cell::new(0),
             leaving: Cell::new(false),
             is_apart: Cell::new(false),
             free: Watch::new(0),
@@ -158,8 +158,8 @@ impl<E: NetEnv> Lifecycle<E> {
 
     /// Sends one heartbeat and waits for the response. The heartbeat says that this broker has seen
     /// its registration, so it may lead from now on.
-    pub async fn appear(&self) {
-        self.pulse().await;
+    pub async fn first_heartbeat(&self) {
+        self.beat_reply().await;
     }
 
     /// Waits until the controller counts on this broker: it has been unfenced once.
@@ -179,9 +179,9 @@ impl<E: NetEnv> Lifecycle<E> {
             return self.stay().await;
         };
         while self.0.free.value() == 0 && !self.0.free.is_closed() {
-            if self.0.pulses.get() < PULSES_MAX {
+            if self.0.beats.get() < HEARTBEATS_MAX {
                 let membership = self.clone();
-                shard.env().spawn(Queue::Replication, async move { membership.pulse().await });
+                shard.env().spawn(Queue::Replication, async move { membership.beat_reply().await });
             }
             let due = shard.env().sleep_until(shard.env().now().after(every));
             let freed = async {
@@ -208,12 +208,12 @@ impl<E: NetEnv> Lifecycle<E> {
             }
             next = published.value() + 1;
             if shard.image().broker(shard.options().me).is_none_or(|me| me.fenced) {
-                self.pulse().await;
+                self.beat_reply().await;
             }
         }
     }
 
-    async fn pulse(&self) {
+    async fn beat_reply(&self) {
         let inner = &self.0;
         let epoch = inner.epoch.get();
         let heartbeat = Heartbeat {
@@ -223,11 +223,11 @@ impl<E: NetEnv> Lifecycle<E> {
             want_shutdown: inner.leaving.get(),
             clock: self.own_clock(),
         };
-        inner.pulses.set(inner.pulses.get() + 1);
+        inner.beats.set(inner.beats.get() + 1);
         let answer = inner.access.request(Request::Heartbeat(heartbeat)).await;
-        inner.pulses.set(inner.pulses.get() - 1);
+        inner.beats.set(inner.beats.get() - 1);
         match answer.map(|answer| answer.reply) {
-            Some(Reply::Heartbeat(Ok(pulse))) => self.on_pulse(pulse),
+            Some(Reply::Heartbeat(Ok(beat_reply))) => self.on_heartbeat_reply(beat_reply),
             Some(Reply::Heartbeat(Err(refusal))) if epoch == inner.epoch.get() => {
                 self.on_refusal(&refusal).await;
             }
@@ -264,12 +264,12 @@ impl<E: NetEnv> Lifecycle<E> {
         }
     }
 
-    fn on_pulse(&self, pulse: Pulse) {
-        self.on_clock(pulse.clock);
-        if !pulse.fenced {
+    fn on_heartbeat_reply(&self, beat_reply: BrokerHeartbeatReply) {
+        self.on_clock(beat_reply.clock);
+        if !beat_reply.fenced {
             self.0.active.raise(1);
         }
-        if self.0.leaving.get() && pulse.should_shut_down {
+        if self.0.leaving.get() && beat_reply.should_shut_down {
             self.0.free.raise(1);
         }
     }
@@ -305,7 +305,7 @@ impl<E: NetEnv> Lifecycle<E> {
                 false
             };
             let freed = async {
-                self.pulse().await;
+                self.beat_reply().await;
                 let _ = inner.free.reach(1).await;
                 true
             };

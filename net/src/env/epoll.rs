@@ -9,7 +9,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::NetEnv;
 use super::lane::{LaneRx, LaneTx, lane};
-use super::port::{Accepted, Door, PortListener, Sockets};
+use super::port::{Accepted, Binding, PortListener, Sockets};
 
 mod stream;
 
@@ -37,12 +37,12 @@ impl Sockets for EpollEnv {
 impl NetEnv for EpollEnv {
     type Stream = EpollStream;
     type Listener = EpollListener;
-    type Door = Door;
+    type Binding = Binding;
     type LaneTx<T: Send + 'static> = LaneTx<T>;
     type LaneRx<T: Send + 'static> = LaneRx<T>;
 
-    async fn listen(&self, door: Door) -> io::Result<EpollListener> {
-        Ok(PortListener::new(self.clone(), door))
+    async fn listen(&self, binding: Binding) -> io::Result<EpollListener> {
+        Ok(PortListener::new(self.clone(), binding))
     }
 
     async fn resolve(&self, address: &str) -> io::Result<SocketAddr> {

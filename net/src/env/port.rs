@@ -40,7 +40,7 @@ const BACKLOG: i32 = 1_024;
 const STARVED_PAUSE: Duration = Duration::from_millis(100);
 
 /// One shard's part of a bound port. Created by [`bind`] on any thread, before the shards start.
-pub struct Door {
+pub struct Binding {
     local: SocketAddr,
     dealt: LaneRx<Accepted>,
     /// Shard 0 has the port itself.
@@ -52,7 +52,7 @@ pub type Accepted = (TcpStream, SocketAddr);
 
 /// Binds a port for `shards` shards (at least 1) and begins to listen. Connections wait in the
 /// kernel until shard 0 opens its listener. `AddrInUse` if the port is taken.
-pub fn bind(address: SocketAddr, shards: usize) -> io::Result<Vec<Door>> {
+pub fn bind(address: SocketAddr, shards: usize) -> io::Result<Vec<Binding>> {
     assert!(shards > 0, "somebody must accept");
     let port = TcpListener::bind(address)?;
     // Again, for the backlog: the standard library's is small.
@@ -60,13 +60,13 @@ pub fn bind(address: SocketAddr, shards: usize) -> io::Result<Vec<Door>> {
     port.set_nonblocking(true)?;
     let local = port.local_addr()?;
     let (to, dealt): (Vec<_>, Vec<_>) = (0..shards).map(|_| lane(LANE_LEN_MAX)).unzip();
-    let door = |dealt| Door { local, dealt, dealer: None };
-    let mut doors: Vec<Door> = dealt.into_iter().map(door).collect();
-    doors[0].dealer = Some(Dealer { local, port, to, next: 0, starved: false });
-    Ok(doors)
+    let binding = |dealt| Binding { local, dealt, dealer: None };
+    let mut bindings: Vec<Binding> = dealt.into_iter().map(binding).collect();
+    bindings[0].dealer = Some(Dealer { local, port, to, next: 0, starved: false });
+    Ok(bindings)
 }
 
-impl Door {
+impl Binding {
     /// The address, with the port that was chosen where 0 was asked for.
     pub fn local(&self) -> SocketAddr {
         self.local
@@ -83,9 +83,9 @@ pub struct PortListener<E: Sockets> {
 }
 
 impl<E: Sockets> PortListener<E> {
-    pub(super) fn new(env: E, door: Door) -> PortListener<E> {
+    pub(super) fn new(env: E, binding: Binding) -> PortListener<E> {
         let open = Watch::default();
-        if let Some(dealer) = door.dealer {
+        if let Some(dealer) = binding.dealer {
             let (env1, open) = (env.clone(), open.clone());
             env.spawn(Queue::Request, async move {
                 let closed = async {
@@ -94,7 +94,7 @@ impl<E: Sockets> PortListener<E> {
                 or(dealer.run(env1), closed).await;
             });
         }
-        PortListener { env, local: door.local, dealt: door.dealt, open }
+        PortListener { env, local: binding.local, dealt: binding.dealt, open }
     }
 }
 

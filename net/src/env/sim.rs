@@ -30,7 +30,7 @@ mod port;
 mod tests;
 
 pub use self::connection::SimStream;
-pub use self::port::{Door, SimListener};
+pub use self::port::{Binding, SimListener};
 
 /// The first of the ports that are given out where none was asked for.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
@@ -95,10 +95,10 @@ impl SimNet {
 
     /// Binds a port of a node (0: any free one), with one part for each shard. `AddrInUse` if the
     /// port is taken.
-    pub fn bind(&self, node: &Node, port: u16, shards: usize) -> io::Result<Vec<Door>> {
+    pub fn bind(&self, node: &Node, port: u16, shards: usize) -> io::Result<Vec<Binding>> {
         let ip = SimNet::address(node);
         let port = if port == 0 { self.0.free_port(ip) } else { port };
-        Door::make(&self.0, SocketAddr::new(ip, port), shards)
+        Binding::make(&self.0, SocketAddr::new(ip, port), shards)
     }
 
     /// Blocks one direction: packets wait until it reopens.
@@ -221,12 +221,12 @@ fn number_of(ip: IpAddr) -> Option<u64> {
 impl NetEnv for SimEnv {
     type Stream = SimStream;
     type Listener = SimListener;
-    type Door = Door;
+    type Binding = Binding;
     type LaneTx<T: Send + 'static> = LaneTx<T>;
     type LaneRx<T: Send + 'static> = LaneRx<T>;
 
-    async fn listen(&self, door: Door) -> io::Result<SimListener> {
-        Ok(SimListener::new(door))
+    async fn listen(&self, binding: Binding) -> io::Result<SimListener> {
+        Ok(SimListener::new(binding))
     }
 
     async fn resolve(&self, address: &str) -> io::Result<SocketAddr> {

@@ -7,10 +7,10 @@ use engine::env::uring::{self, UringEnv};
 use engine::env::{ShardOptions, Shards, StartError};
 
 use super::NetEnv;
-use super::port::Door;
+use super::port::Binding;
 
 /// An environment of a real machine.
-pub trait Threads: NetEnv<Door = Door> {
+pub trait Threads: NetEnv<Binding = Binding> {
     /// Starts one shard for each of `ends`.
     fn start<S, F, Fut, T>(
         options: &ShardOptions,
@@ -23,7 +23,7 @@ pub trait Threads: NetEnv<Door = Door> {
         Fut: Future<Output = T> + 'static,
         T: Send + 'static;
     /// Which shard this is, and of how many.
-    fn seat(&self) -> (usize, usize);
+    fn position(&self) -> (usize, usize);
 }
 
 impl Threads for UringEnv {
@@ -41,7 +41,7 @@ impl Threads for UringEnv {
         uring::start_shards(options, ends, body)
     }
 
-    fn seat(&self) -> (usize, usize) {
+    fn position(&self) -> (usize, usize) {
         (self.shard(), self.shards())
     }
 }
@@ -61,7 +61,7 @@ impl Threads for EpollEnv {
         epoll::start_shards(options, ends, body)
     }
 
-    fn seat(&self) -> (usize, usize) {
+    fn position(&self) -> (usize, usize) {
         (self.shard(), self.shards())
     }
 }

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::os::fd::AsRawFd;
 use std::pin::Pin;
 
-pub use engine::env::pulse::Pulse;
+pub use engine::env::activity::Activity;
 pub use engine::env::uring::{ShardOptions, Shards, StartError, UringEnv, run, start_shards};
 use futures_lite::io::AsyncRead;
 
@@ -16,7 +16,7 @@ use super::port::{Accepted, PortListener, Sockets};
 
 mod stream;
 
-pub use super::port::{Door, bind};
+pub use super::port::{Binding, bind};
 pub use stream::UringStream;
 
 /// A port of this environment.
@@ -46,12 +46,12 @@ impl Sockets for UringEnv {
 impl NetEnv for UringEnv {
     type Stream = UringStream;
     type Listener = UringListener;
-    type Door = Door;
+    type Binding = Binding;
     type LaneTx<T: Send + 'static> = LaneTx<T>;
     type LaneRx<T: Send + 'static> = LaneRx<T>;
 
-    async fn listen(&self, door: Door) -> io::Result<UringListener> {
-        Ok(PortListener::new(self.clone(), door))
+    async fn listen(&self, binding: Binding) -> io::Result<UringListener> {
+        Ok(PortListener::new(self.clone(), binding))
     }
 
     async fn resolve(&self, address: &str) -> io::Result<SocketAddr> {

@@ -52,8 +52,8 @@ fn event(line: &str) -> Event<'_> {
 
 /// The anomalies of a history, by name, with their numbers.
 fn anomalies(text: &str) -> Vec<(&'static str, u64)> {
-    let report = told(text).judge();
-    assert_eq!(report, told(text).judge(), "the same history, the same report");
+    let report = told(text).evaluate();
+    assert_eq!(report, told(text).evaluate(), "the same history, the same report");
     report.anomalies().map(|(anomaly, found)| (anomaly.name(), found.count)).collect()
 }
 
@@ -76,7 +76,7 @@ fn a_history_without_fault_is_clean() {
         poll b p=1 x >0
         end b p=0 >4
         end b p=1 >1";
-    let report = told(text).judge();
+    let report = told(text).evaluate();
     assert!(report.is_clean(), "{report}");
     let counts = Counts {
         partitions: 2,
@@ -95,7 +95,7 @@ fn a_history_without_fault_is_clean() {
         "ok   history: 5 sent, 3 acked, 1 failed, 1 unknown; 4 polled, 4 different, 0 again; \
          2 of 2 partitions read to the end"
     );
-    assert!(History::new().judge().is_clean());
+    assert!(History::new().evaluate().is_clean());
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn an_offset_with_two_values_is_one_step() {
 
 #[test]
 fn records_that_come_again_are_counted() {
-    let again = |text: &str| told(text).judge().counts.read_again;
+    let again = |text: &str| told(text).evaluate().counts.read_again;
     assert_eq!(again("poll b p=0 x >0\n poll b p=0 x >0"), 1);
     assert_eq!(again("poll b p=0 x >0\n poll c p=0 x >0"), 0);
     assert_eq!(again("poll b p=0 x >0\n assign b\n poll b p=0 x >0"), 0);
@@ -294,8 +294,8 @@ fn files_may_come_in_any_order() {
     let sends =
         "send a x\n ack a p=0 x >0\n send a y\n ack a p=1 y >0\n send a p=0 z\n fail a z p=0";
     let polls = "poll b p=0 x >0\n poll b p=1 y >0\n poll b p=0 z >1\n end b p=0 >2\n end b p=1 >1";
-    let forwards = told(&format!("{sends}\n{polls}")).judge();
-    let backwards = told(&format!("{polls}\n{sends}")).judge();
+    let forwards = told(&format!("{sends}\n{polls}")).evaluate();
+    let backwards = told(&format!("{polls}\n{sends}")).evaluate();
     assert_eq!(forwards, backwards);
     assert_eq!(forwards.count(Anomaly::AbortedRead), 1);
     assert_eq!(forwards.anomalies().count(), 1);
@@ -377,7 +377,7 @@ fn a_file_ends_at_a_line_that_was_not_finished() {
     let send = r#"{"op":"send","client":"a","topic":"t","partition":0,"value":"x"}"#;
     let mut history = History::new();
     history.read(format!("{send}\n\n{{\"op\":\"ack\",\"cli").as_bytes()).expect("it was killed");
-    let counts = history.judge().counts;
+    let counts = history.evaluate().counts;
     assert_eq!((counts.sent, counts.acked, counts.torn), (1, 0, 1));
 
     let wrong = |file: &[u8]| History::new().read(file).expect_err("wrong").to_string();
@@ -396,7 +396,7 @@ fn a_report_shows_the_first_and_counts_the_rest() {
             history.push(&event(&line)).expect("a line");
         }
     }
-    let report = history.judge();
+    let report = history.evaluate();
     assert_eq!(report.count(Anomaly::InconsistentOffsets), 8);
     assert_eq!(report.found(Anomaly::InconsistentOffsets).examples.len(), EXAMPLES_MAX);
     let text = report.to_string();

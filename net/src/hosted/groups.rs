@@ -113,16 +113,16 @@ pub async fn commit_in_transaction<E: NetEnv>(
     by: InTransaction,
     commit: CommitOffsets,
 ) -> Result<Reply, ErrorCode> {
-    let home = locate(shard, &commit.group).ok_or(ErrorCode::NotCoordinator)?;
-    if home.leader != Some(shard.options().me) {
+    let location = locate(shard, &commit.group).ok_or(ErrorCode::NotCoordinator)?;
+    if location.leader != Some(shard.options().me) {
         return Err(ErrorCode::NotCoordinator);
     }
-    let owner = shard.owner(home.partition);
+    let owner = shard.owner(location.partition);
     if owner == shard.0.index {
-        return commit_here(shard, home.partition, by, commit).await;
+        return commit_here(shard, location.partition, by, commit).await;
     }
     shard
-        .call(owner, async move |shard| commit_here(shard, home.partition, by, commit).await)
+        .call(owner, async move |shard| commit_here(shard, location.partition, by, commit).await)
         .answer()
         .await
 }

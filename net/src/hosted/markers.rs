@@ -58,24 +58,24 @@ type Left = Vec<(String, i32)>;
 #[derive(Default)]
 pub struct Sending(RefCell<BTreeSet<(LeaderEpoch, Decision)>>);
 
-/// Sends a decision to all partitions of its transaction, then notifies the machine of `home`,
+/// Sends a decision to all partitions of its transaction, then notifies the machine of `location`,
 /// which runs in leader epoch `epoch`. Ends with that epoch.
 pub(super) async fn send<E: NetEnv>(
     shard: Shard<E>,
-    home: TopicPartition,
+    location: TopicPartition,
     epoch: LeaderEpoch,
     effect: WriteMarkers,
 ) {
     let key = (epoch, effect.decision.clone());
     if shard.state::<Sending>().0.borrow_mut().insert(key.clone()) {
-        send_once(&shard, home, epoch, effect).await;
+        send_once(&shard, location, epoch, effect).await;
         shard.state::<Sending>().0.borrow_mut().remove(&key);
     }
 }
 
 async fn send_once<E: NetEnv>(
     shard: &Shard<E>,
-    home: TopicPartition,
+    location: TopicPartition,
     epoch: LeaderEpoch,
     effect: WriteMarkers,
 ) {
@@ -96,13 +96,14 @@ async fn send_once<E: NetEnv>(
         left = write_all(shard, &marker, left).await;
         if left.is_empty() {
             let done = Request::MarkersWritten(effect.decision.clone());
-            match ask_partition::<E, Transactions>(shard, home, done).await {
+            match ask_partition::<E, Transactions>(shard, location, done).await {
                 Ok(_) | Err(ErrorCode::NotCoordinator) => return,
                 Err(_) => {}
             }
         }
         let host = Transactions::host(shard);
-        let leads = host.all().iter().any(|(id, running)| *id == home && running.epoch() == epoch);
+        let leads =
+            host.all().iter().any(|(id, running)| *id == location && running.epoch() == epoch);
         if !leads || shard.0.phase.stopping.value() > 0 {
             return;
         }

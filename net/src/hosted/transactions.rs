@@ -80,9 +80,9 @@ pub struct Confirm {
 /// Asks a transaction's coordinator, wherever it is. Returns the partitions that are not in the
 /// transaction, or an error.
 pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missing, ErrorCode> {
-    let home = locate::<E, Transactions>(shard, &ask.transactional_id);
-    let home = home.ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    let leader = home.leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let location = locate::<E, Transactions>(shard, &ask.transactional_id);
+    let location = location.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let leader = location.leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     if leader != shard.options().me {
         return confirm_there(shard, leader, &ask).await;
     }
@@ -93,7 +93,7 @@ pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missin
         verify_only: !ask.adds,
     };
     let request = Request::AddPartitions(vec![add]);
-    match ask_partition::<E, Transactions>(shard, home.partition, request).await? {
+    match ask_partition::<E, Transactions>(shard, location.partition, request).await? {
         Reply::PartitionsAdded(all) => {
             let one = all.into_iter().next().expect("one was asked");
             one.1.map_err(errors::of_transaction)

@@ -195,7 +195,7 @@ mod tests {
         for api in crate::wire::apis::APIS {
             let time = Duration::from_secs(1);
             // Only Produce and Fetch have the later ones.
-            let stages = if api.key < 2 { &Stage::ALL[..] } else { &Stage::ALL[..4] };
+            let stages = if api.key < 2 { &Stage::ALL[..] } else { &Stage::ALL[..3] };
             stages.iter().for_each(|stage| metrics.shards[0].took(api.key, *stage, time));
         }
         assert!(page(&metrics, BrokerId(1)).len() < 1 << 20);

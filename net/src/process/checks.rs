@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_judged_per_shard() {
+    fn limits_are_evaluated_per_shard() {
         // The executor looks at the limit whether it applies or not.
         assert!(matches!(memlock(64 << 10, 1, true), Err(Failed::Memlock { limit_kib: 64 })));
         assert_eq!(memlock(RLIM_INFINITY, 1_000, false).unwrap(), None);
@@ -359,9 +359,9 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_told_from_a_wrong_address() {
-        let door = crate::env::port::bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
-        let error = crate::env::port::bind(door.local(), 1).err().unwrap();
-        assert!(matches!(port(door.local(), error), Failed::PortTaken { .. }));
+        let binding = crate::env::port::bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
+        let error = crate::env::port::bind(binding.local(), 1).err().unwrap();
+        assert!(matches!(port(binding.local(), error), Failed::PortTaken { .. }));
         let nowhere: SocketAddr = "192.0.2.1:9092".parse().unwrap();
         let error = crate::env::port::bind(nowhere, 1).err().unwrap();
         assert!(matches!(port(nowhere, error), Failed::Port { .. }));

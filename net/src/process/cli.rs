@@ -176,7 +176,7 @@ pub enum CliError {
     #[error(
         "these settings (see --config) name no controllers that others can reach: a broker that is \
          alone lets others in when it has cluster.id, controller.quorum.voters and a listener named \
-         in controller.listener.names (README, \"Operate a cluster\")"
+         in controller.listener.names (see OPERATE.md)"
     )]
     NoVoters,
 }

@@ -9,12 +9,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use tracing::Level;
+use tracing::{Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
-use tracing_subscriber::{EnvFilter, fmt};
+use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::{EnvFilter, Layer, fmt};
 
-use crate::api::authorizer::{AUDIT_CHANGE, AUDIT_DENIED};
+use crate::api::authorizer::{AUDIT_ACCESS, AUDIT_CHANGE, AUDIT_DENIED};
 
 /// Longest line, in bytes. The rest is cut off.
 const LINE_BYTES_MAX: usize = 4 << 10;
@@ -26,7 +27,7 @@ const STEADY_LINES_MAX: u64 = 200;
 static AUDIT_FILE: OnceLock<File> = OnceLock::new();
 
 /// Sends the log to standard error. `RINGBOLT_LOG_FILTER` chooses its lines, but not those of the audit
-/// trail. The log, denials and changes each have their own rate limit.
+/// trail. The log and each audit target have their own rate limit.
 pub fn init() {
     let wanted =
         std::env::var("RINGBOLT_LOG_FILTER").unwrap_or_else(|_| "info,openraft=warn".into());
@@ -35,13 +36,18 @@ pub fn init() {
     let log = fmt::layer()
         .with_ansi(io::stderr().is_terminal() && !plain)
         .with_writer(Arc::new(Lines::new(io::stderr())));
-    let audit = [AUDIT_DENIED, AUDIT_CHANGE].map(|target| {
-        let layer = fmt::layer().with_ansi(false).with_writer(Arc::new(Lines::new(AuditTrail)));
-        layer.with_filter(Targets::new().with_target(target, Level::INFO))
-    });
-    let [denied, change] = audit;
     let log = log.with_filter(EnvFilter::new(format!("{wanted},audit=off")));
-    tracing_subscriber::registry().with(log.and_then(denied).and_then(change)).init();
+    tracing_subscriber::registry()
+        .with(log)
+        .with(audit(AUDIT_DENIED))
+        .with(audit(AUDIT_CHANGE))
+        .with(audit(AUDIT_ACCESS))
+        .init();
+}
+
+fn audit<S: Subscriber + for<'s> LookupSpan<'s>>(target: &str) -> impl Layer<S> + use<S> {
+    let layer = fmt::layer().with_ansi(false).with_writer(Arc::new(Lines::new(AuditTrail)));
+    layer.with_filter(Targets::new().with_target(target, Level::INFO))
 }
 
 /// Appends the audit trail to a file from now on. Only its owner can read a new file.

@@ -87,14 +87,14 @@ impl<F: Fn()> Process for F {
     }
 }
 
-/// Runs one shard until `stop` completes or the device fails. `doors` come with the names of
+/// Runs one shard until `stop` completes or the device fails. `bindings` come with the names of
 /// their listeners.
 pub async fn run_shard<E: NetEnv>(
     env: E,
     (index, count): (usize, usize),
     options: Arc<Options>,
     ends: ShardEnds<E>,
-    doors: Vec<(String, E::Door)>,
+    bindings: Vec<(String, E::Binding)>,
     process: impl Process,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
@@ -107,10 +107,11 @@ pub async fn run_shard<E: NetEnv>(
             recover(&shard).await?;
             shard.prepare().await?;
             let access = metadata::start(&shard).await?;
-            let mut doors = doors;
-            if let Some(at) = doors.iter().position(|(name, _)| Some(name) == control.as_ref()) {
+            let mut bindings = bindings;
+            if let Some(at) = bindings.iter().position(|(name, _)| Some(name) == control.as_ref()) {
                 // The others must reach this controller before anything can be decided.
-                let listener = env.listen(doors.remove(at).1).await.map_err(NodeError::Listen)?;
+                let listener =
+                    env.listen(bindings.remove(at).1).await.map_err(NodeError::Listen)?;
                 let metadata = access.voter().expect("it has a coordinators' listener").clone();
                 let stopping = shard.0.phase.released.clone();
                 env.spawn(
@@ -138,7 +139,7 @@ pub async fn run_shard<E: NetEnv>(
                 shard.stop().await?;
                 return access.close().await.map_err(NodeError::Close);
             };
-            listen(&shard, doors).await?;
+            listen(&shard, bindings).await?;
             Some((access, lifecycle))
         }
         _ => {
@@ -155,7 +156,7 @@ pub async fn run_shard<E: NetEnv>(
                 return shard.stop().await;
             }
             shard.prepare().await?;
-            listen(&shard, doors).await?;
+            listen(&shard, bindings).await?;
             None
         }
     };
@@ -263,7 +264,7 @@ async fn join<E: NetEnv>(
     }
     metadata::begin(shard, access, at);
     let _ = shard.0.metadata.published.reach(at.value()).await;
-    lifecycle.appear().await;
+    lifecycle.first_heartbeat().await;
     lifecycle.begin();
     // As in Kafka, the listeners open when the controller has unfenced this broker. After "ready",
     // a client may ask for as many replicas as there are brokers.
@@ -279,10 +280,10 @@ async fn join<E: NetEnv>(
 /// Opens the listeners for clients and brokers.
 pub async fn listen<E: NetEnv>(
     shard: &Shard<E>,
-    doors: Vec<(String, E::Door)>,
+    bindings: Vec<(String, E::Binding)>,
 ) -> Result<(), NodeError> {
-    for (name, door) in doors {
-        let listener = shard.env().listen(door).await.map_err(NodeError::Listen)?;
+    for (name, binding) in bindings {
+        let listener = shard.env().listen(binding).await.map_err(NodeError::Listen)?;
         let accepting = server::accept::run(shard.clone(), listener, name);
         shard.env().spawn(Queue::Request, accepting);
     }
@@ -293,7 +294,7 @@ pub async fn listen<E: NetEnv>(
 pub async fn run_coordinator<E: NetEnv>(
     env: E,
     options: Arc<Options>,
-    door: E::Door,
+    binding: E::Binding,
     ready: impl FnOnce(),
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
@@ -306,7 +307,7 @@ pub async fn run_coordinator<E: NetEnv>(
             metadata.clone(),
         ),
     );
-    let listener = env.listen(door).await.map_err(NodeError::Listen)?;
+    let listener = env.listen(binding).await.map_err(NodeError::Listen)?;
     let stopping = Watch::new(0);
     let serving = controller_server::serve(
         env.clone(),

@@ -20,7 +20,7 @@ use nix::sys::pthread::pthread_kill;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
 use engine::env::Shards;
-use engine::env::pulse::Pulse;
+use engine::env::activity::Activity;
 
 /// Time between checks. A shard that stands still for a whole interval is interrupted.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -73,7 +73,7 @@ impl<'a> Watchdog<'a> {
     pub fn start<T>(shards: &'a Shards<T>) -> io::Result<Watchdog<'a>> {
         take_the_signal()?;
         let counts = Arc::<WatchdogCounts>::default();
-        let mut watches: Vec<Watch> = shards.pulses().iter().cloned().map(Watch::new).collect();
+        let mut watches: Vec<Watch> = shards.activities().iter().cloned().map(Watch::new).collect();
         let (stop, stopped) = mpsc::channel();
         let shared = counts.clone();
         let thread = std::thread::Builder::new().name("watchdog".into()).spawn(move || {
@@ -82,8 +82,10 @@ impl<'a> Watchdog<'a> {
                 |busy_at: Instant| if busy_at.elapsed() < IDLE { INTERVAL } else { IDLE };
             while stopped.recv_timeout(interval(busy_at)) == Err(RecvTimeoutError::Timeout) {
                 for (shard, watch) in watches.iter_mut().enumerate() {
-                    let polls = watch.pulse.polls().wrapping_sub(watch.polls);
-                    if polls > IDLE_POLLS_MAX || watch.pulse.runnable() > 0 || watch.pulse.polling()
+                    let polls = watch.activity.polls().wrapping_sub(watch.polls);
+                    if polls > IDLE_POLLS_MAX
+                        || watch.activity.runnable() > 0
+                        || watch.activity.polling()
                     {
                         busy_at = Instant::now();
                     }
@@ -112,7 +114,7 @@ impl Drop for Watchdog<'_> {
 
 /// The state of one shard at the last check.
 struct Watch {
-    pulse: Arc<Pulse>,
+    activity: Arc<Activity>,
     polls: u64,
     /// Since when it has stood still with something to do, and what was done about it.
     standing: Option<Standing>,
@@ -120,12 +122,12 @@ struct Watch {
 
 struct Standing {
     since: Instant,
-    verdict: Option<Verdict>,
+    verdict: Option<Diagnosis>,
 }
 
 /// Why a shard stands still.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Verdict {
+enum Diagnosis {
     /// Its thread sleeps although tasks are runnable.
     Asleep,
     /// One task is being polled all the time.
@@ -133,14 +135,14 @@ enum Verdict {
 }
 
 impl Watch {
-    fn new(pulse: Arc<Pulse>) -> Watch {
-        Watch { polls: pulse.polls(), pulse, standing: None }
+    fn new(activity: Arc<Activity>) -> Watch {
+        Watch { polls: activity.polls(), activity, standing: None }
     }
 
     fn look(&mut self, shard: usize, counts: &WatchdogCounts) {
-        let polls = self.pulse.polls();
-        let (runnable, polling) = (self.pulse.runnable(), self.pulse.polling());
-        if polls != self.polls || self.pulse.ended() || (runnable == 0 && !polling) {
+        let polls = self.activity.polls();
+        let (runnable, polling) = (self.activity.runnable(), self.activity.polling());
+        if polls != self.polls || self.activity.ended() || (runnable == 0 && !polling) {
             self.polls = polls;
             if let Some(standing) = self.standing.take() {
                 self.moved_on(shard, &standing, counts);
@@ -151,16 +153,16 @@ impl Watch {
             self.standing = Some(Standing { since: Instant::now(), verdict: None });
             return;
         };
-        let Some((thread, id)) = self.pulse.thread() else { return };
-        let verdict = if polling { Verdict::Held } else { Verdict::Asleep };
-        if verdict == Verdict::Asleep && !sleeps(id.as_raw()) {
+        let Some((thread, id)) = self.activity.thread() else { return };
+        let verdict = if polling { Diagnosis::Held } else { Diagnosis::Asleep };
+        if verdict == Diagnosis::Asleep && !sleeps(id.as_raw()) {
             // It waits for its core.
             return;
         }
         let first = standing.verdict.is_none();
         standing.verdict = Some(verdict);
         match verdict {
-            Verdict::Asleep => {
+            Diagnosis::Asleep => {
                 if first {
                     tracing::warn!(shard, runnable, "shard sleeps with work to do; waking it");
                 }
@@ -168,11 +170,11 @@ impl Watch {
                 // It can only fail for a thread that has ended, which needs no help.
                 let _ = pthread_kill(thread, INTERRUPT);
             }
-            Verdict::Held if first => {
+            Diagnosis::Held if first => {
                 counts.stalls.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(shard, runnable, "one task keeps the shard");
             }
-            Verdict::Held => {}
+            Diagnosis::Held => {}
         }
     }
 
@@ -180,11 +182,11 @@ impl Watch {
         let millis = standing.since.elapsed().as_millis() as u64;
         match standing.verdict {
             None => {}
-            Some(Verdict::Asleep) => {
+            Some(Diagnosis::Asleep) => {
                 counts.rescues.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(shard, millis, "shard works again");
             }
-            Some(Verdict::Held) => tracing::warn!(shard, millis, "shard works again"),
+            Some(Diagnosis::Held) => tracing::warn!(shard, millis, "shard works again"),
         }
     }
 }

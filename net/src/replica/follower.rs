@@ -16,14 +16,14 @@ use engine::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
-use replication::ask::AnswerPart;
 use replication::fetcher::{Delivery, Fetcher};
+use replication::messages::AnswerPart;
 use replication::partition::Accepted;
 
 use super::{VERSION, decode_answer, encode_ask};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::transport::link::{Answer, Link, LinkError, Receiving, Sending};
+use crate::transport::link::{Link, LinkError, Receiving, ResponseFrame, Sending};
 use crate::wire::ErrorCode;
 use crate::wire::fetch::FetchResponse;
 
@@ -266,7 +266,7 @@ impl<E: NetEnv> Upstream<E> {
     }
 
     /// The next response. The leader can time out only while a response is due.
-    async fn answer(&self, receiving: &mut Receiving<E>) -> Result<Answer, LinkError> {
+    async fn answer(&self, receiving: &mut Receiving<E>) -> Result<ResponseFrame, LinkError> {
         let env = self.shard.env();
         let within = self.shard.options().broker.replication.fetch_wait_max + LATE;
         loop {

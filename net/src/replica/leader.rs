@@ -15,8 +15,8 @@ use engine::ids::{BrokerEpoch, BrokerId, Offset, TopicPartition};
 use engine::time::Instant;
 use engine::wait::{self, Watch};
 use futures_lite::future;
-use replication::ask::{FetchFault, FetchPart, Outcome, ReplicaFetch};
-use replication::leader::Verdict;
+use replication::leader::LogMatch;
+use replication::messages::{FetchFault, FetchPart, Outcome, ReplicaFetch};
 use replication::stream::{Head, Read, Stream};
 use replication::{Isolation, Partition};
 
@@ -228,7 +228,7 @@ async fn promise<E: NetEnv>(
 pub fn validate<E: NetEnv>(
     shard: &Shard<E>,
     fetches: &[ReplicaFetch],
-) -> Vec<Result<Verdict, FetchFault>> {
+) -> Vec<Result<LogMatch, FetchFault>> {
     let image = shard.image();
     let validate = |fetch: &ReplicaFetch| {
         let known = image.broker(fetch.replica).map(|broker| broker.epoch);

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_is_woken() {
+    fn one_that_waits_is_woken() {
         struct Counts(std::sync::atomic::AtomicUsize);
         impl Wake for Counts {
             fn wake(self: Arc<Self>) {

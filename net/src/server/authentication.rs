@@ -13,7 +13,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::image::Image;
 use engine::time::{Instant, Timestamp};
 use engine::wait::Turns;
 use security::sasl::{self, Failure, Step};
@@ -158,7 +157,7 @@ impl Authentication {
     pub fn intercept(
         &mut self,
         frame: &[u8],
-        image: &Image,
+        stored: &Stored<'_>,
         now: Instant,
         wall: &dyn Fn() -> Timestamp,
     ) -> Option<Intercepted> {
@@ -169,13 +168,13 @@ impl Authentication {
         let key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
         Some(match (&self.state, key) {
             (State::Exchange { is_bare: true, .. }, _) => {
-                match self.step(frame, image, now, wall()) {
+                match self.step(frame, stored, now, wall()) {
                     Ok(token) => Intercepted::Respond(Encoded::bare(&token)),
                     Err(failure) => self.close(&failure.for_log, None),
                 }
             }
             (_, SaslHandshakeRequest::KEY | SaslAuthenticateRequest::KEY) => {
-                let intercepted = self.on_sasl(frame, image, now, wall());
+                let intercepted = self.on_sasl(frame, stored, now, wall());
                 intercepted.unwrap_or_else(|| self.close("a SASL request is malformed", None))
             }
             (State::Done, _) if self.expires_at.is_some_and(|at| now > at) => {
@@ -193,7 +192,7 @@ impl Authentication {
     fn on_sasl(
         &mut self,
         frame: &[u8],
-        image: &Image,
+        stored: &Stored<'_>,
         now: Instant,
         wall: Timestamp,
     ) -> Option<Intercepted> {
@@ -213,7 +212,7 @@ impl Authentication {
         } else {
             let request = SaslAuthenticateRequest::decode(&mut reader, version).ok()?;
             let mut response = SaslAuthenticateResponse::default();
-            let failure = match self.step(request.auth_bytes, image, now, wall) {
+            let failure = match self.step(request.auth_bytes, stored, now, wall) {
                 Ok(token) => {
                     let lifetime = self.expires_at.map_or(0, |at| at.since(now).as_millis().max(1));
                     (response.auth_bytes, response.session_lifetime_ms) =
@@ -260,7 +259,7 @@ impl Authentication {
     fn step(
         &mut self,
         token: &[u8],
-        image: &Image,
+        stored: &Stored<'_>,
         now: Instant,
         wall: Timestamp,
     ) -> Result<Vec<u8>, Failure> {
@@ -268,7 +267,7 @@ impl Authentication {
         let State::Exchange { server, .. } = &mut self.state else {
             return Err(failure("SaslAuthenticate has to follow a SaslHandshake"));
         };
-        let (token, principal, expires_ms) = match server.step(token, &Stored(image), wall.0)? {
+        let (token, principal, expires_ms) = match server.step(token, stored, wall.0)? {
             Step::Challenge(token) => return Ok(token),
             Step::Done { token, principal, expires_ms } => (token, principal, expires_ms),
         };

@@ -101,9 +101,13 @@ impl<E: NetEnv> Connections<E> {
 
     /// Closes some connections to make room for new ones. Picks the address with the most
     /// connections, and closes those that have been silent for longest. So one client cannot lock
-    /// out all others.
+    /// out all others. If many have not authenticated, only they are candidates.
     pub fn make_way(&self) {
-        let all = self.all();
+        let mut all = self.all();
+        let is_stranger = |one: &Rc<Connection<E>>| one.is_stranger.get() && !one.is_ended.get();
+        if all.iter().filter(|one| is_stranger(one)).count() > ENDED_TOGETHER {
+            all.retain(is_stranger);
+        }
         let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
         let host = |one: &Connection<E>| host_of(one.channel.socket.peer().ip());
         for connection in &all {

@@ -11,8 +11,8 @@
 //!
 //! The quota comes before the authorizer, so that denied requests count, too.
 //!
-//! When a client hangs up, its reader raises `Connection::left`. A parked Fetch and a waiting JoinGroup
-//! watch that and end at once, which cancels their calls to other shards.
+//! When a client hangs up, its reader raises `Connection::left`. A parked Fetch then cancels its calls
+//! to other shards, reads once more and answers. A waiting JoinGroup is dropped without a response.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -29,6 +29,7 @@ use super::authentication::{Authentication, Intercepted};
 use super::{Connection, End};
 use crate::api::admin::BODY_BYTES_MAX;
 use crate::api::context::{Client, Policy, RequestContext, Role};
+use crate::api::credentials::Stored;
 use crate::api::dispatch::dispatch;
 use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
@@ -88,9 +89,12 @@ impl<E: NetEnv> Connection<E> {
         inbox: &mut Inbox,
     ) -> Result<Option<Frame>, End> {
         let (env, now) = (self.shard.env(), self.times.asked.get());
-        let Some(intercepted) =
-            authentication.intercept(&frame, &self.shard.image(), now, &|| env.wall())
-        else {
+        let Some(intercepted) = authentication.intercept(
+            &frame,
+            &Stored(&self.shard.image(), &self.shard.options().broker.security),
+            now,
+            &|| env.wall(),
+        ) else {
             return Ok(Some(frame));
         };
         frame.wipe();
@@ -173,6 +177,7 @@ impl<E: NetEnv> Connection<E> {
             RequestContext::new(header, client, &policy, self.times.asked.get()).quotas()
         };
         let quotas = current();
+        // A client that has not logged in yet has no quota.
         if quotas == Quotas::default() || self.is_stranger.get() {
             return Ok(Quotas::default());
         }
@@ -183,7 +188,7 @@ impl<E: NetEnv> Connection<E> {
             {
                 return Err(End::Closed);
             }
-            // The frame holds memory, which the guard may take back.
+            // If memory runs short, the connection may be closed to free this frame.
             self.times.arrives(env.now());
             env.sleep_until(until.min(env.now().after(THROTTLE_STEP))).await;
         }
@@ -274,6 +279,10 @@ impl<E: NetEnv> Connection<E> {
                     self.timed(&quotas, handle.as_mut()).await?
                 }
             };
+            if let Some(response) = response.as_ref().filter(|response| !self.takes(response.len()))
+            {
+                return Err(End::NoRoom(response.len()));
+            }
             let ready = shard.took(key, Stage::Remote, since);
             let response = response.map(|response| self.seal(response, &quotas, ready));
             self.send(key, ready, response.as_slice()).await?;
@@ -337,10 +346,7 @@ impl<E: NetEnv> Connection<E> {
         };
         let response = future::or(handled, left).await.transpose();
         drop(held);
-        match response.map_err(|error| End::Body { api: header.api.name, error })? {
-            Some(response) if !self.takes(response.len()) => Err(End::NoRoom(response.len())),
-            response => Ok(response.map(Outgoing::from)),
-        }
+        Ok(response.map_err(|error| End::Body { api: header.api.name, error })?.map(Outgoing::from))
     }
 
     /// Charges the bytes of a Fetch response, and tells the client how long to pause.

@@ -184,6 +184,10 @@ fn decrypt(tls: &mut Tls, buffer: &mut [u8], arrived: usize) -> io::Result<Optio
         if taken < arrived {
             taken += feed(tls, &buffer[taken..arrived])?;
         }
+        // In TLS 1.2 only a refusal can be waiting here.
+        if tls.wants_write() && tls.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_2) {
+            return Err(invalid("the peer asks for renegotiation"));
+        }
         let free = if taken == arrived { buffer.len() } else { taken };
         match tls.reader().read(&mut buffer[plain..free]) {
             Ok(0) => return Ok(Some(plain)),

@@ -141,7 +141,7 @@ impl<E: NetEnv> Link<E> {
         request: &R,
         version: i16,
         within: Duration,
-    ) -> Result<Answer, LinkError> {
+    ) -> Result<ResponseFrame, LinkError> {
         let env = self.env.clone();
         let calling = async {
             let number = self.send(request, version).await?;
@@ -155,9 +155,12 @@ impl<E: NetEnv> Link<E> {
         let mut byte = [0];
         let mut read = std::pin::pin!(self.stream.read(&mut byte));
         // A read that is dropped has taken nothing.
-        future::poll_once(&mut read).await.is_none()
-            && self.inbox.is_empty()
-            && self.stale_at.is_none_or(|at| self.env.now() < at)
+        future::poll_once(&mut read).await.is_none() && self.inbox.is_empty() && !self.is_stale()
+    }
+
+    /// Whether its SASL session is about to expire.
+    pub fn is_stale(&self) -> bool {
+        self.stale_at.is_some_and(|at| self.env.now() >= at)
     }
 
     /// Sends a request. Responses arrive in request order.
@@ -174,8 +177,8 @@ impl<E: NetEnv> Link<E> {
     }
 
     /// Receives the response to request `number`, which must be the next one due.
-    pub async fn receive(&mut self, number: i32) -> Result<Answer, LinkError> {
-        let answer = Answer(read_frame(&self.stream, &mut self.inbox).await?);
+    pub async fn receive(&mut self, number: i32) -> Result<ResponseFrame, LinkError> {
+        let answer = ResponseFrame(read_frame(&self.stream, &mut self.inbox).await?);
         answer.expect(number)?;
         Ok(answer)
     }
@@ -220,10 +223,10 @@ impl<E: NetEnv> Sending<E> {
 impl<E: NetEnv> Receiving<E> {
     /// Receives the next response, however long it takes. Gives up after a silence of `within`, and
     /// may then be called again. A large response over a slow line does not count as silence.
-    pub async fn next(&mut self, within: Duration) -> Result<Answer, LinkError> {
+    pub async fn next(&mut self, within: Duration) -> Result<ResponseFrame, LinkError> {
         loop {
             if let Some(frame) = self.inbox.take()? {
-                return Ok(Answer(frame));
+                return Ok(ResponseFrame(frame));
             }
             let (env, stream, room) = (&self.env, &self.stream, self.inbox.room());
             let read = in_time(env, within, async { Ok(stream.read(room).await?) }).await?;
@@ -250,9 +253,9 @@ async fn read_frame<E: NetEnv>(stream: &Channel<E>, inbox: &mut Inbox) -> Result
 }
 
 /// A frame that answers a request.
-pub struct Answer(Frame);
+pub struct ResponseFrame(Frame);
 
-impl Answer {
+impl ResponseFrame {
     /// Whether it answers request `number`.
     pub fn expect(&self, number: i32) -> Result<(), LinkError> {
         let got = self.0.first_chunk().map_or(-1, |bytes| i32::from_be_bytes(*bytes));

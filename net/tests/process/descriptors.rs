@@ -8,11 +8,11 @@ use net::env::{Listener, NetEnv, Stream};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 pub fn accepting_waits_for_descriptors() {
-    let door = bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
+    let binding = bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, 100, hard).unwrap();
     run(|env| async move {
-        let listener = env.listen(door).await.unwrap();
+        let listener = env.listen(binding).await.unwrap();
         let to = listener.local();
         // The first wait for the port opens a descriptor; let it.
         env.sleep_until(env.now().after(Duration::from_millis(5))).await;

@@ -368,10 +368,10 @@ mod sim {
         for seed in 0..SEEDS {
             let sim = Sim::new(seed);
             let node = sim.node();
-            let door = SimNet::of(sim.executor()).bind(&node, 0, 1).unwrap().remove(0);
+            let binding = SimNet::of(sim.executor()).bind(&node, 0, 1).unwrap().remove(0);
             let env = node.env();
             node.run(async {
-                let listener = env.listen(door).await.unwrap();
+                let listener = env.listen(binding).await.unwrap();
                 test(env.clone(), listener).await;
             })
             .expect("nobody ends the node");
@@ -391,9 +391,9 @@ mod epoll {
     use super::*;
 
     fn on_a_shard<Fut: Future<Output = ()>>(test: impl Fn(EpollEnv, EpollListener) -> Fut) {
-        let door = bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
+        let binding = bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
         run(|env| async move {
-            let listener = env.listen(door).await.unwrap();
+            let listener = env.listen(binding).await.unwrap();
             test(env, listener).await;
         })
         .unwrap();
@@ -413,9 +413,9 @@ mod uring {
     use super::*;
 
     fn on_a_shard<Fut: Future<Output = ()>>(test: impl Fn(UringEnv, UringListener) -> Fut) {
-        let door = bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
+        let binding = bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
         run(|env| async move {
-            let listener = env.listen(door).await.unwrap();
+            let listener = env.listen(binding).await.unwrap();
             test(env, listener).await;
         })
         .unwrap();
@@ -433,11 +433,11 @@ mod uring {
 
     #[test]
     fn connections_are_dealt_evenly_over_the_shards() {
-        let doors = bind(([127, 0, 0, 1], 0).into(), 3).unwrap();
-        let to = doors[0].local();
-        let shards = start_shards(&options(), doors, |env, door| async move {
+        let bindings = bind(([127, 0, 0, 1], 0).into(), 3).unwrap();
+        let to = bindings[0].local();
+        let shards = start_shards(&options(), bindings, |env, binding| async move {
             let shard = env.shard();
-            let listener = env.listen(door).await.unwrap();
+            let listener = env.listen(binding).await.unwrap();
             let mut streams = Vec::new();
             for _ in 0..3 {
                 let stream = listener.accept().await.unwrap();
@@ -463,8 +463,8 @@ mod uring {
 
     #[test]
     fn a_port_is_refused_to_a_second_owner() {
-        let door = bind(([127, 0, 0, 1], 0).into(), 2).unwrap();
-        let second = bind(door[0].local(), 1).err().unwrap();
+        let binding = bind(([127, 0, 0, 1], 0).into(), 2).unwrap();
+        let second = bind(binding[0].local(), 1).err().unwrap();
         assert_eq!(second.kind(), io::ErrorKind::AddrInUse);
     }
 

@@ -82,7 +82,7 @@ fn a_shard_that_sleeps_with_work_is_woken_until_it_works() {
     let seen = format!("{:?} after {:?}", watchdog.counts(), began.elapsed());
     end.store(true, Ordering::Relaxed);
     // Whether it ends may depend on being woken once more.
-    while !shards.pulses()[0].ended() {
+    while !shards.activities()[0].ended() {
         std::thread::sleep(Duration::from_millis(10));
         assert!(began.elapsed() < Duration::from_secs(90), "{seen}");
     }
@@ -106,7 +106,7 @@ fn a_task_that_keeps_its_shard_is_counted_once_and_not_interrupted() {
     .unwrap();
     let watchdog = Watchdog::start(&shards).unwrap();
     let counts = watchdog.counts().clone();
-    while !shards.pulses()[0].ended() {
+    while !shards.activities()[0].ended() {
         std::thread::sleep(Duration::from_millis(10));
     }
     drop(watchdog);
@@ -127,7 +127,7 @@ fn idle_and_busy_shards_are_left_alone() {
     })
     .unwrap();
     let watchdog = Watchdog::start(&shards).unwrap();
-    while !shards.pulses().iter().all(|pulse| pulse.ended()) {
+    while !shards.activities().iter().all(|activity| activity.ended()) {
         std::thread::sleep(Duration::from_millis(10));
     }
     let counts = watchdog.counts().clone();

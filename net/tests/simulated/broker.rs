@@ -66,11 +66,12 @@ impl Broker {
         options.journal.batch_bytes_max = 64 << 10;
         let options = Arc::new(options);
         let net = SimNet::of(self.sim.executor());
-        let doors = net.bind(&self.machine, PORT, self.shards).expect("the port is free");
-        let doors = doors.into_iter().map(|door| vec![("PLAINTEXT".to_owned(), door)]).collect();
+        let bindings = net.bind(&self.machine, PORT, self.shards).expect("the port is free");
+        let bindings =
+            bindings.into_iter().map(|binding| vec![("PLAINTEXT".to_owned(), binding)]).collect();
         let may_fail = self.may_fail.clone();
         let on_end = Rc::new(move |why| assert!(may_fail.get(), "a shard ended: {why:?}"));
-        start_shards(&self.machine, &options, doors, &Rc::default(), &Watch::new(0), on_end);
+        start_shards(&self.machine, &options, bindings, &Rc::default(), &Watch::new(0), on_end);
     }
 
     /// Ends the broker's process like this, and starts it again.

@@ -410,8 +410,8 @@ fn who_asks_the_wrong_broker_is_told_the_leader() {
             (follower, -1, ErrorCode::NotLeaderOrFollower, Some(now())),
             (leader, epoch, ErrorCode::None, None),
         ];
-        for (broker, term, error, named) in cases {
-            let partitions = [partition(term)];
+        for (broker, leadership, error, named) in cases {
+            let partitions = [partition(leadership)];
             let partitions = (&partitions).into();
             let topics = [RequestTopic { topic_id: id.topic, partitions, ..Default::default() }];
             let topics = (&topics).into();
@@ -421,9 +421,9 @@ fn who_asks_the_wrong_broker_is_told_the_leader() {
             let response: FetchResponse<'_> = answer.decode(17).expect("an answer");
             let part = response.topics.first().and_then(|topic| topic.partitions.first());
             let places = response.node_endpoints.iter().map(place);
-            assert!(places.eq(named.is_some().then(|| there.clone())), "{broker} {term}");
+            assert!(places.eq(named.is_some().then(|| there.clone())), "{broker} {leadership}");
             let told = part.map(|part| (part.error_code, part.current_leader));
-            assert_eq!(told, Some((error, named.unwrap_or_default())), "{broker} {term}");
+            assert_eq!(told, Some((error, named.unwrap_or_default())), "{broker} {leadership}");
         }
 
         // A follower does not even look at the batch, which may be expensive.

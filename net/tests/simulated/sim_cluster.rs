@@ -164,7 +164,7 @@ fn catch<M: Copy + Debug>(setup: Setup, layer: fn(M) -> Mutant, known: &[(M, u64
 #[test]
 fn log_mutants_are_caught() {
     use engine::log::Mutant::*;
-    let known = [(SkipSync, 0), (AnswerEarly, 0), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
+    let known = [(SkipSync, 0), (AnswerEarly, 18), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
     catch(single(), Mutant::Log, &known);
 }
 
@@ -174,7 +174,7 @@ fn replication_mutants_are_caught() {
     let known = [
         (TruncateByWatermark, 5),
         (ReadToEnd, 0),
-        (AdvanceUnderMinIsr, 39),
+        (AdvanceUnderMinIsr, 49),
         (RefusalsForgotten, 0),
     ];
     catch(Setup::default(), Mutant::Replication, &known);
@@ -185,10 +185,10 @@ fn group_mutants_are_caught() {
     use coordinator::group::Mutant::*;
     use coordinator::group::consumer::Mutant::{RevocationNotAwaited, UnreleasedGivenEarly};
     let known = [
-        (CommitToldEarly, 5),
+        (CommitToldEarly, 15),
         (StaleGenerationCommits, 4),
         (AssignmentToldEarly, 6),
-        (PendingForever, 34),
+        (PendingForever, 36),
     ];
     catch(with_groups(), Mutant::Groups, &known);
     catch(

@@ -18,7 +18,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// What it finds in a file, if it applies there.
+    /// Its findings in a file, if it applies there.
     pub fn found_in(&self, source: &Source) -> Vec<usize> {
         if (self.applies)(&source.path) { (self.find)(source) } else { Vec::new() }
     }
@@ -117,6 +117,14 @@ fn forbidden_names(source: &Source) -> Vec<usize> {
     found
 }
 
+/// Names with a private word for a thing that Kafka or the field has a name for.
+fn private_words(source: &Source) -> Vec<usize> {
+    const WORDS: &str = "abreast beaten council desk door doors draft duties duty judge picture pulse scene seat tend vigil";
+    let is_private =
+        |name| parts(name).iter().any(|part| WORDS.split(' ').any(|word| word == part));
+    source.words().into_iter().filter(|(_, name)| is_private(name)).map(|(line, _)| line).collect()
+}
+
 fn clocks(source: &Source) -> Vec<usize> {
     // A duration is a number with a unit; a clock is not.
     let text = &source.code;
@@ -135,7 +143,7 @@ fn riddles(source: &Source) -> Vec<usize> {
         let sentences = comment.split(". ").map(str::trim_start);
         sentences
             .map(|sentence| sentence.split(' ').next())
-            .any(|word| matches!(word, Some("Who" | "Whoever")))
+            .any(|word| matches!(word, Some("Who" | "Whoever" | "What")))
     };
     let lines = source.text.lines().enumerate().filter(|(_, line)| is_riddle(line));
     lines.map(|(at, _)| at + 1).collect()
@@ -181,6 +189,13 @@ fn imports_from_above(source: &Source) -> Vec<usize> {
 }
 
 pub const RULES: &[Rule] = &[
+    Rule {
+        name: "things have Kafka's names",
+        applies: |_| true,
+        find: private_words,
+        bad: &[("net/src/x.rs", "fn on_pulse() {}"), ("net/tests/x.rs", "struct FrontDoor;")],
+        good: &[("net/src/x.rs", "all.extend(more); // no door")],
+    },
     Rule {
         name: "a room of net imports only those before it",
         applies: |path| {
@@ -346,7 +361,7 @@ pub const RULES: &[Rule] = &[
         good: &[("net/src/x.rs", "//! A thing.\nuse std::io;")],
     },
     Rule {
-        name: "a sentence names its subject: none begins with Who or Whoever",
+        name: "a sentence names its subject: none begins with Who, Whoever or What",
         applies: |_| true,
         find: riddles,
         bad: &[
@@ -363,7 +378,7 @@ pub const RULES: &[Rule] = &[
             ("net/src/x.rs", concat!("// TO", "DO: later")),
             ("scripts/x.rs", concat!("let x = 1; // FIX", "ME")),
         ],
-        good: &[("net/src/x.rs", "// What a mastodon. \\uXXXX")],
+        good: &[("net/src/x.rs", "// A mastodon. \\uXXXX")],
     },
     Rule {
         name: "public names say what a thing is",

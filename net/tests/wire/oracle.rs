@@ -161,7 +161,12 @@ fn fields(debug: &str) -> Vec<(&str, Option<&str>)> {
     while let Some(colon) = rest.find(": ") {
         let start = rest[..colon].rfind(|c| !word(c));
         let name = &rest[start.map_or(0, |at| at + 1)..colon];
+        // A field follows a brace or a comma. Random bytes in a string may hold a colon, too.
+        let before = &rest[..colon - name.len()];
         rest = &rest[colon + 2..];
+        if !before.ends_with("{ ") && !before.ends_with(", ") {
+            continue;
+        }
         let mut value = rest;
         while let Some(open) = value.find(|c| !word(c)).filter(|at| value[*at..].starts_with('(')) {
             value = &value[open + 1..];

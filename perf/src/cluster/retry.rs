@@ -67,7 +67,7 @@ pub struct Writer {
 
 /// The result of one attempt.
 #[derive(Debug, PartialEq, Eq)]
-enum Told {
+enum Attempt {
     Acked,
     /// Another broker leads; holds its id if known.
     NotLeader(Option<i32>),
@@ -124,19 +124,19 @@ impl Writer {
     fn step(&mut self, acked: &mut Acked) -> Result<bool, PerfError> {
         let told = self.attempt()?;
         match told {
-            Told::Acked => acked.at.push(Instant::now()),
-            Told::Later => {}
-            Told::NotLeader(who) => {
+            Attempt::Acked => acked.at.push(Instant::now()),
+            Attempt::Later => {}
+            Attempt::NotLeader(who) => {
                 acked.refused += 1;
                 acked.unnamed += u64::from(who.is_none());
                 let named = self.addresses.iter().position(|(id, _)| Some(*id) == who);
                 self.leader = named.unwrap_or((self.leader + 1) % self.addresses.len());
             }
         }
-        Ok(told == Told::Acked)
+        Ok(told == Attempt::Acked)
     }
 
-    fn attempt(&mut self) -> Result<Told, PerfError> {
+    fn attempt(&mut self) -> Result<Attempt, PerfError> {
         let (at, count) = (self.leader, self.addresses.len());
         if self.clients[at].is_none() {
             self.clients[at] =
@@ -145,7 +145,7 @@ impl Writer {
         let Some(client) = &mut self.clients[at] else {
             // The broker is not running.
             self.leader = (at + 1) % count;
-            return Ok(Told::Later);
+            return Ok(Attempt::Later);
         };
         let version = self.topic.version_of::<ProduceRequest<'_>>(client, 12)?;
         let request = produce_request(&self.topic, self.partition, Acks::All, &self.batch);
@@ -156,22 +156,22 @@ impl Writer {
                 // The broker has stopped, or is about to.
                 self.clients[at] = None;
                 self.leader = (at + 1) % count;
-                Ok(Told::Later)
+                Ok(Attempt::Later)
             }
         }
     }
 }
 
-fn told(response: &ProduceResponse<'_>) -> Result<Told, PerfError> {
+fn told(response: &ProduceResponse<'_>) -> Result<Attempt, PerfError> {
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let Some(partition) = partition else {
         return Err(PerfError::Wrong("an answer without the partition that was written".into()));
     };
     let named = partition.current_leader.leader_id;
     match partition.error_code {
-        ErrorCode::None => Ok(Told::Acked),
-        ErrorCode::NotLeaderOrFollower => Ok(Told::NotLeader((named >= 0).then_some(named))),
-        error if error.is_retriable() => Ok(Told::Later),
+        ErrorCode::None => Ok(Attempt::Acked),
+        ErrorCode::NotLeaderOrFollower => Ok(Attempt::NotLeader((named >= 0).then_some(named))),
+        error if error.is_retriable() => Ok(Attempt::Later),
         error => Err(PerfError::Refused { what: "writing".into(), error }),
     }
 }

@@ -24,7 +24,7 @@ const TIMEOUT_MS: i32 = 60_000;
 
 /// One partition as a broker reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct PartitionView {
     /// The leader; -1: none.
     pub leader: i32,
     /// The replicas in sync.
@@ -100,7 +100,7 @@ pub fn until<T>(
 }
 
 /// The partitions of a topic, by number, as the broker behind `client` knows them.
-pub fn partitions(client: &mut Client, name: &str) -> Result<Vec<Seen>, PerfError> {
+pub fn partitions(client: &mut Client, name: &str) -> Result<Vec<PartitionView>, PerfError> {
     let ask = metadata::RequestTopic { name: Some(name), ..Default::default() };
     let request = MetadataRequest {
         topics: Some(vec![ask].into()),
@@ -110,11 +110,11 @@ pub fn partitions(client: &mut Client, name: &str) -> Result<Vec<Seen>, PerfErro
     let response = client.call(&request)?;
     let Some(topic) = response.topics.first() else { return Ok(Vec::new()) };
     accepted(format!("describing {name}"), topic.error_code)?;
-    let mut seen: Vec<(i32, Seen)> = topic
+    let mut seen: Vec<(i32, PartitionView)> = topic
         .partitions
         .iter()
         .map(|one| {
-            let seen = Seen { leader: one.leader_id, isr: one.isr_nodes.iter().collect() };
+            let seen = PartitionView { leader: one.leader_id, isr: one.isr_nodes.iter().collect() };
             (one.partition_index, seen)
         })
         .collect();

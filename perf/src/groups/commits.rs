@@ -116,21 +116,21 @@ fn commit(
     pace: Pace,
     (groups, offsets): (usize, i32),
 ) -> Result<Outcome, PerfError> {
-    let seated = |number: usize| -> Result<_, PerfError> {
+    let routed = |number: usize| -> Result<_, PerfError> {
         let group = Group::find(target, &format!("perf-commits-{number}"), topic)?;
         let mut member = Member::new(&group)?;
         member.settle(0)?;
         Ok((group, member))
     };
-    let seated: Vec<_> = (0..groups).map(seated).collect::<Result<_, _>>()?;
+    let routed: Vec<_> = (0..groups).map(routed).collect::<Result<_, _>>()?;
     let lanes = (0..args.connections).map(|number| {
-        let (group, member) = &seated[number % groups];
+        let (group, member) = &routed[number % groups];
         steady::lane(group, member, &[Turn::Commit(offsets)])
     });
     let lanes = lanes.collect::<Result<_, _>>()?;
     let (time, pids) = (args.seconds, target.pids().to_vec());
     let run = Run { pace, warm_up: WARM_UP, time, answered: true, pids };
     let outcome = load::run(&run, load::clock(), lanes)?;
-    seated.into_iter().try_for_each(|(_, member)| member.leave())?;
+    routed.into_iter().try_for_each(|(_, member)| member.leave())?;
     Ok(outcome)
 }

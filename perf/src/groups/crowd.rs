@@ -38,7 +38,7 @@ fn unsettled<T>() -> Result<T, PerfError> {
 }
 
 /// The state shared with a classic member's thread.
-struct Seat {
+struct MemberState {
     /// The generation of the member's assignment; -1 while it joins.
     generation: AtomicI32,
     /// When it last heard that this is the newest, in ns of the crowd's clock.
@@ -46,7 +46,7 @@ struct Seat {
     leaves: AtomicBool,
 }
 
-impl Seat {
+impl MemberState {
     fn confirm(&self, generation: i32, clock: Clock) {
         self.confirmed.store(clock.now(), Ordering::SeqCst);
         self.generation.store(generation, Ordering::SeqCst);
@@ -64,7 +64,7 @@ pub struct Classic {
     group: Arc<Group>,
     clock: Clock,
     /// The oldest first.
-    members: VecDeque<(Arc<Seat>, Life)>,
+    members: VecDeque<(Arc<MemberState>, Life)>,
     leaving: Vec<Life>,
     next: u32,
     /// The last generation that all members were in.
@@ -83,20 +83,21 @@ impl Classic {
 
     fn come(&mut self) -> Result<(), PerfError> {
         let (confirmed, leaves) = (AtomicU64::new(0), AtomicBool::new(false));
-        let seat = Arc::new(Seat { generation: AtomicI32::new(-1), confirmed, leaves });
+        let member_state =
+            Arc::new(MemberState { generation: AtomicI32::new(-1), confirmed, leaves });
         // Heartbeats are spread over time, as those of clients that started on their own.
         let first = BEAT * (self.next % 100) / 100;
         self.next += 1;
-        let (group, clock, mine) = (self.group.clone(), self.clock, seat.clone());
+        let (group, clock, mine) = (self.group.clone(), self.clock, member_state.clone());
         let thread = thread::Builder::new().stack_size(STACK_BYTES);
         let life = thread.spawn(move || live(&group, &mine, clock, first));
-        self.members.push_back((seat, life.map_err(system("a thread for a member"))?));
+        self.members.push_back((member_state, life.map_err(system("a thread for a member"))?));
         Ok(())
     }
 
     fn go(&mut self) {
-        let Some((seat, life)) = self.members.pop_front() else { return };
-        seat.leaves.store(true, Ordering::SeqCst);
+        let Some((member_state, life)) = self.members.pop_front() else { return };
+        member_state.leaves.store(true, Ordering::SeqCst);
         life.thread().unpark();
         self.leaving.push(life);
     }
@@ -109,33 +110,38 @@ impl Classic {
 
     /// The generation that all are in, heard after `since`.
     fn common(&self, since: u64) -> Option<i32> {
-        let seats = || self.members.iter().map(|(seat, _)| seat);
-        let generation = seats().next()?.generation.load(Ordering::SeqCst);
-        let is_in = |seat: &Arc<Seat>| {
-            seat.generation.load(Ordering::SeqCst) == generation
-                && seat.confirmed.load(Ordering::SeqCst) > since
+        let states = || self.members.iter().map(|(member_state, _)| member_state);
+        let generation = states().next()?.generation.load(Ordering::SeqCst);
+        let is_in = |member_state: &Arc<MemberState>| {
+            member_state.generation.load(Ordering::SeqCst) == generation
+                && member_state.confirmed.load(Ordering::SeqCst) > since
         };
-        seats().all(is_in).then_some(generation).filter(|generation| *generation >= 0)
+        states().all(is_in).then_some(generation).filter(|generation| *generation >= 0)
     }
 }
 
 /// Runs a member: it joins, sends heartbeats, rejoins on a rebalance, and leaves.
-fn live(group: &Arc<Group>, seat: &Seat, clock: Clock, first: Duration) -> Result<(), PerfError> {
+fn live(
+    group: &Arc<Group>,
+    member_state: &MemberState,
+    clock: Clock,
+    first: Duration,
+) -> Result<(), PerfError> {
     let mut member = Member::new(group)?;
-    while !seat.leaves() {
-        seat.generation.store(-1, Ordering::SeqCst);
+    while !member_state.leaves() {
+        member_state.generation.store(-1, Ordering::SeqCst);
         let joined = member.join(0);
-        if seat.leaves() {
+        if member_state.leaves() {
             break;
         }
         match joined.and_then(|()| member.sync()) {
             Err(PerfError::Refused { error, .. }) if is_to_join_again(error) => continue,
             outcome => outcome?,
         };
-        seat.confirm(member.generation, clock);
+        member_state.confirm(member.generation, clock);
         thread::park_timeout(first);
-        while !seat.leaves() && member.beat()? {
-            seat.confirm(member.generation, clock);
+        while !member_state.leaves() && member.beat()? {
+            member_state.confirm(member.generation, clock);
             thread::park_timeout(BEAT);
         }
     }

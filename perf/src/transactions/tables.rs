@@ -116,7 +116,7 @@ fn goals(run: &Run) -> Sheet {
         for other in others {
             let pair =
                 |equal| run.cell(&first.name, load, equal).zip(run.cell(&other.name, load, equal));
-            let judged = |ratio: f64| {
+            let evaluated = |ratio: f64| {
                 format!("{} {}", units::three_digits(ratio), verdict(ratio, GOAL, true))
             };
             let rate = pair(false).map(|(ours, theirs)| ours.rate().median / theirs.rate().median);
@@ -130,8 +130,8 @@ fn goals(run: &Run) -> Sheet {
                 load.0,
                 other.name,
                 load.1,
-                rate.map_or_else(none, judged),
-                wait.map_or_else(none, judged),
+                rate.map_or_else(none, evaluated),
+                wait.map_or_else(none, evaluated),
                 cost.map_or_else(none, units::three_digits),
             ]);
         }
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn goals_are_judged_by_medians_at_the_maximum_and_percentiles_at_the_equal_rate() {
+    fn goals_are_evaluated_by_medians_at_the_maximum_and_percentiles_at_the_equal_rate() {
         let fact = |name: &str| SystemFacts { name: name.into(), about: "a test's".into() };
         let ours = [900.0, 1_000.0, 5.0].map(|rate| turn("ringbolt", None, rate, 9));
         let theirs = [300.0, 500.0, 300.0].map(|rate| turn("kafka", None, rate, 1));

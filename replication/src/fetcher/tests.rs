@@ -4,7 +4,7 @@ use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::time::Instant;
 
 use super::*;
-use crate::ask::{Outcome, Position};
+use crate::messages::{Outcome, Position};
 use crate::role::PartitionEpoch;
 
 fn id(partition: i32) -> TopicPartition {
@@ -82,7 +82,7 @@ fn what_was_asked_before_a_new_position_is_ignored() {
     let got = fetcher.on_answer(1, 1, vec![answer(0)]).unwrap();
     assert_eq!(got[0].leader_epoch, LeaderEpoch(2));
     fetcher.on_progress(standing(0, 30, 30));
-    assert!(fetcher.next(at(0)).unwrap().parts.is_empty(), "progress of another term");
+    assert!(fetcher.next(at(0)).unwrap().parts.is_empty(), "progress of another leadership");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use engine::ids::{BrokerEpoch, BrokerId};
 use engine::time::Instant;
 
 use super::Leader;
-use crate::ask::{AlterIsr, IsrAnswer};
+use crate::messages::{AlterIsr, IsrAnswer};
 use crate::mutant::Mutant;
 use crate::role::PartitionEpoch;
 
@@ -53,7 +53,7 @@ impl Leader {
         self.partition_epoch = partition_epoch;
         let new: BTreeSet<_> = isr.iter().copied().chain([self.me]).collect();
         if new != self.isr {
-            tracing::info!(epoch = %self.term.epoch, ?partition_epoch, from = ?self.isr,
+            tracing::info!(epoch = %self.leadership.epoch, ?partition_epoch, from = ?self.isr,
                 to = ?new, "in-sync replicas changed");
         }
         self.isr = new;
@@ -132,7 +132,7 @@ impl Leader {
         };
         AlterIsr {
             attempt: self.attempts,
-            leader_epoch: self.term.epoch,
+            leader_epoch: self.leadership.epoch,
             partition_epoch: self.partition_epoch,
             isr,
         }
@@ -157,7 +157,7 @@ impl Leader {
     fn may_join(&self, id: BrokerId) -> bool {
         let peer = &self.peers[&id];
         let begun =
-            peer.promise >= self.term.start || self.config.has(Mutant::JoinBeforeEpochStart);
+            peer.promise >= self.leadership.start || self.config.has(Mutant::JoinBeforeEpochStart);
         let fits = peer.fits || self.config.has(Mutant::KeepOldPromise);
         fits && begun && peer.promise >= self.high_watermark
     }

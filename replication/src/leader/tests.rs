@@ -5,7 +5,7 @@ use engine::ids::PartitionIndex;
 use engine::ids::{TopicId, TopicPartition};
 
 use super::*;
-use crate::ask::FetchPart;
+use crate::messages::FetchPart;
 
 const ME: BrokerId = BrokerId(1);
 const OTHER: BrokerId = BrokerId(2);
@@ -43,7 +43,7 @@ fn promise(leader: &mut Leader, durable: u64, position: Option<u64>, millis: u64
     let fetch = ReplicaFetch { replica: OTHER, broker_epoch: BrokerEpoch(7), part };
     let now = Instant::from_nanos(millis * 1_000_000);
     let verdict = with_view(leader.end().value(), |view| leader.on_fetch(&fetch, view, now));
-    assert_eq!(verdict, Ok(Verdict::Fits));
+    assert_eq!(verdict, Ok(LogMatch::Fits));
 }
 
 #[test]

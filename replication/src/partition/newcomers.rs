@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_unknown_begins_where_he_began() {
+    fn one_that_is_unknown_begins_where_he_began() {
         let (mut newcomers, now) = (Newcomers::default(), Instant::ZERO);
         assert!(newcomers.admit(producer(7, 0, 3), now).is_ok());
         assert!(newcomers.admit(producer(7, 0, 6), now).is_err());

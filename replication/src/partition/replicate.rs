@@ -10,10 +10,10 @@ use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError};
 
 use super::{Inner, Partition};
-use crate::ask::{AnswerPart, FetchFault, FetchPart, Outcome, ReplicaFetch};
 use crate::fetcher::Delivery;
 use crate::follower::Step;
-use crate::leader::Verdict;
+use crate::leader::LogMatch;
+use crate::messages::{AnswerPart, FetchFault, FetchPart, Outcome, ReplicaFetch};
 use crate::stream::Head;
 
 /// A follower partition's update for its fetcher.
@@ -58,7 +58,7 @@ enum Appending {
 impl<E: Env> Partition<E> {
     /// A fetch of a replica has arrived: its promise counts from now on. Synchronous; give parts
     /// of one stream in their order.
-    pub fn on_replica_fetch(&self, fetch: &ReplicaFetch) -> Result<Verdict, FetchFault> {
+    pub fn on_replica_fetch(&self, fetch: &ReplicaFetch) -> Result<LogMatch, FetchFault> {
         let partition = &self.0;
         let now = partition.env.now();
         let verdict = partition.view(|replica, view| match replica.leader_mut() {
@@ -285,7 +285,7 @@ impl<E: Env> Inner<E> {
             }
             Err(ReplicateError::Hole { .. }) => Appending::WithHoles,
             Err(error @ ReplicateError::OldEpoch { .. }) => {
-                tracing::warn!(%id, %error, "batches of an older term");
+                tracing::warn!(%id, %error, "batches of an older leadership");
                 Appending::Refused
             }
             Err(ReplicateError::Refused(error)) => {

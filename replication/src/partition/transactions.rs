@@ -9,7 +9,7 @@ use engine::env::Env;
 use engine::ids::{Offset, ProducerEpoch, ProducerId};
 use engine::log::{Aborted, AppendError, Chunk, ReadError};
 use engine::producers::transactions::Ending;
-use engine::producers::{ProducerError, Verdict};
+use engine::producers::{ProducerError, SequenceCheck};
 use engine::wait::Watch;
 
 use super::verifications::{Guard, VERIFICATIONS_MAX, Verification};
@@ -53,7 +53,7 @@ impl<E: Env> Partition<E> {
     pub fn verification(&self, producer: Producer, bumps: bool) -> Result<Verification, Refused> {
         let partition = &self.0;
         let (id, epoch) = (producer.id, producer.epoch);
-        let term = partition.replica.borrow().leader().ok_or(Refused::NotLeader)?.epoch();
+        let leadership = partition.replica.borrow().leader().ok_or(Refused::NotLeader)?.epoch();
         let (ongoing, unknown) = partition.log.with_producers(|producers| {
             (producers.is_in_transaction(id, epoch), producers.takes_any_sequence(id))
         });
@@ -69,7 +69,7 @@ impl<E: Env> Partition<E> {
             // Verification may fail for this one and succeed for the next.
             partition.newcomers.borrow_mut().note(producer, now);
         }
-        let guard = partition.verifications.borrow_mut().begin(id, epoch, term);
+        let guard = partition.verifications.borrow_mut().begin(id, epoch, leadership);
         Ok(Verification::Needed(guard))
     }
 
@@ -111,8 +111,9 @@ impl<E: Env> Partition<E> {
         let any = self.0.has(Mutant::AnyCoordinator);
         let coordinator_epoch = if any { i32::MAX } else { coordinator_epoch };
         let ending = Ending { producer, epoch, coordinator_epoch, bumped };
-        let ticket =
-            self.try_append(Acks::All, |log, term| Ok(log.append_marker(&batch, &ending, term)?))?;
+        let ticket = self.try_append(Acks::All, |log, leadership| {
+            Ok(log.append_marker(&batch, &ending, leadership)?)
+        })?;
         if !self.0.has(Mutant::KeepGuards) {
             // With one epoch per transaction, a verification in the marker's own epoch belongs to
             // the next transaction.
@@ -169,7 +170,7 @@ impl<E: Env> Inner<E> {
         let producer = batch.producer().ok_or(Refused::Unverified)?;
         let verdict = self.log.with_producers(|producers| producers.check(batch));
         match verdict {
-            Ok(Verdict::Duplicate(_)) => Ok(()),
+            Ok(SequenceCheck::Duplicate(_)) => Ok(()),
             _ => self.ensure_part(producer, guard),
         }
     }
@@ -180,7 +181,9 @@ impl<E: Env> Inner<E> {
         let is_open = || self.log.with_producers(|all| all.is_in_transaction(id, epoch));
         match guard {
             // The retry gets a new guard.
-            Some(guard) if guard.term != self.replica.borrow().epoch() => Err(Refused::NotLeader),
+            Some(guard) if guard.leadership != self.replica.borrow().epoch() => {
+                Err(Refused::NotLeader)
+            }
             // An open transaction is not enough: an old client uses one epoch for all of them.
             Some(guard) if self.verifications.borrow().holds(id, epoch, guard) => Ok(()),
             Some(guard) if self.verifications.borrow().is_displaced(guard) => {

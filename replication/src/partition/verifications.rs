@@ -20,7 +20,7 @@ pub const VERIFICATIONS_MAX: usize = 10_000;
 /// marker of the producer, or in another leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard {
-    pub(super) term: LeaderEpoch,
+    pub(super) leadership: LeaderEpoch,
     number: u64,
 }
 
@@ -47,7 +47,12 @@ pub(super) struct Verifications {
 
 impl Verifications {
     /// Begins a verification, or joins the one in progress.
-    pub fn begin(&mut self, id: ProducerId, epoch: ProducerEpoch, term: LeaderEpoch) -> Guard {
+    pub fn begin(
+        &mut self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        leadership: LeaderEpoch,
+    ) -> Guard {
         if let Some(known) = self.pending.get(&(id, epoch)) {
             return *known;
         }
@@ -56,7 +61,7 @@ impl Verifications {
             self.pending.retain(|_, known| known.number > self.displaced);
         }
         self.count += 1;
-        let guard = Guard { term, number: self.count };
+        let guard = Guard { leadership, number: self.count };
         self.pending.insert((id, epoch), guard);
         guard
     }
@@ -87,10 +92,10 @@ impl Verifications {
 mod tests {
     use super::*;
 
-    const TERM: LeaderEpoch = LeaderEpoch(3);
+    const LEADERSHIP: LeaderEpoch = LeaderEpoch(3);
 
     fn begin(all: &mut Verifications, id: i64, epoch: i16) -> Guard {
-        all.begin(ProducerId(id), ProducerEpoch(epoch), TERM)
+        all.begin(ProducerId(id), ProducerEpoch(epoch), LEADERSHIP)
     }
 
     #[test]

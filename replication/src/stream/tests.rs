@@ -5,7 +5,7 @@ use std::time::Duration;
 use engine::ids::{PartitionIndex, TopicId};
 
 use super::*;
-use crate::ask::Position;
+use crate::messages::Position;
 use crate::role::PartitionEpoch;
 
 fn id(partition: i32) -> TopicPartition {
@@ -39,7 +39,7 @@ fn ask(session: u64, seq: u64, parts: Vec<FetchPart>) -> FetchAsk {
 /// Takes a request in, and everything fits.
 fn fits(stream: &mut Stream, ask: &FetchAsk) {
     for fetch in stream.on_request(ask).unwrap() {
-        stream.on_verdict(ask.seq, &fetch.part, Ok(Verdict::Fits));
+        stream.on_verdict(ask.seq, &fetch.part, Ok(LogMatch::Fits));
     }
 }
 
@@ -109,9 +109,9 @@ fn a_new_position_is_answered_with_its_own_request() {
     assert_eq!(froms(&stream, 1), [(0, 3), (1, 5)]);
     let diverging = EpochEnd { epoch: LeaderEpoch(0), end: Offset::new(2) };
     let again = part(0, Some(3));
-    stream.on_verdict(0, &again, Ok(Verdict::Diverging(diverging)));
+    stream.on_verdict(0, &again, Ok(LogMatch::Diverging(diverging)));
     assert!(!stream.has_trouble(1), "of the position before");
-    stream.on_verdict(1, &again, Ok(Verdict::Diverging(diverging)));
+    stream.on_verdict(1, &again, Ok(LogMatch::Diverging(diverging)));
     assert!(stream.has_trouble(1) && !stream.has_trouble(0));
     assert_eq!(stream.take_troubles(1), [(id(0), Trouble::Diverging(diverging))]);
     assert!(stream.take_troubles(1).is_empty(), "once");

@@ -1,6 +1,6 @@
-//! Three brokers with real logs on simulated disks, joined by the cores as net joins them: streams
-//! over connections that break, a controller, producers, processes that are killed and machines
-//! that lose power. What was acknowledged stays, and all logs come together.
+//! Three brokers with real logs on simulated disks, wired up as net does it. A run has streams over
+//! connections that break, a controller, producers, killed processes and power cuts. Acknowledged
+//! records stay, and all logs converge.
 
 mod broker;
 mod checker;
@@ -26,20 +26,20 @@ use checker::until_in_sync;
 pub const PART: TopicPartition =
     TopicPartition { topic: TopicId::from_bytes([3; 16]), partition: PartitionIndex(0) };
 
-/// What all tasks of a run share.
+/// The state that all tasks of a run share.
 pub struct Shared {
     pub sim: Sim,
     pub random: Random,
     pub controller: RefCell<Controller>,
     pub lives: RefCell<BTreeMap<BrokerId, Rc<Life>>>,
-    /// Offset to number, of what was acknowledged.
+    /// The numbers of acknowledged batches, by offset.
     acked: RefCell<BTreeMap<u64, u64>>,
     refused: RefCell<u64>,
     /// Distinct keys, of which only the newest records stay; 0: nothing is compacted.
     pub keys: u64,
     /// Bytes that compaction removed.
     pub shrunk: Cell<u64>,
-    /// A bug of all brokers.
+    /// The mutant that all brokers run.
     pub mutant: Option<Mutant>,
 }
 
@@ -60,7 +60,7 @@ impl Shared {
     }
 }
 
-/// Appends numbered batches to whoever leads, and notes what is acknowledged.
+/// Appends numbered batches to the current leader, and records the acknowledgements.
 async fn produce(shared: Rc<Shared>, batches: u64) {
     for number in 0..batches {
         shared.pause(shared.random.between(100, 3_000)).await;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::env::sim::{Random, Stream};
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
-use replication::ask::{AlterIsr, IsrAnswer};
+use replication::messages::{AlterIsr, IsrAnswer};
 use replication::role::{Assignment, PartitionEpoch};
 
 /// The controller's state for one broker.

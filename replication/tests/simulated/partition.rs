@@ -1,5 +1,5 @@
-//! A partition with one replica on the simulated machine: what its tickets, its high watermark and
-//! its readers are told, while the disk fills up, fails, or the configuration changes.
+//! A partition with one replica on the simulated machine. Checks its tickets, high watermark and
+//! reads while the disk fills up or fails, or the configuration changes.
 
 #![allow(clippy::type_complexity)] // a tuple that one test keeps for itself
 
@@ -348,7 +348,7 @@ fn an_idle_partition_costs_no_task_and_answers_like_a_log() {
         world.partition.delete_before(Some(end.plus(1))).await.expect_err("above the watermark");
         assert_eq!(world.partition.delete_before(None).await.unwrap(), end);
         world.partition.retain().await.unwrap();
-        world.partition.tend().await.unwrap();
+        world.partition.maintain().await.unwrap();
         let files = node.disk().files();
         let logs: Vec<_> = files.iter().filter(|path| path.ends_with(".log")).collect();
         assert_eq!(logs.len(), 1, "{logs:?}");
@@ -356,11 +356,11 @@ fn an_idle_partition_costs_no_task_and_answers_like_a_log() {
 }
 
 #[test]
-fn the_end_of_a_leadership_is_told_to_whoever_waits_for_it() {
+fn the_end_of_a_leadership_is_told_to_one_that_waits_for_it() {
     each_seed(|seed| {
         in_world(seed, async |world, _| {
             let replicas = vec![ME, BrokerId(2)];
-            let term = |leader, epoch| Assignment {
+            let leadership = |leader, epoch| Assignment {
                 leader: Some(leader),
                 leader_epoch: LeaderEpoch(epoch),
                 partition_epoch: PartitionEpoch(epoch),
@@ -368,14 +368,14 @@ fn the_end_of_a_leadership_is_told_to_whoever_waits_for_it() {
                 isr: replicas.clone(),
             };
             let partition = &world.partition;
-            assert_eq!(partition.assign(term(ME, 5)).await, Change::Leads);
+            assert_eq!(partition.assign(leadership(ME, 5)).await, Change::Leads);
             let start = partition.high_watermark();
             world.append_with(Acks::All).unwrap();
             let watch = partition.watch();
             world.pause(world.random.below(3_000)).await;
             assert_eq!(partition.high_watermark(), start, "the other one has promised nothing");
-            assert_eq!(partition.assign(term(ME, 4)).await, Change::Ignored);
-            let change = partition.assign(term(BrokerId(2), 6)).await;
+            assert_eq!(partition.assign(leadership(ME, 4)).await, Change::Ignored);
+            let change = partition.assign(leadership(BrokerId(2), 6)).await;
             assert_eq!(change, Change::Follows { cut: None });
             assert!(watch.is_closed() && !partition.watch().is_closed());
             assert!(matches!(world.append_with(Acks::All), Err(Refused::NotLeader)));
@@ -383,8 +383,8 @@ fn the_end_of_a_leadership_is_told_to_whoever_waits_for_it() {
             assert_eq!((news.leader, news.place), (BrokerId(2), true));
             assert!(!partition.follow_news().unwrap().place, "a position is named once");
             // Leading again does not bring the old ticket back.
-            assert_eq!(partition.assign(term(ME, 7)).await, Change::Leads);
-            let mut alone = term(ME, 7);
+            assert_eq!(partition.assign(leadership(ME, 7)).await, Change::Leads);
+            let mut alone = leadership(ME, 7);
             (alone.isr, alone.partition_epoch) = (vec![ME], PartitionEpoch(8));
             assert_eq!(partition.assign(alone).await, Change::Version);
             world.pause(100_000).await;
@@ -418,14 +418,14 @@ fn no_batch_passes_a_refused_one() {
         };
         let led_by = async |leader, epoch| {
             let all = vec![ME, BrokerId(2)];
-            let term = Assignment {
+            let leadership = Assignment {
                 leader: Some(leader),
                 leader_epoch: LeaderEpoch(epoch),
                 partition_epoch: PartitionEpoch(epoch),
                 replicas: all.clone(),
                 isr: all,
             };
-            partition.assign(term).await
+            partition.assign(leadership).await
         };
 
         // The device is full: also for a producer that the log does not know yet.

@@ -6,12 +6,12 @@ use std::time::Duration;
 use engine::epochs::EpochEnd;
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use engine::time::Instant;
-use replication::ask::{
-    AlterIsr, AnswerPart, FetchFault, FetchPart, IsrAnswer, Outcome, ReplicaFetch,
-};
 use replication::config::ReplicationConfig;
 use replication::follower::Step;
-use replication::leader::{Acks, NotEnoughReplicas, Verdict};
+use replication::leader::{Acks, LogMatch, NotEnoughReplicas};
+use replication::messages::{
+    AlterIsr, AnswerPart, FetchFault, FetchPart, IsrAnswer, Outcome, ReplicaFetch,
+};
 use replication::role::{Assignment, Change, PartitionEpoch, Replica};
 
 use crate::world::log::{Entry, ModelLog};
@@ -113,11 +113,11 @@ fn round(leader: &mut Side, follower: &mut Side, now: Instant) -> String {
     };
     let from = follower.log.end();
     let outcome = match verdict {
-        Ok(Verdict::Fits) => {
+        Ok(LogMatch::Fits) => {
             let entries = leader.log.read(from, usize::MAX);
             Outcome::Records((!entries.is_empty()).then_some(entries))
         }
-        Ok(Verdict::Diverging(end)) => Outcome::Diverging(end),
+        Ok(LogMatch::Diverging(end)) => Outcome::Diverging(end),
         Err(fault) => Outcome::Failed(fault),
     };
     let high_watermark = head.0.max(leader.replica.high_watermark());
@@ -208,7 +208,7 @@ fn b35_a_follower_that_missed_epochs_compares_again() {
 
 /// B36, KAFKA-10706 and 7415: elections without a record in between.
 #[test]
-fn b36_elections_without_data_end_and_know_where_their_terms_began() {
+fn b36_elections_without_data_end_and_know_where_their_leaderships_began() {
     let (mut a, mut b) = (Side::new(A, &[(0, 3)]), Side::new(B, &[(0, 3), (4, 2)]));
     for (epoch, version) in [(5, 5), (6, 6), (7, 7)] {
         let _ = a.assign(assignment(A, epoch, version, &[A]));
@@ -221,13 +221,13 @@ fn b36_elections_without_data_end_and_know_where_their_terms_began() {
 
 /// B37, KAFKA-7128.
 #[test]
-fn b37_a_replica_joins_only_when_it_has_what_the_leader_had_when_its_term_began() {
+fn b37_a_replica_joins_only_when_it_has_what_the_leader_had_when_its_leadership_began() {
     let (mut a, mut c) = (Side::new(A, &[(0, 10)]), Side::new(C, &[(0, 4)]));
     // A does not know how far the watermark was, and B says nothing.
     let _ = (a.assign(assignment(A, 1, 1, &[A, B])), c.assign(assignment(A, 1, 1, &[A, B])));
     let _ = round(&mut a, &mut c, at(1));
     assert_eq!(a.watermark(), 0);
-    assert_eq!(a.ask(at(1)), None, "at the watermark, and before the term's start");
+    assert_eq!(a.ask(at(1)), None, "at the watermark, and before the leadership's start");
     let _ = round(&mut a, &mut c, at(1));
     let asked = a.ask(at(1)).expect("it has everything");
     assert_eq!(asked.isr.iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [A, B, C]);
@@ -236,7 +236,7 @@ fn b37_a_replica_joins_only_when_it_has_what_the_leader_had_when_its_term_began(
 
 /// B38: the maximal ISR, in both directions.
 #[test]
-fn b38_whoever_may_be_in_sync_counts_for_the_watermark() {
+fn b38_one_that_may_be_in_sync_counts_for_the_watermark() {
     let (mut a, mut b, mut c) =
         (Side::new(A, &[(0, 5)]), Side::new(B, &[(0, 5)]), Side::new(C, &[(0, 5)]));
     for side in [&mut a, &mut b, &mut c] {
@@ -355,7 +355,7 @@ fn b42_a_zombie_leader_commits_nothing_and_steps_down_by_epoch() {
 
 /// B43, KAFKA-13207.
 #[test]
-fn b43_an_answer_of_another_term_is_ignored() {
+fn b43_an_answer_of_another_leadership_is_ignored() {
     let mut b = Side::new(B, &[(0, 5)]);
     let _ = b.assign(assignment(A, 1, 1, &[A, B]));
     let cut = EpochEnd { epoch: LeaderEpoch(0), end: Offset::new(2) };

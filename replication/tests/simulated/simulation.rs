@@ -11,7 +11,7 @@ const STEPS: u64 = 1_000;
 fn run(mut world: World, steps: u64) -> Result<u64, String> {
     match world.run(steps) {
         Ok(()) => Ok(world.truth.acks),
-        Err(broken) => Err(format!("{}: {}{}", broken.name, broken.seen, world.picture())),
+        Err(broken) => Err(format!("{}: {}{}", broken.name, broken.seen, world.snapshot())),
     }
 }
 

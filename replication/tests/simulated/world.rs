@@ -9,9 +9,9 @@ use engine::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
 use engine::time::Instant;
-use replication::ask::{AlterIsr, AnswerPart, FetchAsk, IsrAnswer};
 use replication::config::ReplicationConfig;
 use replication::fetcher::{Delivery, Fetcher};
+use replication::messages::{AlterIsr, AnswerPart, FetchAsk, IsrAnswer};
 use replication::mutant::Mutant;
 use replication::role::{Assignment, Replica};
 use replication::stream::Stream;
@@ -92,7 +92,7 @@ pub enum Letter {
         to: BrokerId,
         epoch: BrokerEpoch,
         part: TopicPartition,
-        term: LeaderEpoch,
+        leadership: LeaderEpoch,
         attempt: u64,
         answer: IsrAnswer,
     },
@@ -425,7 +425,7 @@ impl World {
     }
 
     /// Everything that matters, for a human.
-    pub fn picture(&self) -> String {
+    pub fn snapshot(&self) -> String {
         let mut text = String::new();
         for (id, state) in &self.controller.parts {
             text += &format!("\n{id}: {:?} ELR {:?}", state.current, state.elr);
@@ -664,7 +664,7 @@ impl World {
                 self.on_ask(from, epoch, part, ask, ghost, loses);
                 Ok(())
             }
-            Letter::Answer { to, epoch, part, term, attempt, answer } => {
+            Letter::Answer { to, epoch, part, leadership, attempt, answer } => {
                 let now = self.now;
                 let broker = self.brokers.get_mut(&to).expect("exists");
                 if !broker.up || broker.epoch != epoch {
@@ -672,7 +672,7 @@ impl World {
                 }
                 if let Some(state) = broker.parts.get_mut(&part)
                     && let Some(leader) = state.replica.leader_mut()
-                    && leader.epoch() == term
+                    && leader.epoch() == leadership
                 {
                     leader.on_isr_answer(attempt, &answer, now);
                 }
@@ -691,7 +691,7 @@ impl World {
         ghost: bool,
         loses: bool,
     ) {
-        let (term, attempt) = (asked.leader_epoch, asked.attempt);
+        let (leadership, attempt) = (asked.leader_epoch, asked.attempt);
         let answer = match loses && !ghost {
             true => {
                 if self.random.chance(2, 3) {
@@ -707,11 +707,18 @@ impl World {
             false => answer,
         };
         if !ghost {
-            self.letters.push(Letter::Answer { to: from, epoch, part, term, attempt, answer });
+            self.letters.push(Letter::Answer {
+                to: from,
+                epoch,
+                part,
+                leadership,
+                attempt,
+                answer,
+            });
         }
     }
 
-    /// The broker applies some of what the controller decided; of each partition the last.
+    /// The broker applies some of the controller's decisions, only the last one per partition.
     fn catch_up(&mut self, id: BrokerId) -> Checked {
         let (seen, all) = (self.brokers[&id].seen, self.controller.history.len());
         if seen < all {

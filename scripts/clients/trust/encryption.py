@@ -89,7 +89,7 @@ def trial_records():
     sent = [batch(size) for size in (1, 16_200, 16_384, 1_000_000, 70_000, 5, 300, 70_000, 16_384, 1, 1_000_000, 7)]
     moves = lambda: node.log.read_text().count("a connection has moved")
     for turn in range(30):
-        # The kernel chooses a connection's first shard.
+        # A connection that begins on its partition's shard stays there.
         if turn >= 4 and moves() >= 3:
             break
         context, partition = tls(version=(ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)[turn // 2 % 2]), turn % 2

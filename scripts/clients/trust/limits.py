@@ -49,6 +49,11 @@ def trial_strangers():
     for client in known:
         client.api_versions()
     yield f"silence, slow handshakes and slow logins end after {min(seconds)} to {max(seconds)} s; users stay"
+
+    crowd = [Client(node.ports["CONTROLLER"]) for _ in range(512)]
+    node.login(listener="CONTROLLER").api_versions()
+    assert crowd[0].closes_within(3)
+    yield "the oldest of 512 strangers makes way on a controller listener"
     node.kill()
 
 

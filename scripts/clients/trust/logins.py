@@ -105,6 +105,11 @@ def trial_passwords():
     yield "no secret in the log, the audit trail, `config` or `check security`"
     node.kill()
 
+    node.settings["delegation.token.secret.key"] += "new"
+    equal(outcome(node.start().ready().connect().scram, *token, 256, 1, TOKEN), LOGIN_FAILED)
+    yield "a new secret key revokes all tokens"
+    node.kill()
+
 
 def encoded(value):
     return urlsafe_b64encode(value if isinstance(value, bytes) else json.dumps(value).encode()).decode().rstrip("=")

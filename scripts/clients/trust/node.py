@@ -148,7 +148,8 @@ def cluster(name, count, between, settings=()):
         "controller.quorum.voters": ",".join(f"{number}@127.0.0.1:{node.ports['CONTROLLER']}" for number, node in nodes.items()),
         "controller.listener.names": "CONTROLLER",
         "inter.broker.listener.name": "REPLICATION",
-        "ssl.client.auth": "required",
+        "listener.name.controller.ssl.client.auth": "required" if between == "SSL" else "none",
+        "listener.name.replication.ssl.client.auth": "required" if between == "SSL" else "none",
         "sasl.mechanism.inter.broker.protocol": "PLAIN",
         "sasl.mechanism.controller.protocol": "PLAIN",
     }

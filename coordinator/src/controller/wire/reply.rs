@@ -1,7 +1,8 @@
 //! Layouts of replies, version 1.
 
 use super::super::{
-    CreatedTopic, Deletion, Edited, ProducerIdBlock, Pulse, Refusal, Registered, Reply, Why,
+    BrokerHeartbeatReply, CreatedTopic, Deletion, Edited, ProducerIdBlock, Refusal, Registered,
+    Reply, Why,
 };
 use super::plain::{Plain, layout};
 use crate::records::layout_access::AclV1;
@@ -19,7 +20,7 @@ layout! {
         CreatedPartitions(topics: Named),
         AlteredConfigs(topics: Named),
         AllocatedProducerIds(block: Result<ProducerIdBlockV1, RefusalV1>),
-        Heartbeat(pulse: Result<PulseV1, RefusalV1>),
+        Heartbeat(beat_reply: Result<BrokerHeartbeatReplyV1, RefusalV1>),
         AlteredPartitions(partitions: Result<Altered, RefusalV1>),
         ElectedLeaders(partitions: Placed),
         AlteredReassignments(partitions: Placed),
@@ -56,7 +57,7 @@ layout! {
         count: i64,
     }
 
-    struct PulseV1 of Pulse {
+    struct BrokerHeartbeatReplyV1 of BrokerHeartbeatReply {
         fenced: bool,
         stopping: bool,
         should_shut_down: bool,

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::desk::Desk;
+use super::context::ClassicContext;
 use super::member::{Member, session};
 use super::{Live, Phase};
 use crate::group::config::NEW_MEMBER_JOIN;
@@ -13,40 +13,45 @@ use crate::machine::Token;
 
 impl Live {
     /// Decides a join. The names and the session timeout are already validated.
-    pub(in crate::group) fn join(&mut self, desk: &mut Desk<'_>, from: Token, join: Join) {
+    pub(in crate::group) fn join(
+        &mut self,
+        context: &mut ClassicContext<'_>,
+        from: Token,
+        join: Join,
+    ) {
         let unknown = join.member.is_empty();
-        if !self.has_room(desk, &join.member) {
+        if !self.has_room(context, &join.member) {
             if let Some(mut turned_away) = self.remove(&join.member) {
-                desk.end_session(&join.member);
+                context.end_session(&join.member);
                 // Refuse the member's earlier, waiting request as well as this one.
                 let full = GroupFault::GroupMaxSizeReached;
-                desk.answer_join(&mut turned_away, "", Err(full));
-                desk.refuse_sync(&mut turned_away, full);
+                context.answer_join(&mut turned_away, "", Err(full));
+                context.refuse_sync(&mut turned_away, full);
             }
-            return desk.joined(from, "", Err(GroupFault::GroupMaxSizeReached));
+            return context.joined(from, "", Err(GroupFault::GroupMaxSizeReached));
         }
         if !self.supports(&join.protocol_type, &join.protocols) {
             let why = GroupFault::InconsistentGroupProtocol;
-            return desk.joined(from, &join.member, Err(why));
+            return context.joined(from, &join.member, Err(why));
         }
         match (unknown, &join.instance) {
             (true, Some(instance)) => match self.statics.get(instance).cloned() {
-                Some(old) => self.replace_static(desk, from, join, old),
-                None => self.add_new(desk, from, member_id(instance, desk.at.random), join),
+                Some(old) => self.replace_static(context, from, join, old),
+                None => self.add_new(context, from, member_id(instance, context.at.random), join),
             },
-            (true, None) => self.join_new(desk, from, join),
+            (true, None) => self.join_new(context, from, join),
             (false, None) if self.pending.contains(join.member.as_str()) => {
                 let id = join.member.as_str().into();
-                self.add_new(desk, from, id, join);
+                self.add_new(context, from, id, join);
             }
-            (false, _) => self.rejoin(desk, from, join),
+            (false, _) => self.rejoin(context, from, join),
         }
     }
 
     /// Whether the group has room for this member. While members join the next generation, the
     /// first to arrive get in. After that, existing members do.
-    fn has_room(&self, desk: &Desk<'_>, id: &str) -> bool {
-        let max = desk.config.members_max;
+    fn has_room(&self, context: &ClassicContext<'_>, id: &str) -> bool {
+        let max = context.config.members_max;
         let member = self.members.get(id);
         match self.phase {
             Phase::Empty => true,
@@ -58,52 +63,58 @@ impl Live {
     }
 
     /// Handles a join without a member id.
-    fn join_new(&mut self, desk: &mut Desk<'_>, from: Token, join: Join) {
-        let id = member_id(&join.client_id, desk.at.random);
+    fn join_new(&mut self, context: &mut ClassicContext<'_>, from: Token, join: Join) {
+        let id = member_id(&join.client_id, context.at.random);
         if !join.takes_member_id {
-            return self.add_new(desk, from, id, join);
+            return self.add_new(context, from, id, join);
         }
-        tracing::debug!(group = %desk.group, member = %id, "asked to join again with its id");
-        if desk.config.mutant != Some(Mutant::PendingForever) {
-            desk.session(&id, session(join.session_ms));
+        tracing::debug!(group = %context.group, member = %id, "asked to join again with its id");
+        if context.config.mutant != Some(Mutant::PendingForever) {
+            context.session(&id, session(join.session_ms));
         }
         if let Some(oldest) = self.pending.insert(id.clone()) {
-            desk.end_session(&oldest);
+            context.end_session(&oldest);
         }
-        desk.joined(from, &id, Err(GroupFault::MemberIdRequired));
+        context.joined(from, &id, Err(GroupFault::MemberIdRequired));
     }
 
     /// Takes a new member in, and lets it wait for the next generation.
-    fn add_new(&mut self, desk: &mut Desk<'_>, from: Token, id: Rc<str>, join: Join) {
+    fn add_new(&mut self, context: &mut ClassicContext<'_>, from: Token, id: Rc<str>, join: Join) {
         if let Some(first) = &mut self.first {
             first.joined = true;
         }
         if let Some(instance) = &join.instance {
-            remember_exchange(desk, instance, &id);
+            remember_exchange(context, instance, &id);
         }
         let (kind, reason) = (join.protocol_type.clone(), join.reason.clone());
         self.add(id.clone(), Member::new(join, from), kind);
-        desk.session(&id, NEW_MEMBER_JOIN);
+        context.session(&id, NEW_MEMBER_JOIN);
         let reason = reason.unwrap_or_default();
-        self.prepare_or_complete(desk, &format!("{id} joins: {reason}"));
+        self.prepare_or_complete(context, &format!("{id} joins: {reason}"));
     }
 
     /// A static member is back without its id. It gets a new one, and the old id is fenced.
-    fn replace_static(&mut self, desk: &mut Desk<'_>, from: Token, join: Join, old: Rc<str>) {
+    fn replace_static(
+        &mut self,
+        context: &mut ClassicContext<'_>,
+        from: Token,
+        join: Join,
+        old: Rc<str>,
+    ) {
         let instance = join.instance.clone().expect("it is static");
-        let id = member_id(&instance, desk.at.random);
+        let id = member_id(&instance, context.at.random);
         let led = self.leader.clone();
         let mut member = self.members.remove(&old).expect("it is a member");
-        desk.answer_join(&mut member, &old, Err(GroupFault::FencedInstanceId));
-        desk.refuse_sync(&mut member, GroupFault::FencedInstanceId);
-        desk.end_session(&old);
+        context.answer_join(&mut member, &old, Err(GroupFault::FencedInstanceId));
+        context.refuse_sync(&mut member, GroupFault::FencedInstanceId);
+        context.end_session(&old);
         let may_skip = join.may_skip_assignment;
         let reason = join.reason.clone().unwrap_or_default();
         // It needs no heartbeats while it waits, like every member that has been in a generation.
         member.is_new = false;
         self.members.insert(id.clone(), member);
         self.members.renew(&id, join, from);
-        desk.session(&id, self.members[&id].session());
+        context.session(&id, self.members[&id].session());
         self.statics.insert(instance.clone(), id.clone());
         if self.pending_sync.remove(&old) {
             self.pending_sync.insert(id.clone());
@@ -111,11 +122,15 @@ impl Live {
         if self.is_leader(&old) {
             self.leader = Some(id.clone());
         }
-        tracing::info!(group = %desk.group, member = %id, %old, %reason, "static member is back");
+        tracing::info!(group = %context.group, member = %id, %old, %reason, "static member is back");
         match self.phase {
-            Phase::Stable if self.elect_protocol() == self.protocol => {
-                if desk.config.mutant != Some(Mutant::StaticChangeForgotten) {
-                    desk.remember(self.to_value());
+            // A group that has outgrown one batch rebalances, and its SyncGroup reports the error.
+            Phase::Stable
+                if self.elect_protocol() == self.protocol
+                    && self.bytes() <= context.config.records_bytes_max =>
+            {
+                if context.config.mutant != Some(Mutant::StaticChangeForgotten) {
+                    context.remember(self.to_value());
                 }
                 let leads = self.is_leader(&id);
                 let mut generation = self.generation(may_skip.then_some(&*id));
@@ -125,28 +140,28 @@ impl Live {
                     generation.leader = led.as_deref().unwrap_or_default().into();
                 }
                 let member = self.members.member_mut(&id).expect("it is a member");
-                desk.answer_join(member, &id, Ok(generation));
+                context.answer_join(member, &id, Ok(generation));
             }
             // The leader may be assigning to the old id right now.
             Phase::Stable | Phase::Completing => {
-                remember_exchange(desk, &instance, &id);
-                self.prepare(desk, &format!("static member {id} is back"));
+                remember_exchange(context, &instance, &id);
+                self.prepare(context, &format!("static member {id} is back"));
             }
             Phase::Empty => {
                 unreachable!("a static member is a member, and an empty group has none")
             }
             Phase::Preparing => {
-                remember_exchange(desk, &instance, &id);
-                self.complete_if_all_joined(desk);
+                remember_exchange(context, &instance, &id);
+                self.complete_if_all_joined(context);
             }
         }
     }
 
     /// Handles a join with a member id.
-    fn rejoin(&mut self, desk: &mut Desk<'_>, from: Token, join: Join) {
+    fn rejoin(&mut self, context: &mut ClassicContext<'_>, from: Token, join: Join) {
         let id: Rc<str> = join.member.as_str().into();
         if let Err(why) = self.check_member(&id, join.instance.as_deref()) {
-            return desk.joined(from, &id, Err(why));
+            return context.joined(from, &id, Err(why));
         }
         let leads = self.is_leader(&id);
         let same = self.members[&id].protocols() == join.protocols;
@@ -155,19 +170,19 @@ impl Live {
             // The member may have missed this generation's response, or its metadata is unchanged.
             Phase::Completing if same => {
                 let generation = self.generation(Some(&id));
-                desk.joined(from, &id, Ok(generation));
+                context.joined(from, &id, Ok(generation));
             }
             Phase::Stable if same && !leads => {
                 let generation = self.generation(None);
-                desk.joined(from, &id, Ok(generation));
+                context.joined(from, &id, Ok(generation));
             }
             // The member's metadata changed, or it is the leader and has a reason to reassign.
             Phase::Completing | Phase::Stable | Phase::Preparing => {
                 let reason = join.reason.clone().unwrap_or_default();
                 let member = self.members.member_mut(&id).expect("it is a member");
-                desk.answer_join(member, &id, Err(GroupFault::RebalanceInProgress));
+                context.answer_join(member, &id, Err(GroupFault::RebalanceInProgress));
                 self.members.renew(&id, join, from);
-                self.prepare_or_complete(desk, &format!("{id} rejoins: {reason}"));
+                self.prepare_or_complete(context, &format!("{id} rejoins: {reason}"));
             }
         }
     }
@@ -195,8 +210,8 @@ impl Live {
 /// Records the new id of a static member of the last assigned generation. Kafka does so only in a
 /// stable group. A coordinator that takes over during a rebalance then knows only the old id, and
 /// fences a member that did nothing wrong.
-fn remember_exchange(desk: &mut Desk<'_>, instance: &str, new: &str) {
-    let Some(written) = desk.written.clone() else { return };
+fn remember_exchange(context: &mut ClassicContext<'_>, instance: &str, new: &str) {
+    let Some(written) = context.written.clone() else { return };
     let same = |member: &MemberValue| member.instance.as_deref() == Some(instance);
     let Some(old) = written.members.iter().find(|member| same(member)) else { return };
     let mut value = ClassicValue::clone(&written);
@@ -205,7 +220,7 @@ fn remember_exchange(desk: &mut Desk<'_>, instance: &str, new: &str) {
             *id = new.into();
         }
     }
-    desk.remember(value);
+    context.remember(value);
 }
 
 /// Most bytes of a client's name that go into its member id.

@@ -2,32 +2,36 @@
 //! `GroupMetadataManager.classicGroupLeaveToClassicGroup`.
 
 use super::Live;
-use super::desk::Desk;
+use super::context::ClassicContext;
 use crate::group::request::{GroupFault, Leaver, Left};
 
 impl Live {
     /// Removes the leaving members. The group continues once all of them are out.
     pub(in crate::group) fn leave(
         &mut self,
-        desk: &mut Desk<'_>,
+        context: &mut ClassicContext<'_>,
         leavers: Vec<Leaver>,
     ) -> Vec<Left> {
         let mut left = Vec::with_capacity(leavers.len());
         for leaver in leavers {
-            let fault = self.leave_one(desk, &leaver).err();
+            let fault = self.leave_one(context, &leaver).err();
             let reason = leaver.reason.as_deref().unwrap_or("not given");
             if fault.is_none() {
-                tracing::info!(group = %desk.group, member = %leaver.member, reason, "left");
+                tracing::info!(group = %context.group, member = %leaver.member, reason, "left");
             }
             left.push(Left { member: leaver.member, instance: leaver.instance, fault });
         }
         if left.iter().any(|one| one.fault.is_none()) {
-            self.after_departures(desk, "members left");
+            self.after_departures(context, "members left");
         }
         left
     }
 
-    fn leave_one(&mut self, desk: &mut Desk<'_>, leaver: &Leaver) -> Result<(), GroupFault> {
+    fn leave_one(
+        &mut self,
+        context: &mut ClassicContext<'_>,
+        leaver: &Leaver,
+    ) -> Result<(), GroupFault> {
         let id = match (leaver.member.as_str(), &leaver.instance) {
             // An administrator does not know the id.
             ("", Some(instance)) => {
@@ -40,7 +44,7 @@ impl Live {
                 id.into()
             }
         };
-        self.take_out(desk, &id);
+        self.take_out(context, &id);
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use engine::time::Timestamp;
 
-use super::desk::Desk;
+use super::context::ClassicContext;
 use super::member::Member;
 use super::{CONSUMER, Live, Phase};
 use crate::group::consumer::convert::{ClassicConsumer, ClassicGroup};
@@ -60,21 +60,21 @@ impl Live {
 
     /// Starts the group after [`Live::from_consumers`]. The members' sessions begin, and so does a
     /// rebalance, because only the broker has assigned so far.
-    pub(in crate::group) fn come_from_consumers(&mut self, desk: &mut Desk<'_>) {
+    pub(in crate::group) fn come_from_consumers(&mut self, context: &mut ClassicContext<'_>) {
         for (id, member) in self.members.iter() {
-            desk.session(id, member.session());
+            context.session(id, member.session());
         }
-        self.prepare(desk, "it was a consumer group");
+        self.prepare(context, "it was a consumer group");
     }
 
     /// Ends the group: waiting members must rejoin, and all alarms are cancelled.
-    pub(in crate::group) fn dissolve(&mut self, desk: &mut Desk<'_>) {
+    pub(in crate::group) fn dissolve(&mut self, context: &mut ClassicContext<'_>) {
         for (id, member) in self.members.iter_mut() {
-            desk.answer_join(member, id, Err(GroupFault::RebalanceInProgress));
-            desk.refuse_sync(member, GroupFault::RebalanceInProgress);
+            context.answer_join(member, id, Err(GroupFault::RebalanceInProgress));
+            context.refuse_sync(member, GroupFault::RebalanceInProgress);
         }
-        self.members.keys().chain(self.pending.iter()).for_each(|id| desk.end_session(id));
-        desk.timers.unset(&Alarm::Join(desk.group.clone()));
-        desk.timers.unset(&Alarm::Sync(desk.group.clone()));
+        self.members.keys().chain(self.pending.iter()).for_each(|id| context.end_session(id));
+        context.timers.unset(&Alarm::Join(context.group.clone()));
+        context.timers.unset(&Alarm::Sync(context.group.clone()));
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::desk::Desk;
+use super::context::ClassicContext;
 use super::{Live, Phase};
 use crate::group::mutant::Mutant;
 use crate::group::request::{GroupFault, Heartbeat, Reply, Sync, Synced};
@@ -16,9 +16,14 @@ const MEMBER_OVERHEAD: usize = 64;
 
 impl Live {
     /// Decides a request for an assignment.
-    pub(in crate::group) fn sync(&mut self, desk: &mut Desk<'_>, from: Token, sync: Sync) {
+    pub(in crate::group) fn sync(
+        &mut self,
+        context: &mut ClassicContext<'_>,
+        from: Token,
+        sync: Sync,
+    ) {
         if let Err(why) = self.check_sync(&sync) {
-            return desk.out.reply(from, Reply::Synced(Err(why)));
+            return context.out.reply(from, Reply::Synced(Err(why)));
         }
         let (id, member) = self.members.get_key_value(sync.member.as_str()).expect("checked");
         let id = id.clone();
@@ -26,20 +31,20 @@ impl Live {
             Phase::Empty => unreachable!("an empty group has no members"),
             Phase::Preparing => {
                 let why = GroupFault::RebalanceInProgress;
-                desk.out.reply(from, Reply::Synced(Err(why)));
+                context.out.reply(from, Reply::Synced(Err(why)));
             }
             Phase::Stable => {
                 let synced = self.synced(&member.assignment);
-                self.has_synced(desk, &id);
-                self.tell(desk, from, synced);
+                self.has_synced(context, &id);
+                self.tell(context, from, synced);
             }
             Phase::Completing => {
                 let member = self.members.member_mut(&id).expect("checked");
-                desk.refuse_sync(member, GroupFault::RebalanceInProgress);
+                context.refuse_sync(member, GroupFault::RebalanceInProgress);
                 member.sync = Some(from);
-                self.has_synced(desk, &id);
+                self.has_synced(context, &id);
                 if self.is_leader(&id) {
-                    self.assign(desk, sync.assignments);
+                    self.assign(context, sync.assignments);
                 }
             }
         }
@@ -61,38 +66,38 @@ impl Live {
         }
     }
 
-    fn has_synced(&mut self, desk: &mut Desk<'_>, id: &str) {
+    fn has_synced(&mut self, context: &mut ClassicContext<'_>, id: &str) {
         self.pending_sync.remove(id);
         if self.pending_sync.is_empty() {
-            desk.timers.unset(&Alarm::Sync(desk.group.clone()));
+            context.timers.unset(&Alarm::Sync(context.group.clone()));
         }
     }
 
     /// Stores the leader's assignment and returns it to all waiting members.
-    fn assign(&mut self, desk: &mut Desk<'_>, assignments: Vec<(String, Vec<u8>)>) {
+    fn assign(&mut self, context: &mut ClassicContext<'_>, assignments: Vec<(String, Vec<u8>)>) {
         let mut by_id: BTreeMap<String, Vec<u8>> = assignments.into_iter().collect();
         for (id, member) in self.members.iter_mut() {
             member.assignment = by_id.remove(&**id).unwrap_or_default().into();
         }
-        if self.bytes() > desk.config.records_bytes_max {
-            self.void_assignments(desk, GroupFault::GroupTooLarge);
-            return self.prepare(desk, "more than one batch holds");
+        if self.bytes() > context.config.records_bytes_max {
+            self.void_assignments(context, GroupFault::GroupTooLarge);
+            return self.prepare(context, "more than one batch holds");
         }
-        self.enter(Phase::Stable, desk.at.wall);
-        desk.remember(self.to_value());
-        let mixed = desk.config.mutant == Some(Mutant::AssignmentsMixed);
+        self.enter(Phase::Stable, context.at.wall);
+        context.remember(self.to_value());
+        let mixed = context.config.mutant == Some(Mutant::AssignmentsMixed);
         let leaders = self.leader.as_ref().map(|id| self.members[id].assignment.clone());
         let mut told = Vec::new();
         for (id, member) in self.members.iter_mut() {
             if let Some(to) = member.sync.take() {
-                desk.session(id, member.session());
+                context.session(id, member.session());
                 told.push((to, member.assignment.clone()));
             }
         }
         for (to, own) in told {
             let assignment = leaders.as_ref().filter(|_| mixed).unwrap_or(&own);
             let synced = self.synced(assignment);
-            self.tell(desk, to, synced);
+            self.tell(context, to, synced);
         }
     }
 
@@ -104,16 +109,16 @@ impl Live {
         }
     }
 
-    fn tell(&self, desk: &mut Desk<'_>, to: Token, synced: Synced) {
+    fn tell(&self, context: &mut ClassicContext<'_>, to: Token, synced: Synced) {
         let reply = Reply::Synced(Ok(synced));
-        match desk.config.mutant {
-            Some(Mutant::AssignmentToldEarly) => desk.out.reply_now(to, reply),
-            _ => desk.out.reply(to, reply),
+        match context.config.mutant {
+            Some(Mutant::AssignmentToldEarly) => context.out.reply_now(to, reply),
+            _ => context.out.reply(to, reply),
         }
     }
 
     /// Upper bound of the group's size in the log.
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         let protocol = self.protocol.as_deref();
         let member = |(id, member): (&Rc<str>, &super::Member)| {
             let names = id.len() + member.client_id.len() + member.client_host.len();
@@ -128,19 +133,19 @@ impl Live {
     /// declared dead because nothing becomes durable for a while.
     pub(in crate::group) fn heartbeat(
         &mut self,
-        desk: &mut Desk<'_>,
+        context: &mut ClassicContext<'_>,
         from: Token,
         beat: &Heartbeat,
     ) {
         if let Err(why) = self.check_heartbeat(beat) {
-            return desk.out.reply(from, Reply::Heartbeat(Err(why)));
+            return context.out.reply(from, Reply::Heartbeat(Err(why)));
         }
-        self.renew(desk, &beat.member);
+        self.renew(context, &beat.member);
         let answer = match self.phase {
             Phase::Preparing => Err(GroupFault::RebalanceInProgress),
             Phase::Empty | Phase::Completing | Phase::Stable => Ok(()),
         };
-        desk.out.reply_now(from, Reply::Heartbeat(answer));
+        context.out.reply_now(from, Reply::Heartbeat(answer));
     }
 
     fn check_heartbeat(&self, beat: &Heartbeat) -> Result<(), GroupFault> {

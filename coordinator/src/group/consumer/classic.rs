@@ -8,12 +8,12 @@ use std::rc::Rc;
 use engine::ids::TopicId;
 
 use super::convert::{by_id, by_name, common_protocols, version_of};
-use super::draft::{DEPARTURE_BYTES_MAX, Draft};
 use super::embedded::{self, CONSUMER, Subscription};
 use super::heartbeat::{find, replace};
+use super::pending::{DEPARTURE_BYTES_MAX, PendingGroup};
 use super::records::{ClassicMember, Current, MemberState, MemberValue};
 use super::soft::{Alarm, millis};
-use super::{ConsumerGroup, Effects, Fault, Scene, Soft};
+use super::{ConsumerContext, ConsumerGroup, Effects, Fault, Soft};
 
 /// JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub fn join(
     name: &Rc<str>,
     group: &ConsumerGroup,
     soft: &mut Soft,
-    scene: Scene<'_>,
+    inputs: ConsumerContext<'_>,
     join: Join,
     out: &mut Effects,
 ) -> Result<Joined, Fault> {
@@ -78,11 +78,11 @@ pub fn join(
     let protocol = first.0.clone();
     let is_known = group.member(&join.member).is_some();
     let place = join.instance.as_deref().and_then(|instance| group.static_member(instance));
-    if group.members().len() >= scene.config.members_max && !is_known && place.is_none() {
+    if group.members().len() >= inputs.config.members_max && !is_known && place.is_none() {
         return Err(Fault::GroupMaxSizeReached);
     }
     let id: Rc<str> = if join.member.is_empty() {
-        let [high, low] = scene.at.random;
+        let [high, low] = inputs.at.random;
         let prefix = join.instance.as_ref().unwrap_or(&join.client_id);
         let id = format!("{prefix}-{}", TopicId::random(high, low));
         if join.id_required && join.instance.is_none() {
@@ -102,32 +102,32 @@ pub fn join(
         join.member.as_str().into()
     };
 
-    let mut draft = Draft::new(name, Some(group), scene);
+    let mut pending = PendingGroup::new(name, Some(group), inputs);
     let mut replaced_another_kind = false;
     if let Some(old) = place.filter(|old| **old != id) {
         let old = old.clone();
         replaced_another_kind = group.member(&old).is_some_and(|old| old.classic.is_none());
-        replace(&mut draft, soft, &old, &id);
+        replace(&mut pending, soft, &old, &id);
     }
-    let is_new = draft.group().member(&id).is_none();
+    let is_new = pending.group().member(&id).is_none();
     // Trust the partitions that the member reports, from any generation: no other member gets one
     // that it may still use.
-    let owned = by_id(&said.owned, scene.topics);
+    let owned = by_id(&said.owned, inputs.topics);
     let (session_ms, rebalance_ms) = (join.session_ms, join.rebalance_ms);
-    let bump = draft.update_member(&id, member(join, said)) || is_new;
-    draft.advance(soft, bump);
-    let Some(after) = draft.reconcile(soft, &id, Some(&owned)) else {
+    let bump = pending.update_member(&id, member(join, said)) || is_new;
+    pending.advance(soft, bump);
+    let Some(after) = pending.reconcile(soft, &id, Some(&owned)) else {
         return Err(Fault::UnknownMemberId);
     };
-    draft.check_size(soft, None)?;
-    if replaced_another_kind && draft.downgrade(soft, out) {
-        draft.finish(out);
+    pending.check_size(soft, None)?;
+    if replaced_another_kind && pending.downgrade(soft, out) {
+        pending.finish(out);
         return Ok(Joined { member: id.to_string(), generation: after.epoch, protocol });
     }
-    draft.finish(out);
+    pending.finish(out);
     soft.unset(&id, Alarm::Join);
-    soft.set(&id, Alarm::Sync, scene.at.now.after(millis(rebalance_ms)));
-    soft.set(&id, Alarm::Session, scene.at.now.after(millis(session_ms)));
+    soft.set(&id, Alarm::Sync, inputs.at.now.after(millis(rebalance_ms)));
+    soft.set(&id, Alarm::Session, inputs.at.now.after(millis(session_ms)));
     Ok(Joined { member: id.to_string(), generation: after.epoch, protocol })
 }
 
@@ -180,7 +180,7 @@ fn find_classic<'g>(group: &'g ConsumerGroup, present: &Present) -> Result<Found
 pub fn sync(
     group: &ConsumerGroup,
     soft: &mut Soft,
-    scene: Scene<'_>,
+    inputs: ConsumerContext<'_>,
     present: &Present,
     protocol: Option<&str>,
 ) -> Result<Vec<u8>, Fault> {
@@ -192,12 +192,12 @@ pub fn sync(
     // A member that is revoking partitions has already rejoined. Its next rebalance begins with a
     // heartbeat.
     if group.epoch() > current.epoch && current.state != MemberState::UnrevokedPartitions {
-        rejoin(soft, &id, value, scene);
+        rejoin(soft, &id, value, inputs);
         return Err(Fault::RebalanceInProgress);
     }
     soft.unset(&id, Alarm::Sync);
-    soft.watch(&id, value, &scene.times, scene.at.now);
-    let partitions = by_name(&current.partitions(), scene.topics);
+    soft.watch(&id, value, &inputs.times, inputs.at.now);
+    let partitions = by_name(&current.partitions(), inputs.topics);
     Ok(embedded::write_assignment(version_of(classic), &partitions))
 }
 
@@ -206,11 +206,11 @@ pub fn sync(
 pub fn heartbeat(
     group: &ConsumerGroup,
     soft: &mut Soft,
-    scene: Scene<'_>,
+    inputs: ConsumerContext<'_>,
     present: &Present,
 ) -> Result<(), Fault> {
     let Found { id, current, value, .. } = find_classic(group, present)?;
-    soft.watch(&id, value, &scene.times, scene.at.now);
+    soft.watch(&id, value, &inputs.times, inputs.at.now);
     let has_to = current.epoch < group.epoch()
         || match current.state {
             MemberState::UnrevokedPartitions => true,
@@ -220,12 +220,12 @@ pub fn heartbeat(
     if !has_to {
         return Ok(());
     }
-    rejoin(soft, &id, value, scene);
+    rejoin(soft, &id, value, inputs);
     Err(Fault::RebalanceInProgress)
 }
 
-fn rejoin(soft: &mut Soft, id: &Rc<str>, value: &MemberValue, scene: Scene<'_>) {
-    soft.set_once(id, Alarm::Join, scene.at.now.after(millis(value.rebalance_ms)));
+fn rejoin(soft: &mut Soft, id: &Rc<str>, value: &MemberValue, inputs: ConsumerContext<'_>) {
+    soft.set_once(id, Alarm::Join, inputs.at.now.after(millis(value.rebalance_ms)));
 }
 
 /// LeaveGroup from a consumer group, for members of either protocol: by id, or by
@@ -234,33 +234,33 @@ pub fn leave(
     name: &Rc<str>,
     group: &ConsumerGroup,
     soft: &mut Soft,
-    scene: Scene<'_>,
+    inputs: ConsumerContext<'_>,
     leavers: &[(String, Option<String>)],
     out: &mut Effects,
 ) -> Vec<Result<(), Fault>> {
-    let mut draft = Draft::new(name, Some(group), scene);
+    let mut pending = PendingGroup::new(name, Some(group), inputs);
     let mut bytes = 0;
     let mut one = |(member, instance): &(String, Option<String>)| {
         let id = match instance.as_deref().filter(|_| member.is_empty()) {
             Some(instance) => {
-                let id = draft.group().static_member(instance);
+                let id = pending.group().static_member(instance);
                 id.ok_or(Fault::UnknownMemberId)?.clone()
             }
             None => {
                 let id: Rc<str> = member.as_str().into();
-                find(draft.group(), &id, instance.as_deref())?;
+                find(pending.group(), &id, instance.as_deref())?;
                 id
             }
         };
         if bytes >= DEPARTURE_BYTES_MAX {
             return Err(Fault::GroupTooLarge);
         }
-        bytes += draft.remove_member(&id, soft);
+        bytes += pending.remove_member(&id, soft);
         Ok(())
     };
     let results = leavers.iter().map(&mut one).collect();
     if bytes > 0 {
-        draft.settle(soft, out);
+        pending.settle(soft, out);
     }
     results
 }

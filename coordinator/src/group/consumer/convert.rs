@@ -10,8 +10,9 @@ use engine::ids::{PartitionIndex, TopicId};
 use super::embedded::{self, Named, Subscription};
 use super::records::{Change, ClassicMember, Current, GroupValue, MemberValue};
 use super::topics::Topics;
-use super::{ConsumerGroup, Mutant, Record, Scene};
+use super::{ConsumerContext, ConsumerGroup, Mutant, Record};
 use crate::group::assignor::Partitions;
+use crate::group::config::RECORDS_BYTES_MAX;
 
 /// A classic group of consumers, as a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,12 +96,17 @@ pub enum UpgradeError {
 pub fn upgrade(
     name: &Rc<str>,
     classic: &ClassicGroup,
-    scene: &Scene<'_>,
+    inputs: &ConsumerContext<'_>,
 ) -> Result<(ConsumerGroup, Vec<Record>), UpgradeError> {
-    if !scene.config.migration.may_upgrade() {
+    if !inputs.config.migration.may_upgrade() {
         return Err(UpgradeError::NotWanted);
     }
-    if classic.members.len() > scene.config.members_max {
+    // The new group's records hold all this metadata. Parsing it first would cost seconds.
+    let metadata =
+        classic.members.iter().flat_map(|member| &member.protocols).map(|(_, bytes)| bytes.len());
+    if classic.members.len() > inputs.config.members_max
+        || metadata.sum::<usize>() > RECORDS_BYTES_MAX
+    {
         return Err(UpgradeError::TooLarge);
     }
     let epoch = classic.generation;
@@ -112,8 +118,8 @@ pub fn upgrade(
     let owned = owners(&people)?;
     for ((person, Read { value, .. }), owned) in people.into_iter().zip(owned) {
         let id: Rc<str> = person.id.as_str().into();
-        let mut owned = by_id(&owned, scene.topics);
-        if scene.config.mutant == Some(Mutant::UpgradeForgetsOwners) {
+        let mut owned = by_id(&owned, inputs.topics);
+        if inputs.config.mutant == Some(Mutant::UpgradeForgetsOwners) {
             owned.clear();
         }
         let with_epochs = |(topic, all): (&TopicId, &BTreeSet<PartitionIndex>)| {
@@ -136,7 +142,7 @@ pub fn upgrade(
     // Mark the topics as unknown, so that the next member begins a new epoch, even a static member
     // that only takes its own place. The leader's assignment may omit partitions that a member had
     // to revoke first.
-    let value = GroupValue { epoch, topics_hash: 0, created: Some(scene.at.wall) };
+    let value = GroupValue { epoch, topics_hash: 0, created: Some(inputs.at.wall) };
     put(&mut slot, Change::Group(Some(value)));
     targets.into_iter().for_each(|change| put(&mut slot, change));
     put(&mut slot, Change::TargetEpoch(Some(epoch)));
@@ -222,16 +228,19 @@ pub(super) fn by_name(partitions: &Partitions, topics: &dyn Topics) -> Named {
 
 /// Converts a consumer group with only classic members into a classic group. `None` if it has other
 /// members or none, or if the migration policy forbids it.
-pub(super) fn downgrade(group: &ConsumerGroup, scene: &Scene<'_>) -> Option<ClassicGroup> {
-    let is_allowed = scene.config.migration.may_downgrade()
-        && (1..=scene.config.classic_members_max).contains(&group.members().len());
+pub(super) fn downgrade(
+    group: &ConsumerGroup,
+    inputs: &ConsumerContext<'_>,
+) -> Option<ClassicGroup> {
+    let is_allowed = inputs.config.migration.may_downgrade()
+        && (1..=inputs.config.classic_members_max).contains(&group.members().len());
     if !is_allowed {
         return None;
     }
     let mut members = Vec::new();
     for (id, value) in group.members() {
         let classic = value.classic.as_ref()?;
-        let owned = by_name(&group.current(id).partitions(), scene.topics);
+        let owned = by_name(&group.current(id).partitions(), inputs.topics);
         members.push(ClassicConsumer {
             id: id.to_string(),
             instance: value.instance.as_deref().map(str::to_owned),

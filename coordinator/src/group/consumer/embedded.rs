@@ -73,7 +73,11 @@ fn open(bytes: &[u8]) -> Result<(i16, Reader<'_>), BytesError> {
 
 fn named(reader: &mut Reader<'_>) -> Result<Named, BytesError> {
     let topics: Vec<(String, Vec<PartitionIndex>)> = reader.list(6, |topic| {
-        let name = topic.string()?.into();
+        let name: String = topic.string()?.into();
+        // Users of the result compare the name once for each partition.
+        if name.len() > crate::controller::TOPIC_NAME_BYTES_MAX {
+            return Err(BytesError::Length);
+        }
         Ok((name, topic.list(4, |partition| partition.i32().map(PartitionIndex))?))
     })?;
     let mut all = Named::new();
@@ -99,6 +103,13 @@ mod tests {
 
     fn topic(name: &'static str) -> TopicName {
         TopicName(StrBytes::from_static_str(name))
+    }
+
+    #[test]
+    fn partitions_belong_to_names_that_a_topic_can_have() {
+        let read =
+            |len| read_assignment(&write_assignment(0, &[("t".repeat(len), Vec::new())].into()));
+        assert!(read(249).is_ok() && read(250).is_err());
     }
 
     #[test]

@@ -3,28 +3,28 @@
 
 use std::rc::Rc;
 
-use super::draft::Draft;
-use super::{ConsumerGroup, Effects, Scene, Soft};
+use super::pending::PendingGroup;
+use super::{ConsumerContext, ConsumerGroup, Effects, Soft};
 
-/// Handles the deadlines of `group` that are due by `scene.at.now`, until the records fill a batch.
+/// Handles the deadlines of `group` that are due by `inputs.at.now`, until the records fill a batch.
 /// The rest stay due.
 pub fn expire(
     name: &Rc<str>,
     group: &ConsumerGroup,
     soft: &mut Soft,
-    scene: Scene<'_>,
+    inputs: ConsumerContext<'_>,
     out: &mut Effects,
 ) {
-    let mut draft = Draft::new(name, Some(group), scene);
+    let mut pending = PendingGroup::new(name, Some(group), inputs);
     let mut bytes = 0;
-    while bytes < scene.config.records_bytes_max
-        && let Some(id) = soft.due(scene.at.now)
+    while bytes < inputs.config.records_bytes_max
+        && let Some(id) = soft.due(inputs.at.now)
     {
-        if draft.group().member(&id).is_some() {
-            bytes += draft.remove_member(&id, soft);
+        if pending.group().member(&id).is_some() {
+            bytes += pending.remove_member(&id, soft);
         }
     }
     if bytes > 0 {
-        draft.settle(soft, out);
+        pending.settle(soft, out);
     }
 }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use engine::ids::TopicId;
 
 use super::bytes::STRING_BYTES_MAX;
-use super::draft::Draft;
+use super::pending::PendingGroup;
 use super::records::{Change, Current, MemberState, MemberValue};
 use super::{
-    AWAY_EPOCH, ConsumerGroup, Effects, Fault, JOIN_EPOCH, LEAVE_EPOCH, Mutant, Scene, Soft,
+    AWAY_EPOCH, ConsumerContext, ConsumerGroup, Effects, Fault, JOIN_EPOCH, LEAVE_EPOCH, Mutant,
+    Soft,
 };
 use crate::group::assignor::{Assignor, Partitions};
 
@@ -43,7 +44,7 @@ pub struct Heartbeat {
 
 /// The heartbeat response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Beaten {
+pub struct HeartbeatReply {
     /// Its id.
     pub member: String,
     /// Its epoch from now on.
@@ -61,27 +62,27 @@ pub fn heartbeat(
     name: &Rc<str>,
     group: Option<&ConsumerGroup>,
     soft: &mut Soft,
-    scene: Scene<'_>,
+    inputs: ConsumerContext<'_>,
     mut beat: Heartbeat,
     out: &mut Effects,
-) -> Result<Beaten, Fault> {
-    check(name, &beat, scene)?;
+) -> Result<HeartbeatReply, Fault> {
+    check(name, &beat, inputs)?;
     match (group, beat.epoch) {
         (None, JOIN_EPOCH) => {}
         (None, _) => return Err(Fault::GroupIdNotFound),
         (Some(group), LEAVE_EPOCH | AWAY_EPOCH) => {
-            return leave(name, group, soft, scene, &beat, out);
+            return leave(name, group, soft, inputs, &beat, out);
         }
         (Some(_), _) => {}
     }
     if beat.member.is_empty() {
-        let [high, low] = scene.at.random;
+        let [high, low] = inputs.at.random;
         beat.member = TopicId::random(high, low).to_string();
     }
-    join_or_stay(name, group, soft, scene, &beat, out)
+    join_or_stay(name, group, soft, inputs, &beat, out)
 }
 
-fn check(name: &str, beat: &Heartbeat, scene: Scene<'_>) -> Result<(), Fault> {
+fn check(name: &str, beat: &Heartbeat, inputs: ConsumerContext<'_>) -> Result<(), Fault> {
     let invalid = |why| Err(Fault::InvalidRequest(why));
     let is_empty = |text: &Option<String>| text.as_ref().is_some_and(String::is_empty);
     let keys = [Some(name), Some(&beat.member), beat.instance.as_deref()];
@@ -115,7 +116,7 @@ fn check(name: &str, beat: &Heartbeat, scene: Scene<'_>) -> Result<(), Fault> {
         ..AWAY_EPOCH => return invalid("there is no such epoch"),
         _ => {}
     }
-    let assignors = &scene.config.assignors;
+    let assignors = &inputs.config.assignors;
     let is_known = |text: &String| {
         text.is_empty() || Assignor::by_name(text).is_some_and(|a| assignors.contains(&a))
     };
@@ -130,13 +131,13 @@ fn join_or_stay(
     name: &Rc<str>,
     group: Option<&ConsumerGroup>,
     soft: &mut Soft,
-    scene: Scene<'_>,
+    inputs: ConsumerContext<'_>,
     beat: &Heartbeat,
     out: &mut Effects,
-) -> Result<Beaten, Fault> {
-    let mut draft = Draft::new(name, group, scene);
-    let is_full = draft.group().members().len() >= scene.config.members_max;
-    if is_full && draft.group().member(&beat.member).is_none() {
+) -> Result<HeartbeatReply, Fault> {
+    let mut pending = PendingGroup::new(name, group, inputs);
+    let is_full = pending.group().members().len() >= inputs.config.members_max;
+    if is_full && pending.group().member(&beat.member).is_none() {
         return Err(Fault::GroupMaxSizeReached);
     }
     let id: Rc<str> = match group.and_then(|group| group.members.get_key_value(&*beat.member)) {
@@ -144,56 +145,60 @@ fn join_or_stay(
         None => beat.member.as_str().into(),
     };
     if beat.epoch != JOIN_EPOCH {
-        let current = find(draft.group(), &id, beat.instance.as_deref())?;
-        check_epoch(&current, beat.epoch, beat.owned.as_ref(), scene.config.mutant)?;
+        let current = find(pending.group(), &id, beat.instance.as_deref())?;
+        check_epoch(&current, beat.epoch, beat.owned.as_ref(), inputs.config.mutant)?;
     }
-    let is_new = draft.group().member(&id).is_none();
+    let is_new = pending.group().member(&id).is_none();
     let predecessor = match (&beat.instance, beat.epoch) {
-        (Some(instance), JOIN_EPOCH) => predecessor(draft.group(), &id, instance)?,
+        (Some(instance), JOIN_EPOCH) => predecessor(pending.group(), &id, instance)?,
         _ => None,
     };
-    let known = draft.group().member(predecessor.as_ref().unwrap_or(&id)).cloned();
+    let known = pending.group().member(predecessor.as_ref().unwrap_or(&id)).cloned();
     let member = merge(known.as_deref(), beat);
     let brought = member.pattern.clone().filter(|_| beat.pattern.is_some());
     if let Some(text) = &brought {
-        check_pattern(draft.group(), scene, text)?;
+        check_pattern(pending.group(), inputs, text)?;
     }
 
     if let Some(old) = &predecessor {
-        replace(&mut draft, soft, old, &id);
+        replace(&mut pending, soft, old, &id);
     }
-    let before = draft.group().current(&id);
-    let bump = draft.update_member(&id, member) || (is_new && predecessor.is_none());
-    draft.advance(soft, bump);
-    let Some(after) = draft.reconcile(soft, &id, beat.owned.as_ref()) else {
+    let before = pending.group().current(&id);
+    let bump = pending.update_member(&id, member) || (is_new && predecessor.is_none());
+    pending.advance(soft, bump);
+    let Some(after) = pending.reconcile(soft, &id, beat.owned.as_ref()) else {
         // The change is discarded, so the topics must be checked again.
         soft.look_again(group);
         return Err(Fault::FencedMemberEpoch { epoch: before.epoch, received: beat.epoch });
     };
-    draft.check_size(soft, brought.as_deref())?;
-    let member = draft.group().member(&id).cloned().expect("it was just put there");
-    soft.watch(&id, &member, &scene.times, scene.at.now);
+    pending.check_size(soft, brought.as_deref())?;
+    let member = pending.group().member(&id).cloned().expect("it was just put there");
+    soft.watch(&id, &member, &inputs.times, inputs.at.now);
 
     let subscribes = beat.topics.is_some() || beat.pattern.is_some();
     let says_all = beat.rebalance_ms.is_some() && subscribes && beat.owned.is_some();
-    let is_told = says_all || Draft::assignment_changed(&before, &after);
-    draft.finish(out);
-    Ok(Beaten {
+    let is_told = says_all || PendingGroup::assignment_changed(&before, &after);
+    pending.finish(out);
+    Ok(HeartbeatReply {
         member: id.to_string(),
         epoch: after.epoch,
-        interval: scene.times.heartbeat_interval,
+        interval: inputs.times.heartbeat_interval,
         assignment: is_told.then(|| after.partitions()),
     })
 }
 
 /// Refuses a bad expression before any other decision, so that a member with a good one never gets
 /// the error for another member's.
-fn check_pattern(group: &ConsumerGroup, scene: Scene<'_>, text: &str) -> Result<(), Fault> {
+fn check_pattern(
+    group: &ConsumerGroup,
+    inputs: ConsumerContext<'_>,
+    text: &str,
+) -> Result<(), Fault> {
     if group.patterns.contains_key(text) {
         return Ok(());
     }
-    match scene.topics.matching(text) {
-        Some(found) if found.version >= scene.topics.changed() => {
+    match inputs.topics.matching(text) {
+        Some(found) if found.version >= inputs.topics.changed() => {
             found.topics.map(|_| ()).map_err(Fault::InvalidRegularExpression)
         }
         _ => Err(Fault::PatternUnknown),
@@ -259,10 +264,15 @@ fn predecessor(
 }
 
 /// Gives the place of `old`, and all that it had, to `new`, which begins in epoch 0.
-pub(super) fn replace(draft: &mut Draft<'_>, soft: &mut Soft, old: &Rc<str>, new: &Rc<str>) {
-    let member = draft.group().member(old).cloned().expect("it is a member");
-    let target = draft.group().target(old);
-    let current = draft.group().current(old);
+pub(super) fn replace(
+    pending: &mut PendingGroup<'_>,
+    soft: &mut Soft,
+    old: &Rc<str>,
+    new: &Rc<str>,
+) {
+    let member = pending.group().member(old).cloned().expect("it is a member");
+    let target = pending.group().target(old);
+    let current = pending.group().current(old);
     let current = Current {
         epoch: JOIN_EPOCH,
         previous_epoch: JOIN_EPOCH,
@@ -271,14 +281,14 @@ pub(super) fn replace(draft: &mut Draft<'_>, soft: &mut Soft, old: &Rc<str>, new
         revoking: Default::default(),
     };
     soft.forget(old);
-    if old != new && draft.scene.config.mutant != Some(Mutant::StaticChangeForgotten) {
-        draft.put(Change::Current(old.clone(), None));
-        draft.put(Change::Target(old.clone(), None));
-        draft.put(Change::Member(old.clone(), None));
+    if old != new && pending.inputs.config.mutant != Some(Mutant::StaticChangeForgotten) {
+        pending.put(Change::Current(old.clone(), None));
+        pending.put(Change::Target(old.clone(), None));
+        pending.put(Change::Member(old.clone(), None));
     }
-    draft.put(Change::Member(new.clone(), Some(member)));
-    draft.put(Change::Target(new.clone(), Some(target)));
-    draft.put(Change::Current(new.clone(), Some(Rc::new(current))));
+    pending.put(Change::Member(new.clone(), Some(member)));
+    pending.put(Change::Target(new.clone(), Some(target)));
+    pending.put(Change::Current(new.clone(), Some(Rc::new(current))));
 }
 
 /// Merges a member's known metadata with this heartbeat.
@@ -312,13 +322,13 @@ fn leave(
     name: &Rc<str>,
     group: &ConsumerGroup,
     soft: &mut Soft,
-    scene: Scene<'_>,
+    inputs: ConsumerContext<'_>,
     beat: &Heartbeat,
     out: &mut Effects,
-) -> Result<Beaten, Fault> {
+) -> Result<HeartbeatReply, Fault> {
     let id: Rc<str> = beat.member.as_str().into();
     let current = find(group, &id, beat.instance.as_deref())?;
-    let mut draft = Draft::new(name, Some(group), scene);
+    let mut pending = PendingGroup::new(name, Some(group), inputs);
     if beat.epoch == AWAY_EPOCH {
         // The member releases the partitions that it was revoking, and keeps the rest until its
         // session ends.
@@ -329,16 +339,16 @@ fn leave(
             ..(*current).clone()
         };
         soft.unset(&id, super::soft::Alarm::Rebalance);
-        draft.put(Change::Current(id.clone(), Some(Rc::new(away))));
-        draft.finish(out);
+        pending.put(Change::Current(id.clone(), Some(Rc::new(away))));
+        pending.finish(out);
     } else {
-        draft.remove_member(&id, soft);
-        draft.settle(soft, out);
+        pending.remove_member(&id, soft);
+        pending.settle(soft, out);
     }
-    Ok(Beaten {
+    Ok(HeartbeatReply {
         member: beat.member.clone(),
         epoch: beat.epoch,
-        interval: scene.times.heartbeat_interval,
+        interval: inputs.times.heartbeat_interval,
         assignment: None,
     })
 }

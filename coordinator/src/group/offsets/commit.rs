@@ -3,7 +3,7 @@
 use engine::ids::PartitionIndex;
 
 use crate::group::classic::Live;
-use crate::group::classic::desk::Desk;
+use crate::group::classic::context::ClassicContext;
 use crate::group::consumer::ConsumerGroup;
 use crate::group::consumer::topics::{Topics, View};
 use crate::group::mutant::Mutant;
@@ -22,17 +22,17 @@ pub(in crate::group) fn commit(
     hard: &Hard,
     live: Option<&mut Live>,
     topics: &View,
-    desk: &mut Desk<'_>,
+    context: &mut ClassicContext<'_>,
     from: Token,
     request: CommitOffsets,
 ) {
     let outcome = check_names(&request)
-        .and_then(|()| admit(hard, live, desk, &request))
-        .and_then(|members| record(members, topics, desk, &request));
+        .and_then(|()| admit(hard, live, context, &request))
+        .and_then(|members| record(members, topics, context, &request));
     let reply = Reply::OffsetsCommitted(outcome);
-    match desk.config.mutant {
-        Some(Mutant::CommitToldEarly) => desk.out.reply_now(from, reply),
-        _ => desk.out.reply(from, reply),
+    match context.config.mutant {
+        Some(Mutant::CommitToldEarly) => context.out.reply_now(from, reply),
+        _ => context.out.reply(from, reply),
     }
 }
 
@@ -50,7 +50,7 @@ fn check_names(request: &CommitOffsets) -> Result<(), GroupFault> {
 fn admit<'h>(
     hard: &'h Hard,
     live: Option<&mut Live>,
-    desk: &mut Desk<'_>,
+    context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
 ) -> Result<Option<&'h ConsumerGroup>, GroupFault> {
     match (hard.groups.get(&request.group), live) {
@@ -61,7 +61,7 @@ fn admit<'h>(
             group.check_commit(&request.member, request.generation, request.is_old)?;
             Ok(Some(group))
         }
-        (Some(Group::Classic(_)), Some(live)) => live.admit_commit(desk, request).map(|()| None),
+        (Some(Group::Classic(_)), Some(live)) => live.admit_commit(context, request).map(|()| None),
         (Some(Group::Classic(_)), None) if request.generation < 0 => Ok(None),
         // An empty group knows no member.
         (Some(Group::Classic(_)), None) => Err(GroupFault::UnknownMemberId),
@@ -72,10 +72,10 @@ fn admit<'h>(
 fn record(
     members: Option<&ConsumerGroup>,
     seen: &View,
-    desk: &mut Desk<'_>,
+    context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
 ) -> Result<Vec<Outcomes>, GroupFault> {
-    let committed = desk.at.wall;
+    let committed = context.at.wall;
     let expires = request.retention.map(|retention| expiry(committed, retention));
     let mut outcomes = Vec::with_capacity(request.topics.len());
     let (mut records, mut bytes) = (Vec::new(), 0);
@@ -91,7 +91,7 @@ fn record(
         };
         for one in partitions {
             let metadata = one.metadata.as_deref().unwrap_or_default();
-            let fault = is_too_long(metadata, desk.config.offset_metadata_max)
+            let fault = is_too_long(metadata, context.config.offset_metadata_max)
                 .then_some(GroupFault::OffsetMetadataTooLarge)
                 .or(may(one.partition).err().map(GroupFault::from));
             of_topic.push((one.partition, fault));
@@ -99,7 +99,7 @@ fn record(
                 continue;
             }
             bytes += request.group.len() + topic.len() + metadata.len() + RECORD_OVERHEAD;
-            if bytes > desk.config.records_bytes_max {
+            if bytes > context.config.records_bytes_max {
                 return Err(GroupFault::InvalidCommitOffsetSize);
             }
             let group = request.group.clone();
@@ -115,7 +115,7 @@ fn record(
         }
         outcomes.push((topic.clone(), of_topic));
     }
-    desk.out.records.append(&mut records);
+    context.out.records.append(&mut records);
     Ok(outcomes)
 }
 
@@ -139,10 +139,14 @@ pub(in crate::group) fn delete(
         return Err(GroupFault::NonEmptyGroup);
     }
     let mut outcomes = Vec::with_capacity(request.topics.len());
+    let of_consumers = match group {
+        Group::Consumer(members) => members.subscribed(),
+        Group::Classic(_) => Default::default(),
+    };
     for (topic, partitions) in request.topics {
         let subscribed = match group {
             Group::Classic(_) => live.is_some_and(|live| live.is_subscribed(&topic)),
-            Group::Consumer(members) => members.is_subscribed(&topic),
+            Group::Consumer(_) => of_consumers.contains(&*topic),
         };
         let fault = subscribed.then_some(GroupFault::GroupSubscribedToTopic);
         for &partition in &partitions {

@@ -18,7 +18,7 @@ use crate::group::mutant::Mutant;
 use crate::group::records::{ClassicValue, OffsetKey, Record};
 use crate::group::timers::{Alarm, Timers};
 use crate::group::{Group, Groups, Soft};
-use crate::machine::Seen;
+use crate::machine::Observed;
 
 /// Upper bound of a tombstone's size in the log beyond its names, in bytes.
 pub(in crate::group) const TOMBSTONE_BYTES: usize = 64;
@@ -100,7 +100,11 @@ impl Sweep {
 }
 
 /// One step of a walk; begins one if none is under way.
-pub(in crate::group) fn step(seen: Seen<'_, Groups>, soft: &mut Soft, records: &mut Vec<Record>) {
+pub(in crate::group) fn step(
+    seen: Observed<'_, Groups>,
+    soft: &mut Soft,
+    records: &mut Vec<Record>,
+) {
     let now = seen.at.now;
     let sweep = &mut soft.sweep;
     let mut walk = sweep.walk.take().unwrap_or_else(|| Walk {
@@ -126,7 +130,7 @@ impl Walk {
     /// Sweeps some more groups. Returns whether they were the last.
     fn go_on(
         &mut self,
-        seen: Seen<'_, Groups>,
+        seen: Observed<'_, Groups>,
         live: &BTreeMap<Rc<str>, Live>,
         records: &mut Vec<Record>,
     ) -> bool {
@@ -159,7 +163,7 @@ impl Walk {
     /// Sweeps one group. Returns whether it finished.
     fn look_at(
         &mut self,
-        seen: Seen<'_, Groups>,
+        seen: Observed<'_, Groups>,
         name: &Rc<str>,
         life: Life<'_>,
         room: &mut Room,
@@ -224,7 +228,7 @@ impl Life<'_> {
         }
     }
 
-    fn expires(&self, seen: Seen<'_, Groups>, topic: &str, committed: &Committed) -> bool {
+    fn expires(&self, seen: Observed<'_, Groups>, topic: &str, committed: &Committed) -> bool {
         let subscribed = match self {
             Life::Classic { live, .. } => live.is_some_and(|live| live.is_subscribed(topic)),
             Life::Consumer(group) => group.is_subscribed(topic),

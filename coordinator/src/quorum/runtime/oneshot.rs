@@ -17,7 +17,7 @@ pub struct Oneshots;
 #[error("the sender is gone")]
 pub struct Dropped;
 
-struct Slot<T> {
+struct Shared<T> {
     value: Option<T>,
     sender: bool,
     receiver: bool,
@@ -25,14 +25,14 @@ struct Slot<T> {
 }
 
 /// The end that sends.
-pub struct Sender<T>(Rc<RefCell<Slot<T>>>);
+pub struct Sender<T>(Rc<RefCell<Shared<T>>>);
 
 /// The end that waits.
-pub struct Receiver<T>(Rc<RefCell<Slot<T>>>);
+pub struct Receiver<T>(Rc<RefCell<Shared<T>>>);
 
 /// Both ends.
 pub fn channel<T>() -> (Sender<T>, Receiver<T>) {
-    let slot = Slot { value: None, sender: true, receiver: true, waker: None };
+    let slot = Shared { value: None, sender: true, receiver: true, waker: None };
     let slot = Rc::new(RefCell::new(slot));
     (Sender(slot.clone()), Receiver(slot))
 }

@@ -18,9 +18,9 @@ pub struct Truth {
     /// How many brokers have reported its loss to the controller.
     pub losses: usize,
     /// Leader epoch of the newest unclean election. Records acknowledged earlier are given up.
-    pub unclean_term: LeaderEpoch,
+    pub unclean_leadership: LeaderEpoch,
     /// The leader of each leader epoch.
-    terms: BTreeMap<LeaderEpoch, (BrokerId, BrokerEpoch)>,
+    leaderships: BTreeMap<LeaderEpoch, (BrokerId, BrokerEpoch)>,
 }
 
 #[derive(Default)]
@@ -75,7 +75,7 @@ impl Oracle {
             shape(after, now);
             let rules = rules(after, config, id);
             let truth = self.truths.entry(id).or_default();
-            truth.term(after, now);
+            truth.leadership(after, now);
             truth.tolerance = truth.tolerance.min(now.min_isr(rules.min_insync_replicas));
             if tracing() && then != Some(now) {
                 println!("{}: {now:?} acked {}", id, truth.acked);
@@ -93,7 +93,7 @@ impl Oracle {
                     let left = standing(now).count().max(usize::from(!unclean_allowed));
                     truth.tolerance = truth.tolerance.min(left);
                     if standing(now).next().is_none() {
-                        truth.unclean_term = now.leader_epoch;
+                        truth.unclean_leadership = now.leader_epoch;
                     }
                 }
             }
@@ -118,10 +118,10 @@ impl Oracle {
 }
 
 impl Truth {
-    fn term(&mut self, cluster: &Cluster, now: &Partition) {
+    fn leadership(&mut self, cluster: &Cluster, now: &Partition) {
         let Some(leader) = now.leader else { return };
         let session = (leader, cluster.broker(leader).unwrap().epoch);
-        let first = *self.terms.entry(now.leader_epoch).or_insert(session);
+        let first = *self.leaderships.entry(now.leader_epoch).or_insert(session);
         assert_eq!(first, session, "OneLeaderPerEpoch: in {}", now.leader_epoch);
     }
 
@@ -145,7 +145,7 @@ impl Truth {
         let kept = has(leader, id).0;
         let gave_up = kept < self.acked;
         (self.acked, self.tolerance) = (kept, 0);
-        self.unclean_term = now.leader_epoch;
+        self.unclean_leadership = now.leader_epoch;
         gave_up
     }
 }

@@ -12,7 +12,7 @@ use coordinator::controller::{
     Assignment, Controller, Heartbeat, IsrChange, Loss, Mutant, NewTopic, Past, Reassignment,
     Registration, Reply, Request, Soft, Why,
 };
-use coordinator::machine::{Machine, Moment, Outcome, Seen, Token};
+use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use coordinator::records::{Record, snapshot};
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use engine::time::{Instant, Timestamp};
@@ -35,9 +35,9 @@ const TOPICS: [(&str, &[i32], u32, u32, bool); 5] = [
     ("unclean", &[1, 3], 1, 1, true),
 ];
 
-/// What a leader remembers of one term.
+/// A leader's state in one leadership.
 #[derive(Default)]
-struct Term {
+struct Leadership {
     epoch: LeaderEpoch,
     /// How far each follower said it is, and in which session.
     known: BTreeMap<BrokerId, (u64, BrokerEpoch)>,
@@ -66,7 +66,7 @@ struct Node {
     view: Cluster,
     reached: Offset,
     has: BTreeMap<TopicPartition, u64>,
-    terms: BTreeMap<TopicPartition, Term>,
+    leaderships: BTreeMap<TopicPartition, Leadership>,
     /// An operator's copy of the broker's directory.
     copy: Option<Copied>,
     /// The copy has been restored, and the controller does not know yet.
@@ -108,7 +108,7 @@ impl World {
             view: Cluster::default(),
             reached: Offset::ZERO,
             has: BTreeMap::new(),
-            terms: BTreeMap::new(),
+            leaderships: BTreeMap::new(),
             copy: None,
             is_restored: false,
             past: Past::new(),
@@ -204,7 +204,7 @@ impl World {
         }
         let at = self.moment();
         let mut out = Outcome::<Controller>::default();
-        let seen = Seen { hard: &self.hard, config: &self.config, at };
+        let seen = Observed { hard: &self.hard, config: &self.config, at };
         Controller::decide(seen, &mut self.soft, Token(0), request, &mut out);
         let reply = out.replies.pop().unwrap().1;
         if tracing() && !out.records.is_empty() {
@@ -219,7 +219,7 @@ impl World {
         self.oracle.joining = false;
         let at = self.moment();
         let mut out = Outcome::<Controller>::default();
-        let seen = Seen { hard: &self.hard, config: &self.config, at };
+        let seen = Observed { hard: &self.hard, config: &self.config, at };
         Controller::expire(seen, &mut self.soft, &mut out);
         self.remember(out.records, None);
     }
@@ -324,7 +324,7 @@ impl World {
             return;
         }
         (node.up, node.epoch) = (false, None);
-        node.terms.clear();
+        node.leaderships.clear();
         match lost {
             Loss::Nothing | Loss::Recent => {}
             Loss::Unsynced => {
@@ -398,14 +398,14 @@ impl World {
             self.late.push(Request::Heartbeat(beat));
             return;
         }
-        let Reply::Heartbeat(pulse) = self.ask(Request::Heartbeat(beat)) else { panic!() };
-        match pulse {
-            Ok(pulse) if pulse.should_shut_down => self.crash(at, Loss::Nothing),
-            Ok(pulse) => {
-                let wrong = pulse.clock.filter(|clock| *clock > self.wall());
+        let Reply::Heartbeat(beat_reply) = self.ask(Request::Heartbeat(beat)) else { panic!() };
+        match beat_reply {
+            Ok(beat_reply) if beat_reply.should_shut_down => self.crash(at, Loss::Nothing),
+            Ok(beat_reply) => {
+                let wrong = beat_reply.clock.filter(|clock| *clock > self.wall());
                 assert_eq!(wrong, None, "OneWrongClockDecidesNothing");
                 let registered = self.hard.broker(broker).unwrap().registered;
-                let knows = pulse.fenced || reached > registered;
+                let knows = beat_reply.fenced || reached > registered;
                 assert!(knows, "UnfencedKnowsItself: {broker} at {reached}, not {registered}");
             }
             // Unregistered by an operator: it begins again.
@@ -434,18 +434,18 @@ impl World {
                 node.has.remove(&id);
             }
             let leads = node.leads(partition);
-            let term = node.terms.get_mut(&id);
-            match term {
-                Some(_) if !leads => drop(node.terms.remove(&id)),
-                Some(term) if term.epoch == partition.leader_epoch => {
+            let leadership = node.leaderships.get_mut(&id);
+            match leadership {
+                Some(_) if !leads => drop(node.leaderships.remove(&id)),
+                Some(leadership) if leadership.epoch == partition.leader_epoch => {
                     let old = |(from, _): &(PartitionEpoch, _)| partition.epoch > *from;
-                    if term.asked.as_ref().is_some_and(old) {
-                        term.asked = None;
+                    if leadership.asked.as_ref().is_some_and(old) {
+                        leadership.asked = None;
                     }
                 }
                 _ if leads => {
                     let epoch = partition.leader_epoch;
-                    node.terms.insert(id, Term { epoch, ..Term::default() });
+                    node.leaderships.insert(id, Leadership { epoch, ..Leadership::default() });
                 }
                 _ => {}
             }
@@ -456,11 +456,11 @@ impl World {
     /// know that they are members.
     fn follows(&self, follower: usize, leader: usize, id: TopicPartition) -> bool {
         let (leader, follower) = (&self.nodes[leader], &self.nodes[follower]);
-        let Some(term) = leader.terms.get(&id) else { return false };
+        let Some(leadership) = leader.leaderships.get(&id) else { return false };
         let Some(seen) = follower.partition(id) else { return false };
         let both = leader.is_member() && follower.is_member();
         both && seen.leader == Some(leader.id)
-            && seen.leader_epoch == term.epoch
+            && seen.leader_epoch == leadership.epoch
             && seen.replicas.contains(&follower.id)
     }
 
@@ -482,20 +482,22 @@ impl World {
         node.has.insert(id, has);
         let promise = (has, node.epoch.unwrap());
         let broker = node.id;
-        let term = self.nodes[leader].terms.get_mut(&id).unwrap();
-        term.known.insert(broker, promise);
+        let leadership = self.nodes[leader].leaderships.get_mut(&id).unwrap();
+        leadership.known.insert(broker, promise);
     }
 
     /// A record is appended, fetched by all required replicas, and acknowledged.
     fn produce(&mut self, leader: usize, id: TopicPartition) {
         let node = &self.nodes[leader];
-        let (Some(term), true) = (node.terms.get(&id), node.is_member()) else { return };
+        let (Some(leadership), true) = (node.leaderships.get(&id), node.is_member()) else {
+            return;
+        };
         let Some(seen) = node.partition(id) else { return };
         let minimum = seen.min_isr(rules(&node.view, &self.config, id).min_insync_replicas);
         if seen.isr.len() < minimum {
             return;
         }
-        let asked = term.asked.iter().flat_map(|(_, isr)| isr);
+        let asked = leadership.asked.iter().flat_map(|(_, isr)| isr);
         let mut maximal: Vec<BrokerId> = seen.isr.iter().chain(asked).copied().collect();
         maximal.sort_unstable();
         maximal.dedup();
@@ -504,7 +506,7 @@ impl World {
         if !followers.iter().all(|one| self.follows(*one, leader, id)) {
             return;
         }
-        let given_up = term.epoch < self.oracle.truths[&id].unclean_term;
+        let given_up = leadership.epoch < self.oracle.truths[&id].unclean_leadership;
         let has = self.nodes[leader].has.get(&id).copied().unwrap_or(0) + 1;
         if tracing() {
             println!("{id}: {} appends {has} with {followers:?}", self.nodes[leader].id);
@@ -528,10 +530,13 @@ impl World {
     fn alter(&mut self, leader: usize, id: TopicPartition, grow: bool) {
         let pick = self.random.next() as usize;
         let node = &self.nodes[leader];
-        let (Some(term), Some(epoch)) = (node.terms.get(&id), node.epoch) else { return };
-        let Some(seen) = node.partition(id).filter(|_| term.asked.is_none()) else { return };
+        let (Some(leadership), Some(epoch)) = (node.leaderships.get(&id), node.epoch) else {
+            return;
+        };
+        let Some(seen) = node.partition(id).filter(|_| leadership.asked.is_none()) else { return };
         let has = node.has.get(&id).copied().unwrap_or(0);
-        let caught_up = |one: &&BrokerId| term.known.get(one).is_some_and(|known| known.0 >= has);
+        let caught_up =
+            |one: &&BrokerId| leadership.known.get(one).is_some_and(|known| known.0 >= has);
         let outside = seen.replicas.iter().filter(|one| !seen.isr.contains(one));
         let mut isr: Vec<BrokerId> = seen.isr.to_vec();
         if grow {
@@ -547,19 +552,19 @@ impl World {
             }
         }
         let session = |one: BrokerId| {
-            let known = term.known.get(&one).map(|known| known.1);
+            let known = leadership.known.get(&one).map(|known| known.1);
             known.or(node.view.broker(one).map(|broker| broker.epoch)).unwrap_or_default()
         };
         let members =
             isr.iter().map(|one| (*one, if *one == node.id { epoch } else { session(*one) }));
         let change = IsrChange {
             partition: id,
-            leader_epoch: term.epoch,
+            leader_epoch: leadership.epoch,
             partition_epoch: seen.epoch,
             isr: members.collect(),
         };
         let (broker, asked) = (node.id, (seen.epoch, isr));
-        self.nodes[leader].terms.get_mut(&id).unwrap().asked = Some(asked);
+        self.nodes[leader].leaderships.get_mut(&id).unwrap().asked = Some(asked);
         let request = Request::AlterPartitions { broker, epoch, partitions: vec![change] };
         if self.delaying || !self.healing && self.random.one_in(3) {
             self.late.push(request);
@@ -579,8 +584,9 @@ impl World {
         if let (Some(at), Reply::AlteredPartitions(Ok(altered))) = (of, reply) {
             for (id, altered) in altered {
                 let refused = altered.err().is_some_and(|no| no.why == Why::IneligibleReplica);
-                if let (true, Some(term)) = (refused, self.nodes[at].terms.get_mut(&id)) {
-                    term.asked = None;
+                if let (true, Some(leadership)) = (refused, self.nodes[at].leaderships.get_mut(&id))
+                {
+                    leadership.asked = None;
                 }
             }
         }
@@ -753,7 +759,7 @@ impl World {
         for node in &mut self.nodes {
             node.stopping = false;
             // A lost proposal is repeated in the next leader epoch at the latest.
-            node.terms.values_mut().for_each(|term| term.asked = None);
+            node.leaderships.values_mut().for_each(|leadership| leadership.asked = None);
         }
         for _ in 0..40 {
             for at in 0..self.nodes.len() {

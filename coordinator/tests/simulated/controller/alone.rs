@@ -8,10 +8,10 @@ use coordinator::cluster::features::FEATURES;
 use coordinator::cluster::{Cluster, DirectoryId, Endpoint, Incarnation, Partition, Topic};
 use coordinator::config::Config;
 use coordinator::controller::{
-    Change, ConfigChange, Controller, Edit, Heartbeat, Loss, MorePartitions, NewTopic, Pulse,
-    Refusal, Registered, Registration, Reply, Request, Soft, TopicRef, Why,
+    BrokerHeartbeatReply, Change, ConfigChange, Controller, Edit, Heartbeat, Loss, MorePartitions,
+    NewTopic, Refusal, Registered, Registration, Reply, Request, Soft, TopicRef, Why,
 };
-use coordinator::machine::{Machine, Moment, Outcome, Seen, Token};
+use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use coordinator::records::Record;
 use engine::env::sim::Random;
 use engine::ids::{BrokerId, Offset, PartitionIndex, TopicId};
@@ -67,16 +67,21 @@ impl Alone {
     }
 
     /// A heartbeat of a broker that is up to date, in its present session.
-    pub fn beat(&mut self, id: i32) -> Pulse {
+    pub fn beat(&mut self, id: i32) -> BrokerHeartbeatReply {
         self.heartbeat(id, self.log.len() as u64, false)
     }
 
-    pub fn heartbeat(&mut self, id: i32, reached: u64, want_shutdown: bool) -> Pulse {
+    pub fn heartbeat(
+        &mut self,
+        id: i32,
+        reached: u64,
+        want_shutdown: bool,
+    ) -> BrokerHeartbeatReply {
         let epoch = self.cluster.broker(BrokerId(id)).unwrap().epoch;
         let (broker, reached) = (BrokerId(id), Offset::new(reached));
         let heartbeat = Heartbeat { broker, epoch, reached, want_shutdown, clock: None };
         match self.ask(Request::Heartbeat(heartbeat)) {
-            Reply::Heartbeat(pulse) => pulse.unwrap(),
+            Reply::Heartbeat(beat_reply) => beat_reply.unwrap(),
             other => panic!("{other:?}"),
         }
     }
@@ -96,8 +101,11 @@ impl Alone {
     }
 
     pub fn expire(&mut self) {
-        let seen =
-            Seen { hard: &self.cluster, config: &self.config, at: moment(&self.random, self.now) };
+        let seen = Observed {
+            hard: &self.cluster,
+            config: &self.config,
+            at: moment(&self.random, self.now),
+        };
         let mut out = Outcome::<Controller>::default();
         Controller::expire(seen, &mut self.soft, &mut out);
         assert!(out.replies.is_empty());
@@ -121,7 +129,7 @@ impl Alone {
     pub fn ask_for_records(&mut self, request: Request) -> (Reply, Vec<Record>) {
         let mut out = Outcome::<Controller>::default();
         let at = moment(&self.random, self.now);
-        let seen = Seen { hard: &self.cluster, config: &self.config, at };
+        let seen = Observed { hard: &self.cluster, config: &self.config, at };
         Controller::decide(seen, &mut self.soft, Token(9), request, &mut out);
         self.remember(&out.records);
         let mut replies = out.replies;

@@ -60,7 +60,7 @@ async fn again(env: &SimEnv, partition: &Partition<SimEnv>, runtime: &mut Groups
 fn offsets_count_with_the_marker_also_after_a_replay() {
     on_sim(|env| async move {
         let partition = partition(&env).await;
-        _ = partition.assign(term(ME, 1, 1, &[ME])).await;
+        _ = partition.assign(leadership(ME, 1, 1, &[ME])).await;
         let mut runtime = lead(&env, &partition);
         runtime.loaded().await;
         runtime.request(commit(5)).await.unwrap();
@@ -90,10 +90,10 @@ fn offsets_count_with_the_marker_also_after_a_replay() {
 }
 
 #[test]
-fn whoever_is_refused_takes_nothing_from_others() {
+fn one_that_is_refused_takes_nothing_from_others() {
     on_sim(|env| async move {
         let partition = partition(&env).await;
-        _ = partition.assign(term(ME, 1, 1, &[ME])).await;
+        _ = partition.assign(leadership(ME, 1, 1, &[ME])).await;
         let runtime = lead(&env, &partition);
         runtime.loaded().await;
         let join = Join { takes_member_id: false, ..consumer() };
@@ -131,7 +131,7 @@ fn a_power_cut_leaves_whole_transactions() {
             let (env, decided) = (node.env(), decided.clone());
             env.clone().spawn(Queue::Request, async move {
                 let partition = partition(&env).await;
-                _ = partition.assign(term(ME, round, round, &[ME])).await;
+                _ = partition.assign(leadership(ME, round, round, &[ME])).await;
                 let runtime = lead(&env, &partition);
                 runtime.loaded().await;
                 let (mut epoch, ended) = decided.get();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordinator::group::request::*;
 use coordinator::group::{GroupConfig, Groups, Hard, Soft};
-use coordinator::machine::{Machine, Moment, Outcome, Seen, Stored, Token};
+use coordinator::machine::{Machine, Moment, Observed, Outcome, Stored, Token};
 use engine::ids::Offset;
 use engine::time::{Instant, Timestamp};
 
@@ -33,10 +33,10 @@ impl Alone {
         alone
     }
 
-    fn act(&mut self, act: impl FnOnce(Seen<'_, Groups>, &mut Soft, &mut Outcome<Groups>)) {
+    fn act(&mut self, act: impl FnOnce(Observed<'_, Groups>, &mut Soft, &mut Outcome<Groups>)) {
         let mut out = Outcome::default();
         let at = self.at();
-        let seen = Seen { hard: &self.hard, config: &self.config, at };
+        let seen = Observed { hard: &self.hard, config: &self.config, at };
         act(seen, &mut self.soft, &mut out);
         let first = self.log.len();
         for record in out.records {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::group::assignor::Partitions;
 use coordinator::group::consumer::embedded::{self, Named, Subscription};
-use coordinator::group::consumer::heartbeat::{Beaten, Heartbeat as Beat};
+use coordinator::group::consumer::heartbeat::{Heartbeat as Beat, HeartbeatReply};
 use coordinator::group::consumer::{AWAY_EPOCH, Fault, JOIN_EPOCH, LEAVE_EPOCH};
 use coordinator::group::request::*;
 use engine::env::sim::Random;
@@ -61,16 +61,16 @@ pub struct Client {
     pub mode: Mode,
     /// The assignments that the member hands out as leader.
     gives: Vec<(String, Vec<u8>)>,
-    /// What it uses.
+    /// The partitions that it uses.
     pub owned: BTreeSet<Partition>,
-    /// What it is to use, of the consumer protocol.
+    /// Consumer protocol only: the partitions assigned to the member.
     target: BTreeSet<Partition>,
     positions: BTreeMap<i32, i64>,
-    /// What it said last that it has, since it said everything.
+    /// The partitions last reported as owned, since the last full heartbeat.
     told: Option<BTreeSet<Partition>>,
     wakes: u64,
     /// Time of the last heartbeat. In a consumer group a commit does not count as one.
-    beaten: u64,
+    replied: u64,
     /// A request is on its way.
     asking: bool,
     number: usize,
@@ -222,9 +222,9 @@ impl Client {
             (Mode::Syncing, false) if client.skips_sync => Request::Heartbeat(client.heartbeat()),
             (Mode::Syncing, false) => Request::Sync(Sync { topics: view, ..client.sync() }),
             (Mode::Stable, false) => match client.work(limit) {
-                Some(request) if now < client.beaten + BEAT_MS => request,
+                Some(request) if now < client.replied + BEAT_MS => request,
                 _ => {
-                    client.beaten = now;
+                    client.replied = now;
                     Request::Heartbeat(Heartbeat { topics: view, ..client.heartbeat() })
                 }
             },
@@ -236,11 +236,13 @@ impl Client {
                 };
                 let news = client.reconcile(now, revoked_at);
                 match client.work(limit) {
-                    Some(request) if !news && client.epoch > 0 && now < client.beaten + BEAT_MS => {
+                    Some(request)
+                        if !news && client.epoch > 0 && now < client.replied + BEAT_MS =>
+                    {
                         request
                     }
                     _ => {
-                        client.beaten = now;
+                        client.replied = now;
                         let mut beat = client.beat();
                         let told = client.told.replace(client.owned.clone());
                         if world.members == Members::Consumer && told == client.told {
@@ -255,7 +257,7 @@ impl Client {
         world.wake(at, patience);
     }
 
-    /// One step towards what it is to use. Whether there is something to tell.
+    /// Takes one step towards the assignment. Returns whether there is a change to report.
     /// A revocation that begins now ends at `revoked_at`.
     fn reconcile(&mut self, now: u64, revoked_at: u64) -> bool {
         if !self.owned.is_subset(&self.target) {
@@ -391,7 +393,7 @@ impl Client {
             }
             Ok(Reply::Joined(joined)) => return Client::on_joined(world, at, joined),
             Ok(Reply::Synced(Ok(synced))) => return Client::on_synced(world, at, &synced),
-            Ok(Reply::ConsumerHeartbeat(beat)) => return Client::on_beaten(world, at, beat),
+            Ok(Reply::ConsumerHeartbeat(beat)) => return Client::on_replied(world, at, beat),
             Ok(Reply::Offsets(mut all)) => match all.remove(0).topics {
                 Ok(topics) => {
                     let client = &mut world.clients[at];
@@ -416,17 +418,17 @@ impl Client {
         world.wake(at, pause);
     }
 
-    fn on_beaten(world: &mut World, at: usize, beat: Result<Beaten, Fault>) {
+    fn on_replied(world: &mut World, at: usize, beat: Result<HeartbeatReply, Fault>) {
         let client = &mut world.clients[at];
         let mut pause = 20 + world.random.below(800);
         match beat {
-            Ok(beaten) if beaten.epoch < client.epoch => {
-                panic!("EpochsNeverRegress: {client:?} is told {beaten:?}");
+            Ok(replied) if replied.epoch < client.epoch => {
+                panic!("EpochsNeverRegress: {client:?} is told {replied:?}");
             }
-            Ok(beaten) => {
-                client.epoch = beaten.epoch;
+            Ok(replied) => {
+                client.epoch = replied.epoch;
                 client.mode = Mode::Stable;
-                if let Some(all) = beaten.assignment {
+                if let Some(all) = replied.assignment {
                     client.target = flatten(&all);
                 }
             }

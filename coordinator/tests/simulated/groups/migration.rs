@@ -14,7 +14,7 @@ use coordinator::group::consumer::records::Change;
 use coordinator::group::consumer::{ConsumerGroup, Effects, Fault, LEAVE_EPOCH, Soft, State};
 use engine::ids::{PartitionIndex, TopicId};
 
-use super::steps::{Desk, joining, living};
+use super::steps::{Fixture, joining, living};
 use crate::kit::{self, Draw};
 
 /// A subscription of version 2: topics, what it has, and since when.
@@ -62,9 +62,9 @@ fn two() -> ClassicGroup {
     }
 }
 
-impl Desk {
+impl Fixture {
     fn upgrade(&mut self, classic: &ClassicGroup) -> Result<(), UpgradeError> {
-        let (group, records) = convert::upgrade(&"group".into(), classic, &self.scene())?;
+        let (group, records) = convert::upgrade(&"group".into(), classic, &self.inputs())?;
         let mut slot = None;
         records.iter().for_each(|record| ConsumerGroup::apply(&mut slot, &record.change));
         assert_eq!(slot.as_ref(), Some(&group), "the records make the group");
@@ -78,7 +78,7 @@ impl Desk {
         let (mut out, mut soft) = (Effects::default(), std::mem::take(&mut self.soft));
         let group = self.group.take().expect("it is there");
         let answer =
-            classic::join(&"group".into(), &group, &mut soft, self.scene(), join, &mut out);
+            classic::join(&"group".into(), &group, &mut soft, self.inputs(), join, &mut out);
         (self.group, self.soft) = (Some(group), soft);
         self.keep(out);
         answer
@@ -87,7 +87,7 @@ impl Desk {
     fn sync(&mut self, present: &Present) -> Result<Named, Fault> {
         let mut soft = std::mem::take(&mut self.soft);
         let group = self.group.take().expect("it is there");
-        let answer = classic::sync(&group, &mut soft, self.scene(), present, None);
+        let answer = classic::sync(&group, &mut soft, self.inputs(), present, None);
         (self.group, self.soft) = (Some(group), soft);
         answer.map(|bytes| embedded::read_assignment(&bytes).expect("ours"))
     }
@@ -95,7 +95,7 @@ impl Desk {
     fn classic_beat(&mut self, present: &Present) -> Result<(), Fault> {
         let mut soft = std::mem::take(&mut self.soft);
         let group = self.group.take().expect("it is there");
-        let answer = classic::heartbeat(&group, &mut soft, self.scene(), present);
+        let answer = classic::heartbeat(&group, &mut soft, self.inputs(), present);
         (self.group, self.soft) = (Some(group), soft);
         answer
     }
@@ -103,8 +103,8 @@ impl Desk {
     fn leave(&mut self, leavers: &[(String, Option<String>)]) -> (Vec<Result<(), Fault>>, Effects) {
         let (mut out, mut soft) = (Effects::default(), std::mem::take(&mut self.soft));
         let group = self.group.take().expect("it is there");
-        let scene = self.scene();
-        let answer = classic::leave(&"group".into(), &group, &mut soft, scene, leavers, &mut out);
+        let inputs = self.inputs();
+        let answer = classic::leave(&"group".into(), &group, &mut soft, inputs, leavers, &mut out);
         (self.group, self.soft) = (Some(group), soft);
         for record in &out.records {
             ConsumerGroup::apply(&mut self.group, &record.change);
@@ -133,117 +133,120 @@ fn present(member: &str, generation: i32) -> Present {
 
 #[test]
 fn a_classic_group_goes_over_and_back_and_nobody_loses_what_it_keeps() {
-    let mut desk = Desk::new(&[("t", 6)]);
-    desk.upgrade(&two()).expect("it may");
-    assert_eq!((desk.group().epoch(), desk.group().state()), (7, State::Stable));
-    assert_eq!(desk.classic_beat(&present("a", 7)), Ok(()));
+    let mut fixture = Fixture::new(&[("t", 6)]);
+    fixture.upgrade(&two()).expect("it may");
+    assert_eq!((fixture.group().epoch(), fixture.group().state()), (7, State::Stable));
+    assert_eq!(fixture.classic_beat(&present("a", 7)), Ok(()));
 
-    let c = desk.beat(joining("c")).expect("it joins");
+    let c = fixture.beat(joining("c")).expect("it joins");
     assert_eq!((c.epoch, c.assignment), (8, Some(Partitions::new())));
-    assert_eq!(desk.classic_beat(&present("a", 7)), Err(Fault::RebalanceInProgress));
-    assert_eq!(desk.classic_beat(&present("a", 6)), Err(Fault::IllegalGeneration));
-    assert_eq!(desk.classic_beat(&present("c", 8)), Err(Fault::UnknownMemberId));
+    assert_eq!(fixture.classic_beat(&present("a", 7)), Err(Fault::RebalanceInProgress));
+    assert_eq!(fixture.classic_beat(&present("a", 6)), Err(Fault::IllegalGeneration));
+    assert_eq!(fixture.classic_beat(&present("c", 8)), Err(Fault::UnknownMemberId));
 
     // a joins again with what it has; it is to give up one, and goes on using the others.
-    let joined = desk.join(rejoin("a", &named("t", 0..3), 7)).expect("it joins");
+    let joined = fixture.join(rejoin("a", &named("t", 0..3), 7)).expect("it joins");
     assert_eq!((joined.generation, joined.protocol.as_str()), (7, "cooperative-sticky"));
-    let kept = desk.sync(&present("a", 7)).expect("it is told");
+    let kept = fixture.sync(&present("a", 7)).expect("it is told");
     assert_eq!(kept, named("t", 0..2));
-    assert_eq!(desk.classic_beat(&present("a", 7)), Err(Fault::RebalanceInProgress));
-    assert_eq!(desk.beat(living("c", 8)).expect("it lives").assignment, None, "not free yet");
-    let joined = desk.join(rejoin("a", &kept, 7)).expect("it joins");
+    assert_eq!(fixture.classic_beat(&present("a", 7)), Err(Fault::RebalanceInProgress));
+    assert_eq!(fixture.beat(living("c", 8)).expect("it lives").assignment, None, "not free yet");
+    let joined = fixture.join(rejoin("a", &kept, 7)).expect("it joins");
     assert_eq!(joined.generation, 8);
-    assert_eq!(desk.sync(&present("a", 8)), Ok(kept));
-    assert_eq!(desk.classic_beat(&present("a", 8)), Ok(()));
-    let c = desk.beat(living("c", 8)).expect("it lives");
-    assert_eq!(c.assignment, Some(desk.of("t", [2])));
+    assert_eq!(fixture.sync(&present("a", 8)), Ok(kept));
+    assert_eq!(fixture.classic_beat(&present("a", 8)), Ok(()));
+    let c = fixture.beat(living("c", 8)).expect("it lives");
+    assert_eq!(c.assignment, Some(fixture.of("t", [2])));
 
     // b speaks the eager protocol: it has given up everything before it joins.
-    let joined = desk.join(rejoin("b", &Named::new(), 7)).expect("it joins");
+    let joined = fixture.join(rejoin("b", &Named::new(), 7)).expect("it joins");
     assert_eq!(joined.generation, 8);
-    assert_eq!(desk.sync(&present("b", 8)), Ok(named("t", 3..5)));
-    let c = desk.beat(living("c", 8)).expect("it lives");
-    assert_eq!((c.assignment, desk.group().state()), (Some(desk.of("t", [2, 5])), State::Stable));
+    assert_eq!(fixture.sync(&present("b", 8)), Ok(named("t", 3..5)));
+    let c = fixture.beat(living("c", 8)).expect("it lives");
+    assert_eq!(
+        (c.assignment, fixture.group().state()),
+        (Some(fixture.of("t", [2, 5])), State::Stable)
+    );
 
     // The last one that speaks the new protocol leaves.
-    let members: Vec<bool> = desk.group().members().map(|(_, m)| m.classic.is_some()).collect();
+    let members: Vec<bool> = fixture.group().members().map(|(_, m)| m.classic.is_some()).collect();
     assert_eq!(members, [true, true, false]);
     let leavers = [("c".to_owned(), None), ("x".to_owned(), None)];
-    let (answers, out) = desk.leave(&leavers);
+    let (answers, out) = fixture.leave(&leavers);
     assert_eq!(answers, [Ok(()), Err(Fault::UnknownMemberId)]);
     let classic = out.downgraded.expect("only classic members are left");
     assert_eq!(out.records.last().map(|record| &record.change), Some(&Change::Group(None)));
-    assert_eq!((desk.group.as_ref(), desk.soft.deadline()), (None, None));
+    assert_eq!((fixture.group.as_ref(), fixture.soft.deadline()), (None, None));
     assert_eq!((classic.generation, classic.leader.as_deref()), (8, Some("a")));
     assert_eq!(classic.protocol.as_deref(), Some("cooperative-sticky"));
     let has = |at: usize| embedded::read_assignment(&classic.members[at].assignment);
     assert_eq!((has(0), has(1)), (Ok(named("t", 0..2)), Ok(named("t", 3..5))));
     assert_eq!(classic.members[0].session_ms, 10_000);
     // And upgrade again.
-    desk.upgrade(&classic).expect("it may");
-    assert_eq!(desk.group().epoch(), 8);
+    fixture.upgrade(&classic).expect("it may");
+    assert_eq!(fixture.group().epoch(), 8);
 }
 
 #[test]
 fn what_cannot_go_over_stays() {
-    let mut desk = Desk::new(&[("t", 6)]);
+    let mut fixture = Fixture::new(&[("t", 6)]);
     let mut classic = two();
     classic.members[1].assignment = embedded::write_assignment(2, &named("t", 2..4)).into();
     let shared = UpgradeError::Shared { topic: "t".into(), partition: PartitionIndex(2) };
-    assert_eq!(desk.upgrade(&classic), Err(shared));
+    assert_eq!(fixture.upgrade(&classic), Err(shared));
     classic.members[1].assignment = Rc::from(&[0u8, 1, 2][..]);
-    assert!(matches!(desk.upgrade(&classic), Err(UpgradeError::Unreadable { .. })));
-    desk.config.members_max = 1;
-    assert_eq!(desk.upgrade(&two()), Err(UpgradeError::TooLarge));
-    desk.config.migration = Migration::Downgrade;
-    assert_eq!(desk.upgrade(&two()), Err(UpgradeError::NotWanted));
+    assert!(matches!(fixture.upgrade(&classic), Err(UpgradeError::Unreadable { .. })));
+    fixture.config.members_max = 1;
+    assert_eq!(fixture.upgrade(&two()), Err(UpgradeError::TooLarge));
+    fixture.config.migration = Migration::Downgrade;
+    assert_eq!(fixture.upgrade(&two()), Err(UpgradeError::NotWanted));
 
     // A group that may not go back goes on as it is.
-    let mut desk = Desk::new(&[("t", 6)]);
-    desk.config.migration = Migration::Upgrade;
-    desk.upgrade(&two()).expect("it may");
-    desk.beat(joining("c")).expect("it joins");
+    let mut fixture = Fixture::new(&[("t", 6)]);
+    fixture.config.migration = Migration::Upgrade;
+    fixture.upgrade(&two()).expect("it may");
+    fixture.beat(joining("c")).expect("it joins");
     let leave = Heartbeat { epoch: LEAVE_EPOCH, ..living("c", 8) };
-    desk.beat(leave).expect("it leaves");
-    assert_eq!((desk.group().members().len(), desk.group().epoch()), (2, 9));
+    fixture.beat(leave).expect("it leaves");
+    assert_eq!((fixture.group().members().len(), fixture.group().epoch()), (2, 9));
 }
 
 #[test]
 fn classic_members_join_a_consumer_group_by_the_old_rules() {
-    let mut desk = Desk::new(&[("t", 6)]);
-    desk.beat(joining("c")).expect("it joins");
+    let mut fixture = Fixture::new(&[("t", 6)]);
+    fixture.beat(joining("c")).expect("it joins");
     let nobody = || rejoin("", &Named::new(), -1);
-    let Err(Fault::MemberIdRequired(id)) = desk.join(nobody()) else { panic!("no id is given") };
+    let Err(Fault::MemberIdRequired(id)) = fixture.join(nobody()) else { panic!("no id is given") };
     assert!(id.starts_with("c-"));
-    assert!(desk.last.is_empty());
-    assert_eq!(desk.join(rejoin(&id, &Named::new(), -1)).expect("it joins").generation, 2);
+    assert!(fixture.last.is_empty());
+    assert_eq!(fixture.join(rejoin(&id, &Named::new(), -1)).expect("it joins").generation, 2);
     let other = Join { protocol_type: "connect".into(), ..nobody() };
-    assert_eq!(desk.join(other), Err(Fault::InconsistentGroupProtocol));
+    assert_eq!(fixture.join(other), Err(Fault::InconsistentGroupProtocol));
     let mut other = rejoin("d", &Named::new(), -1);
     other.protocols[0].0 = "mine".into();
-    assert_eq!(desk.join(other), Err(Fault::InconsistentGroupProtocol), "nothing in common");
+    assert_eq!(fixture.join(other), Err(Fault::InconsistentGroupProtocol), "nothing in common");
     let wrong = Some("range");
-    let group = desk.group.clone().expect("it is there");
-    let mut soft = std::mem::take(&mut desk.soft);
-    let answer = classic::sync(&group, &mut soft, desk.scene(), &present(&id, 2), wrong);
+    let group = fixture.group.clone().expect("it is there");
+    let mut soft = std::mem::take(&mut fixture.soft);
+    let answer = classic::sync(&group, &mut soft, fixture.inputs(), &present(&id, 2), wrong);
     assert_eq!(answer, Err(Fault::InconsistentGroupProtocol));
-    desk.soft = soft;
+    fixture.soft = soft;
 
     // It never asks for its assignment: its own rebalance timeout ends it.
-    desk.wait(Duration::from_secs(5));
-    assert_eq!(desk.group().members().map(|(id, _)| &**id).collect::<Vec<_>>(), ["c"]);
+    fixture.wait(Duration::from_secs(5));
+    assert_eq!(fixture.group().members().map(|(id, _)| &**id).collect::<Vec<_>>(), ["c"]);
 
     // A static one is given an id and keeps its place.
     let fixed =
         |member: &str| Join { instance: Some("i".into()), ..rejoin(member, &Named::new(), -1) };
-    let first = desk.join(fixed("")).expect("it joins").member;
-    let second = desk.join(fixed("")).expect("it takes over").member;
+    let first = fixture.join(fixed("")).expect("it joins").member;
+    let second = fixture.join(fixed("")).expect("it takes over").member;
     assert!(first != second && first.starts_with("i-"));
-    assert_eq!(desk.join(fixed(&first)), Err(Fault::FencedInstanceId));
-    assert_eq!(desk.group().members().len(), 2);
+    assert_eq!(fixture.join(fixed(&first)), Err(Fault::FencedInstanceId));
+    assert_eq!(fixture.group().members().len(), 2);
     let by_instance = [(String::new(), Some("i".to_owned()))];
-    assert_eq!(desk.leave(&by_instance).0, [Ok(())]);
-    assert_eq!(desk.group().members().len(), 1);
+    assert_eq!(fixture.leave(&by_instance).0, [Ok(())]);
+    assert_eq!(fixture.group().members().len(), 1);
 }
 
 /// A client of the classic protocol, cooperative or eager.
@@ -264,13 +267,13 @@ enum Step {
 }
 
 impl Old {
-    fn work(&mut self, desk: &mut Desk) {
+    fn work(&mut self, fixture: &mut Fixture) {
         match self.step {
             Step::Join => {
                 if self.eager {
                     self.owned.clear();
                 }
-                match desk.join(rejoin(&self.id, &self.owned, self.generation)) {
+                match fixture.join(rejoin(&self.id, &self.owned, self.generation)) {
                     Ok(joined) => {
                         self.generation = joined.generation;
                         self.step = Step::Sync;
@@ -279,7 +282,7 @@ impl Old {
                     Err(other) => panic!("{other:?}"),
                 }
             }
-            Step::Sync => match desk.sync(&present(&self.id, self.generation)) {
+            Step::Sync => match fixture.sync(&present(&self.id, self.generation)) {
                 Ok(told) => {
                     let flat = |named: &Named| -> Vec<(String, PartitionIndex)> {
                         let all = named.iter();
@@ -294,7 +297,7 @@ impl Old {
                 Err(Fault::RebalanceInProgress) => self.step = Step::Join,
                 Err(_) => self.start_over(),
             },
-            Step::Live => match desk.classic_beat(&present(&self.id, self.generation)) {
+            Step::Live => match fixture.classic_beat(&present(&self.id, self.generation)) {
                 Ok(()) => {}
                 Err(Fault::RebalanceInProgress) => self.step = Step::Join,
                 Err(_) => self.start_over(),
@@ -315,13 +318,13 @@ impl Old {
 fn both_protocols_share_a_group_safely() {
     kit::each_seed(300, |seed| {
         let random = kit::random(seed);
-        let mut desk = Desk::new(&[("t", 1 + random.index(12) as i32)]);
+        let mut fixture = Fixture::new(&[("t", 1 + random.index(12) as i32)]);
         let mut new: BTreeMap<String, (i32, Partitions)> = BTreeMap::new();
-        desk.beat(joining("new-0")).expect("it joins");
+        fixture.beat(joining("new-0")).expect("it joins");
         new.insert("new-0".into(), (0, Partitions::new()));
         let mut old: Vec<Old> = Vec::new();
         for round in 0..400 {
-            desk.wait(Duration::from_millis(200));
+            fixture.wait(Duration::from_millis(200));
             if round < 200 && random.one_in(30) && old.len() + new.len() < 7 {
                 let number = old.len() + new.len();
                 if random.one_in(2) {
@@ -338,7 +341,7 @@ fn both_protocols_share_a_group_safely() {
             }
             for old in &mut old {
                 if random.one_in(3) {
-                    old.work(&mut desk);
+                    old.work(&mut fixture);
                 }
             }
             for (id, (epoch, owned)) in &mut new {
@@ -348,17 +351,17 @@ fn both_protocols_share_a_group_safely() {
                     } else {
                         Heartbeat { owned: Some(owned.clone()), ..living(id, *epoch) }
                     };
-                    match desk.beat(beat) {
-                        Ok(beaten) => {
-                            *epoch = beaten.epoch;
-                            *owned = beaten.assignment.unwrap_or_else(|| owned.clone());
+                    match fixture.beat(beat) {
+                        Ok(replied) => {
+                            *epoch = replied.epoch;
+                            *owned = replied.assignment.unwrap_or_else(|| owned.clone());
                         }
                         Err(_) => (*epoch, *owned) = (0, Partitions::new()),
                     }
                 }
             }
-            let topic = desk.of("t", [0]).into_keys().next().expect("there is one");
-            check_owners(seed, topic, desk.group(), &old, &new);
+            let topic = fixture.of("t", [0]).into_keys().next().expect("there is one");
+            check_owners(seed, topic, fixture.group(), &old, &new);
         }
         let owned: usize =
             old.iter().flat_map(|old| old.owned.values()).map(Vec::len).sum::<usize>()
@@ -366,8 +369,8 @@ fn both_protocols_share_a_group_safely() {
                     .values()
                     .map(|(_, owned)| coordinator::group::assignor::count(owned))
                     .sum::<usize>();
-        assert_eq!(desk.group().state(), State::Stable, "seed {seed}: {old:?} {new:?}");
-        let all = desk.group().members().map(|(id, _)| desk.group().target(id));
+        assert_eq!(fixture.group().state(), State::Stable, "seed {seed}: {old:?} {new:?}");
+        let all = fixture.group().members().map(|(id, _)| fixture.group().target(id));
         let wanted: usize = all.map(|target| coordinator::group::assignor::count(&target)).sum();
         assert_eq!(owned, wanted, "seed {seed}");
     });

@@ -51,7 +51,7 @@ impl Table {
         View::new(Arc::new(self.clone()))
     }
 
-    /// What a regular expression stands for.
+    /// The topics that a regular expression matches.
     pub fn find(&self, pattern: &str) -> Found {
         let topics = Search::new(pattern).map(|mut search| {
             while !search.step(self.names()) {}

@@ -15,7 +15,7 @@ use coordinator::group::consumer::{ConsumerGroup, JOIN_EPOCH};
 use coordinator::group::records::Record;
 use coordinator::group::request::*;
 use coordinator::group::{Group, GroupConfig, Groups, Hard, Soft};
-use coordinator::machine::{Machine, Outcome, Seen, Stored, Token};
+use coordinator::machine::{Machine, Observed, Outcome, Stored, Token};
 use engine::env::sim::Random;
 use engine::ids::{Offset, TopicId};
 
@@ -79,6 +79,7 @@ enum Event {
     Alarm { node: usize },
     Commit { node: usize },
     Fault,
+    Failover,
     Kill { node: usize },
 }
 
@@ -269,7 +270,11 @@ impl World {
                 self.release(node);
             }
             Event::Fault if self.faults => self.on_fault(),
-            Event::Fault | Event::Commit { .. } => {}
+            Event::Failover if self.faults => {
+                kit::note(format!("{} ms: Failover after a conversion", self.now));
+                self.fail_over();
+            }
+            Event::Fault | Event::Failover | Event::Commit { .. } => {}
             Event::Kill { node } => self.nodes[node].up = false,
         }
     }
@@ -299,13 +304,17 @@ impl World {
     fn act(
         &mut self,
         at: usize,
-        act: impl FnOnce(Seen<'_, Groups>, &mut Soft, &mut Outcome<Groups>),
+        act: impl FnOnce(Observed<'_, Groups>, &mut Soft, &mut Outcome<Groups>),
     ) {
         let moment = kit::moment(&self.random, self.now);
         let leads = at == self.leader();
         let node = &mut self.nodes[at];
         let mut out = Outcome::default();
-        act(Seen { hard: &node.hard, config: &self.config, at: moment }, &mut node.soft, &mut out);
+        act(
+            Observed { hard: &node.hard, config: &self.config, at: moment },
+            &mut node.soft,
+            &mut out,
+        );
         let refused = matches!(out.replies[..], [(_, Reply::ConsumerHeartbeat(Err(_)))]);
         assert!(!refused || out.records.is_empty(), "RefusalsChangeNothing");
         if leads {
@@ -332,6 +341,10 @@ impl World {
                 1 + self.random.below(if slow { 600 } else { 80 }),
                 Event::Commit { node: at },
             );
+        }
+        // Random failovers seldom fall between a conversion and the members' next requests.
+        if leads && before.zip(after).is_some_and(|(a, b)| a != b) && self.random.percent(30) {
+            self.after(self.random.below(200), Event::Failover);
         }
         for (token, reply) in out.early {
             self.tell(at, token, reply);
@@ -527,7 +540,7 @@ impl Node {
         self.committed = end;
     }
 
-    /// Through its bytes, as it will be read again.
+    /// Encodes the record, as a reload would read it.
     fn append(&mut self, record: &Record) {
         let (key, value) = record.store();
         let read: Record = Stored::load(key.as_deref(), value.as_deref()).expect("ours");

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use engine::ids::{BrokerId, Offset};
 
-/// What all nodes must agree on, over all of their lives.
+/// The facts that all nodes must agree on, across all restarts.
 #[derive(Default)]
 pub struct Truth {
-    /// What was applied at each offset, by whoever was first.
+    /// The entry that was first applied at each offset, by any node.
     pub applied: BTreeMap<u64, Vec<Vec<u8>>>,
-    /// The leader of each term.
+    /// The leader of each leader epoch.
     leaders: BTreeMap<u64, BrokerId>,
     /// Values that were acknowledged, with their offsets.
     pub acknowledged: BTreeMap<u64, u64>,
@@ -22,7 +22,7 @@ impl Truth {
         assert_eq!(before, records, "PrefixesAgree: two entries at offset {at}");
     }
 
-    /// The entries of a picture, which must be what everybody has.
+    /// The entries of a snapshot, which must be what everybody has.
     pub fn unpack(&mut self, bytes: &[u8], end: Offset) -> Vec<Vec<Vec<u8>>> {
         let mut at = 0;
         let mut word = |len: usize| {

@@ -1,5 +1,5 @@
-//! Simulated coordinators with a network between them that does as it is told, a load, and an
-//! oracle that knows what was acknowledged.
+//! Simulated controllers with a scriptable network, a load, and an oracle that tracks
+//! acknowledgements.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use coordinator::quorum::outbox::Outbound;
 use coordinator::quorum::since::News;
 use coordinator::quorum::types::Decided;
-use coordinator::quorum::{Memory, Mutant, OpenError, Options, Picture, ProposeError, Quorum};
+use coordinator::quorum::{LazySnapshot, Memory, Mutant, OpenError, Options, ProposeError, Quorum};
 use engine::env::sim::random::Random;
 use engine::env::sim::{Cut, End, Node, Side, Sim, SimEnv};
 use engine::env::{Env, File, Open, Persist, Queue, block_of};
@@ -39,7 +39,7 @@ impl Memory for List {
         Ok(())
     }
 
-    fn picture(&self) -> Picture {
+    fn snapshot(&self) -> LazySnapshot {
         let entries = self.entries.borrow().clone();
         Box::new(move || {
             let mut bytes = Vec::new();

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// What was seen of each topic identity, over the whole run.
+/// The history of each topic id over the whole run.
 #[derive(Default)]
 pub struct History {
     dead: BTreeSet<TopicId>,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coordinator::machine::{Machine, Moment, Outcome, Seen, Stored, Token};
+use coordinator::machine::{Machine, Moment, Observed, Outcome, Stored, Token};
 use coordinator::transaction::request::*;
 use coordinator::transaction::{Hard, Soft, TransactionConfig, Transactions};
 use engine::ids::{Offset, ProducerEpoch, ProducerId};
@@ -49,12 +49,12 @@ impl Alone {
 
     fn act(
         &mut self,
-        act: impl FnOnce(Seen<'_, Transactions>, &mut Soft, &mut Outcome<Transactions>),
+        act: impl FnOnce(Observed<'_, Transactions>, &mut Soft, &mut Outcome<Transactions>),
     ) {
         let mut out = Outcome::default();
         let wall = Timestamp(1_000_000 + (self.now.nanos() / 1_000_000) as i64);
         let at = Moment { now: self.now, wall, ages_by: wall, random: [1, 2] };
-        act(Seen { hard: &self.hard, config: &self.config, at }, &mut self.soft, &mut out);
+        act(Observed { hard: &self.hard, config: &self.config, at }, &mut self.soft, &mut out);
         for record in out.records {
             // Encode the record, as a reload would read it.
             let (key, value) = record.store();

@@ -1,7 +1,7 @@
 //! A machine on one broker for one term, with its log: replies and effects wait until everything
 //! that the machine had seen is committed.
 
-use coordinator::machine::{Machine, Moment, Outcome, Seen, Stored, Token};
+use coordinator::machine::{Machine, Moment, Observed, Outcome, Stored, Token};
 use coordinator::transaction::request::Producer;
 use engine::ids::Offset;
 
@@ -87,10 +87,10 @@ impl<M: Machine> Host<M> {
         config: &M::Config,
         at: Moment,
         producer: Option<Producer>,
-        act: impl FnOnce(Seen<'_, M>, &mut M::Soft, &mut Outcome<M>),
+        act: impl FnOnce(Observed<'_, M>, &mut M::Soft, &mut Outcome<M>),
     ) -> Vec<Out<M>> {
         let mut out = Outcome::default();
-        act(Seen { hard: &self.hard, config, at }, &mut self.soft, &mut out);
+        act(Observed { hard: &self.hard, config, at }, &mut self.soft, &mut out);
         for record in out.records {
             let (key, value) = record.store();
             self.append(match producer {

@@ -29,7 +29,7 @@ impl Oracle {
     }
 
     /// Everything has settled.
-    pub fn judge(&mut self, partitions: &[Partition], tasks: usize) {
+    pub fn evaluate(&mut self, partitions: &[Partition], tasks: usize) {
         let mut outcomes: BTreeMap<u64, bool> = BTreeMap::new();
         let mut copied = BTreeMap::new();
         for batch in partitions.iter().flat_map(|partition| &partition.batches) {

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use coordinator::group::request::CommitOffsets;
 use coordinator::group::{self, GroupConfig, Groups};
-use coordinator::machine::{Machine, Outcome, Seen, Stored, Token};
+use coordinator::machine::{Machine, Observed, Outcome, Stored, Token};
 use coordinator::transaction::records::Record;
 use coordinator::transaction::request::{
     AddPartitions, Fault, Partitions, Producer, Reply, Request, WriteMarkers,
@@ -208,7 +208,7 @@ impl World {
             }
         }
         if self.oracle.broken.is_none() {
-            self.judge();
+            self.evaluate();
         }
         match self.oracle.broken.take() {
             Some(broken) => panic!("{broken}"),
@@ -216,8 +216,8 @@ impl World {
         }
     }
 
-    fn judge(&mut self) {
-        self.oracle.judge(&self.partitions, TASKS - usize::from(self.abandoned));
+    fn evaluate(&mut self) {
+        self.oracle.evaluate(&self.partitions, TASKS - usize::from(self.abandoned));
         let groups = self.groups.last().expect("one leads");
         let coordinator = self.coordinators.last().expect("one leads");
         if (0..TASKS).any(|task| groups.hard.pending.has_group(&format!("g{task}"))) {
@@ -489,7 +489,7 @@ impl World {
     fn act(
         &mut self,
         node: usize,
-        act: impl FnOnce(Seen<'_, Transactions>, &mut Soft, &mut Outcome<Transactions>),
+        act: impl FnOnce(Observed<'_, Transactions>, &mut Soft, &mut Outcome<Transactions>),
     ) {
         let at = kit::moment(&self.random, self.now);
         let host = &mut self.coordinators[node];

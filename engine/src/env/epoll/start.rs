@@ -12,9 +12,9 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
 use super::EpollEnv;
-use crate::env::pulse::Tracked;
+use crate::env::activity::Tracked;
 use crate::env::random::Random;
-use crate::env::threads::{self, Executor, Seat, ShardOptions, Shards, StartError};
+use crate::env::threads::{self, Executor, ShardOptions, Shards, StartError, Startup};
 
 /// Threads per shard for calls that may wait for a device: two for flushes, which then share
 /// journal commits of the file system, one that starts write-back, three for long work
@@ -52,14 +52,14 @@ impl Executor for Runtime {
     fn run<Fut: Future>(
         &self,
         random: Random,
-        seat: Seat,
+        startup: Startup,
         body: impl FnOnce(EpollEnv) -> Fut,
     ) -> Fut::Output {
-        let pulse = seat.pulse.clone();
-        pulse.begin();
-        let mut body = Tracked::new(pulse.clone(), async move {
+        let activity = startup.activity.clone();
+        activity.begin();
+        let mut body = Tracked::new(activity.clone(), async move {
             // In the task, so that a panic here, too, is a panic of the shard.
-            body(EpollEnv::new(seat, random)).await
+            body(EpollEnv::new(startup, random)).await
         });
         // The runtime polls it whenever any task of the shard is woken.
         let if_woken = poll_fn(|cx| match body.is_woken(cx.waker()) {
@@ -67,7 +67,7 @@ impl Executor for Runtime {
             false => Poll::Pending,
         });
         let outcome = LocalSet::new().block_on(self, if_woken);
-        pulse.end();
+        activity.end();
         outcome
     }
 }

@@ -6,9 +6,9 @@ use std::io;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement};
 
 use super::{UringEnv, os_error};
-use crate::env::pulse::Tracked;
+use crate::env::activity::Tracked;
 use crate::env::random::Random;
-use crate::env::threads::{self, Executor, Seat, ShardOptions, Shards, StartError};
+use crate::env::threads::{self, Executor, ShardOptions, Shards, StartError, Startup};
 
 /// Bytes that glommio registers with each of a shard's three rings, for reads. Three times this
 /// per shard counts against the memlock limit, 8 MiB by default; where that is used up glommio
@@ -36,19 +36,19 @@ impl Executor for LocalExecutor {
     fn run<Fut: Future>(
         &self,
         random: Random,
-        seat: Seat,
+        startup: Startup,
         body: impl FnOnce(UringEnv) -> Fut,
     ) -> Fut::Output {
-        let pulse = seat.pulse.clone();
-        pulse.begin();
+        let activity = startup.activity.clone();
+        activity.begin();
         let outcome = LocalExecutor::run(
             self,
-            Tracked::new(pulse.clone(), async move {
+            Tracked::new(activity.clone(), async move {
                 // In the task, so that a panic here, too, is a panic of the shard.
-                body(UringEnv::new(seat, random)).await
+                body(UringEnv::new(startup, random)).await
             }),
         );
-        pulse.end();
+        activity.end();
         outcome
     }
 }

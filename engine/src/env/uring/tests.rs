@@ -231,7 +231,7 @@ fn every_shard_gets_its_own_end_and_a_common_clock() {
 /// The processors that the one shard of a start may run on.
 fn processors_of(shard: &Shards<()>) -> Vec<usize> {
     let thread = loop {
-        if let Some((_, id)) = shard.pulses()[0].thread() {
+        if let Some((_, id)) = shard.activities()[0].thread() {
             break id;
         }
         std::thread::yield_now();

@@ -11,9 +11,8 @@ use crate::batch::{HEADER_BYTES, MAGIC};
 use crate::env::{Env, Paged};
 use crate::ids::Offset;
 use crate::log::holes::Holes;
+use crate::segment::SECTOR;
 
-/// The unit in which devices lose data, in bytes.
-const SECTOR: u64 = 512;
 /// Bytes that are read at once.
 const PIECE_BYTES: u64 = 1 << 20;
 /// Where a batch's length, magic and checksum stand, and where what it covers begins.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::batch::{Batch, BatchBuilder, Marker, NewRecord, Producer, Sequence, Stamp, stamp};
 use crate::ids::LeaderEpoch;
-use crate::producers::{ProducerLimits, Truncated, Verdict};
+use crate::producers::{ProducerLimits, SequenceCheck, Truncated};
 
 const LIMITS: ProducerLimits = ProducerLimits { producers_max: 3, expiration_ms: 1_000 };
 
@@ -29,7 +29,11 @@ impl Table {
         Table(Producers::new(LIMITS, Offset::ZERO))
     }
 
-    fn check(&self, producer: Producer, transactional: bool) -> Result<Verdict, ProducerError> {
+    fn check(
+        &self,
+        producer: Producer,
+        transactional: bool,
+    ) -> Result<SequenceCheck, ProducerError> {
         self.0.check(&Batch::first(&data(producer, transactional)).unwrap())
     }
 
@@ -93,9 +97,9 @@ fn a_producer_is_in_its_transaction_or_out_of_it() {
     table.write(writer(1, 4, 0), true);
     assert!(table.0.is_in_transaction(id, epoch));
     assert!(!table.0.is_in_transaction(id, ProducerEpoch(5)));
-    assert!(matches!(table.check(writer(1, 4, 0), true), Ok(Verdict::Duplicate(_))));
-    assert_eq!(table.check(writer(1, 4, 1), true), Ok(Verdict::Append));
-    assert_eq!(table.check(writer(1, 4, -1), true), Ok(Verdict::Append), "a coordinator's");
+    assert!(matches!(table.check(writer(1, 4, 0), true), Ok(SequenceCheck::Duplicate(_))));
+    assert_eq!(table.check(writer(1, 4, 1), true), Ok(SequenceCheck::Append));
+    assert_eq!(table.check(writer(1, 4, -1), true), Ok(SequenceCheck::Append), "a coordinator's");
     let outside = |epoch| {
         let epoch = ProducerEpoch(epoch);
         Err(ProducerError::InTransaction { id, epoch })
@@ -107,7 +111,7 @@ fn a_producer_is_in_its_transaction_or_out_of_it() {
     let fenced = ProducerError::OldEpoch { id, epoch, current: ProducerEpoch(5) };
     assert_eq!(table.check(writer(1, 4, 1), true), Err(fenced));
     assert_eq!(table.check(writer(1, 4, -1), true), Err(fenced), "a coordinator's, too");
-    assert_eq!(table.check(writer(1, 5, 0), true), Ok(Verdict::Append));
+    assert_eq!(table.check(writer(1, 5, 0), true), Ok(SequenceCheck::Append));
     assert!(table.check(writer(1, 5, 1), true).is_err(), "the next one begins at 0");
 }
 
@@ -138,7 +142,7 @@ fn a_marker_without_records_tells_no_sequence() {
     // The producer's earlier batches were deleted.
     table.end(1, 4, 0);
     assert!(table.0.takes_any_sequence(ProducerId(1)));
-    assert_eq!(table.check(writer(1, 4, 30), true), Ok(Verdict::Append));
+    assert_eq!(table.check(writer(1, 4, 30), true), Ok(SequenceCheck::Append));
     assert!(table.check(writer(1, 5, 30), true).is_err(), "a new epoch begins at 0");
     table.write(writer(1, 4, 30), true);
     assert!(!table.0.takes_any_sequence(ProducerId(1)));
@@ -159,8 +163,8 @@ fn an_open_transaction_keeps_its_producer() {
     assert_eq!(known(&table), [1, 2, 4], "3 has none");
     let refused = Err(ProducerError::TooManyOpen { max: 3 });
     assert_eq!(table.check(writer(5, 0, 0), true), refused);
-    assert_eq!(table.check(writer(5, 0, 0), false), Ok(Verdict::Append));
-    assert_eq!(table.check(writer(1, 0, 1), true), Ok(Verdict::Append), "it is open");
+    assert_eq!(table.check(writer(5, 0, 0), false), Ok(SequenceCheck::Append));
+    assert_eq!(table.check(writer(1, 0, 1), true), Ok(SequenceCheck::Append), "it is open");
     // Followers accept every batch that their leader accepted.
     table.write(writer(5, 0, 0), true);
     assert_eq!(known(&table), [1, 2, 4, 5]);

@@ -295,7 +295,7 @@ fn starve_in(seed: u64, world: World) -> Kept {
                 if random.chance(1, 4) {
                     // It waits until there are descriptors again.
                     let life = life.clone();
-                    env.spawn(Queue::Background, async move { drop(life.tend().await) });
+                    env.spawn(Queue::Background, async move { drop(life.maintain().await) });
                 }
                 life.pause(random.below(5_000)).await;
                 life.compact_beside(&random);

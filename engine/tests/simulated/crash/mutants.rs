@@ -7,7 +7,7 @@ use super::promise::Kept;
 use super::workload::World;
 use super::{crash_each, crash_everywhere, faults};
 
-/// Tries one seed with a bug.
+/// Runs one seed with a mutant.
 type Scenario = fn(u64, Option<Mutant>) -> Kept;
 
 /// The scenario that should catch a mutant.

@@ -227,7 +227,7 @@ impl Life {
             }
             13 => {
                 let life = self.clone();
-                self.beside(async move { life.tend().await }).await?;
+                self.beside(async move { life.maintain().await }).await?;
             }
             14 => self.promise.borrow_mut().epoch += 1,
             _ => self.pause(self.random.below(2_000)).await,
@@ -340,14 +340,14 @@ impl Life {
         Ok(())
     }
 
-    pub async fn tend(&self) -> Kept {
+    pub async fn maintain(&self) -> Kept {
         let watermark = self.log.durable().value();
         if self.log.config().retention_bytes.is_some() {
             self.ask_to_delete(watermark);
         }
         // Retention makes no promise to check here.
         let _ = self.log.retain(Offset::new(watermark)).await;
-        let _ = self.log.tend().await;
+        let _ = self.log.maintain().await;
         self.log.rest();
         Ok(())
     }

@@ -27,7 +27,7 @@ const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(64);
 /// A taken port.
 pub(super) struct Port {
     /// The shards' queues; `None` where the listener was closed.
-    doors: Vec<Option<Rc<Waiting>>>,
+    bindings: Vec<Option<Rc<Waiting>>>,
     next: usize,
 }
 
@@ -35,9 +35,9 @@ impl Port {
     /// The queue whose turn it is.
     fn deal(&mut self) -> Rc<Waiting> {
         loop {
-            let index = self.next % self.doors.len();
+            let index = self.next % self.bindings.len();
             self.next = index + 1;
-            if let Some(waiting) = &self.doors[index] {
+            if let Some(waiting) = &self.bindings[index] {
                 return waiting.clone();
             }
         }
@@ -52,29 +52,30 @@ struct Waiting {
 }
 
 /// One shard's part of a port. Dropping it closes that part; the last one frees the port.
-pub struct Door {
+pub struct Binding {
     net: SimNet,
     local: SocketAddr,
     shard: usize,
     waiting: Rc<Waiting>,
 }
 
-impl Door {
+impl Binding {
     pub(super) fn make(
         network: &Rc<Network>,
         local: SocketAddr,
         shards: usize,
-    ) -> io::Result<Vec<Door>> {
+    ) -> io::Result<Vec<Binding>> {
         assert!(shards > 0, "a port needs a shard");
         let mut ports = network.ports.borrow_mut();
         if ports.contains_key(&local) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
         let waiting: Vec<Rc<Waiting>> = (0..shards).map(|_| Rc::default()).collect();
-        let doors = waiting.iter().map(|waiting| Some(waiting.clone())).collect();
-        ports.insert(local, Port { doors, next: 0 });
-        let door = |(shard, waiting)| Door { net: SimNet(network.clone()), local, shard, waiting };
-        Ok(waiting.into_iter().enumerate().map(door).collect())
+        let bindings = waiting.iter().map(|waiting| Some(waiting.clone())).collect();
+        ports.insert(local, Port { bindings, next: 0 });
+        let binding =
+            |(shard, waiting)| Binding { net: SimNet(network.clone()), local, shard, waiting };
+        Ok(waiting.into_iter().enumerate().map(binding).collect())
     }
 
     /// The address, with the port that was chosen where 0 was asked for.
@@ -83,13 +84,13 @@ impl Door {
     }
 }
 
-impl Drop for Door {
+impl Drop for Binding {
     fn drop(&mut self) {
         {
             let mut ports = self.net.0.ports.borrow_mut();
             if let Some(port) = ports.get_mut(&self.local) {
-                port.doors[self.shard] = None;
-                if port.doors.iter().all(|door| door.is_none()) {
+                port.bindings[self.shard] = None;
+                if port.bindings.iter().all(|binding| binding.is_none()) {
                     ports.remove(&self.local);
                 }
             }
@@ -103,12 +104,12 @@ impl Drop for Door {
 
 /// See [`Listener`].
 pub struct SimListener {
-    door: Door,
+    binding: Binding,
 }
 
 impl SimListener {
-    pub(super) fn new(door: Door) -> SimListener {
-        SimListener { door }
+    pub(super) fn new(binding: Binding) -> SimListener {
+        SimListener { binding }
     }
 }
 
@@ -116,11 +117,11 @@ impl Listener for SimListener {
     type Stream = SimStream;
 
     fn local(&self) -> SocketAddr {
-        self.door.local
+        self.binding.local
     }
 
     async fn accept(&self) -> io::Result<SimStream> {
-        let waiting = &self.door.waiting;
+        let waiting = &self.binding.waiting;
         poll_fn(|cx| match waiting.streams.borrow_mut().pop_front() {
             Some(stream) => Poll::Ready(Ok(stream)),
             None => {

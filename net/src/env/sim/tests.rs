@@ -37,10 +37,10 @@ impl World {
         &self,
         serve: impl FnOnce(SimEnv, SimStream) -> Fut + 'static,
     ) -> SimStream {
-        let door = self.net.bind(&self.far, 9_092, 1).unwrap().remove(0);
+        let binding = self.net.bind(&self.far, 9_092, 1).unwrap().remove(0);
         let env = self.far.env();
         self.far.env().spawn(Queue::Request, async move {
-            let listener = env.listen(door).await.unwrap();
+            let listener = env.listen(binding).await.unwrap();
             let stream = listener.accept().await.unwrap();
             serve(env.clone(), stream).await;
             drop(listener);
@@ -218,12 +218,12 @@ fn connecting_is_refused_by_a_machine_and_unanswered_by_none() {
     world.far.end(End::PowerCut);
     assert_eq!(connect().unwrap_err().kind(), io::ErrorKind::TimedOut);
     assert!((120..135).contains(&seconds(start, world.sim.now())));
-    let door = world.net.bind(&world.far, 9_092, 2).unwrap();
+    let binding = world.net.bind(&world.far, 9_092, 2).unwrap();
     let again = world.net.bind(&world.far, 9_092, 1).map(|_| ()).unwrap_err();
     assert_eq!(again.kind(), io::ErrorKind::AddrInUse);
     world.far.env();
     connect().unwrap();
-    drop(door);
+    drop(binding);
     assert_eq!(connect().unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
     world.net.bind(&world.far, 9_092, 1).unwrap();
 }
@@ -232,11 +232,11 @@ fn connecting_is_refused_by_a_machine_and_unanswered_by_none() {
 fn a_connection_that_nobody_waits_for_any_more_is_closed() {
     for seed in 0..SEEDS {
         let world = World::new(seed);
-        let door = world.net.bind(&world.far, 9_092, 1).unwrap().remove(0);
+        let binding = world.net.bind(&world.far, 9_092, 1).unwrap().remove(0);
         let env = world.far.env();
         world.near.run(async {
             let near = world.near.env();
-            let listener = env.listen(door).await.unwrap();
+            let listener = env.listen(binding).await.unwrap();
             let gave_up = or(async { near.connect(world.to).await.map(|_| ()) }, async {
                 // About when the connection is accepted.
                 near.sleep_until(near.now().after(Duration::from_micros(50 + seed * 20))).await;
@@ -271,14 +271,14 @@ fn a_reset_breaks_both_sides_once() {
 }
 
 #[test]
-fn doors_are_dealt_in_turn() {
+fn bindings_are_dealt_in_turn() {
     let world = World::new(1);
-    let doors = world.net.bind(&world.far, 9_092, 3).unwrap();
+    let bindings = world.net.bind(&world.far, 9_092, 3).unwrap();
     let env = world.far.env();
     world.near.run(async {
         let mut listeners = Vec::new();
-        for door in doors {
-            listeners.push(env.listen(door).await.unwrap());
+        for binding in bindings {
+            listeners.push(env.listen(binding).await.unwrap());
         }
         let near = world.near.env();
         let mut streams = Vec::new();
@@ -310,8 +310,8 @@ fn a_slow_link_takes_its_time() {
     let far_latency = Duration::from_millis(500);
     world.net.set_latency(&world.far, &world.near, far_latency, far_latency);
     let start = far.now();
-    let door = world.net.bind(&world.far, 1, 1).unwrap();
-    world.near.run(world.near.env().connect(door[0].local())).unwrap().unwrap();
+    let binding = world.net.bind(&world.far, 1, 1).unwrap();
+    world.near.run(world.near.env().connect(binding[0].local())).unwrap().unwrap();
     assert!(far.now().since(start) >= far_latency);
 }
 

@@ -16,7 +16,7 @@ use coordinator::controller::{
     Assignment, Controller, Heartbeat, Loss, NewTopic, Registration, Reply, Request, Soft,
 };
 use coordinator::image::Image;
-use coordinator::machine::{Machine, Moment, Outcome, Seen, Token};
+use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use engine::batch::{BatchBuilder, NewRecord};
 use engine::env::sim::{End, Node, Sim, SimEnv};
 use engine::env::{Env, Queue};
@@ -36,7 +36,7 @@ use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, mesh};
 use net::process::node;
 use net::replica::follower;
-use net::transport::link::{Answer, Link};
+use net::transport::link::{Link, ResponseFrame};
 use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
 use net::wire::{ErrorCode, Records, Request as WireRequest};
 
@@ -66,7 +66,7 @@ impl Decider {
         let at = Moment { now: env.now(), wall, ages_by: wall, random };
         let mut out = Outcome::default();
         let mut hard = self.hard.borrow_mut();
-        let seen = Seen { hard: &*hard, config: &config, at };
+        let seen = Observed { hard: &*hard, config: &config, at };
         Controller::decide(seen, &mut self.soft.borrow_mut(), Token(0), request, &mut out);
         let at = Offset::new(self.offset.value());
         out.records.iter().for_each(|record| hard.apply(at, record));
@@ -157,7 +157,7 @@ impl World {
             .collect();
         let [clients, peers] =
             [CLIENTS, PEERS].map(|port| self.net.bind(machine, port, SHARDS).expect("it is free"));
-        let doors: Vec<_> = clients
+        let bindings: Vec<_> = clients
             .into_iter()
             .zip(peers)
             .map(|(client, peer)| vec![("CLIENTS".to_owned(), client), ("PEERS".to_owned(), peer)])
@@ -169,8 +169,8 @@ impl World {
                 shard.prepare().await.expect("there is room");
             }
             join(&decider, &shards[0]).await;
-            for (shard, doors) in shards.iter().zip(doors) {
-                node::listen(shard, doors).await.expect("the doors are there");
+            for (shard, bindings) in shards.iter().zip(bindings) {
+                node::listen(shard, bindings).await.expect("the bindings are there");
                 shard
                     .env()
                     .spawn(Queue::Background, net::broker::maintenance::open_own(shard.clone()));
@@ -347,7 +347,7 @@ impl World {
         id: TopicPartition,
         acks: i16,
         value: &[u8],
-    ) -> Answer {
+    ) -> ResponseFrame {
         let mut builder = BatchBuilder::new(1 << 20);
         let timestamp = Timestamp(self.env.wall().0);
         let record = NewRecord { timestamp, value: Some(value), ..NewRecord::default() };
@@ -363,7 +363,7 @@ impl World {
         id: TopicPartition,
         acks: i16,
         batch: &[u8],
-    ) -> Answer {
+    ) -> ResponseFrame {
         let records = Some(Records::Here(batch));
         let partitions = [RequestPartition { index: id.partition.0, records }];
         let partitions = (&partitions).into();
@@ -378,7 +378,7 @@ pub async fn call<'q>(
     link: &mut Link<SimEnv>,
     request: &impl WireRequest<'q>,
     version: i16,
-) -> Answer {
+) -> ResponseFrame {
     link.call(request, version, PATIENCE).await.expect("an answer comes")
 }
 
@@ -449,12 +449,12 @@ async fn join(decider: &Rc<Decider>, first: &Shard<SimEnv>) {
             shard.published().raise(offset);
         }
     });
-    appear(decider, first, at).await;
+    first_heartbeat(decider, first, at).await;
 }
 
 async fn register(decider: &Decider, first: &Shard<SimEnv>) {
     let at = register_once(decider, first);
-    appear(decider, first, at).await;
+    first_heartbeat(decider, first, at).await;
 }
 
 fn register_once(decider: &Decider, first: &Shard<SimEnv>) -> Offset {
@@ -479,12 +479,12 @@ fn register_once(decider: &Decider, first: &Shard<SimEnv>) -> Offset {
     at
 }
 
-async fn appear(decider: &Decider, first: &Shard<SimEnv>, at: Offset) {
+async fn first_heartbeat(decider: &Decider, first: &Shard<SimEnv>, at: Offset) {
     let _ = first.published().reach(at.value()).await;
     let me = first.options().me;
     let epoch = decider.image().broker(me).expect("registered").epoch;
     let reached = first.image().offset();
     let beat = Heartbeat { broker: me, epoch, reached, want_shutdown: false, clock: None };
     let (reply, _) = decider.decide(first.env(), Request::Heartbeat(beat));
-    assert!(matches!(reply, Reply::Heartbeat(Ok(pulse)) if !pulse.fenced), "{reply:?}");
+    assert!(matches!(reply, Reply::Heartbeat(Ok(beat_reply)) if !beat_reply.fenced), "{reply:?}");
 }

@@ -306,20 +306,20 @@ impl Machine {
         self.lost.set(Loss::Nothing);
         let bind = |port, shards| net.bind(&self.node, port, shards).expect("the port is free");
         if !self.role.serves() {
-            let door = bind(CONTROL_PORT, 1).remove(0);
+            let binding = bind(CONTROL_PORT, 1).remove(0);
             let (env, stop) = (self.node.env(), stopped(self.stop.borrow().clone()));
             let ended = self.ended.clone();
             env.clone().spawn(Queue::Request, async move {
                 make_durable(&env, &options.data).await;
-                let end = run_coordinator(env, options, door, || {}, stop).await;
+                let end = run_coordinator(env, options, binding, || {}, stop).await;
                 ended.borrow_mut().push(end.err().map(|error| error.to_string()));
             });
             return true;
         }
-        let mut doors: Vec<Vec<_>> = (0..self.shards()).map(|_| Vec::new()).collect();
+        let mut bindings: Vec<Vec<_>> = (0..self.shards()).map(|_| Vec::new()).collect();
         let mut listen = |name: &str, port, shards| {
-            for (of_shard, door) in doors.iter_mut().zip(bind(port, shards)) {
-                of_shard.push((name.to_owned(), door));
+            for (of_shard, binding) in bindings.iter_mut().zip(bind(port, shards)) {
+                of_shard.push((name.to_owned(), binding));
             }
         };
         listen(self.client_listener(), CLIENT_PORT, self.shards());
@@ -331,7 +331,7 @@ impl Machine {
         }
         let ended = self.ended.clone();
         let on_end = Rc::new(move |why| ended.borrow_mut().push(why));
-        start_shards(&self.node, &options, doors, &self.past, &self.stop.borrow(), on_end);
+        start_shards(&self.node, &options, bindings, &self.past, &self.stop.borrow(), on_end);
         true
     }
 
@@ -393,15 +393,16 @@ impl Machine {
 pub fn start_shards(
     node: &Node,
     options: &Arc<Options>,
-    doors: Vec<Vec<(String, <SimEnv as NetEnv>::Door)>>,
+    bindings: Vec<Vec<(String, <SimEnv as NetEnv>::Binding)>>,
     past: &Rc<RefCell<Past>>,
     stop: &Watch,
     on_end: Rc<dyn Fn(Option<String>)>,
 ) {
-    let count = doors.len();
+    let count = bindings.len();
     let calls = mesh::<SimEnv, _>(count, LANE_LEN_MAX);
     let answers = mesh::<SimEnv, _>(count, LANE_LEN_MAX);
-    for (index, ((calls, answers), doors)) in calls.into_iter().zip(answers).zip(doors).enumerate()
+    for (index, ((calls, answers), bindings)) in
+        calls.into_iter().zip(answers).zip(bindings).enumerate()
     {
         let (env, options, stop) = (node.env(), options.clone(), stopped(stop.clone()));
         let (ends, noting, on_end) =
@@ -410,7 +411,7 @@ pub fn start_shards(
             for dir in &options.dirs.all {
                 make_durable(&env, &dir.path).await;
             }
-            let end = run_shard(env, (index, count), options, ends, doors, noting, stop).await;
+            let end = run_shard(env, (index, count), options, ends, bindings, noting, stop).await;
             on_end(end.err().map(|error| format!("shard {index}: {error}")));
         });
     }

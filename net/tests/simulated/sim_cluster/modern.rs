@@ -213,12 +213,12 @@ impl Modern {
         self.told = Some(self.owned.clone());
         let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
         self.next_beat = sent.after(Duration::from_millis(interval));
-        self.on_beaten(sent, coordinator.broker, response)?;
+        self.on_replied(sent, coordinator.broker, response)?;
         Ok(Ok(()))
     }
 
     /// Handles a heartbeat response: the epoch, and perhaps an assignment.
-    fn on_beaten(
+    fn on_replied(
         &mut self,
         sent: Instant,
         by: i32,

@@ -336,7 +336,7 @@ impl World {
         self.compare().await?;
         self.check_topics()?;
         self.compare_replicas().await?;
-        let report = std::mem::take(&mut *self.history.borrow_mut()).judge();
+        let report = std::mem::take(&mut *self.history.borrow_mut()).evaluate();
         if let Some((anomaly, found)) = report.anomalies().next() {
             return broken(Invariant::HistoryIsClean, format!("{}: {found:?}", anomaly.name()));
         }

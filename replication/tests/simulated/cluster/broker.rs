@@ -16,9 +16,9 @@ use engine::time::Instant;
 use engine::wait::{Watch, any};
 use futures_lite::future;
 use replication::Partition;
-use replication::ask::{AnswerPart, FetchFault, IsrAnswer, Outcome};
 use replication::config::ReplicationConfig;
 use replication::fetcher::Fetcher;
+use replication::messages::{AnswerPart, FetchFault, IsrAnswer, Outcome};
 use replication::partition::{Accepted, Notices};
 use replication::stream::Stream;
 

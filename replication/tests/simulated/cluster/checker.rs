@@ -72,7 +72,7 @@ pub async fn logs_agree(shared: &Shared) {
     }
 }
 
-/// What a read-committed client makes of a piece of a log: transaction and number of each record.
+/// A read-committed client's view of a piece of a log: transaction and number of each record.
 async fn visible(
     partition: &Partition<SimEnv>,
     from: Offset,

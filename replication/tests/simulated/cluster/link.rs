@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use engine::ids::{BrokerEpoch, BrokerId};
 use engine::wait::Watch;
-use replication::ask::{AnswerPart, FetchAsk};
+use replication::messages::{AnswerPart, FetchAsk};
 
 /// One direction.
 pub struct Pipe<T> {

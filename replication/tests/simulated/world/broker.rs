@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 use engine::time::Instant;
-use replication::ask::{AnswerPart, FetchFault, Outcome, ReplicaFetch};
 use replication::fetcher::{Delivery, Fetcher};
 use replication::follower::Step;
-use replication::leader::{Acks, Verdict};
+use replication::leader::{Acks, LogMatch};
+use replication::messages::{AnswerPart, FetchFault, Outcome, ReplicaFetch};
 use replication::role::{Assignment, Change, Replica, Role};
 use replication::stream::{Head, Stream};
 
@@ -35,7 +35,7 @@ impl Broker {
         &mut self,
         fetch: &ReplicaFetch,
         now: Instant,
-    ) -> Result<Verdict, FetchFault> {
+    ) -> Result<LogMatch, FetchFault> {
         let part = self.parts.get_mut(&fetch.part.id).ok_or(FetchFault::NotLeader)?;
         let view = part.log.view();
         match part.replica.leader_mut() {
@@ -178,8 +178,8 @@ impl World {
         let state = broker.parts.entry(part).or_insert_with(|| Part::new(id, config));
         let before = state.replica.epoch();
         let change = state.replica.on_assignment(new, &state.log.view(), min_in_sync, now);
-        let term = state.replica.epoch();
-        if term != before {
+        let leadership = state.replica.epoch();
+        if leadership != before {
             state.tickets.clear();
         }
         match change {
@@ -380,7 +380,7 @@ impl Part {
         None
     }
 
-    pub fn term(&self) -> LeaderEpoch {
+    pub fn leadership(&self) -> LeaderEpoch {
         self.replica.epoch()
     }
 }

@@ -38,7 +38,7 @@ impl Truth {
 
     /// A leadership begins.
     pub fn on_leads(&mut self, part: TopicPartition, id: BrokerId, state: &Part) -> Checked {
-        let epoch = state.term();
+        let epoch = state.leadership();
         let first = *self.leaders.entry((part, epoch)).or_insert(id);
         if first != id {
             return violation("OneLeaderPerEpoch", format!("{first} and {id} in {epoch}"));
@@ -47,9 +47,9 @@ impl Truth {
             return Ok(());
         }
         // A broker that learns late of a past leadership need not have later records.
-        for (offset, (value, term)) in self.acked.get(&part).into_iter().flatten() {
+        for (offset, (value, leadership)) in self.acked.get(&part).into_iter().flatten() {
             let got = state.log.get(*offset);
-            if *term < epoch
+            if *leadership < epoch
                 && *offset >= state.log.start
                 && got.is_none_or(|entry| entry.value != *value)
             {
@@ -59,10 +59,10 @@ impl Truth {
                 );
             }
         }
-        for (offset, (entry, term)) in self.committed(part).iter().enumerate() {
+        for (offset, (entry, leadership)) in self.committed(part).iter().enumerate() {
             let offset = offset as u64;
             let got = state.log.get(offset);
-            if *term < epoch && offset >= state.log.start && got != Some(*entry) {
+            if *leadership < epoch && offset >= state.log.start && got != Some(*entry) {
                 return violation(
                     "LeaderCompleteness",
                     format!("{id} leads in {epoch}: {entry:?} at {offset} is {got:?}"),
@@ -104,8 +104,9 @@ impl Truth {
         }
         state.told = state.told.max(high_watermark);
         let done = |ticket: &(LeaderEpoch, u64, u64)| ticket.1 < high_watermark;
-        for (term, offset, value) in state.tickets.extract_if(.., |ticket| done(ticket)) {
-            if term != epoch || state.log.get(offset).is_none_or(|entry| entry.value != value) {
+        for (leadership, offset, value) in state.tickets.extract_if(.., |ticket| done(ticket)) {
+            if leadership != epoch || state.log.get(offset).is_none_or(|entry| entry.value != value)
+            {
                 let seen = format!("{id} in {epoch}: {value} at {offset}");
                 return violation("AckIsOfItsBatch", seen);
             }

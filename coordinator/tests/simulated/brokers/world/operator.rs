@@ -123,8 +123,8 @@ impl World {
                 let now = self.hard.topic_by_id(id.topic).unwrap().partition(partition).unwrap();
                 let Some(broker) = now.leader else { return };
                 let epoch = self.hard.broker(broker).map(|known| known.epoch).unwrap_or_default();
-                let term = LeaderEpoch(now.leader_epoch.0 - self.random.index(2) as i32);
-                Request::NewTerms { broker, epoch, partitions: vec![(id, term)] }
+                let leadership = LeaderEpoch(now.leader_epoch.0 - self.random.index(2) as i32);
+                Request::NewTerms { broker, epoch, partitions: vec![(id, leadership)] }
             }
             12 => {
                 let level = 25 + self.random.index(2) as i16;

@@ -159,7 +159,7 @@ impl Content {
         bytes.into()
     }
 
-    /// What would be left if a power cut took everything that it may take.
+    /// The bytes that the worst possible power cut would leave.
     #[cfg(test)]
     fn durable(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.durable.len as usize];

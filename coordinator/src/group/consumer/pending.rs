@@ -22,7 +22,7 @@ pub const DEPARTURE_BYTES_MAX: usize = BATCH_BYTES_MAX as usize / 4;
 
 /// The context of a decision, beyond the group itself.
 #[derive(Clone, Copy)]
-pub struct Scene<'a> {
+pub struct ConsumerContext<'a> {
     /// The limits.
     pub config: &'a ConsumerConfig,
     /// The group's effective times.
@@ -47,9 +47,9 @@ pub struct Effects {
 
 /// The group, as it is or as it will be. Copied with the first change; members, assignments and
 /// owners are shared, so a copy costs a few steps per member.
-pub(super) struct Draft<'a> {
+pub(super) struct PendingGroup<'a> {
     pub(super) name: &'a Rc<str>,
-    pub(super) scene: Scene<'a>,
+    pub(super) inputs: ConsumerContext<'a>,
     before: Option<&'a ConsumerGroup>,
     after: Option<ConsumerGroup>,
     changes: Vec<Change>,
@@ -57,14 +57,21 @@ pub(super) struct Draft<'a> {
     is_too_large: bool,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> PendingGroup<'a> {
     pub(super) fn new(
         name: &'a Rc<str>,
         group: Option<&'a ConsumerGroup>,
-        scene: Scene<'a>,
-    ) -> Draft<'a> {
+        inputs: ConsumerContext<'a>,
+    ) -> PendingGroup<'a> {
         let after = group.is_none().then(ConsumerGroup::default);
-        Draft { name, scene, before: group, after, changes: Vec::new(), is_too_large: false }
+        PendingGroup {
+            name,
+            inputs,
+            before: group,
+            after,
+            changes: Vec::new(),
+            is_too_large: false,
+        }
     }
 
     pub(super) fn group(&self) -> &ConsumerGroup {
@@ -110,7 +117,7 @@ impl<'a> Draft<'a> {
         if self.group().currents.contains_key(id) {
             self.put(Change::Current(id.clone(), None));
         }
-        let keeps = self.scene.config.mutant == Some(Mutant::LeaversAssigned);
+        let keeps = self.inputs.config.mutant == Some(Mutant::LeaversAssigned);
         if self.group().targets.contains_key(id) && !keeps {
             self.put(Change::Target(id.clone(), None));
         }
@@ -134,12 +141,12 @@ impl<'a> Draft<'a> {
         let patterns = self.group().members().filter_map(|(_, member)| member.pattern.clone());
         let used: BTreeSet<Rc<str>> = patterns.collect();
         for text in used {
-            let Some(Found { version, topics: Ok(topics) }) = self.scene.topics.matching(&text)
+            let Some(Found { version, topics: Ok(topics) }) = self.inputs.topics.matching(&text)
             else {
                 continue;
             };
             let before = self.group().patterns.get(&text).cloned();
-            let topics = match self.scene.topics.visible() {
+            let topics = match self.inputs.topics.visible() {
                 None => topics,
                 // Each name costs an ACL check, which is too much for every member that joins.
                 Some(_) if before.is_some() && !has_news => continue,
@@ -152,7 +159,7 @@ impl<'a> Draft<'a> {
             if before.as_ref().is_some_and(is_known) {
                 continue;
             }
-            let (most, now) = (self.scene.patterns_max, self.group().patterns());
+            let (most, now) = (self.inputs.patterns_max, self.group().patterns());
             let names = now.names - before.as_ref().map_or(0, |before| before.topics.len());
             let patterns = now.patterns + usize::from(before.is_none());
             let outgrows = before.as_ref().is_some_and(|before| before.topics.len() < topics.len())
@@ -165,7 +172,7 @@ impl<'a> Draft<'a> {
                 }
                 continue;
             }
-            let value = PatternValue { topics, version, resolved: self.scene.at.wall };
+            let value = PatternValue { topics, version, resolved: self.inputs.at.wall };
             self.put(Change::Pattern(text, Some(Rc::new(value))));
         }
         soft.patterns = self.group().patterns();
@@ -174,17 +181,17 @@ impl<'a> Draft<'a> {
     /// Begins a new epoch if `bump` is set or the topics have changed since the current epoch.
     /// Computes a new target if the current one is from an older epoch and has stood long enough.
     pub(super) fn advance(&mut self, soft: &mut Soft, bump: bool) {
-        let seen = Some((self.scene.topics.changed(), self.scene.topics.looks()));
+        let seen = Some((self.inputs.topics.changed(), self.inputs.topics.looks()));
         if bump || soft.topics_seen != seen {
             self.resolve_patterns(soft, soft.topics_seen != seen);
-            let hash = self.group().hash_of_topics(self.scene.topics);
+            let hash = self.group().hash_of_topics(self.inputs.topics);
             if bump || hash != self.group().topics_hash {
-                let value = GroupValue::next(self.group(), hash, self.scene.at.wall);
+                let value = GroupValue::next(self.group(), hash, self.inputs.at.wall);
                 self.put(Change::Group(Some(value)));
             }
             soft.topics_seen = seen;
         }
-        let rested = |at| self.scene.at.now.since(at) >= self.scene.times.assignment_interval;
+        let rested = |at| self.inputs.at.now.since(at) >= self.inputs.times.assignment_interval;
         let is_old = self.group().epoch() > self.group().target_epoch();
         let is_due = soft.assigned_at.is_none_or(rested);
         // The member that brings more than the log can hold must get the error, not the members
@@ -196,13 +203,13 @@ impl<'a> Draft<'a> {
             // The member will be refused, and must not cost an assignment.
             return;
         }
-        let target = self.group().new_target(self.scene.config, self.scene.topics);
-        let fits = self.bytes(&target) <= self.scene.config.records_bytes_max;
+        let target = self.group().new_target(self.inputs.config, self.inputs.topics);
+        let fits = self.bytes(&target) <= self.inputs.config.records_bytes_max;
         self.is_too_large = bump && !fits;
         if !is_due {
             return;
         }
-        soft.assigned_at = Some(self.scene.at.now);
+        soft.assigned_at = Some(self.inputs.at.now);
         if fits {
             target.into_iter().for_each(|change| self.put(change));
         } else if !bump {
@@ -220,17 +227,17 @@ impl<'a> Draft<'a> {
         /// The size of a topic and of a partition in that record.
         const TOPIC_BYTES: usize = 24;
         const PARTITION_BYTES: usize = 4;
-        if self.scene.config.mutant == Some(Mutant::LateTargetUnchecked) {
+        if self.inputs.config.mutant == Some(Mutant::LateTargetUnchecked) {
             return false;
         }
         let group = self.group();
-        let wanted = group.wanted_by_any(self.scene.topics);
+        let wanted = group.wanted_by_any(self.inputs.topics);
         let counts = wanted.iter().map(|(_, count)| usize::try_from(*count).unwrap_or(0));
         let partitions: usize = counts.sum();
         let names: usize = group.members().map(|(id, _)| id.len()).sum();
         let each = MEMBER_BYTES + self.name.len() + TOPIC_BYTES * wanted.len();
         let bytes = names + group.members().len() * each + PARTITION_BYTES * partitions;
-        bytes > self.scene.config.records_bytes_max
+        bytes > self.inputs.config.records_bytes_max
     }
 
     /// How many bytes of a batch `changes` take, at the most.
@@ -252,7 +259,7 @@ impl<'a> Draft<'a> {
     /// Refuses a change that exceeds one batch of the log, names too many topics, or brings a
     /// `pattern` for which there is no room. The whole change must then be discarded.
     pub(super) fn check_size(&self, soft: &mut Soft, pattern: Option<&str>) -> Result<(), Fault> {
-        let most = self.scene.config.records_bytes_max;
+        let most = self.inputs.config.records_bytes_max;
         let fault = if pattern.is_some_and(|text| !self.group().patterns.contains_key(text)) {
             Fault::TooManyPatterns
         } else if self.names_too_much() {
@@ -265,9 +272,9 @@ impl<'a> Draft<'a> {
         tracing::warn!(group = %self.name, %fault, "a member's request is refused");
         // The topics must be checked again, and members that were to be removed remain.
         soft.look_again(self.before);
-        let forgets = self.scene.config.mutant == Some(Mutant::RefusedPlaceForgotten);
+        let forgets = self.inputs.config.mutant == Some(Mutant::RefusedPlaceForgotten);
         if let Some(group) = self.before.filter(|_| !forgets) {
-            soft.watch_again(group, &self.scene.times, self.scene.at.now);
+            soft.watch_again(group, &self.inputs.times, self.inputs.at.now);
         }
         Err(fault)
     }
@@ -283,18 +290,18 @@ impl<'a> Draft<'a> {
         let group = self.group();
         let member = group.member(id).cloned()?;
         let before = group.current(id);
-        let wants = |topic| group.wants(&member, topic, self.scene.topics);
+        let wants = |topic| group.wants(&member, topic, self.inputs.topics);
         let after = Rc::new(group.next_step(
             &before,
             &group.target(id),
             &wants,
             owned,
-            self.scene.config.mutant,
+            self.inputs.config.mutant,
         )?);
         if after != before || !group.currents.contains_key(id) {
             self.put(Change::Current(id.clone(), Some(after.clone())));
         }
-        soft.watch_revocation(id, &member, &after, self.scene.config, self.scene.at.now);
+        soft.watch_revocation(id, &member, &after, self.inputs.config, self.inputs.at.now);
         Some(after)
     }
 
@@ -302,12 +309,12 @@ impl<'a> Draft<'a> {
     /// of the consumer protocol has left, converts the rest to a classic group instead.
     pub(super) fn settle(mut self, soft: &mut Soft, out: &mut Effects) {
         if !self.downgrade(soft, out) {
-            let hash = match self.scene.topics.version() {
+            let hash = match self.inputs.topics.version() {
                 // No request has arrived in this leader epoch yet. The first one checks again.
                 UNKNOWN => self.group().topics_hash,
-                _ => self.group().hash_of_topics(self.scene.topics),
+                _ => self.group().hash_of_topics(self.inputs.topics),
             };
-            let value = GroupValue::next(self.group(), hash, self.scene.at.wall);
+            let value = GroupValue::next(self.group(), hash, self.inputs.at.wall);
             self.put(Change::Group(Some(value)));
             soft.patterns = self.group().patterns();
         }
@@ -323,7 +330,7 @@ impl<'a> Draft<'a> {
                 bytes <= DEPARTURE_BYTES_MAX
             })
         };
-        out.downgraded = super::convert::downgrade(self.group(), &self.scene).filter(fits);
+        out.downgraded = super::convert::downgrade(self.group(), &self.inputs).filter(fits);
         if out.downgraded.is_some() {
             for change in self.group().tombstones() {
                 self.put(change);

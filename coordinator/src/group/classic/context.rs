@@ -12,7 +12,7 @@ use crate::group::timers::{Alarm, Timers};
 use crate::machine::{Moment, Outcome, Token};
 
 /// The moment, the limits, and where decisions go.
-pub struct Desk<'a> {
+pub struct ClassicContext<'a> {
     /// Limits and defaults.
     pub config: &'a GroupConfig,
     /// The moment.
@@ -27,7 +27,7 @@ pub struct Desk<'a> {
     pub out: &'a mut Outcome<Groups>,
 }
 
-impl Desk<'_> {
+impl ClassicContext<'_> {
     /// Sets an alarm, some time from now.
     pub fn set(&mut self, alarm: Alarm, after: Duration) {
         self.timers.set(alarm, self.at.now.after(after));

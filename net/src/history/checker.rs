@@ -37,17 +37,17 @@ struct Log {
 
 impl History {
     /// Checks the history for all anomalies.
-    pub fn judge(mut self) -> Report {
+    pub fn evaluate(mut self) -> Report {
         self.join_values();
         let log = Log::of(&self);
         let mut report = Report::new(self.counts(&log));
         *report.of(Anomaly::WatermarkFell) = std::mem::take(&mut self.watermark_fell);
-        self.judge_places(&log, &mut report);
-        self.judge_reads(&log, &mut report);
-        self.judge_losses(&log, &mut report);
-        self.judge_polls(&log, &mut report);
-        self.judge_sends(&log, &mut report);
-        self.judge_commits(&mut report);
+        self.evaluate_places(&log, &mut report);
+        self.evaluate_reads(&log, &mut report);
+        self.evaluate_losses(&log, &mut report);
+        self.evaluate_polls(&log, &mut report);
+        self.evaluate_sends(&log, &mut report);
+        self.evaluate_commits(&mut report);
         report
     }
 
@@ -98,7 +98,7 @@ impl History {
     }
 
     /// inconsistent-offsets, duplicate.
-    fn judge_places(&self, log: &Log, report: &mut Report) {
+    fn evaluate_places(&self, log: &Log, report: &mut Report) {
         let found = report.of(Anomaly::InconsistentOffsets);
         for same in log.places.chunk_by(|a, b| (a.key, a.offset) == (b.key, b.offset)) {
             if let [a, b, ..] = same {
@@ -124,7 +124,7 @@ impl History {
     }
 
     /// G1a, unwritten-read.
-    fn judge_reads(&self, log: &Log, report: &mut Report) {
+    fn evaluate_reads(&self, log: &Log, report: &mut Report) {
         let sent: BTreeSet<u32> = self.sends.iter().map(|send| self.topic_of(send.value)).collect();
         for (value, _) in (0..).zip(&log.read).filter(|(_, read)| **read) {
             let anomaly = match self.values[value as usize].outcome {
@@ -151,7 +151,7 @@ impl History {
     }
 
     /// lost-write, unseen, vanished-read, not-read-to-the-end.
-    fn judge_losses(&self, log: &Log, report: &mut Report) {
+    fn evaluate_losses(&self, log: &Log, report: &mut Report) {
         // By partition: the highest index that was read.
         let mut bounds = vec![None; self.keys.len()];
         for (value, known) in self.values.iter().enumerate() {
@@ -189,7 +189,7 @@ impl History {
     }
 
     /// poll-skip, nonmonotonic-poll, and both within a call.
-    fn judge_polls(&self, log: &Log, report: &mut Report) {
+    fn evaluate_polls(&self, log: &Log, report: &mut Report) {
         let mut before = BTreeMap::<(u32, u32), Poll>::new();
         for poll in &self.polls {
             let Some(last) = before.insert((poll.client, poll.key), *poll) else { continue };
@@ -214,7 +214,7 @@ impl History {
     }
 
     /// nonmonotonic-send, and within a call.
-    fn judge_sends(&self, log: &Log, report: &mut Report) {
+    fn evaluate_sends(&self, log: &Log, report: &mut Report) {
         // By producer and partition: its last value that is anywhere, and in which call.
         let mut before = BTreeMap::<(u32, u32), (u32, i64)>::new();
         for send in &self.sends {
@@ -240,7 +240,7 @@ impl History {
     }
 
     /// nonmonotonic-commit, lost-commit.
-    fn judge_commits(&self, report: &mut Report) {
+    fn evaluate_commits(&self, report: &mut Report) {
         let mut commits = self.commits.clone();
         commits.sort_by_key(|commit| commit.time_ns);
         let mut stored = BTreeMap::<(u32, u32), i64>::new();

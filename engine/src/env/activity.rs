@@ -15,7 +15,7 @@ use nix::unistd::{Pid, gettid};
 /// Counters of one shard, shared by all threads. The shard and any thread that wakes a task write
 /// them.
 #[derive(Default)]
-pub struct Pulse {
+pub struct Activity {
     runnable: AtomicU64,
     polls: AtomicU64,
     polling: AtomicBool,
@@ -24,9 +24,9 @@ pub struct Pulse {
     thread: OnceLock<(Pthread, Pid)>,
 }
 
-impl Pulse {
-    pub(crate) fn new(abort_on_panic: bool) -> Arc<Pulse> {
-        Arc::new(Pulse { abort_on_panic, ..Pulse::default() })
+impl Activity {
+    pub(crate) fn new(abort_on_panic: bool) -> Arc<Activity> {
+        Arc::new(Activity { abort_on_panic, ..Activity::default() })
     }
 
     /// Tasks that were woken (or just spawned) and have not been polled since.
@@ -71,7 +71,7 @@ const DONE: u8 = 2;
 
 /// The waker of one task: counts, then wakes.
 struct TaskWaker {
-    pulse: Arc<Pulse>,
+    activity: Arc<Activity>,
     inner: Waker,
     state: AtomicU8,
 }
@@ -84,7 +84,7 @@ impl Wake for TaskWaker {
         // A read-modify-write even when nothing changes: it is what makes the waking thread's
         // earlier stores visible to the poll that clears the flag.
         if self.state.fetch_or(WOKEN, Ordering::AcqRel) == 0 {
-            self.pulse.runnable.fetch_add(1, Ordering::Relaxed);
+            self.activity.runnable.fetch_add(1, Ordering::Relaxed);
             self.inner.wake_by_ref();
         }
     }
@@ -93,7 +93,7 @@ impl Wake for TaskWaker {
 impl TaskWaker {
     fn leave(&self, next: u8) {
         if self.state.swap(next, Ordering::AcqRel) & WOKEN != 0 {
-            self.pulse.runnable.fetch_sub(1, Ordering::Relaxed);
+            self.activity.runnable.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
@@ -104,14 +104,14 @@ impl TaskWaker {
 /// again stays in memory.
 pub struct Tracked<F> {
     task: Pin<Box<F>>,
-    pulse: Arc<Pulse>,
+    activity: Arc<Activity>,
     waker: Option<(Arc<TaskWaker>, Waker)>,
 }
 
 impl<F: Future> Tracked<F> {
-    pub(crate) fn new(pulse: Arc<Pulse>, task: F) -> Tracked<F> {
-        pulse.runnable.fetch_add(1, Ordering::Relaxed);
-        Tracked { task: Box::pin(task), pulse, waker: None }
+    pub(crate) fn new(activity: Arc<Activity>, task: F) -> Tracked<F> {
+        activity.runnable.fetch_add(1, Ordering::Relaxed);
+        Tracked { task: Box::pin(task), activity, waker: None }
     }
 
     /// Whether it has anything to do since its last poll, which was with `inner`.
@@ -124,21 +124,21 @@ impl<F: Future> Tracked<F> {
     /// Notes that the poll has begun, and gives the waker to poll with.
     fn begin(&mut self, inner: &Waker) -> &Waker {
         match &self.waker {
-            None => drop(self.pulse.runnable.fetch_sub(1, Ordering::Relaxed)),
+            None => drop(self.activity.runnable.fetch_sub(1, Ordering::Relaxed)),
             Some((task, _)) if task.inner.will_wake(inner) => task.leave(0),
             Some((task, _)) => {
                 task.leave(DONE);
                 self.waker = None;
             }
         }
-        let polls = self.pulse.polls.load(Ordering::Relaxed);
+        let polls = self.activity.polls.load(Ordering::Relaxed);
         // Only the shard's own thread writes it.
-        self.pulse.polls.store(polls.wrapping_add(1), Ordering::Relaxed);
+        self.activity.polls.store(polls.wrapping_add(1), Ordering::Relaxed);
         &self
             .waker
             .get_or_insert_with(|| {
                 let task = Arc::new(TaskWaker {
-                    pulse: self.pulse.clone(),
+                    activity: self.activity.clone(),
                     inner: inner.clone(),
                     state: AtomicU8::new(0),
                 });
@@ -154,10 +154,10 @@ impl<F: Future> Future for Tracked<F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = &mut *self;
         let waker = this.begin(cx.waker()).clone();
-        let fail_stop = this.pulse.abort_on_panic.then_some(AbortOnPanic);
-        this.pulse.polling.store(true, Ordering::Relaxed);
+        let fail_stop = this.activity.abort_on_panic.then_some(AbortOnPanic);
+        this.activity.polling.store(true, Ordering::Relaxed);
         let outcome = this.task.as_mut().poll(&mut Context::from_waker(&waker));
-        this.pulse.polling.store(false, Ordering::Relaxed);
+        this.activity.polling.store(false, Ordering::Relaxed);
         drop(fail_stop);
         outcome
     }
@@ -166,7 +166,7 @@ impl<F: Future> Future for Tracked<F> {
 impl<F> Drop for Tracked<F> {
     fn drop(&mut self) {
         match &self.waker {
-            None => drop(self.pulse.runnable.fetch_sub(1, Ordering::Relaxed)),
+            None => drop(self.activity.runnable.fetch_sub(1, Ordering::Relaxed)),
             Some((task, _)) => task.leave(DONE),
         }
     }
@@ -192,10 +192,10 @@ mod tests {
 
     #[test]
     fn a_task_is_runnable_from_its_wake_up_to_its_poll() {
-        let pulse = Pulse::new(false);
+        let activity = Activity::new(false);
         let seen: Rc<RefCell<Option<Waker>>> = Rc::default();
         let rounds = Rc::new(RefCell::new(0));
-        let task = Tracked::new(pulse.clone(), {
+        let task = Tracked::new(activity.clone(), {
             let (seen, rounds) = (seen.clone(), rounds.clone());
             poll_fn(move |cx| {
                 *seen.borrow_mut() = Some(cx.waker().clone());
@@ -203,31 +203,31 @@ mod tests {
                 if *rounds.borrow() == 3 { Poll::Ready(()) } else { Poll::Pending }
             })
         });
-        assert_eq!(pulse.runnable(), 1, "from the spawn on");
+        assert_eq!(activity.runnable(), 1, "from the spawn on");
         let mut task = Box::pin(task);
         let mut cx = Context::from_waker(Waker::noop());
         assert!(task.as_mut().poll(&mut cx).is_pending());
-        assert_eq!((pulse.runnable(), pulse.polls()), (0, 1));
+        assert_eq!((activity.runnable(), activity.polls()), (0, 1));
         let waker = seen.borrow().clone().unwrap();
         waker.wake_by_ref();
         waker.wake_by_ref();
-        assert_eq!(pulse.runnable(), 1, "woken twice is runnable once");
+        assert_eq!(activity.runnable(), 1, "woken twice is runnable once");
         std::thread::spawn(move || waker.wake()).join().unwrap();
-        assert_eq!(pulse.runnable(), 1);
+        assert_eq!(activity.runnable(), 1);
         assert!(task.as_mut().poll(&mut cx).is_pending());
-        assert_eq!(pulse.runnable(), 0);
+        assert_eq!(activity.runnable(), 0);
         assert!(task.as_mut().poll(&mut cx).is_ready());
         let waker = seen.borrow().clone().unwrap();
         waker.wake_by_ref();
         drop(task);
         waker.wake();
-        assert_eq!((pulse.runnable(), pulse.polls()), (0, 3), "an ended task does not count");
+        assert_eq!((activity.runnable(), activity.polls()), (0, 3), "an ended task does not count");
     }
 
     #[test]
     fn a_task_dropped_before_its_first_poll_does_not_count() {
-        let pulse = Pulse::new(false);
-        drop(Tracked::new(pulse.clone(), async {}));
-        assert_eq!(pulse.runnable(), 0);
+        let activity = Activity::new(false);
+        drop(Tracked::new(activity.clone(), async {}));
+        assert_eq!(activity.runnable(), 0);
     }
 }
