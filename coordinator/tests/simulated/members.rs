@@ -426,7 +426,7 @@ fn a_delta_tells_a_broker_its_replica_changes() {
     let gone: Vec<_> = delta.replica_changes(BrokerId(1)).collect();
     assert!(gone.len() == 1 && gone[0].before.is_some() && gone[0].after.is_none());
     let all = Delta::between(&Image::empty(), &after);
-    assert_eq!(all.replica_changes(BrokerId(2)).count(), 1, "a new image is all replica_changes");
+    assert_eq!(all.replica_changes(BrokerId(2)).count(), 1, "all replicas of a new image");
     assert!(Delta::between(&after, &after.clone()).is_empty());
 }
 
