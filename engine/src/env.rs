@@ -29,7 +29,7 @@ pub mod epoll;
 pub mod sim;
 pub mod uring;
 
-pub use paged::PagedFile;
+pub use paged::{DEVICES, Devices, PagedFile};
 pub use piece::{Gone, Piece, Region, Slice};
 pub use threads::{ShardOptions, Shards, StartError};
 pub use trouble::{Trouble, patiently};

@@ -19,6 +19,7 @@ use engine::ids::BrokerId;
 use replication::config::ReplicationConfig;
 use security::zeroize::Zeroizing;
 
+pub mod admin;
 pub mod cluster;
 pub mod connections;
 pub mod dynamic;
@@ -57,8 +58,10 @@ pub struct BrokerConfig {
     pub listeners: Vec<Listener>,
     /// How clients reach each listener; a port of 0 stands for the one that was bound.
     pub advertised: Vec<Endpoint>,
-    /// `host:port` for metrics and health checks; `None`: disabled.
-    pub admin: Option<String>,
+    /// Metrics, health checks and the console.
+    pub admin: admin::AdminConfig,
+    /// The balancer, as of the start.
+    pub balance: admin::BalanceConfig,
     /// Its place in a cluster of several nodes; `None`: this node is the whole cluster.
     pub cluster: Option<ClusterConfig>,
     /// Time between heartbeats to the controller.
@@ -123,7 +126,8 @@ impl Default for BrokerConfig {
             rack: None,
             listeners: vec![Listener { name, host, port }],
             advertised: vec![Endpoint { listener, host: advertised_host, port: advertised_port }],
-            admin: None,
+            admin: Default::default(),
+            balance: Default::default(),
             cluster: None,
             heartbeat: Duration::from_millis(300),
             election_timeout: Duration::from_millis(300),
@@ -508,7 +512,12 @@ impl Layers {
 const VARIABLE_PREFIX: &str = "RINGBOLT_";
 
 /// Variables that are read elsewhere: by the command line, and by the log.
-const NOT_SETTINGS: [&str; 2] = ["RINGBOLT_CONFIG", "RINGBOLT_LOG_FILTER"];
+const NOT_SETTINGS: [&str; 4] = [
+    "RINGBOLT_BOOTSTRAP_SERVER",
+    "RINGBOLT_COMMAND_CONFIG",
+    "RINGBOLT_CONFIG",
+    "RINGBOLT_LOG_FILTER",
+];
 
 /// Variables named after flags, and the settings that they stand for.
 const FLAG_VARIABLES: [(&str, &str); 3] = [

@@ -21,7 +21,7 @@
 //! | [`api`] | the context of a request, the authorizer, the quotas, and the handlers |
 //! | [`server`] | a client's connection: its limits, its authentication, and the [`server::pipeline`] of its requests |
 //! | [`cluster`] | the broker's lifecycle, the metadata image, the controller's client and server |
-//! | [`process`] | command line, start-up checks, a shard from start to stop, signals |
+//! | [`process`] | start-up checks, a shard from start to stop, signals |
 //!
 //! ## The way of a Produce
 //!

@@ -1,5 +1,5 @@
-//! A broker's metrics. Each shard counts on its own, without a lock. [`text`] sums the counters on
-//! the thread that serves a scrape, so a scrape disturbs no shard.
+//! A broker's metrics. Each shard counts on its own, without a lock. The thread that
+//! serves a scrape sums the counters, and asks each shard for a [`survey`].
 //!
 //! Requests are timed as Kafka's `RequestMetrics` times them, by API and stage ([`Stage`]).
 
@@ -11,11 +11,12 @@ use std::time::Duration;
 use coordinator::image::Image;
 use engine::histogram::{Counted, Histogram, raise};
 use engine::ids::BrokerId;
+use replication::Acks;
 
+use crate::wire::ErrorCode;
 use crate::wire::apis::APIS;
 
-pub mod listener;
-pub mod text;
+pub mod survey;
 
 /// A part of the time that a request takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,6 +70,9 @@ impl Stage {
     }
 }
 
+/// The ack classes, as producers name them.
+pub const ACKS: [&str; 3] = ["0", "1", "all"];
+
 /// Times of one API, by stage.
 type Times = [Histogram; Stage::ALL.len()];
 
@@ -78,13 +82,22 @@ pub struct ShardMetrics {
     /// By place in [`APIS`].
     requests: Vec<Times>,
     /// Bytes of requests, their length prefixes not counted.
-    bytes_in: AtomicU64,
+    pub bytes_in: AtomicU64,
     /// Bytes of responses.
-    bytes_out: AtomicU64,
+    pub bytes_out: AtomicU64,
     /// Connections that are open.
-    connections: AtomicU64,
+    pub connections: AtomicU64,
     /// Memory that connections hold on the shard, in bytes.
-    held_bytes: AtomicU64,
+    pub held_bytes: AtomicU64,
+    /// Replicas that have left the ISR of a partition that this shard leads.
+    pub isr_shrinks: AtomicU64,
+    /// Replicas that have joined one.
+    pub isr_expands: AtomicU64,
+    /// Bytes of Produce requests, in the order of [`ACKS`].
+    pub produced_bytes: [AtomicU64; 3],
+    produced: [Histogram; 3],
+    /// Responses by API and by their first error.
+    errors: Mutex<BTreeMap<(i16, ErrorCode), u64>>,
     /// Writes of the journals: one for each log directory.
     journals: Mutex<Vec<Arc<Histogram>>>,
 }
@@ -97,6 +110,11 @@ impl Default for ShardMetrics {
             bytes_out: AtomicU64::new(0),
             connections: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
+            isr_shrinks: AtomicU64::new(0),
+            isr_expands: AtomicU64::new(0),
+            produced_bytes: Default::default(),
+            produced: Default::default(),
+            errors: Mutex::default(),
             journals: Mutex::default(),
         }
     }
@@ -109,6 +127,28 @@ impl ShardMetrics {
         if let Ok(at) = APIS.binary_search_by_key(&api, |api| api.key) {
             self.requests[at][stage as usize].note(time);
         }
+    }
+
+    /// Counts a Produce of so many bytes that is as durable as its acks ask, or has failed.
+    pub fn produced(&self, acks: Acks, bytes: usize, time: Duration) {
+        self.produced[acks as usize].note(time);
+        raise(&self.produced_bytes[acks as usize], bytes as u64);
+    }
+
+    /// Counts a response that has an error.
+    pub fn failed(&self, api: i16, error: ErrorCode) {
+        *self
+            .errors
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry((api, error))
+            .or_default() += 1;
+    }
+
+    /// Counts a change in the size of an ISR.
+    pub fn isr_changed(&self, before: usize, after: usize) {
+        raise(&self.isr_shrinks, before.saturating_sub(after) as u64);
+        raise(&self.isr_expands, after.saturating_sub(before) as u64);
     }
 
     /// Counts the bytes of a received request.
@@ -154,16 +194,40 @@ impl Metrics {
     }
 
     /// Shard 0's current image.
-    fn image(&self) -> Arc<Image> {
+    pub fn image(&self) -> Arc<Image> {
         self.image.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn sum(&self, of: impl Fn(&ShardMetrics) -> &AtomicU64) -> u64 {
+    /// The time from a Produce's last byte until its response is ready, in the order of [`ACKS`].
+    pub fn produced(&self) -> [Counted; 3] {
+        std::array::from_fn(|at| {
+            let mut counted = Counted::default();
+            self.shards.iter().for_each(|shard| shard.produced[at].add_to(&mut counted));
+            counted
+        })
+    }
+
+    /// The number of responses with an error, by the name of their API and by their first error.
+    pub fn errors(&self) -> BTreeMap<(&'static str, ErrorCode), u64> {
+        let mut all = BTreeMap::new();
+        for shard in &self.shards {
+            let errors = shard.errors.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            for ((key, error), count) in errors {
+                if let Ok(at) = APIS.binary_search_by_key(&key, |api| api.key) {
+                    *all.entry((APIS[at].name, error)).or_default() += count;
+                }
+            }
+        }
+        all
+    }
+
+    /// One counter, over all shards.
+    pub fn sum(&self, of: impl Fn(&ShardMetrics) -> &AtomicU64) -> u64 {
         self.shards.iter().map(|shard| of(shard).load(Ordering::Relaxed)).sum()
     }
 
     /// Times by API and stage, of APIs that were asked for at all.
-    fn requests(&self) -> BTreeMap<(&'static str, Stage), Counted> {
+    pub fn requests(&self) -> BTreeMap<(&'static str, Stage), Counted> {
         let mut all = BTreeMap::new();
         for (at, api) in APIS.iter().enumerate() {
             for stage in Stage::ALL {
@@ -179,7 +243,8 @@ impl Metrics {
         all
     }
 
-    fn journal(&self) -> Counted {
+    /// The times of the writes of all journals.
+    pub fn journal(&self) -> Counted {
         let mut counted = Counted::default();
         for shard in &self.shards {
             let journals = shard.journals.lock().unwrap_or_else(PoisonError::into_inner);

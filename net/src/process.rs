@@ -4,15 +4,17 @@ use std::cell::RefCell;
 use std::io::Write;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::process::ExitCode;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use coordinator::cluster::ClusterId;
+use engine::env::activity::Activity;
 use engine::env::{ShardOptions, Shards};
 use nix::sys::statvfs::statvfs;
 use security::Security;
 
 use crate::broker::calls::ShardEnds;
+use crate::broker::log_dirs::LogDirs;
 use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
 use crate::config::{BrokerConfig, IoRuntime, Resolved};
@@ -20,7 +22,8 @@ use crate::env::epoll::EpollEnv;
 use crate::env::port::{Binding, bind};
 use crate::env::uring::UringEnv;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, Threads, mesh};
-use crate::metrics;
+use crate::metrics::Metrics;
+use crate::metrics::survey::Survey;
 use crate::process::checks::{
     DataLock, Identity, Note, OtherDirs, Reserve, Session, check_identity, ensure_first,
     keep_identity,
@@ -30,11 +33,8 @@ use crate::process::stop::StopSignals;
 use crate::process::watchdog::Watchdog;
 
 pub mod checks;
-pub mod cli;
 pub mod log_lines;
 pub mod node;
-pub mod quorum_tool;
-pub mod security_check;
 pub mod stop;
 pub mod watchdog;
 
@@ -42,6 +42,47 @@ pub mod watchdog;
 const PORT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// … and between two attempts.
 const PORT_PAUSE: Duration = Duration::from_millis(20);
+
+/// Most requests for a survey that wait for one shard.
+const SURVEYS_MAX: usize = 4;
+
+/// A running node, as threads beside its shards see it.
+#[derive(Debug)]
+pub struct Node {
+    /// Its settings. The advertised ports are those that were bound.
+    pub config: BrokerConfig,
+    /// The bound address of each of `config.listeners`, and then of the controller's listener.
+    pub addresses: Vec<SocketAddr>,
+    /// Its counters, and its image of the cluster.
+    pub metrics: Arc<Metrics>,
+    /// Its certificates and logins.
+    pub security: Arc<Security>,
+    /// Its log directories.
+    pub dirs: Arc<LogDirs>,
+    /// The activity of each shard, once they run.
+    pub shards: OnceLock<Vec<Arc<Activity>>>,
+    news: mpsc::Sender<News>,
+}
+
+impl Node {
+    /// Has each shard look over its partitions. A shard that does not answer in `wait_max` is left out.
+    pub fn survey(&self, wait_max: Duration) -> Vec<Survey> {
+        let ((reply, replies), until) = (mpsc::channel(), Instant::now() + wait_max);
+        let _ = self.news.send(News::Survey(reply));
+        let next = || replies.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
+        std::iter::from_fn(next).collect()
+    }
+}
+
+/// The program around a node. It is called on the main thread, with the stop signals blocked.
+pub trait Supervisor {
+    /// The ports are bound, and no shard runs yet. Returns lines for the banner; an error ends the start.
+    fn starting(&self, node: &Arc<Node>) -> Result<Vec<String>, Stopped>;
+    /// All shards serve. A broker of a cluster gets here only when there is a quorum.
+    fn ready(&self, node: &Arc<Node>);
+    /// A signal has asked the node to stop.
+    fn stopping(&self);
+}
 
 /// A shard's message to the main thread.
 enum News {
@@ -54,6 +95,8 @@ enum News {
     LogDirFailed(usize),
     /// The first signal to stop came.
     Stop,
+    /// Each shard is to send a survey here.
+    Survey(mpsc::Sender<Survey>),
 }
 
 /// The state that the log directories keep about this broker.
@@ -69,17 +112,18 @@ struct Startup<E: Threads> {
     stop: E::LaneRx<()>,
     /// Says that the data directory knows of the registration.
     noted: E::LaneRx<()>,
+    surveys: E::LaneRx<mpsc::Sender<Survey>>,
     news: mpsc::Sender<News>,
 }
 
 /// Runs a broker until it is asked to stop. The exit code says whether it stopped cleanly.
-pub fn run(resolved: Resolved) -> ExitCode {
+pub fn run(resolved: Resolved, supervisor: &dyn Supervisor) -> ExitCode {
     for warning in &resolved.warnings {
         tracing::warn!("{warning}");
     }
     let served = match resolved.config.runtime {
-        IoRuntime::Epoll => serve::<EpollEnv>(resolved),
-        IoRuntime::Uring => serve::<UringEnv>(resolved),
+        IoRuntime::Epoll => serve::<EpollEnv>(resolved, supervisor),
+        IoRuntime::Uring => serve::<UringEnv>(resolved, supervisor),
     };
     match served {
         Ok(()) => ExitCode::SUCCESS,
@@ -90,9 +134,10 @@ pub fn run(resolved: Resolved) -> ExitCode {
     }
 }
 
-type Stopped = Box<dyn std::error::Error>;
+/// The reason why a node did not start, or ended.
+pub type Stopped = Box<dyn std::error::Error>;
 
-fn serve<E: Threads>(mut resolved: Resolved) -> Result<(), Stopped>
+fn serve<E: Threads>(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stopped>
 where
     Startup<E>: Send,
 {
@@ -133,26 +178,29 @@ where
     let (bindings, addresses) = bind_all(config, shards)?;
     let (news_tx, news) = mpsc::channel();
     let (startups, to_shards) = startups::<E>(bindings, &news_tx);
-    let mut banner = Banner::new(config, &identity, addresses, shards, notes);
-    let admin = config.admin.clone();
+    let mut banner = Banner::new(config, &identity, addresses.clone(), shards, notes);
     let quorum = quorum_options(config, &session);
     let options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);
     let dirs = Arc::new(others.all());
     let options = Arc::new(Options { quorum, security, dirs: dirs.clone(), ..options });
-    if let Some(admin) = admin {
-        let (host, port) = admin.rsplit_once(':').expect("the setting was checked");
-        let address = resolve(host, port.parse()?)?;
-        let served = metrics::listener::serve(address, options.metrics.clone(), options.me);
-        let served = served.map_err(|error| checks::port(address, error))?;
-        banner.lines.push(format!("metrics at http://{served}/metrics"));
-    }
+    let node = Arc::new(Node {
+        config: options.broker.clone(),
+        addresses,
+        metrics: options.metrics.clone(),
+        security: options.security.clone(),
+        dirs: dirs.clone(),
+        shards: OnceLock::new(),
+        news: news_tx.clone(),
+    });
+    banner.lines.extend(supervisor.starting(&node)?);
     let body = move |env: E, startup: Startup<E>| run_shard(env, startup, options.clone());
     let shard_options = ShardOptions { pin: true, ..ShardOptions::default() };
     let running = E::start(&shard_options, startups, body)?;
+    _ = node.shards.set(running.activities().to_vec());
     let directory = RefCell::new(Directory { session, others });
     let outcome = watch(
         &running,
-        &news,
+        (&news, supervisor),
         || {
             // A controller without partitions is ready before it joins a quorum; its vote says
             // which.
@@ -161,6 +209,7 @@ where
                 directory.borrow_mut().others.ready(&lock, &identity)?;
             }
             banner.print(began.elapsed());
+            supervisor.ready(&node);
             Ok(wait_for_signal(signals, news_tx)?)
         },
         to_shards,
@@ -252,6 +301,7 @@ fn bind_patiently(address: SocketAddr, shards: usize) -> Result<Vec<Binding>, ch
 struct ToShard<E: Threads> {
     stop: E::LaneTx<()>,
     noted: E::LaneTx<()>,
+    surveys: E::LaneTx<mpsc::Sender<Survey>>,
 }
 
 fn startups<E: Threads>(
@@ -266,8 +316,16 @@ fn startups<E: Threads>(
         calls.into_iter().zip(answers).zip(bindings).map(|((calls, answers), bindings)| {
             let (stop_tx, stop) = E::lane::<()>(1);
             let (noted_tx, noted) = E::lane::<()>(1);
-            to_shards.push(ToShard { stop: stop_tx, noted: noted_tx });
-            Startup { ends: Ends { calls, answers }, bindings, stop, noted, news: news.clone() }
+            let (surveys_tx, surveys) = E::lane(SURVEYS_MAX);
+            to_shards.push(ToShard { stop: stop_tx, noted: noted_tx, surveys: surveys_tx });
+            Startup {
+                ends: Ends { calls, answers },
+                bindings,
+                stop,
+                noted,
+                surveys,
+                news: news.clone(),
+            }
         });
     (startups.collect(), to_shards)
 }
@@ -276,6 +334,7 @@ fn startups<E: Threads>(
 struct MainThread<E: Threads> {
     news: mpsc::Sender<News>,
     noted: E::LaneRx<()>,
+    surveys: E::LaneRx<mpsc::Sender<Survey>>,
 }
 
 impl<E: Threads> Process for MainThread<E> {
@@ -287,6 +346,10 @@ impl<E: Threads> Process for MainThread<E> {
         let _ = self.news.send(News::LogDirFailed(at));
     }
 
+    async fn survey(&self) -> Option<mpsc::Sender<Survey>> {
+        self.surveys.recv().await
+    }
+
     async fn registered(&self) {
         if self.news.send(News::Registered).is_ok() {
             self.noted.recv().await;
@@ -295,9 +358,9 @@ impl<E: Threads> Process for MainThread<E> {
 }
 
 async fn run_shard<E: Threads>(env: E, startup: Startup<E>, options: Arc<Options>) {
-    let Startup { ends, bindings, stop, noted, news } = startup;
+    let Startup { ends, bindings, stop, noted, surveys, news } = startup;
     let (index, count) = env.position();
-    let main = MainThread::<E> { news: news.clone(), noted };
+    let main = MainThread::<E> { news: news.clone(), noted, surveys };
     let stop = async move {
         stop.recv().await;
     };
@@ -306,7 +369,7 @@ async fn run_shard<E: Threads>(env: E, startup: Startup<E>, options: Arc<Options
         node::run_shard(env, (index, count), options, ends, bindings, main, stop).await
     } else {
         let (_, binding) = bindings.into_iter().next().expect("a coordinator has its listener");
-        node::run_coordinator(env, options, binding, || main.ready(), stop).await
+        node::run_coordinator(env, options, binding, main, stop).await
     };
     let _ = news.send(News::Ended(index, ended));
 }
@@ -315,7 +378,7 @@ async fn run_shard<E: Threads>(env: E, startup: Startup<E>, options: Arc<Options
 /// notes what becomes of them.
 fn watch<E: Threads>(
     running: &Shards<()>,
-    news: &mpsc::Receiver<News>,
+    (news, supervisor): (&mpsc::Receiver<News>, &dyn Supervisor),
     ready: impl FnOnce() -> Result<(), Stopped>,
     to_shards: Vec<ToShard<E>>,
     (directory, lock): (&RefCell<Directory>, &DataLock),
@@ -338,7 +401,13 @@ fn watch<E: Threads>(
                 to_shards.iter().for_each(|shard| drop(shard.noted.try_send(())));
             }
             News::LogDirFailed(at) => directory.borrow_mut().others.fail(lock, at),
-            News::Stop => to_shards.iter().for_each(|shard| drop(shard.stop.try_send(()))),
+            News::Stop => {
+                supervisor.stopping();
+                to_shards.iter().for_each(|shard| drop(shard.stop.try_send(())));
+            }
+            News::Survey(reply) => {
+                to_shards.iter().for_each(|shard| drop(shard.surveys.try_send(reply.clone())));
+            }
             News::Ended(_, Ok(())) => ended += 1,
             News::Ended(shard, Err(error)) => {
                 if matches!(error, NodeError::Disk(_)) {
@@ -362,7 +431,8 @@ fn wait_for_signal(signals: StopSignals, news: mpsc::Sender<News>) -> std::io::R
     std::thread::Builder::new().name("signals".into()).spawn(waiting).map(drop)
 }
 
-fn resolve(host: &str, port: u16) -> Result<SocketAddr, Stopped> {
+/// The address to bind for a listener. An empty host stands for all interfaces.
+pub fn resolve(host: &str, port: u16) -> Result<SocketAddr, Stopped> {
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let found = (host, port).to_socket_addrs();
     let mut found = found.map_err(|error| format!("the listener's host {host}: {error}"))?;

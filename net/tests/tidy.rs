@@ -18,10 +18,11 @@ use rules::RULES;
 use source::Source;
 
 /// The line of crates; each imports only what stands before it.
-const LINE: [&str; 6] = ["engine", "replication", "coordinator", "security", "net", "perf"];
+const LINE: [&str; 7] =
+    ["engine", "replication", "coordinator", "security", "net", "operate", "perf"];
 
 /// The entries at the top of the repository, except dot-files.
-const TOP: [&str; 12] = [
+const TOP: [&str; 13] = [
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",
@@ -30,6 +31,7 @@ const TOP: [&str; 12] = [
     "coordinator",
     "engine",
     "net",
+    "operate",
     "perf",
     "replication",
     "scripts",

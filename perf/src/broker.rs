@@ -106,7 +106,7 @@ pub fn binary(given: Option<&Path>) -> Result<PathBuf, PerfError> {
                 "--package",
                 "perf",
                 "--package",
-                "net",
+                "operate",
                 "--bin",
                 "ringbolt",
             ])
@@ -122,7 +122,7 @@ pub fn binary(given: Option<&Path>) -> Result<PathBuf, PerfError> {
     match binary.exists() {
         true => Ok(binary),
         false => Err(PerfError::Broker(format!(
-            "{} is missing; `cargo build --release -p net` makes it, or name one with --broker",
+            "{} is missing; `cargo build --release` makes it, or name one with --broker",
             binary.display()
         ))),
     }

@@ -229,6 +229,12 @@ impl Leader {
         &self.isr
     }
 
+    /// For each follower whose log is known in this leader epoch, the records that it has not promised.
+    pub fn lags(&self) -> impl Iterator<Item = (BrokerId, u64)> {
+        let known = self.peers.iter().filter(|(_, peer)| peer.fits);
+        known.map(|(id, peer)| (*id, self.end.value().saturating_sub(peer.promise.value())))
+    }
+
     /// How far a replica has promised; `None` where that is not known in this leader epoch.
     pub fn promise(&self, replica: BrokerId) -> Option<Offset> {
         match replica == self.me {

@@ -271,6 +271,12 @@ impl<E: Env> Partition<E> {
         self.0.replica.borrow().follower().map(|follower| follower.leader())
     }
 
+    /// Tells [`Leader::lags`], if this broker leads.
+    pub fn for_each_lag(&self, mut tell: impl FnMut(BrokerId, u64)) {
+        let replica = self.0.replica.borrow();
+        replica.leader().into_iter().flat_map(Leader::lags).for_each(|(id, lag)| tell(id, lag));
+    }
+
     /// The in-sync replicas, as far as the leader knows; nothing where this broker does not lead.
     pub fn isr(&self) -> Option<Vec<BrokerId>> {
         let replica = self.0.replica.borrow();

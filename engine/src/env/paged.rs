@@ -11,8 +11,9 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::Instant;
 
 use nix::errno::Errno;
 use nix::libc;
@@ -21,11 +22,40 @@ use nix::unistd::{SysconfVar, sysconf};
 
 use super::calls::Apart;
 use super::{Gone, Open, Paged, Piece, Region, Slice};
+use crate::histogram::Histogram;
 use crate::wait::Turns;
 
 /// Files that a shard flushes at the same time. The journal, for which producers wait, shares the blocking
 /// threads with them.
 const FLUSHES_MAX: usize = 2;
+
+/// The counters of all paged files of this process.
+pub static DEVICES: LazyLock<Devices> = LazyLock::new(Devices::default);
+
+/// The work that has reached a device.
+#[derive(Debug, Default)]
+pub struct Devices {
+    /// The times of flushes. Only blocking threads take the lock.
+    pub flushes: Mutex<Histogram>,
+    /// Reads that missed the page cache.
+    pub misses: AtomicU64,
+    /// The bytes that those reads waited for.
+    pub missed_bytes: AtomicU64,
+    /// Reads, writes and flushes that failed, also for lack of space.
+    pub errors: AtomicU64,
+}
+
+fn counted(error: impl Into<io::Error>) -> io::Error {
+    DEVICES.errors.fetch_add(1, Ordering::Relaxed);
+    error.into()
+}
+
+fn flush(file: &File) -> io::Result<()> {
+    let begun = Instant::now();
+    file.sync_data().map_err(counted)?;
+    DEVICES.flushes.lock().unwrap_or_else(PoisonError::into_inner).note(begun.elapsed());
+    Ok(())
+}
 
 #[derive(Default)]
 struct Flushes {
@@ -77,7 +107,7 @@ impl<A: Apart> Paged for PagedFile<A> {
                     end += written as u64;
                 }
                 Err(Errno::EINTR) => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(counted(error)),
             }
         }
         let (from, to) = self.waiting.get();
@@ -116,6 +146,8 @@ impl<A: Apart> Paged for PagedFile<A> {
                 bytes.resize(len, 0);
                 let read = read_full(file, &mut bytes[have..], pos + have as u64)?;
                 bytes.truncate(have + read);
+                DEVICES.misses.fetch_add(u64::from(read > 0), Ordering::Relaxed);
+                DEVICES.missed_bytes.fetch_add(read as u64, Ordering::Relaxed);
                 io::Result::Ok(bytes)
             };
             bytes = self.apart(rest).await?;
@@ -128,7 +160,7 @@ impl<A: Apart> Paged for PagedFile<A> {
         let lane = flushes.next.get();
         flushes.next.set((lane + 1) % FLUSHES_MAX);
         let _turn = flushes.lanes[lane].take().await;
-        self.apart(File::sync_data).await
+        self.apart(flush).await
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -189,7 +221,7 @@ fn read_cached(file: &File, pos: u64, bytes: &mut Vec<u8>, len: usize) -> io::Re
             bytes.truncate(read);
             Ok(read)
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(counted(error)),
     }
 }
 
@@ -201,7 +233,7 @@ fn read_full(file: &File, into: &mut [u8], pos: u64) -> io::Result<usize> {
             Ok(0) => break,
             Ok(read) => done += read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
+            Err(error) => return Err(counted(error)),
         }
     }
     Ok(done)

@@ -235,6 +235,12 @@ impl Fetch {
             let now = shard.took(FetchRequest::KEY, Stage::Read, begun);
             let over = now >= deadline || left.value() > 0 || shard.0.phase.gate.is_closed();
             if enough || over || parts.is_empty() {
+                for (id, part) in targets.iter().zip(&parts).filter(|(_, part)| part.bytes > 0) {
+                    if let Some(id) = id {
+                        shard.0.traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
+                            part.bytes as u64;
+                    }
+                }
                 return self.encode(shard, listener, &plan, parts);
             }
             let seen: Vec<_> = targets

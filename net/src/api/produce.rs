@@ -20,6 +20,7 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::image::Image;
 use engine::batch::Header;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
+use engine::time::Instant;
 use replication::mutant::Mutant;
 use replication::{Acks, Ticket};
 
@@ -48,6 +49,9 @@ pub struct Produce<E: NetEnv> {
     correlation_id: i32,
     acks: Acks,
     timeout: Duration,
+    received_at: Instant,
+    /// The length of the request.
+    bytes: usize,
     topics: Vec<Topic>,
     /// This shard's part: positions in `topics`, and the appended batches.
     own: Option<(Vec<(usize, usize)>, Appended)>,
@@ -152,6 +156,8 @@ pub async fn start<E: NetEnv>(
         timeout: deadline::wait(request.timeout_ms),
         topics: Vec::with_capacity(request.topics.len()),
         own: None,
+        received_at: context.received_at,
+        bytes: frame.len(),
         calls: Vec::new(),
     };
     let refused =
@@ -309,6 +315,7 @@ impl<E: NetEnv> Produce<E> {
         if shard.options().broker.replication.mutant != Some(Mutant::RefusalsForgotten) {
             self.share_refusals(&image, &mut refusals.borrow_mut());
         }
+        shard.metrics().produced(self.acks, self.bytes, shard.env().now().since(self.received_at));
         self.encode(&image, listener)
     }
 

@@ -240,7 +240,8 @@ fn in_turn<E: NetEnv>(
     });
     let stored = stored.map_err(Failure::from);
     let checked = shard.took(ProduceRequest::KEY, Stage::Check, begun);
-    let ticket = stored.and_then(|stored| append(&partition, &stored, call.acks, part.guard));
+    let ticket =
+        stored.and_then(|stored| append(shard, &partition, &stored, call.acks, part.guard));
     shard.took(ProduceRequest::KEY, Stage::Write, checked);
     Some(ticket)
 }
@@ -265,7 +266,7 @@ async fn aside<E: NetEnv>(
         let kind = if is_long { Aside::Long } else { Aside::Pack };
         kept = shared.aside(env, kind, move || kept.recompress(how, &rules)).await?;
     }
-    append(&partition, &kept.batch(), call.acks, part.guard)
+    append(shard, &partition, &kept.batch(), call.acks, part.guard)
 }
 
 /// A part of a request, on whichever thread.
@@ -280,15 +281,23 @@ impl Deref for Sent {
 }
 
 fn append<E: NetEnv>(
+    shard: &Shard<E>,
     partition: &Partition<E>,
     batch: &Checked<'_>,
     acks: Acks,
     guard: Option<Guard>,
 ) -> Result<Ticket, Failure> {
-    Ok(match guard {
+    let ticket = match guard {
         Some(guard) => partition.append_verified(batch, acks, guard)?,
         None => partition.append(batch, acks)?,
-    })
+    };
+    if !ticket.appended.duplicate {
+        let mut topics = shard.0.traffic.borrow_mut();
+        let traffic = topics.entry(partition.log().identity().topic).or_default();
+        traffic.records_in += ticket.appended.end.value() - ticket.appended.base.value();
+        traffic.bytes_in += batch.bytes().len() as u64;
+    }
+    Ok(ticket)
 }
 
 impl Appended {

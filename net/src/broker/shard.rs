@@ -6,7 +6,7 @@
 
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ use coordinator::image::Image;
 use coordinator::image::delta::Delta;
 use coordinator::quorum::Status;
 use engine::config::{EngineLimits, LogConfig, LogOverrides};
-use engine::ids::{BrokerId, TopicPartition};
+use engine::ids::{BrokerId, TopicId, TopicPartition};
 use engine::journal;
 use engine::log::Bounds;
 use engine::time::{Clock, Instant};
@@ -46,6 +46,7 @@ use crate::config::dynamic::Dynamic;
 use crate::config::topic as topic_config;
 use crate::config::{BrokerConfig, Resolved, Shown};
 use crate::env::NetEnv;
+use crate::metrics::survey::Traffic;
 use crate::metrics::{Metrics, ShardMetrics, Stage};
 use crate::transport::budget::Budget;
 
@@ -256,6 +257,8 @@ pub(crate) struct Inner<E: NetEnv> {
     pub throttled: Throttled,
     /// The memory that connections hold on this shard.
     pub budget: Budget,
+    /// The bytes that this shard has appended, and has sent to consumers.
+    pub traffic: RefCell<BTreeMap<TopicId, Traffic>>,
     /// The state of higher modules: [`Shard::state`].
     states: [OnceCell<Box<dyn Any>>; STATES_MAX],
     on_image: fn(&Shard<E>, &Delta),
@@ -307,6 +310,7 @@ impl<E: NetEnv> Shard<E> {
             notices: Notices::default(),
             throttled: Throttled::default(),
             budget,
+            traffic: RefCell::default(),
             states: Default::default(),
             on_image,
         }));
@@ -469,6 +473,11 @@ impl<E: NetEnv> Shard<E> {
         let me = self.options().me;
         self.take_settings(&image);
         for replica in delta.replica_changes(me).filter(|replica| self.owns(replica.id)) {
+            if let (Some(before), Some(after)) = (replica.before, replica.after)
+                && after.leader == Some(me)
+            {
+                self.metrics().isr_changed(before.isr.len(), after.isr.len());
+            }
             match (replica.before, replica.after) {
                 (None, Some(_)) => _ = self.0.unopened.borrow_mut().insert(replica.id),
                 (Some(_), Some(_)) => {}
@@ -488,6 +497,7 @@ impl<E: NetEnv> Shard<E> {
         }
         for topic in &delta.deleted {
             self.0.partitions.forget(topic.id);
+            self.0.traffic.borrow_mut().remove(&topic.id);
         }
         (self.0.on_image)(self, &delta);
         self.0.metadata.image_offset.raise(image.offset().value());

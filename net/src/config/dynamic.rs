@@ -11,7 +11,7 @@ use engine::config::{EngineLimits, Kind, LogOverrides};
 
 use super::connections::{self, ConnectionLimits};
 use super::settings::{self, Apply, Setting, Values};
-use super::{BrokerConfig, log};
+use super::{BrokerConfig, admin, log};
 
 /// Bytes per second that a broker sends, as a leader, to throttled replicas.
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
@@ -19,7 +19,12 @@ pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
 /// Rows of [`settings::SETTINGS`] that change at any time.
-const OF_THE_TABLE: [&str; 7] = [
+const OF_THE_TABLE: [&str; 12] = [
+    admin::INTERVAL.name,
+    admin::BALANCE.name,
+    admin::MOVES.name,
+    admin::THRESHOLD.name,
+    admin::THROTTLE.name,
     "log.cleaner.backoff.ms",
     "log.cleaner.dedupe.buffer.size",
     connections::MAX.name,

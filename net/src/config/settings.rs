@@ -12,7 +12,7 @@ use coordinator::group::consumer::config::Migration;
 use engine::config::Kind;
 use engine::ids::BrokerId;
 
-use super::{BrokerConfig, IoRuntime};
+use super::{BrokerConfig, IoRuntime, admin};
 
 /// One setting of the broker.
 pub struct Setting {
@@ -151,21 +151,15 @@ pub static SETTINGS: &[Setting] = &[
         Apply::Number(|config, n| config.node_id = BrokerId(n as i32)),
     )
     .or("broker.id"),
-    row(
-        "admin.listener",
-        Values::Text,
-        "",
-        "",
-        "HOST:PORT at which HTTP clients find /metrics, /healthz and /readyz; empty: disabled.",
-        Apply::Text(|config, text| {
-            let port = |(_, port): (&str, &str)| port.parse::<u16>().is_ok();
-            if !text.is_empty() && !text.rsplit_once(':').is_some_and(port) {
-                return Err(format!("`{text}` is not HOST:PORT"));
-            }
-            config.admin = (!text.is_empty()).then(|| text.to_string());
-            Ok(())
-        }),
-    ),
+    admin::LISTENER,
+    admin::CONSOLE,
+    admin::CLIENT,
+    admin::COMPAT,
+    admin::BALANCE,
+    admin::INTERVAL,
+    admin::THRESHOLD,
+    admin::THROTTLE,
+    admin::MOVES,
     row(
         "broker.rack",
         Values::Text,

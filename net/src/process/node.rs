@@ -2,7 +2,7 @@
 //! last turn. Generic over the environment; the process around it is `process.rs`.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use coordinator::metadata::Metadata;
@@ -19,11 +19,13 @@ use crate::broker::concurrency::together;
 use crate::broker::maintenance;
 use crate::broker::roles;
 use crate::broker::shard::{Options, Shard};
+use crate::broker::survey;
 use crate::cluster::controller_server;
 use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::metadata::{self, ControllerAccess, StartError};
 use crate::env::NetEnv;
 use crate::hosted;
+use crate::metrics::survey::Survey;
 use crate::replica;
 use crate::server;
 
@@ -79,6 +81,19 @@ pub trait Process {
 
     /// The device of a log directory has failed: which one of [`Options::dirs`].
     fn log_dir_failed(&self, _at: usize) {}
+
+    /// Waits for the next request for a survey; `None`: there will be no more.
+    fn survey(&self) -> impl Future<Output = Option<mpsc::Sender<Survey>>> {
+        std::future::ready(None)
+    }
+}
+
+/// Answers the requests for surveys, and never returns.
+async fn answer_surveys<T>(process: &impl Process, look: impl AsyncFn() -> Survey) -> T {
+    while let Some(reply) = process.survey().await {
+        let _ = reply.send(look().await);
+    }
+    std::future::pending().await
 }
 
 impl<F: Fn()> Process for F {
@@ -101,7 +116,8 @@ pub async fn run_shard<E: NetEnv>(
     let shard = Shard::new(&env, index, count, options, ends, hosted::on_image);
     let control = shard.options().broker.cluster.as_ref().and_then(|c| c.control.clone());
     let control = control.map(|listener| listener.name);
-    let mut stop = Box::pin(stop);
+    let surveys = answer_surveys(&process, async || survey::take(&shard).await);
+    let mut stop = Box::pin(future::or(stop, surveys));
     let controller = match index {
         0 => {
             recover(&shard).await?;
@@ -295,7 +311,7 @@ pub async fn run_coordinator<E: NetEnv>(
     env: E,
     options: Arc<Options>,
     binding: E::Binding,
-    ready: impl FnOnce(),
+    process: impl Process,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
     let metadata = metadata::join(&env, &options).await?;
@@ -317,9 +333,10 @@ pub async fn run_coordinator<E: NetEnv>(
         stopping.clone(),
     );
     env.spawn(Queue::Replication, serving);
-    ready();
+    process.ready();
+    let look = async || Survey { quorum: Some(metadata.status()), ..Survey::default() };
     let stopped = async {
-        stop.await;
+        future::or(stop, answer_surveys(&process, look)).await;
         Ok(())
     };
     future::or(vote_lost(Some(&metadata)), stopped).await?;

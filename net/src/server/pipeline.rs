@@ -311,7 +311,10 @@ impl<E: NetEnv> Connection<E> {
                     responses.push(self.seal(response.into(), &quotas, ready));
                 }
                 Ok(None) => {}
-                Err(code) => ended = Err(End::Unacknowledged(code)),
+                Err(code) => {
+                    self.shard.metrics().failed(key, code);
+                    ended = Err(End::Unacknowledged(code));
+                }
             }
             if ended.is_ok() && bytes < TOGETHER_BYTES_MAX {
                 next = self.queue.borrow_mut().pop_front_if(|next| next.is_ready());
@@ -362,6 +365,10 @@ impl<E: NetEnv> Connection<E> {
         if let Some(answer) = answers.iter().find(|answer| answer.is_too_large()) {
             return Err(End::Answer(answer.len()));
         }
+        answers
+            .iter()
+            .filter_map(Outgoing::error)
+            .for_each(|it| self.shard.metrics().failed(key, it));
         self.times.waits.set(None);
         if !answers.is_empty() {
             let bytes = answers.iter().map(Outgoing::len).sum();

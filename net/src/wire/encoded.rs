@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use engine::env::{Piece, Region};
 
+use super::ErrorCode;
 use super::header::{read_response_header, write_request_header, write_response_header};
 use super::message::{Message, Request, Version};
 use super::reader::{DecodeError, DecodeErrorKind, Reader};
@@ -26,6 +27,7 @@ pub struct Encoded {
     len: usize,
     /// The position of `throttle_time_ms` in `bytes`.
     throttle_at: Option<usize>,
+    error: ErrorCode,
 }
 
 /// A piece of an [`Encoded`].
@@ -64,6 +66,7 @@ impl Encoded {
                 cuts: Vec::new(),
                 len: measure.total,
                 throttle_at: None,
+                error: measure.error,
             };
         }
         let len = i32::try_from(measure.total - FRAME_LEN_BYTES);
@@ -74,13 +77,19 @@ impl Encoded {
         write(message, version, correlation_id, head, &mut writer);
         let Writer { bytes, cuts, throttle_at } = writer;
         assert_eq!(bytes.len(), measure.total - measure.elsewhere, "measured what was written");
-        Encoded { bytes, cuts, len: measure.total, throttle_at }
+        Encoded { bytes, cuts, len: measure.total, throttle_at, error: measure.error }
     }
 
     /// A frame without a header: a SASL token after SaslHandshake version 0.
     pub fn bare(token: &[u8]) -> Encoded {
         let bytes = [&(token.len() as u32).to_be_bytes(), token].concat();
-        Encoded { len: bytes.len(), bytes, cuts: Vec::new(), throttle_at: None }
+        Encoded {
+            len: bytes.len(),
+            bytes,
+            cuts: Vec::new(),
+            throttle_at: None,
+            error: ErrorCode::None,
+        }
     }
 
     /// Bytes of the whole frame, its 4-byte length and records elsewhere included.
@@ -163,6 +172,11 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
+    /// The first error in the message.
+    pub fn error(&self) -> Option<ErrorCode> {
+        Some(self.encoded.error).filter(|error| *error != ErrorCode::None)
+    }
+
     /// Sets `throttle_time_ms`, if this version of the response has it.
     pub fn set_throttle_time(&mut self, time: Duration) {
         if let Some(at) = self.encoded.throttle_at {

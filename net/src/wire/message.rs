@@ -178,6 +178,7 @@ impl Field<'_> for ErrorCode {
     }
 
     fn write<S: Sink>(&self, sink: &mut S, _: Version) {
+        sink.mark_error(*self);
         sink.put(&self.number().to_be_bytes());
     }
 }

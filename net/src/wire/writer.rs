@@ -4,6 +4,7 @@
 //! Record bytes need not pass through here: a [`Writer`] notes where they belong ([`Cut`]) and the
 //! connection sends them from where they are.
 
+use super::ErrorCode;
 use super::reader::STRING_BYTES_MAX;
 
 /// Takes the parts of a message in order. Integers are big-endian.
@@ -16,6 +17,9 @@ pub trait Sink {
 
     /// The next four bytes are the `throttle_time_ms` of a response.
     fn mark_throttle_time(&mut self) {}
+
+    /// The message has this error code.
+    fn mark_error(&mut self, _code: ErrorCode) {}
 
     /// Kafka's `unsigned varint`.
     fn put_uvarint(&mut self, mut value: u32) {
@@ -68,9 +72,17 @@ pub struct Measure {
     pub elsewhere: usize,
     /// Places at which bytes from elsewhere belong.
     pub cuts: usize,
+    /// The first error in the message.
+    pub error: ErrorCode,
 }
 
 impl Sink for Measure {
+    fn mark_error(&mut self, code: ErrorCode) {
+        if self.error == ErrorCode::None {
+            self.error = code;
+        }
+    }
+
     fn put(&mut self, bytes: &[u8]) {
         self.total += bytes.len();
     }

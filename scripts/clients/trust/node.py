@@ -171,7 +171,7 @@ if "--help" in sys.argv:
     print(sys.modules["__main__"].__doc__)
     sys.exit()
 if not os.environ.get("RINGBOLT"):
-    subprocess.run("cargo build --release --locked --quiet --package net --bin ringbolt".split(), cwd=ROOT, check=True)
+    subprocess.run("cargo build --release --locked --quiet --package operate --bin ringbolt".split(), cwd=ROOT, check=True)
 BINARY = os.path.abspath(os.environ.get("RINGBOLT") or f"{os.environ.get('CARGO_TARGET_DIR', ROOT / 'target')}/release/ringbolt")
 certificate("ca", by=None)
 KEYSTORE = {"ssl.keystore.type": "PEM", "ssl.keystore.location": certificate("node", key="rsa:2048")}

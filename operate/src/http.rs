@@ -1,7 +1,7 @@
 //! The operator's listener (`admin.listener`): a small HTTP server on its own threads, so it
 //! responds while shards are busy and costs them nothing.
 //!
-//! `/metrics`: [`super::text`]. `/healthz`: the process answers. `/readyz`: the controller counts this
+//! `/metrics`: [`crate::metrics`]. `/healthz`: the process answers. `/readyz`: the controller counts this
 //! broker among those that serve.
 
 use std::io::{self, Read, Write};
@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use engine::ids::BrokerId;
 
-use super::{Metrics, text};
+use net::metrics::Metrics;
+
+use crate::metrics as text;
 
 /// Longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 8 << 10;

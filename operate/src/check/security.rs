@@ -11,7 +11,7 @@ use security::settings::{Inbound, Outbound};
 use security::tls::{ClientAuth, TlsSettings};
 use security::{Principal, Security, Settings};
 
-use crate::config::{Resolved, Source, trust};
+use net::config::{Resolved, Source, trust};
 
 /// A certificate with fewer days left gets a warning.
 const RENEW_DAYS: i64 = 30;
@@ -68,7 +68,8 @@ pub fn run(resolved: &Resolved, now: i64) -> Report {
             );
         }
     }
-    if let Some(address) = &config.admin {
+    if let Some((host, port)) = &config.admin.listener {
+        let address = &format!("{host}:{port}");
         report.head(&format!("Metrics: HTTP on {address}"));
         match is_local(host_of(address)) {
             true => report.say("Only this machine can connect."),
@@ -271,7 +272,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Inputs, resolve};
+    use net::config::{Inputs, resolve};
 
     #[test]
     fn a_sound_node_has_no_danger_and_each_flaw_is_named() {

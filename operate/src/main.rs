@@ -2,8 +2,9 @@
 
 use std::process::ExitCode;
 
-use net::process::cli::{Action, CliError, decide};
-use net::process::{self, log_lines, quorum_tool, security_check};
+use net::process::{self, log_lines};
+use operate::cli::{Action, CliError, decide, quorum};
+use operate::{check, node};
 
 /// Blocks of the log are large and short-lived; glibc gives such memory back to the kernel and
 /// takes it again page by page.
@@ -15,8 +16,8 @@ fn main() -> ExitCode {
     let hostname = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
     let hostname = hostname.unwrap_or_else(|| "localhost".into());
     match decide(std::env::args(), std::env::vars().collect(), hostname) {
-        Ok(Action::Broker(resolved)) => process::run(*resolved),
-        Ok(Action::Quorum(voters, task, way)) => match quorum_tool::run(&way, &voters, &task) {
+        Ok(Action::Broker(resolved)) => process::run(*resolved, &node::Operated),
+        Ok(Action::Quorum(voters, task, way)) => match quorum::run(&way, &voters, &task) {
             Ok(text) => {
                 println!("{text}");
                 ExitCode::SUCCESS
@@ -28,7 +29,7 @@ fn main() -> ExitCode {
         },
         Ok(Action::CheckSecurity(resolved)) => {
             let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-            let report = security_check::run(&resolved, now.as_secs() as i64);
+            let report = check::security::run(&resolved, now.as_secs() as i64);
             println!("{}", report.text);
             ExitCode::from(u8::from(report.dangers > 0))
         }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use security::Connector;
 use security::settings::Outbound;
 
-use crate::client::{Client, ClientError};
-use crate::process::cli::QuorumTask;
-use crate::wire::ErrorCode;
-use crate::wire::describe_quorum::{
+use crate::cli::QuorumTask;
+use net::client::{Client, ClientError};
+use net::wire::ErrorCode;
+use net::wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, RequestPartition, RequestTopic,
 };
-use crate::wire::quorum_change::{NewVoter, QuorumChangeRequest};
+use net::wire::quorum_change::{NewVoter, QuorumChangeRequest};
 
 /// How long a controller may take to accept a connection, and to describe itself.
 const ANSWER_MAX: Duration = Duration::from_secs(3);

@@ -9,9 +9,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand};
 use security::settings::Outbound;
 
-use crate::config::properties::escape;
-use crate::config::settings::SETTINGS;
-use crate::config::{ConfigError, Inputs, Resolved, Source, log, resolve, trust, variable_name};
+use net::config::properties::escape;
+use net::config::settings::SETTINGS;
+use net::config::{ConfigError, Inputs, Resolved, Source, log, resolve, trust, variable_name};
+
+pub mod quorum;
 
 #[derive(Parser, Debug)]
 #[command(
@@ -346,7 +348,7 @@ fn explain(text: &mut String, name: &str, sentence: &str, values: &str, default:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::BrokerConfig;
+    use net::config::BrokerConfig;
 
     fn run(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Action, CliError> {
         let arguments = std::iter::once("ringbolt").chain(arguments.iter().copied());

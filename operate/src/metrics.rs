@@ -5,7 +5,7 @@ use std::fmt::Write;
 use engine::histogram::{BUCKETS, Counted, below_micros};
 use engine::ids::BrokerId;
 
-use super::{Metrics, Replicas, Stage};
+use net::metrics::{Metrics, Replicas, Stage};
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn a_page_stays_small_however_much_is_asked() {
         let metrics = Metrics::new(1);
-        for api in crate::wire::apis::APIS {
+        for api in net::wire::apis::APIS {
             let time = Duration::from_secs(1);
             // Only Produce and Fetch have the later ones.
             let stages = if api.key < 2 { &Stage::ALL[..] } else { &Stage::ALL[..3] };

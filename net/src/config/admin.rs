@@ -1,0 +1,191 @@
+//! The settings of the operator's tools inside a node: metrics, the console and the balancer.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::BrokerConfig;
+use super::settings::{self, Apply, Setting, Values, row};
+
+/// `admin.*` and `metrics.*`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AdminConfig {
+    /// Host and port for HTTP; `None`: disabled.
+    pub listener: Option<(String, u16)>,
+    /// How much the console allows.
+    pub console: Console,
+    /// A client's properties, with which the node's tools connect to the cluster.
+    pub client: Option<PathBuf>,
+    /// Whether metrics also have the names that Kafka's dashboards expect.
+    pub kafka_names: bool,
+}
+
+/// `admin.console`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Console {
+    /// Like `Write` on a loopback address, like `Off` on any other.
+    #[default]
+    Auto,
+    /// There is no console.
+    Off,
+    /// It shows, and changes nothing.
+    Read,
+    /// It also resets groups.
+    Write,
+}
+
+/// `balance.*`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BalanceConfig {
+    /// How far the balancer goes.
+    pub mode: BalanceMode,
+    /// Time between two rounds.
+    pub interval: Duration,
+    /// The distance from the mean that is left alone, in percent.
+    pub threshold_percent: u32,
+    /// Bytes per second that a broker sends or receives for moves.
+    pub throttle_bytes: u64,
+    /// Most replicas that move at once.
+    pub moves_max: usize,
+}
+
+/// `balance.mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BalanceMode {
+    /// It does nothing.
+    Off,
+    /// It logs its plans.
+    Plan,
+    /// It logs its plans and executes them.
+    On,
+}
+
+impl Default for BalanceConfig {
+    fn default() -> BalanceConfig {
+        BalanceConfig {
+            mode: BalanceMode::Off,
+            interval: Duration::from_secs(300),
+            threshold_percent: 10,
+            throttle_bytes: 50 << 20,
+            moves_max: 4,
+        }
+    }
+}
+
+impl BalanceConfig {
+    /// These values under dynamic settings. A later one wins, and one that is invalid counts for nothing.
+    pub fn with<'s>(self, dynamic: impl IntoIterator<Item = (&'s str, &'s str)>) -> BalanceConfig {
+        let mut config = BrokerConfig { balance: self, ..BrokerConfig::default() };
+        for (name, text) in dynamic {
+            _ = settings::find(name).map(|row| row.apply(&mut config, text));
+        }
+        config.balance
+    }
+}
+
+fn choice<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<T, String> {
+    let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
+    let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
+    Ok(found.ok_or_else(|| format!("`{text}` is not one of {}", names.join(", ")))?.1)
+}
+
+pub(super) const LISTENER: Setting = row(
+    "admin.listener",
+    Values::Text,
+    "",
+    "",
+    "HOST:PORT of the console, /metrics, /healthz and /readyz; empty: disabled.",
+    Apply::Text(|config, text| {
+        let parts = text.rsplit_once(':');
+        config.admin.listener = parts.and_then(|(host, port)| {
+            Some((host.trim_matches(['[', ']']).into(), port.parse().ok()?))
+        });
+        match config.admin.listener.is_some() || text.is_empty() {
+            true => Ok(()),
+            false => Err(format!("`{text}` is not HOST:PORT")),
+        }
+    }),
+);
+
+pub(super) const CONSOLE: Setting = row(
+    "admin.console",
+    Values::Text,
+    "auto",
+    "",
+    "The web console: off, read, write (it also resets groups), or auto (write on loopback, else off).",
+    Apply::Text(|config, text| {
+        use Console::{Auto, Off, Read, Write};
+        let all = [("auto", Auto), ("off", Off), ("read", Read), ("write", Write)];
+        choice(text, &all).map(|console| config.admin.console = console)
+    }),
+);
+
+pub(super) const CLIENT: Setting = row(
+    "admin.client.config",
+    Values::Text,
+    "",
+    "",
+    "A client's properties file for the console, the lag metrics and the balancer; default: this node's identity.",
+    Apply::Text(|config, text| {
+        config.admin.client = (!text.is_empty()).then(|| text.into());
+        Ok(())
+    }),
+);
+
+pub(super) const COMPAT: Setting = row(
+    "metrics.compat",
+    Values::Text,
+    "none",
+    "",
+    "none, or kafka: /metrics also has the names that dashboards for Kafka expect.",
+    Apply::Text(|config, text| {
+        choice(text, &[("none", false), ("kafka", true)]).map(|on| config.admin.kafka_names = on)
+    }),
+);
+
+pub(super) const BALANCE: Setting = row(
+    "balance.mode",
+    Values::Text,
+    "off",
+    "",
+    "Spreading of leaders and replicas by size and load: off, plan (only logs it), or on.",
+    Apply::Text(|config, text| {
+        use BalanceMode::{Off, On, Plan};
+        choice(text, &[("off", Off), ("plan", Plan), ("on", On)]).map(|it| config.balance.mode = it)
+    }),
+);
+
+pub(super) const INTERVAL: Setting = row(
+    "balance.interval.ms",
+    Values::Number(1000, 86_400_000),
+    "300000",
+    "ms",
+    "Time between two rounds of the balancer.",
+    Apply::Number(|config, n| config.balance.interval = Duration::from_millis(n as u64)),
+);
+
+pub(super) const THRESHOLD: Setting = row(
+    "balance.threshold.percent",
+    Values::Number(1, 100),
+    "10",
+    "percent",
+    "How far a broker or disk may be from the mean before the balancer moves anything.",
+    Apply::Number(|config, n| config.balance.threshold_percent = n as u32),
+);
+
+pub(super) const THROTTLE: Setting = row(
+    "balance.throttle.bytes",
+    Values::Number(1, i64::MAX),
+    "52428800",
+    "bytes per second",
+    "How fast a broker sends or receives the replicas that the balancer moves.",
+    Apply::Number(|config, n| config.balance.throttle_bytes = n as u64),
+);
+
+pub(super) const MOVES: Setting = row(
+    "balance.moves.max",
+    Values::Number(1, 1000),
+    "4",
+    "replicas",
+    "Most replicas that the balancer moves at once.",
+    Apply::Number(|config, n| config.balance.moves_max = n as usize),
+);

@@ -1,0 +1,24 @@
+//! The threads that run beside a node's shards.
+
+use std::sync::Arc;
+
+use net::process::{self, Node, Stopped, Supervisor, checks};
+
+use crate::http;
+
+/// Starts them, and tells the init system how far the node is.
+pub struct Operated;
+
+impl Supervisor for Operated {
+    fn starting(&self, node: &Arc<Node>) -> Result<Vec<String>, Stopped> {
+        let Some((host, port)) = &node.config.admin.listener else { return Ok(Vec::new()) };
+        let address = process::resolve(host, *port)?;
+        let served = http::serve(address, node.metrics.clone(), node.config.node_id);
+        let served = served.map_err(|error| checks::port(address, error))?;
+        Ok(vec![format!("metrics at http://{served}/metrics")])
+    }
+
+    fn ready(&self, _: &Arc<Node>) {}
+
+    fn stopping(&self) {}
+}
