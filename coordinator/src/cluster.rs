@@ -160,7 +160,16 @@ impl PartialEq for Cluster {
     }
 }
 
+/// The dynamic setting that marks a drained broker, with the value `*` (KIP-1066).
+pub const CORDONED: &str = "cordoned.log.dirs";
+
 impl Cluster {
+    /// Whether new partitions avoid this broker.
+    pub fn is_cordoned(&self, id: BrokerId) -> bool {
+        let value = self.broker_overrides(Some(id)).and_then(|all| all.get(CORDONED));
+        value.is_some_and(|value| value.trim() == "*")
+    }
+
     /// Its name; `None` until the first broker has registered.
     pub fn id(&self) -> Option<&ClusterId> {
         self.id.as_ref()

@@ -47,7 +47,6 @@ const PORT_PAUSE: Duration = Duration::from_millis(20);
 const SURVEYS_MAX: usize = 4;
 
 /// A running node, as threads beside its shards see it.
-#[derive(Debug)]
 pub struct Node {
     /// Its settings. The advertised ports are those that were bound.
     pub config: BrokerConfig,

@@ -2,7 +2,7 @@
 //!
 //! As Kafka's `StripedReplicaPlacer`: a random start, one step further with each partition, so
 //! that leaders and replicas spread evenly whatever the number of partitions. Brokers that are down
-//! get replicas only where the others, or their racks, are too few, and never lead.
+//! or cordoned get replicas only where the others, or their racks, are too few, and never lead.
 
 use std::collections::BTreeMap;
 
@@ -104,9 +104,12 @@ struct Rack {
 /// The racks, those in which a broker is up first.
 fn racks(cluster: &Cluster, random: &mut Random) -> Vec<Rack> {
     let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
+    let is_open = |id| !cluster.is_cordoned(id);
+    let has_choice = cluster.brokers().any(|broker| broker.is_active() && is_open(broker.id));
     for broker in cluster.brokers() {
+        let is_up = broker.is_active() && (is_open(broker.id) || !has_choice);
         let rack = racks.entry(broker.rack.as_deref()).or_default();
-        let turns = if broker.is_active() { &mut rack.up } else { &mut rack.down };
+        let turns = if is_up { &mut rack.up } else { &mut rack.down };
         turns.brokers.push(broker.id);
     }
     let mut racks: Vec<Rack> = racks.into_values().collect();

@@ -108,7 +108,15 @@ pub async fn describe_log_dirs<E: NetEnv>(
         let (total_bytes, usable_bytes) =
             space.map_or((-1, -1), |space| (space.total_bytes as i64, space.usable_bytes as i64));
         let topics = topics.into();
-        results.push(LogDir { log_dir, topics, total_bytes, usable_bytes, ..Default::default() });
+        let is_cordoned = image.cluster().is_cordoned(shard.options().me);
+        results.push(LogDir {
+            log_dir,
+            topics,
+            total_bytes,
+            usable_bytes,
+            is_cordoned,
+            ..Default::default()
+        });
     }
     let results = results.into();
     Ok(context.encode(&DescribeLogDirsResponse { results, ..Default::default() }))

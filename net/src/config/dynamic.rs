@@ -6,7 +6,7 @@
 //!
 //! Kafka's per-broker settings (listeners and TLS) are static here, as they mostly are with KRaft.
 
-use coordinator::cluster::Overrides;
+use coordinator::cluster::{CORDONED, Overrides};
 use engine::config::{EngineLimits, Kind, LogOverrides};
 
 use super::connections::{self, ConnectionLimits};
@@ -63,6 +63,19 @@ const fn unused(name: &'static str, values: Values) -> Setting {
 /// Settings that can only be set dynamically, and Kafka settings that have no effect.
 static ONLY_HERE: &[Setting] = &[
     unused("background.threads", Values::Number(1, INT_MAX)),
+    Setting {
+        apply: Apply::Text(|_, text| match text {
+            "" | "*" => Ok(()),
+            _ => Err("only a whole broker can be cordoned, with the value *".into()),
+        }),
+        ..only_here(
+            CORDONED,
+            Values::List,
+            "",
+            "",
+            "With *, this broker gets new partitions only where the others are too few (KIP-1066).",
+        )
+    },
     only_here(
         FOLLOWER_RATE,
         Values::Number(0, i64::MAX),
