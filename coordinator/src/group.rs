@@ -22,7 +22,6 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
-use std::time::Duration;
 
 use engine::ids::{Offset, ProducerId};
 use engine::time::Instant;
@@ -49,6 +48,7 @@ pub mod config;
 pub mod consumer;
 mod consumers;
 mod describe;
+mod footprint;
 pub mod hash;
 pub mod mutant;
 pub mod offsets;
@@ -92,18 +92,6 @@ pub struct Soft {
     patterns_of_all: Amount,
     timers: Timers,
     sweep: Sweep,
-    said: Said,
-}
-
-/// The total size of the metadata of all members of classic groups.
-#[derive(Default)]
-struct Said {
-    /// An upper bound: members that leave are subtracted later.
-    bytes: usize,
-    /// Bytes added since the last count.
-    since: usize,
-    /// When it may be counted again.
-    next: Instant,
 }
 
 /// Longest name in a request, such as a group's, in bytes. The name still fits in the log with a
@@ -118,12 +106,8 @@ pub const PROTOCOLS_MAX: usize = 100;
 /// must fit into one batch of the log. The rest stays in memory until the member leaves.
 pub const PROTOCOLS_BYTES_MAX: usize = 4 * config::RECORDS_BYTES_MAX;
 
-/// Most bytes of metadata of all members of classic groups, per partition of `__consumer_offsets`.
+/// Most bytes of metadata of all members of one classic group.
 pub const MEMBERS_BYTES_MAX: usize = 32 << 20;
-/// These bytes are counted again at most so often …
-const COUNT_PAUSE: Duration = Duration::from_secs(1);
-/// … or when this many bytes were added since.
-const COUNT_BYTES: usize = MEMBERS_BYTES_MAX / 8;
 
 impl Machine for Groups {
     type Config = GroupConfig;
@@ -414,23 +398,11 @@ fn check_join(seen: Observed<'_, Groups>, join: &Join) -> Result<(), GroupFault>
 }
 
 /// Refuses a member if the metadata of other members has used up the limit.
-fn check_room(seen: Observed<'_, Groups>, soft: &mut Soft, join: &Join) -> Result<(), GroupFault> {
-    let before = soft.live.get(&*join.group).and_then(|live| live.members().get(&*join.member));
-    let before = before.map_or(0, Member::bytes);
-    let bytes = classic::member::bytes(&join.protocols);
-    let (said, now) = (&mut soft.said, seen.at.now);
-    said.since += bytes;
-    let is_full = |said: &Said| said.bytes + bytes > MEMBERS_BYTES_MAX + before;
-    if is_full(said) && (now >= said.next || said.since >= COUNT_BYTES) {
-        let members = soft.live.values().flat_map(Live::members);
-        said.bytes = members.map(|(_, member)| member.bytes()).sum();
-        (said.since, said.next) = (0, now.after(COUNT_PAUSE));
-    }
-    if is_full(said) {
-        return Err(GroupFault::GroupMaxSizeReached);
-    }
-    said.bytes = (said.bytes + bytes).saturating_sub(before);
-    Ok(())
+fn check_room(soft: &Soft, join: &Join) -> Result<(), GroupFault> {
+    let Some(live) = soft.live.get(&*join.group) else { return Ok(()) };
+    let others = live.members_bytes() - live.members().get(&*join.member).map_or(0, Member::bytes);
+    let fits = others + classic::member::bytes(&join.protocols) <= MEMBERS_BYTES_MAX;
+    fits.then_some(()).ok_or(GroupFault::GroupMaxSizeReached)
 }
 
 fn decide_join(
@@ -444,7 +416,7 @@ fn decide_join(
     // A consumer group without members makes room for a classic one.
     let (mut is_there, mut makes_room) = (soft.live.contains_key(&*join.group), Vec::new());
     let found = seen.hard.groups.find(&join.group);
-    let checked = check_join(seen, &join).and_then(|()| check_room(seen, soft, &join));
+    let checked = check_join(seen, &join).and_then(|()| check_room(soft, &join));
     match found {
         Some((name, Group::Consumer(group))) if group.members().len() > 0 && checked.is_ok() => {
             let joined = consumers::decide_join(seen, soft, (name, group), join, out);

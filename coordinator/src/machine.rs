@@ -114,6 +114,17 @@ pub trait Machine: Sized + 'static {
     fn apply_end(_hard: &mut Self::Hard, _producer: ProducerId, _commit: bool) {}
 }
 
+/// A machine whose state grows as its clients wish. Its host keeps it within a limit by these estimates.
+pub trait Footprint: Machine {
+    /// The bytes of its state. It takes a look at each group, member or id.
+    fn bytes(hard: &Self::Hard, soft: &Self::Soft) -> usize;
+    /// The bytes that a request would add: none if it only uses state that is there.
+    fn growth(hard: &Self::Hard, soft: &Self::Soft, request: &Self::Request) -> usize;
+}
+
+/// A name that appears in lists counts this many times, so that the list of a full broker is short enough.
+pub const LISTED_WEIGHT: usize = 16;
+
 /// The inputs that a machine may read while it decides.
 pub struct Observed<'a, M: Machine> {
     /// Its hard state, including everything appended so far.

@@ -159,6 +159,11 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         self.ask(request, None).await
     }
 
+    /// Looks at the state, committed or not. It is empty while the machine loads.
+    pub fn with_state<T>(&self, look: impl FnOnce(&M::Hard, &M::Soft) -> T) -> T {
+        self.0.driver.with_soft(|soft| look(&self.0.hard.borrow(), soft))
+    }
+
     /// Sends a request to the machine. Its records are `part` of a transaction, if that is given.
     async fn ask(
         &self,

@@ -32,7 +32,7 @@ use std::time::Duration;
 use engine::ids::{Offset, ProducerEpoch};
 use engine::time::Instant;
 
-use crate::machine::{Machine, Observed, Outcome, Token};
+use crate::machine::{Footprint, LISTED_WEIGHT, Machine, Observed, Outcome, Token};
 use crate::runtime;
 use crate::timers::Timers;
 use records::Record;
@@ -182,6 +182,45 @@ impl Machine for Transactions {
             }
             Record::Transaction(id, None) => _ = hard.remove(id),
             Record::Unknown(_) => {}
+        }
+    }
+}
+
+/// The memory of a transactional id with a few partitions, beyond its name, in bytes.
+const ID_BYTES: usize = 2 << 10;
+
+/// The memory of some partitions of a topic in a transaction, in bytes.
+fn topic_bytes(name: &str, partitions: usize) -> usize {
+    128 + name.len() + 12 * partitions
+}
+
+fn partitions_bytes(transaction: &Transaction) -> usize {
+    transaction.partitions.iter().map(|(topic, all)| topic_bytes(topic, all.len())).sum()
+}
+
+impl Footprint for Transactions {
+    fn bytes(hard: &Hard, _: &Soft) -> usize {
+        hard.iter()
+            .map(|(id, it)| LISTED_WEIGHT * id.len() + ID_BYTES.max(partitions_bytes(it)))
+            .sum()
+    }
+
+    fn growth(hard: &Hard, _: &Soft, request: &Request) -> usize {
+        let added = |add: &request::AddPartitions| {
+            let before =
+                partitions_bytes(hard.get(&*add.transactional_id).filter(|_| !add.verify_only)?);
+            let more: usize =
+                add.partitions.iter().map(|(topic, all)| topic_bytes(topic, all.len())).sum();
+            (before + more).checked_sub(before.max(ID_BYTES))
+        };
+        match request {
+            Request::InitProducerId(init)
+                if init.new_id.is_some() && !hard.contains_key(&*init.transactional_id) =>
+            {
+                LISTED_WEIGHT * init.transactional_id.len() + ID_BYTES
+            }
+            Request::AddPartitions(all) => all.iter().filter_map(added).sum(),
+            _ => 0,
         }
     }
 }

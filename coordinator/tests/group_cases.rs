@@ -885,5 +885,5 @@ fn all_members_say_only_so_much_together() {
     }
     assert!((40..60).contains(&refused), "{taken} taken, {refused} refused");
     let quiet = g.join(Join { group: "other".into(), ..talker() });
-    assert!(g.joined(quiet).is_some(), "the limit is of all groups together");
+    assert!(g.joined(quiet).is_none_or(|it| it.generation.is_ok()), "other groups go on");
 }

@@ -115,6 +115,8 @@ pub trait Paged: 'static {
     /// Makes everything that was put before this call survive power loss, the file's length included
     /// (`fdatasync`). An error is final for the file's device (never retried).
     fn sync(&self) -> impl Future<Output = io::Result<()>>;
+    /// The size of its volume.
+    fn space(&self) -> io::Result<Space>;
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Cuts or extends (with zeros) to exactly `len` bytes.
@@ -163,6 +165,14 @@ pub struct Space {
     pub total_bytes: u64,
     /// Bytes that this process may still write.
     pub usable_bytes: u64,
+}
+
+impl Space {
+    /// The bytes that ordinary topics leave free: a 32nd of the volume, and 1 GiB at most. Metadata,
+    /// committed offsets and checkpoints go on in them, so an operator can still repair a full disk.
+    pub fn reserved_bytes(&self) -> u64 {
+        (self.total_bytes / 32).min(1 << 30)
+    }
 }
 
 /// The world of one shard: clock, tasks, memory for the device, and a directory tree.

@@ -421,6 +421,15 @@ impl Producers {
             || self.idle.first().is_some_and(is_idle)
     }
 
+    /// How many producers cannot be evicted at `now`; `None` if this producer is one of them.
+    pub fn busy_without(&self, id: ProducerId, now: Timestamp) -> Option<usize> {
+        let is_recent = |active| now.millis_since(active) < RETRY_MS;
+        let is_busy = |it: &Entry| it.transaction.is_some() || is_recent(it.last_active);
+        let recent = self.idle.iter().rev().take_while(|(active, _)| is_recent(*active));
+        (!self.entries.get(&id).is_some_and(is_busy))
+            .then(|| recent.count() + self.transactions.open.len())
+    }
+
     fn make_room_for(&mut self, id: ProducerId) -> Option<ProducerId> {
         if self.entries.len() < self.limits.producers_max || self.entries.contains_key(&id) {
             return None;

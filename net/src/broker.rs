@@ -27,6 +27,7 @@ pub mod query;
 pub mod read;
 pub mod roles;
 pub mod shard;
+pub mod shares;
 pub mod survey;
 pub mod throttle;
 pub mod usage;

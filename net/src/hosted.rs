@@ -14,7 +14,7 @@ use coordinator::controller::{self, NewTopic, Why};
 use coordinator::group::partition_of;
 use coordinator::image::delta::Delta;
 use coordinator::journal::Journal;
-use coordinator::machine::Machine;
+use coordinator::machine::{Footprint, Machine};
 use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
@@ -23,12 +23,14 @@ use replication::Partition;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::config::internal::InternalTopic;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
 pub mod groups;
 pub mod markers;
+mod memory;
 pub mod patterns;
 pub mod transactions;
 pub mod verification;
@@ -37,7 +39,7 @@ pub mod verification;
 const CREATION_WAIT_MS: i32 = 5_000;
 
 /// A kind of machine that lives on the partitions of an internal topic.
-pub trait Hosted<E: NetEnv>: Machine<Request: Send, Reply: Send> {
+pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     /// Name of the topic.
     const TOPIC: &'static str;
     /// Settings that it has beyond those of every internal topic.
@@ -198,6 +200,7 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
 /// Asks the machine of `key`, on whichever shard of this broker it is.
 pub async fn ask<E: NetEnv, M: Hosted<E>>(
     shard: &Shard<E>,
+    tenant: Tenant,
     key: &str,
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
@@ -205,7 +208,7 @@ pub async fn ask<E: NetEnv, M: Hosted<E>>(
     if location.leader != Some(shard.options().me) {
         return Err(ErrorCode::NotCoordinator);
     }
-    ask_partition::<E, M>(shard, location.partition, request).await
+    ask_for::<E, M>(shard, tenant, location.partition, request).await
 }
 
 /// Asks the machine of one partition, on whichever shard of this broker it is.
@@ -214,11 +217,23 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
     id: TopicPartition,
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
+    ask_for::<E, M>(shard, Tenant::BROKER, id, request).await
+}
+
+async fn ask_for<E: NetEnv, M: Hosted<E>>(
+    shard: &Shard<E>,
+    tenant: Tenant,
+    id: TopicPartition,
+    request: M::Request,
+) -> Result<M::Reply, ErrorCode> {
     let owner = shard.owner(id);
     if owner == shard.0.index {
-        return serve::<E, M>(shard, id, request).await;
+        return serve::<E, M>(shard, tenant, id, request).await;
     }
-    shard.call(owner, async move |shard| serve::<E, M>(shard, id, request).await).answer().await
+    shard
+        .call(owner, async move |shard| serve::<E, M>(shard, tenant, id, request).await)
+        .answer()
+        .await
 }
 
 /// The machine of one partition of this shard.
@@ -240,10 +255,12 @@ pub(crate) async fn machine<E: NetEnv, M: Hosted<E>>(
 /// Asks the machine of one partition of this shard.
 pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     shard: &Shard<E>,
+    tenant: Tenant,
     id: TopicPartition,
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
     let machine = machine::<E, M>(shard, id).await?;
+    memory::admit(shard, &machine, tenant, &request)?;
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));
     match deadline::in_time(shard, deadline, machine.request(request)).await {

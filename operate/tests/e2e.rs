@@ -34,6 +34,8 @@ mod hostile_lists;
 mod hostile_memory;
 #[path = "e2e/hostile_names.rs"]
 mod hostile_names;
+#[path = "e2e/hostile_shares.rs"]
+mod hostile_shares;
 #[path = "e2e/hostile_turns.rs"]
 mod hostile_turns;
 #[path = "e2e/hostile_waits.rs"]

@@ -182,7 +182,7 @@ impl<E: Env> Partition<E> {
     }
 
     /// Remembers the first sequence of a producer that the log does not know.
-    fn greet(&self, producer: Option<Producer>) -> Result<(), Refused> {
+    pub fn greet(&self, producer: Option<Producer>) -> Result<(), Refused> {
         if let Some(producer) = producer
             && self.0.log.with_producers(|producers| producers.takes_any_sequence(producer.id))
         {

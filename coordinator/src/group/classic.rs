@@ -191,6 +191,16 @@ impl Live {
         &self.members
     }
 
+    /// The bytes of all members' metadata.
+    pub(super) fn members_bytes(&self) -> usize {
+        self.members.bytes
+    }
+
+    /// The number of ids that wait for their members, and the protocol type.
+    pub(super) fn pending_and_type(&self) -> (usize, &str) {
+        (self.pending.iter().size_hint().0, self.protocol_type.as_deref().unwrap_or_default())
+    }
+
     /// Whether the group has no state beyond its record, so that its live state can be dropped.
     pub(super) fn is_over(&self) -> bool {
         self.phase == Phase::Empty && self.members.is_empty() && self.pending.is_empty()

@@ -26,6 +26,7 @@ pub struct OffsetTable {
     groups: Names,
     topics: Names,
     committed: BTreeMap<Spot, Committed>,
+    metadata_bytes: usize,
 }
 
 /// The key of an offset, with names replaced by their numbers.
@@ -89,7 +90,10 @@ impl OffsetTable {
             topic: topic_number.unwrap_or_else(|| self.topics.add(topic.into())),
             partition,
         };
-        if self.committed.insert(spot, Committed::new(of)).is_none() {
+        self.metadata_bytes += of.metadata.len();
+        if let Some(old) = self.committed.insert(spot, Committed::new(of)) {
+            self.metadata_bytes -= old.metadata().len();
+        } else {
             self.groups.hold(spot.group);
             self.topics.hold(spot.topic);
         }
@@ -98,7 +102,8 @@ impl OffsetTable {
     /// Forgets an offset, if there was one.
     pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
         let Some(spot) = self.spot(group, topic, partition) else { return };
-        if self.committed.remove(&spot).is_some() {
+        if let Some(old) = self.committed.remove(&spot) {
+            self.metadata_bytes -= old.metadata().len();
             self.groups.let_go(spot.group);
             self.topics.let_go(spot.topic);
         }
@@ -112,6 +117,26 @@ impl OffsetTable {
     /// A group's committed offset for a partition.
     pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&Committed> {
         self.committed.get(&self.spot(group, topic, partition)?)
+    }
+
+    /// The same for many partitions. The group's name may be long, and is looked up once.
+    pub fn lookup<'a>(
+        &'a self,
+        group: &str,
+    ) -> impl Fn(&str, i32) -> Option<&'a Committed> + use<'a> {
+        let group = self.groups.number(group);
+        move |topic, partition| {
+            self.committed.get(&Spot {
+                group: group?,
+                topic: self.topics.number(topic)?,
+                partition,
+            })
+        }
+    }
+
+    /// The bytes of all offsets' metadata.
+    pub fn metadata_bytes(&self) -> usize {
+        self.metadata_bytes
     }
 
     /// All that a group committed: topic, partition, offset; the partitions of a topic in one run.

@@ -165,6 +165,10 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         })
     }
 
+    pub fn with_soft<T>(&self, look: impl FnOnce(&M::Soft) -> T) -> T {
+        look(&self.state.borrow().soft)
+    }
+
     pub fn has_begun(&self) -> bool {
         self.state.borrow().begun
     }

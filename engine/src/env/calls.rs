@@ -83,15 +83,12 @@ pub(super) async fn sync_volume<A: Apart>(path: &Path) -> io::Result<()> {
 }
 
 pub(super) async fn space<A: Apart>(path: &Path) -> io::Result<Space> {
-    on_path::<A, _>(path, |path| {
-        let volume = nix::sys::statvfs::statvfs(&path)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
-        Ok(Space {
-            total_bytes: bytes(volume.blocks()),
-            usable_bytes: bytes(volume.blocks_available()),
-        })
-    })
-    .await
+    on_path::<A, _>(path, |path| Ok(space_of(&nix::sys::statvfs::statvfs(&path)?))).await
+}
+
+pub(super) fn space_of(volume: &nix::sys::statvfs::Statvfs) -> Space {
+    let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
+    Space { total_bytes: bytes(volume.blocks()), usable_bytes: bytes(volume.blocks_available()) }
 }
 
 /// A time of the system in Kafka's milliseconds.

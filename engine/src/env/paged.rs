@@ -8,10 +8,10 @@ use std::io::{self, IoSlice};
 use std::marker::PhantomData;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Instant;
 
@@ -20,10 +20,17 @@ use nix::libc;
 use nix::sys::uio::pwritev;
 use nix::unistd::{SysconfVar, sysconf};
 
-use super::calls::Apart;
-use super::{Gone, Open, Paged, Piece, Region, Slice};
+use super::calls::{Apart, space_of};
+use super::{Gone, Open, Paged, Piece, Region, Slice, Space};
 use crate::histogram::Histogram;
 use crate::wait::Turns;
+
+mod write_back;
+
+use write_back::Device;
+
+/// A flush of so many bytes takes turns with the write-back. A part of the journal has fewer.
+const LONG_FLUSH_BYTES: u64 = 32 << 20;
 
 /// Files that a shard flushes at the same time. The journal, for which producers wait, shares the blocking
 /// threads with them.
@@ -50,13 +57,6 @@ fn counted(error: impl Into<io::Error>) -> io::Error {
     error.into()
 }
 
-fn flush(file: &File) -> io::Result<()> {
-    let begun = Instant::now();
-    file.sync_data().map_err(counted)?;
-    DEVICES.flushes.lock().unwrap_or_else(PoisonError::into_inner).note(begun.elapsed());
-    Ok(())
-}
-
 #[derive(Default)]
 struct Flushes {
     lanes: [Turns; FLUSHES_MAX],
@@ -66,9 +66,6 @@ struct Flushes {
 
 thread_local! {
     static FLUSHES: Rc<Flushes> = Rc::default();
-    /// Whether this shard is starting a write-back. Only one such call runs at a time: it waits on
-    /// a slow device, and the journal needs the other blocking threads.
-    static WRITES_BACK: Arc<AtomicBool> = Arc::default();
 }
 
 /// An open file in the page cache. One descriptor.
@@ -76,6 +73,10 @@ pub struct PagedFile<A> {
     file: Arc<File>,
     /// Start and end of the newest bytes that are not on their way to the device yet.
     waiting: Cell<(u64, u64)>,
+    /// Bytes put since the last flush began.
+    unflushed: Cell<u64>,
+    device: Arc<Device>,
+    inode: u64,
     apart: PhantomData<A>,
 }
 
@@ -84,7 +85,9 @@ impl<A: Apart> PagedFile<A> {
         let mut options = OpenOptions::new();
         options.read(true).write(how != Open::Read).create_new(how == Open::Create);
         let file = Arc::new(options.open(path)?);
-        Ok(PagedFile { file, waiting: Cell::default(), apart: PhantomData })
+        let (facts, (waiting, unflushed)) = (file.metadata()?, Default::default());
+        let (device, inode) = (Device::of(facts.dev()), facts.ino());
+        Ok(PagedFile { file, waiting, unflushed, device, inode, apart: PhantomData })
     }
 
     /// Runs a call that may wait for the device on a blocking thread.
@@ -110,6 +113,7 @@ impl<A: Apart> Paged for PagedFile<A> {
                 Err(error) => return Err(counted(error)),
             }
         }
+        self.unflushed.set(self.unflushed.get() + end - pos);
         let (from, to) = self.waiting.get();
         self.waiting.set((if to == pos { from } else { pos }, end));
         Ok(())
@@ -125,16 +129,13 @@ impl<A: Apart> Paged for PagedFile<A> {
         // Whole steps only: the next put goes into the last page, and must not find it locked.
         let to = end - end % step_bytes;
         if to > from {
-            let busy = WRITES_BACK.with(Arc::clone);
-            if !busy.swap(true, Ordering::AcqRel) {
-                self.waiting.set((to, end));
-                let file = self.file.clone();
-                A::begin(move || {
-                    write_back(&file, from, to - from);
-                    busy.store(false, Ordering::Release);
-                });
-            }
+            self.waiting.set((to, end));
+            self.device.queue::<A>(&self.file, self.inode, from..to);
         }
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        Ok(space_of(&nix::sys::statvfs::fstatvfs(&self.file)?))
     }
 
     async fn read_at(&self, pos: u64, len: usize) -> io::Result<Slice> {
@@ -160,6 +161,14 @@ impl<A: Apart> Paged for PagedFile<A> {
         let lane = flushes.next.get();
         flushes.next.set((lane + 1) % FLUSHES_MAX);
         let _turn = flushes.lanes[lane].take().await;
+        let (device, inode) = (self.device.clone(), self.inode);
+        let is_long = self.unflushed.take() >= LONG_FLUSH_BYTES;
+        let flush = move |file: &File| {
+            let begun = Instant::now();
+            device.flush(file, inode, is_long).map_err(counted)?;
+            DEVICES.flushes.lock().unwrap_or_else(PoisonError::into_inner).note(begun.elapsed());
+            Ok(())
+        };
         self.apart(flush).await
     }
 
@@ -170,15 +179,6 @@ impl<A: Apart> Paged for PagedFile<A> {
     fn truncate(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
     }
-}
-
-/// Starts writing back the cached pages of a range. The next sync reports any error.
-#[allow(unsafe_code)]
-fn write_back(file: &File, from: u64, len: u64) {
-    let range = (libc::off64_t::try_from(from), libc::off64_t::try_from(len));
-    let (Ok(from), Ok(len)) = range else { return };
-    // SAFETY: no memory is involved.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), from, len, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// Whether the page cache has all of a range, by `cachestat(2)`. Linux before 6.5 cannot tell.

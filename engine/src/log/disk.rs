@@ -1,10 +1,15 @@
 //! Whether the device of a log directory works. A failed write or sync is final: retrying a sync
 //! can report success although the data is gone, so nothing more is acknowledged.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::path::Path;
 use std::rc::Rc;
 
+use crate::env::Paged;
 use crate::wait::Watch;
+
+/// Most bytes that are written between two looks at the free space.
+const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 
 /// The device under all logs of one shard's directory. Cloning shares it.
 #[derive(Clone, Default)]
@@ -15,9 +20,33 @@ struct DiskState {
     failed: RefCell<Option<String>>,
     /// Raised to 1 by the first failure.
     failure: Watch,
+    /// Bytes that may be written before the next look at the free space.
+    unchecked: Cell<u64>,
+    is_full: Cell<bool>,
 }
 
 impl Disk {
+    /// Whether `len` more bytes in a file of `dir` leave the volume's reserve alone.
+    pub(super) fn has_room(&self, file: &impl Paged, dir: &Path, len: u64) -> bool {
+        let left = self.0.unchecked.get().checked_sub(len).or_else(|| {
+            let space = file.space().ok().filter(|space| space.total_bytes > 0);
+            let Some(space) = space else { return Some(UNCHECKED_BYTES_MAX) };
+            let free = space.usable_bytes.checked_sub(space.reserved_bytes() + len);
+            match free {
+                None if !self.0.is_full.replace(true) => tracing::warn!(dir = %dir.display(),
+                    "the disk is full, and records are refused; see `ringbolt help incidents disk-full`"),
+                Some(UNCHECKED_BYTES_MAX..) if self.0.is_full.take() => {
+                    tracing::info!(dir = %dir.display(), "the disk has room again");
+                }
+                _ => {}
+            }
+            // Other shards write to it, too.
+            free.map(|free| (free / 64).min(UNCHECKED_BYTES_MAX))
+        });
+        self.0.unchecked.set(left.unwrap_or(0));
+        left.is_some()
+    }
+
     /// The first failure, if any.
     pub fn failed(&self) -> Option<String> {
         self.0.failed.borrow().clone()

@@ -98,6 +98,11 @@ impl<E: Env> Inner<E> {
         let (last, at) = run.last().expect("there is a first one");
         let end = at.base_offset.plus(u64::from(last.last_offset_delta()) + 1);
         let file = segment.file(&self.env, &self.dir)?;
+        let may_fill = state.config.uses_reserve
+            || run.iter().all(|(batch, _)| batch.attributes().is_control());
+        if !may_fill && !self.shared.disk.has_room(&*file, &self.dir, len as u64) {
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        }
         let pos = segment.size.get();
         // The records go from the request to the page cache. Only their headers are made anew.
         let headers: Vec<Header> = run.iter().map(|(batch, at)| batch.stamped(*at)).collect();

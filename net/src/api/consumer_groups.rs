@@ -83,7 +83,7 @@ pub async fn heartbeat<E: NetEnv>(
     let answer = loop {
         let (group, beat) = (request.group_id.to_owned(), beat(&context, &request));
         let asked = Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat { group, beat, topics }));
-        match ask(shard, request.group_id, asked).await {
+        match ask(shard, context.tenant(), request.group_id, asked).await {
             Ok(Reply::ConsumerHeartbeat(Err(Fault::PatternUnknown))) if searches < SEARCHES_MAX => {
                 let text = request.subscribed_topic_regex.expect("it was brought");
                 searches += 1;

@@ -11,6 +11,7 @@ use engine::time::Instant;
 use security::{Principal, Protocol, Settings};
 
 use crate::broker::shard::Options;
+use crate::broker::shares::Tenant;
 use crate::broker::usage::Usage;
 use crate::wire::apis::Api;
 use crate::wire::{Encoded, Message, RequestHeader, encode_response};
@@ -88,6 +89,11 @@ pub struct RequestContext<'c> {
 }
 
 impl<'c> RequestContext<'c> {
+    /// The client as shared limits see it.
+    pub fn tenant(&self) -> Tenant {
+        Tenant::of(self.principal, self.peer.ip())
+    }
+
     /// The context of the request with this header.
     pub fn new(
         header: &RequestHeader<'c>,

@@ -135,14 +135,17 @@ pub async fn commit<E: NetEnv>(
     };
     let answered = match commit.topics.is_empty() {
         true => Ok(Vec::new()),
-        false => match ask(shard, request.group_id, Request::CommitOffsets(commit)).await {
-            Ok(Reply::OffsetsCommitted(outcomes)) => {
-                outcomes.map_err(|fault| of_offset_commit(fault, context.version < MEMBER_EPOCHS))
+        false => {
+            match ask(shard, context.tenant(), request.group_id, Request::CommitOffsets(commit))
+                .await
+            {
+                Ok(Reply::OffsetsCommitted(outcomes)) => outcomes
+                    .map_err(|fault| of_offset_commit(fault, context.version < MEMBER_EPOCHS)),
+                Ok(_) => unreachable!("a reply is of its request's kind"),
+                Err(ErrorCode::UnknownServerError) => Err(ErrorCode::InvalidCommitOffsetSize),
+                Err(code) => Err(code),
             }
-            Ok(_) => unreachable!("a reply is of its request's kind"),
-            Err(ErrorCode::UnknownServerError) => Err(ErrorCode::InvalidCommitOffsetSize),
-            Err(code) => Err(code),
-        },
+        }
     };
     let mut answered = answered.map(codes);
     let topics = request.topics.iter().zip(&known).map(|(topic, known)| {
@@ -449,7 +452,14 @@ pub async fn delete<E: NetEnv>(
         (topic.name.to_owned(), each.filter(|at| check_partition(known, *at).is_ok()).collect())
     });
     let delete = DeleteOffsets { group: request.group_id.to_owned(), topics: topics.collect() };
-    let answer = match ask(shard, request.group_id, Request::DeleteOffsets(delete)).await {
+    let answer = match ask(
+        shard,
+        context.tenant(),
+        request.group_id,
+        Request::DeleteOffsets(delete),
+    )
+    .await
+    {
         Ok(Reply::OffsetsDeleted(Ok(outcomes))) => {
             let mut codes = codes(outcomes);
             let topics = request.topics.iter().map(|topic| {

@@ -32,7 +32,7 @@ async fn ask<E: NetEnv>(
     request: Request,
 ) -> Result<Reply, ErrorCode> {
     context.authorize(Operation::Read, Resource::Group(group))?;
-    hosted::groups::ask(shard, group, request).await
+    hosted::groups::ask(shard, context.tenant(), group, request).await
 }
 
 /// Answers JoinGroup.

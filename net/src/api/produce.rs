@@ -166,7 +166,9 @@ pub async fn start<E: NetEnv>(
     produce.resolve(shard, frame, request, (refused, &verified), &mut shares);
     let own = shares.remove(&shard.0.index);
     let connection = (shard.0.index, connection);
-    let call = |parts| ProduceCall { connection, frame: frame.clone(), version, acks, parts };
+    let tenant = context.tenant();
+    let call =
+        |parts| ProduceCall { connection, tenant, frame: frame.clone(), version, acks, parts };
     for (owner, (places, parts)) in shares {
         let call = call(parts);
         let call = shard

@@ -130,7 +130,7 @@ async fn transactional<E: NetEnv>(
     shard: &Shard<E>,
     id: &str,
     request: &InitProducerIdRequest<'_>,
-    version: i16,
+    context: RequestContext<'_>,
 ) -> Result<Producer, ErrorCode> {
     let expected = transactions::producer(request.producer_id, request.producer_epoch);
     let init = |new_id| InitProducerId {
@@ -141,12 +141,14 @@ async fn transactional<E: NetEnv>(
     };
     let given = with_new_id(shard, async |new_id| {
         let ask = transaction::request::Request::InitProducerId(init(new_id));
-        match hosted::ask::<E, Transactions>(shard, id, ask).await? {
+        match hosted::ask::<E, Transactions>(shard, context.tenant(), id, ask).await? {
             transaction::request::Reply::InitProducerId(given) => Ok(given),
             _ => unreachable!("a reply is of its request's kind"),
         }
     });
-    given.await?.map_err(|fault| errors::of_transaction_in(fault, version, FENCED_VERSION_MIN))
+    given
+        .await?
+        .map_err(|fault| errors::of_transaction_in(fault, context.version, FENCED_VERSION_MIN))
 }
 
 /// Answers InitProducerId (Kafka's `KafkaApis.handleInitProducerIdRequest` and
@@ -167,7 +169,7 @@ pub async fn init_producer_id<E: NetEnv>(
     let given = match (allowed, request.transactional_id) {
         (Err(code), _) => Err(code),
         _ if (id == -1) != (epoch == -1) => Err(ErrorCode::InvalidRequest),
-        (_, Some(id)) => transactional(shard, id, &request, context.version).await,
+        (_, Some(id)) => transactional(shard, id, &request, context).await,
         // Kafka returns this error while it waits for a block; clients retry.
         (_, None) => match next_id(shard).await {
             Some(id) => Ok(Producer { id, epoch: ProducerEpoch(0) }),

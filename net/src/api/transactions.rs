@@ -175,7 +175,9 @@ async fn add<E: NetEnv>(
         verify_only: transaction.verify_only,
     };
     let request = Request::AddPartitions(vec![add]);
-    match ask::<E, Transactions>(shard, transaction.transactional_id, request).await {
+    match ask::<E, Transactions>(shard, context.tenant(), transaction.transactional_id, request)
+        .await
+    {
         Ok(Reply::PartitionsAdded(all)) => match all.into_iter().next().expect("one was asked").1 {
             Ok(missing) => Added::But(missing),
             Err(fault) => {
@@ -243,7 +245,9 @@ pub async fn add_offsets<E: NetEnv>(
                 verify_only: false,
             };
             let add = Request::AddPartitions(vec![add]);
-            match ask::<E, Transactions>(shard, request.transactional_id, add).await {
+            match ask::<E, Transactions>(shard, context.tenant(), request.transactional_id, add)
+                .await
+            {
                 Ok(Reply::PartitionsAdded(all)) => {
                     let (_, added) = all.into_iter().next().expect("one was asked");
                     added.map_or_else(
@@ -278,7 +282,9 @@ pub async fn end<E: NetEnv>(
     };
     let ended = producers::with_new_id(shard, async |new_id| {
         context.authorize(Operation::Write, Resource::TransactionalId(id))?;
-        match ask::<E, Transactions>(shard, id, Request::EndTxn(end(new_id))).await? {
+        match ask::<E, Transactions>(shard, context.tenant(), id, Request::EndTxn(end(new_id)))
+            .await?
+        {
             Reply::Ended(ended) => Ok(ended),
             _ => unreachable!("a reply is of its request's kind"),
         }
@@ -378,7 +384,7 @@ pub async fn describe<E: NetEnv>(
             continue;
         }
         let asked = Request::Describe(vec![id.to_owned()]);
-        let mut described = match ask::<E, Transactions>(shard, id, asked).await {
+        let mut described = match ask::<E, Transactions>(shard, context.tenant(), id, asked).await {
             Ok(Reply::Described(all)) => {
                 let (_, described) = all.into_iter().next().expect("one was asked");
                 described.map_err(errors::of_transaction)

@@ -72,6 +72,7 @@ pub async fn commit<E: NetEnv>(
         transactional: true,
     };
     let by = InTransaction {
+        tenant: context.tenant(),
         transactional_id: request.transactional_id.to_owned(),
         producer: producer(request.producer_id, request.producer_epoch),
         bumps: context.version >= ADDING_VERSION_MIN,

@@ -15,13 +15,14 @@ use engine::batch::{
 };
 use engine::env::Queue;
 use engine::ids::TopicPartition;
-use engine::log::Aside;
+use engine::log::{AppendError, Aside};
 use replication::partition::{Guard, Refused};
 use replication::{Acks, Partition, Ticket};
 
 use crate::broker::calls::Reply;
 use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
 use crate::transport::frame::Frame;
@@ -85,6 +86,8 @@ pub enum Failure {
 pub struct ProduceCall {
     /// The connection of the request: its shard, and its number on that shard.
     pub connection: (usize, u64),
+    /// Its client.
+    pub tenant: Tenant,
     /// The request that contains the batches.
     pub frame: Frame,
     /// Version of that request.
@@ -240,8 +243,7 @@ fn in_turn<E: NetEnv>(
     });
     let stored = stored.map_err(Failure::from);
     let checked = shard.took(ProduceRequest::KEY, Stage::Check, begun);
-    let ticket =
-        stored.and_then(|stored| append(shard, &partition, &stored, call.acks, part.guard));
+    let ticket = stored.and_then(|stored| append(shard, &partition, &stored, call, part.guard));
     shard.took(ProduceRequest::KEY, Stage::Write, checked);
     Some(ticket)
 }
@@ -266,7 +268,7 @@ async fn aside<E: NetEnv>(
         let kind = if is_long { Aside::Long } else { Aside::Pack };
         kept = shared.aside(env, kind, move || kept.recompress(how, &rules)).await?;
     }
-    append(shard, &partition, &kept.batch(), call.acks, part.guard)
+    append(shard, &partition, &kept.batch(), call, part.guard)
 }
 
 /// A part of a request, on whichever thread.
@@ -280,13 +282,39 @@ impl Deref for Sent {
     }
 }
 
+/// Keeps one client from taking all places among a partition's producers.
+fn admit_producer<E: NetEnv>(
+    shard: &Shard<E>,
+    partition: &Partition<E>,
+    tenant: Tenant,
+    batch: &Header,
+) -> Result<(), Refused> {
+    let (log, Some(producer)) = (partition.log(), batch.producer()) else { return Ok(()) };
+    let max = log.config().producers_max;
+    let busy = log.with_producers(|all| {
+        (all.len() >= max / 2).then(|| all.busy_without(producer.id, shard.env().wall()))?
+    });
+    let Some(busy) = busy else { return Ok(()) };
+    let mut all = shard.0.producers.borrow_mut();
+    let shares = all.entry(log.identity()).or_default();
+    shares.count(busy, max);
+    if shares.take(tenant, 1, max) {
+        return Ok(());
+    }
+    // Its next batch must not overtake this one.
+    let _ = partition.greet(Some(producer));
+    Err(AppendError::TooManyProducers.into())
+}
+
 fn append<E: NetEnv>(
     shard: &Shard<E>,
     partition: &Partition<E>,
     batch: &Checked<'_>,
-    acks: Acks,
+    call: &ProduceCall,
     guard: Option<Guard>,
 ) -> Result<Ticket, Failure> {
+    let acks = call.acks;
+    admit_producer(shard, partition, call.tenant, batch)?;
     let ticket = match guard {
         Some(guard) => partition.append_verified(batch, acks, guard)?,
         None => partition.append(batch, acks)?,

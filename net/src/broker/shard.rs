@@ -11,8 +11,8 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation, Overrides, Topic};
@@ -40,6 +40,7 @@ use crate::broker::partitions::Partitions;
 use crate::broker::peers::Peers;
 use crate::broker::query::{self, Query, QueryResult};
 use crate::broker::roles;
+use crate::broker::shares::Shares;
 use crate::broker::throttle::{Throttle, Throttled};
 use crate::broker::usage::Usage;
 use crate::config::dynamic::Dynamic;
@@ -94,6 +95,8 @@ pub struct Options {
     pub security: Arc<Security>,
     /// How much of their quotas the clients of all shards have used.
     pub usage: Arc<Usage>,
+    /// The memory of groups and transactions on all shards, and when it may be counted again.
+    pub coordinators: Arc<Mutex<(Shares, Instant)>>,
     /// All of the operator's settings.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
@@ -152,6 +155,7 @@ impl Options {
             throttle: Arc::default(),
             security: Arc::default(),
             usage: Arc::default(),
+            coordinators: Arc::default(),
             metrics: Arc::new(Metrics::new(shards)),
             broker,
             settings,
@@ -259,6 +263,8 @@ pub(crate) struct Inner<E: NetEnv> {
     pub budget: Budget,
     /// The bytes that this shard has appended, and has sent to consumers.
     pub traffic: RefCell<BTreeMap<TopicId, Traffic>>,
+    /// The producers of the partitions that have many.
+    pub producers: RefCell<BTreeMap<TopicPartition, Shares>>,
     /// The state of higher modules: [`Shard::state`].
     states: [OnceCell<Box<dyn Any>>; STATES_MAX],
     on_image: fn(&Shard<E>, &Delta),
@@ -311,6 +317,7 @@ impl<E: NetEnv> Shard<E> {
             throttled: Throttled::default(),
             budget,
             traffic: RefCell::default(),
+            producers: RefCell::default(),
             states: Default::default(),
             on_image,
         }));
@@ -497,6 +504,7 @@ impl<E: NetEnv> Shard<E> {
         }
         for topic in &delta.deleted {
             self.0.partitions.forget(topic.id);
+            self.0.producers.borrow_mut().retain(|id, _| id.topic != topic.id);
             self.0.traffic.borrow_mut().remove(&topic.id);
         }
         (self.0.on_image)(self, &delta);

@@ -31,6 +31,7 @@ use crate::api::credentials::Stored;
 use crate::api::quorum;
 use crate::broker::errors;
 use crate::broker::shard::Options;
+use crate::broker::shares::host_of;
 use crate::cluster::upgrade;
 use crate::env::{Listener, NetEnv, Stream};
 use crate::server::authentication::{
@@ -57,9 +58,11 @@ const DELIVERY_MAX: Duration = Duration::from_secs(5);
 const IDLE_LINKS_MAX: usize = 4;
 /// Connections of other nodes at the same time.
 const CONVERSATIONS_MAX: u64 = 4_096;
-/// A stranger is closed when this many newer connections have come, so that strangers cannot lock
-/// nodes out.
-const STRANGERS_MAX: u64 = 512;
+/// A stranger is closed when this many newer connections have come from its host's bucket. So
+/// strangers can neither lock nodes out nor end their logins.
+const STRANGERS_MAX: u64 = 48;
+/// Buckets of hosts. All strangers together leave a quarter of [`CONVERSATIONS_MAX`] to the nodes.
+const BUCKETS: usize = 64;
 /// Pause after an accept that failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Longest wait for new metadata.
@@ -74,8 +77,8 @@ struct Server<E: NetEnv> {
     options: Arc<Options>,
     /// The queue of TLS handshakes.
     handshakes: Turns,
-    /// The number of connections so far.
-    accepted: Watch,
+    /// The number of connections so far, by bucket.
+    accepted: [Watch; BUCKETS],
 }
 
 /// Accepts other nodes until `stopping` is raised to 1, then waits for pending responses.
@@ -93,7 +96,7 @@ pub async fn serve<E: NetEnv>(
         gate: Gate::default(),
         options,
         handshakes: Turns::default(),
-        accepted: Watch::new(0),
+        accepted: std::array::from_fn(|_| Watch::new(0)),
     });
     loop {
         let stopped = async {
@@ -135,9 +138,11 @@ impl<E: NetEnv> Server<E> {
         let name = &listener.ok_or("this node has no controller listener")?.name;
         let mut authentication =
             Authentication::new(security, name, Role::Controller, channel.socket.peer());
-        self.accepted.raise(self.accepted.value() + 1);
+        let host = host_of(channel.socket.peer().ip()).to_string();
+        let accepted = &self.accepted[crc32c::crc32c(host.as_bytes()) as usize % BUCKETS];
+        accepted.raise(accepted.value() + 1);
         let stranger_until =
-            (self.env.now().after(STRANGER_TIME_MAX), self.accepted.value() + STRANGERS_MAX);
+            (self.env.now().after(STRANGER_TIME_MAX), accepted, accepted.value() + STRANGERS_MAX);
         let handshake = authentication.handshake(&self.env, channel, &self.handshakes);
         self.before(Some(stranger_until), handshake).await?;
         let mut inbox = Inbox::new(REQUEST_BYTES_MAX);
@@ -201,7 +206,7 @@ impl<E: NetEnv> Server<E> {
     /// value of `accepted`.
     async fn before<T>(
         &self,
-        deadline: Option<(Instant, u64)>,
+        deadline: Option<(Instant, &Watch, u64)>,
         work: impl Future<Output = io::Result<T>>,
     ) -> Result<T, String> {
         let stopped = async {
@@ -209,9 +214,8 @@ impl<E: NetEnv> Server<E> {
             Err("the node is stopping".to_owned())
         };
         let late = async {
-            let Some((time, count)) = deadline else { return future::pending().await };
-            future::or(self.env.sleep_until(time), async { _ = self.accepted.reach(count).await })
-                .await;
+            let Some((time, accepted, count)) = deadline else { return future::pending().await };
+            future::or(self.env.sleep_until(time), async { _ = accepted.reach(count).await }).await;
             Err("the peer did not authenticate in time".to_owned())
         };
         future::or(

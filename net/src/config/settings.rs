@@ -495,6 +495,14 @@ pub static SETTINGS: &[Setting] = &[
         Apply::Number(|config, n| config.offsets_topic.commit_max = millis(n)),
     ),
     row(
+        "coordinator.state.bytes.max",
+        Values::Number(1 << 20, 1 << 40),
+        "536870912",
+        "bytes",
+        "Most memory for groups, offsets and transactions; one user or host may fill two thirds.",
+        Apply::Number(|config, n| config.coordinator_bytes_max = n as usize),
+    ),
+    row(
         "offsets.topic.num.partitions",
         Values::Number(1, 10_000),
         "50",

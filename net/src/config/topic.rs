@@ -18,5 +18,6 @@ pub fn overrides(topic: &Topic) -> LogOverrides {
 
 /// The configuration of a topic's logs: the broker's defaults with the topic's overrides.
 pub fn effective(topic: &Topic, broker: &LogOverrides, limits: &EngineLimits) -> LogConfig {
-    config::effective(&overrides(topic), broker, limits)
+    let uses_reserve = coordinator::controller::is_internal(&topic.name);
+    LogConfig { uses_reserve, ..config::effective(&overrides(topic), broker, limits) }
 }

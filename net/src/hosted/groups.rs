@@ -15,6 +15,7 @@ use super::{Host, Hosted, InternalTopic, Location, machine, patterns};
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::hosted::verification;
 use crate::wire::ErrorCode;
@@ -81,10 +82,11 @@ pub fn locate<E: NetEnv>(shard: &Shard<E>, group: &str) -> Option<Location> {
 /// Asks the machine of a group, on whichever shard of this broker it is.
 pub async fn ask<E: NetEnv>(
     shard: &Shard<E>,
+    tenant: Tenant,
     group: &str,
     request: Request,
 ) -> Result<Reply, ErrorCode> {
-    super::ask::<E, Groups>(shard, group, request).await
+    super::ask::<E, Groups>(shard, tenant, group, request).await
 }
 
 /// Asks the machine of one partition, on whichever shard of this broker it is.
@@ -101,6 +103,8 @@ pub async fn ask_partition<E: NetEnv>(
 pub struct InTransaction {
     /// The transactional id.
     pub transactional_id: String,
+    /// The client.
+    pub tenant: Tenant,
     /// The producer.
     pub producer: Producer,
     /// The client speaks `transaction.version` 2.
@@ -156,7 +160,9 @@ pub(crate) async fn commit_here<E: NetEnv>(
     };
     let writer = journal::InTransaction { producer, epoch, guard };
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
-    let answer = runtime.request_for(writer, Request::CommitOffsets(commit));
+    let request = Request::CommitOffsets(commit);
+    super::memory::admit(shard, &runtime, by.tenant, &request)?;
+    let answer = runtime.request_for(writer, request);
     match deadline::in_time(shard, Some(deadline), answer).await {
         Some(answer) => {
             answer.map(|answer| answer.reply).map_err(|error| errors::of_hosted(&error))

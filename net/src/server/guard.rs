@@ -8,7 +8,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr, Shutdown};
+use std::net::{IpAddr, Shutdown};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use super::Connection;
 use super::authentication::STRANGER_TIME_MAX;
 use crate::api::context::Role;
 use crate::broker::shard::Shard;
+use crate::broker::shares::host_of;
 use crate::env::{NetEnv, Stream};
 
 impl<E: NetEnv> Shard<E> {
@@ -123,14 +124,6 @@ impl<E: NetEnv> Connections<E> {
         for connection in silent {
             connection.end("there are too many connections, and this one was silent for longest");
         }
-    }
-}
-
-/// The address that identifies a host. An IPv6 host has all addresses of a 64-bit network.
-fn host_of(ip: IpAddr) -> IpAddr {
-    match ip.to_canonical() {
-        IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),
-        ip => ip,
     }
 }
 

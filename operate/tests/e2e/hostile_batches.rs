@@ -105,11 +105,12 @@ fn thousands_of_producers_push_out_nobody_who_may_try_again() {
     let mine = numbered(1, 0);
     assert_eq!(write(&mut good, &mine), (ErrorCode::None, 0));
     let mut others = broker.client();
-    // As many as a partition remembers, this one included.
-    for id in 2..=10_000 {
-        assert_eq!(write(&mut others, &numbered(id, 0)).0, ErrorCode::None, "{id}");
-    }
+    let taken = (2..=10_000)
+        .take_while(|id| write(&mut others, &numbered(*id, 0)).0.is_none())
+        .count() as i64;
+    assert_eq!(taken, 6_665, "two thirds of those that a partition remembers");
     assert_eq!(write(&mut others, &numbered(10_001, 0)).0, ErrorCode::KafkaStorageError);
     assert_eq!(write(&mut good, &mine), (ErrorCode::None, 0), "its retry is no second record");
-    assert_eq!(write(&mut good, &numbered(1, 1)), (ErrorCode::None, 10_000));
+    assert_eq!(write(&mut good, &numbered(1, 1)), (ErrorCode::None, taken + 1));
+    assert_eq!(write(&mut broker.client_elsewhere(), &numbered(20_000, 0)).0, ErrorCode::None);
 }

@@ -12,6 +12,8 @@ use crate::machine::Token;
 /// The members by id. Only this type adds and removes members and changes their protocols.
 #[derive(Default)]
 pub struct Members {
+    /// The bytes of their metadata.
+    pub(super) bytes: usize,
     by_id: BTreeMap<Rc<str>, Member>,
     /// How many members support each protocol. Kafka: `ClassicGroup.supportedProtocols`.
     able: BTreeMap<String, usize>,
@@ -64,6 +66,7 @@ impl Members {
     }
 
     fn count(&mut self, member: &Member) {
+        self.bytes += member.bytes();
         for name in member.can_do() {
             match self.able.get_mut(name) {
                 Some(count) => *count += 1,
@@ -73,6 +76,7 @@ impl Members {
     }
 
     fn discount(&mut self, member: &Member) {
+        self.bytes -= member.bytes();
         for name in member.can_do() {
             let count = self.able.get_mut(name).expect("it was counted when the member came");
             *count -= 1;

@@ -139,6 +139,7 @@ pub(in crate::group) fn delete(
         return Err(GroupFault::NonEmptyGroup);
     }
     let mut outcomes = Vec::with_capacity(request.topics.len());
+    let offset = hard.offsets.lookup(&request.group);
     let of_consumers = match group {
         Group::Consumer(members) => members.subscribed(),
         Group::Classic(_) => Default::default(),
@@ -150,7 +151,7 @@ pub(in crate::group) fn delete(
         };
         let fault = subscribed.then_some(GroupFault::GroupSubscribedToTopic);
         for &partition in &partitions {
-            if !subscribed && hard.offsets.get(&request.group, &topic, partition).is_some() {
+            if !subscribed && offset(&topic, partition).is_some() {
                 let bytes = request.group.len() + topic.len() + TOMBSTONE_BYTES;
                 room = room.checked_sub(bytes).ok_or(GroupFault::AnswerFull)?;
                 let group = request.group.clone();

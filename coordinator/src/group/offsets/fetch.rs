@@ -20,9 +20,10 @@ pub(in crate::group) fn fetch(hard: &Hard, request: FetchOffsets) -> Fetched {
             return Fetched { group, topics: Err(fault.into()) };
         }
     }
+    let (offset, is_pending) = (hard.offsets.lookup(&group), hard.pending.lookup(&group));
     let stable = request.require_stable;
     let told = |topic: &str, partition: i32, committed: Option<&Committed>| match stable {
-        true if hard.pending.has(&group, topic, partition) => {
+        true if is_pending(topic, partition) => {
             let fault = Some(GroupFault::UnstableOffsetCommit);
             FetchedOffset { partition, committed: None, fault }
         }
@@ -32,10 +33,8 @@ pub(in crate::group) fn fetch(hard: &Hard, request: FetchOffsets) -> Fetched {
         Some(topics) => topics
             .into_iter()
             .map(|(topic, partitions)| {
-                let told = partitions
-                    .into_iter()
-                    .map(|at| told(&topic, at, hard.offsets.get(&group, &topic, at)))
-                    .collect();
+                let told =
+                    partitions.into_iter().map(|at| told(&topic, at, offset(&topic, at))).collect();
                 (topic, told)
             })
             .collect(),

@@ -79,10 +79,24 @@ impl Pending {
         all
     }
 
-    /// Whether an open transaction is about to change this offset.
-    pub fn has(&self, group: &str, topic: &str, partition: i32) -> bool {
+    /// Tells for a group's topic and partition whether an open transaction is about to change its offset.
+    pub fn lookup<'a>(&'a self, group: &str) -> impl Fn(&str, i32) -> bool + use<'a> {
         let topics = self.groups.get(group).map(|of_group| &of_group.topics);
-        topics.and_then(|all| all.get(topic)).is_some_and(|all| all.contains_key(&partition))
+        move |topic, partition| {
+            topics.and_then(|all| all.get(topic)).is_some_and(|all| all.contains_key(&partition))
+        }
+    }
+
+    /// The number of offsets, and the bytes of their metadata and group names.
+    pub fn size(&self) -> (usize, usize) {
+        let places =
+            self.groups.values().flat_map(|it| it.topics.values()).flat_map(BTreeMap::values);
+        let values = places.flat_map(BTreeMap::values).map(|(_, value)| value.metadata.len());
+        let names = self
+            .groups
+            .iter()
+            .map(|(name, it)| name.len() * (it.producers.len() + crate::machine::LISTED_WEIGHT));
+        values.fold((0, names.sum()), |(count, bytes), len| (count + 1, bytes + len))
     }
 
     /// Whether an open transaction has committed offsets of this group.

@@ -174,7 +174,7 @@ impl Walk {
         for (topic, partition, committed) in seen.hard.offsets.of_group_after(name, after) {
             let is_gone = self.gone.get(&**topic).is_some_and(|when| committed.committed <= *when);
             let expires = self.expire && life.expires(seen, topic, committed);
-            let goes = is_gone || (expires && !seen.hard.pending.has(name, topic, partition));
+            let goes = is_gone || (expires && !seen.hard.pending.lookup(name)(topic, partition));
             if !room.look() || (goes && !room.take(name.len() + topic.len() + TOMBSTONE_BYTES)) {
                 return false;
             }

@@ -17,7 +17,7 @@ use crate::env::random::Random;
 use crate::env::threads::{self, Executor, ShardOptions, Shards, StartError, Startup};
 
 /// Threads per shard for calls that may wait for a device: two for flushes, which then share
-/// journal commits of the file system, one that starts write-back, three for long work
+/// journal commits of the file system, one for handshakes, three for long work
 /// ([`crate::log::Aside`]), and two for the journal and short calls.
 const BLOCKING_THREADS: usize = 8;
 

@@ -192,6 +192,10 @@ impl Paged for SimPaged {
         File::sync(&self.0)
     }
 
+    fn space(&self) -> io::Result<crate::env::Space> {
+        Ok(self.0.node.disk().space())
+    }
+
     fn len(&self) -> io::Result<u64> {
         match self.0.node.at_once(self.0.life, Op::Len { file: self.0.id })? {
             Done::Len(len) => Ok(len),

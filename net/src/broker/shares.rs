@@ -1,0 +1,118 @@
+//! Divides a limit among clients, so that none of them can use it up.
+//!
+//! The lower half of a limit is open to all. Of the upper half, a client may take half as much as is
+//! still free. One client thus stops at two thirds of the limit, and all others go on.
+//!
+//! Requests are charged by an estimate. Each count of the real use corrects the latest charges, so a
+//! client whose state comes and goes owes nothing.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::{IpAddr, Ipv6Addr};
+
+use security::Principal;
+
+/// Most clients with an account of their own. Further ones share one.
+const TENANTS_MAX: usize = 10_000;
+/// A count raises a charge at most this many times. More growth has another cause, such as a failover.
+const CORRECTION_MAX: i64 = 16;
+
+/// A client as limits see it: its principal, or its host if it has not logged in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Tenant(u64);
+
+impl Tenant {
+    /// The broker itself, and all work whose client is not known.
+    pub const BROKER: Tenant = Tenant(0);
+
+    /// The tenant of a connection.
+    pub fn of(principal: &Principal, from: IpAddr) -> Tenant {
+        let mut hasher = DefaultHasher::new();
+        match &*principal.name {
+            "User:ANONYMOUS" => host_of(from).hash(&mut hasher),
+            name => name.hash(&mut hasher),
+        }
+        Tenant(hasher.finish())
+    }
+}
+
+/// The address that identifies a host. An IPv6 host has all addresses of a 64-bit network.
+pub fn host_of(ip: IpAddr) -> IpAddr {
+    match ip.to_canonical() {
+        IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),
+        ip => ip,
+    }
+}
+
+/// The use of one limit.
+#[derive(Debug, Default)]
+pub struct Shares {
+    /// The use at the last count, and all charges since.
+    counted: i64,
+    charged: i64,
+    /// The same for each client, in the upper half.
+    tenants: BTreeMap<Tenant, (i64, i64)>,
+}
+
+impl Shares {
+    /// Charges `units` of `max` to a client. False: it has had its share.
+    pub fn take(&mut self, tenant: Tenant, units: usize, max: usize) -> bool {
+        let (units, max) = (units as i64, max as i64);
+        let used = self.counted + self.charged + units;
+        if used > max / 2 {
+            let has_own = self.tenants.len() < TENANTS_MAX || self.tenants.contains_key(&tenant);
+            let (counted, charged) =
+                self.tenants.entry(if has_own { tenant } else { Tenant::BROKER }).or_default();
+            if *counted + *charged + units > (max - used) / 2 {
+                return false;
+            }
+            *charged += units;
+        }
+        self.charged += units;
+        true
+    }
+
+    /// Takes note of the real use.
+    pub fn count(&mut self, used: usize, max: usize) {
+        let (used, upper) = (used as i64, used.saturating_sub(max / 2) as i64);
+        let all = std::mem::take(&mut self.charged).max(1);
+        let growth = (used - std::mem::replace(&mut self.counted, used)).min(all * CORRECTION_MAX);
+        self.tenants.retain(|_, (counted, charged)| {
+            let part = i128::from(growth) * i128::from(std::mem::take(charged)) / i128::from(all);
+            *counted = upper.min(*counted + part as i64);
+            *counted > 0
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_client_stops_at_two_thirds_however_wrong_the_estimates_are() {
+        for real in [1, 4, 40] {
+            let (mut shares, mut used) = (Shares::default(), 0);
+            while shares.take(Tenant(1), 4, 9_000) {
+                used += real;
+                shares.count(used, 9_000);
+            }
+            assert!((5_900..6_100).contains(&used), "{used}");
+            // State that comes and goes uses up no share.
+            for _ in 0..100 {
+                assert!(shares.take(Tenant(2), 500, 9_000));
+                shares.count(used, 9_000);
+            }
+            assert!(!shares.take(Tenant(1), 4, 9_000));
+            shares.count(0, 9_000);
+            assert!(shares.tenants.is_empty() && shares.take(Tenant(1), 4, 9_000));
+        }
+    }
+
+    #[test]
+    fn any_number_of_clients_keeps_the_limit() {
+        let mut shares = Shares::default();
+        let taken = (0..3 * TENANTS_MAX).filter(|n| shares.take(Tenant(*n as u64), 1, 100)).count();
+        assert_eq!((taken, shares.tenants.len()), (98, TENANTS_MAX + 1));
+    }
+}
