@@ -196,6 +196,7 @@ where
     let shard_options = ShardOptions { pin: true, ..ShardOptions::default() };
     let running = E::start(&shard_options, startups, body)?;
     _ = node.shards.set(running.activities().to_vec());
+    wait_for_signal(signals, news_tx)?;
     let directory = RefCell::new(Directory { session, others });
     let outcome = watch(
         &running,
@@ -209,7 +210,7 @@ where
             }
             banner.print(began.elapsed());
             supervisor.ready(&node);
-            Ok(wait_for_signal(signals, news_tx)?)
+            Ok(())
         },
         to_shards,
         (&directory, &lock),
@@ -400,6 +401,11 @@ fn watch<E: Threads>(
                 to_shards.iter().for_each(|shard| drop(shard.noted.try_send(())));
             }
             News::LogDirFailed(at) => directory.borrow_mut().others.fail(lock, at),
+            // Its session is not marked as clean: the next start recovers as after a kill.
+            News::Stop if ready.is_some() => {
+                tracing::info!("stopped before it was ready");
+                std::process::exit(0);
+            }
             News::Stop => {
                 supervisor.stopping();
                 to_shards.iter().for_each(|shard| drop(shard.stop.try_send(())));

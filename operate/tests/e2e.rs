@@ -61,8 +61,14 @@ impl Broker {
 
     /// Starts one with these variables.
     fn start_with(data: &Path, variables: &[(&str, &str)]) -> Broker {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_ringbolt"))
-            .envs(variables.iter().copied())
+        Broker::start_by(
+            Command::new(env!("CARGO_BIN_EXE_ringbolt")).envs(variables.iter().copied()),
+            data,
+        )
+    }
+
+    fn start_by(command: &mut Command, data: &Path) -> Broker {
+        let mut child = command
             .args(["--listen", "127.0.0.1:0", "--data"])
             .arg(data)
             .stdout(Stdio::piped())
@@ -94,6 +100,17 @@ impl Drop for Broker {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Changes a setting of a topic (`resource_type` 2) or of a broker (4).
+fn set(client: &mut Client, (resource_type, resource_name): (i8, &str), name: &str, value: &str) {
+    use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest};
+    let configs = vec![ChangedEntry { name, config_operation: 0, value: Some(value) }].into();
+    let resources = vec![Change { resource_type, resource_name, configs }].into();
+    let response = client
+        .call(&IncrementalAlterConfigsRequest { resources, validate_only: false })
+        .expect("an answer");
+    assert_eq!(response.responses.first().expect("one").error_code, ErrorCode::None);
 }
 
 /// Creates a topic by asking for it, as clients do.

@@ -18,6 +18,9 @@ use crate::group::NAME_BYTES_MAX;
 use crate::machine::Observed;
 use crate::records::Record;
 
+/// Bytes that one partition may take in a list of throttled replicas.
+const LISTED_BYTES_MAX: usize = 64;
+
 /// The overrides of a new topic. Refused if one has no value or is invalid.
 pub(super) fn of_new_topic(
     seen: Observed<'_, Controller>,
@@ -33,7 +36,7 @@ pub(super) fn of_new_topic(
     }
     let overrides =
         wanted.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
-    check(seen, &overrides)?;
+    check(seen, &overrides, 0)?;
     Ok(overrides)
 }
 
@@ -136,8 +139,9 @@ fn alter_topic(
     check_topic_name(&change.name)?;
     let topic = seen.hard.topic(&change.name);
     let before = topic.map(|topic| topic.overrides.clone()).unwrap_or_default();
-    let after = changed(seen, &before, change.change)?;
-    check(seen, &after)?;
+    let partitions = topic.map_or(0, |topic| topic.partitions.len());
+    let after = changed(seen, &before, change.change, partitions)?;
+    check(seen, &after, partitions)?;
     let topic = topic.ok_or_else(unknown_topic)?.id;
     let changes = difference(&before, &after);
     Ok(changes.map(|changes| Record::TopicOverridesChanged { topic, changes }))
@@ -163,8 +167,8 @@ fn alter_group(
         return Err(Refusal::new(Why::RequestInvalid, message));
     }
     let before = seen.hard.group_overrides(&group).cloned().unwrap_or_default();
-    let after = changed(seen, &before, change.change)?;
-    check_lengths(seen, &after)?;
+    let after = changed(seen, &before, change.change, 0)?;
+    check_length(seen, after.iter(), 0)?;
     let is_group = !group.starts_with(NO_GROUP);
     if is_group {
         let checked = seen.config.group_times.check_own(&after);
@@ -187,6 +191,7 @@ fn changed(
     seen: Observed<'_, Controller>,
     before: &Overrides,
     change: Change,
+    partitions: usize,
 ) -> Result<Overrides, Refusal> {
     match change {
         Change::Replace(wanted) => {
@@ -197,7 +202,7 @@ fn changed(
             check_mentions(edits.iter().map(|(name, edit)| (name, edit.has_value())))?;
             // Check this first, before searching a long list for each of its items.
             let given = edits.iter().filter_map(|(name, edit)| Some((name, edit.value()?)));
-            check_length(seen, given)?;
+            check_length(seen, given, partitions)?;
             edited(before, edits)
         }
     }
@@ -275,8 +280,12 @@ fn list_of(overrides: &Overrides, name: &str, edit: &str) -> Result<Vec<String>,
 }
 
 /// Refuses overrides that a topic cannot have.
-fn check(seen: Observed<'_, Controller>, overrides: &Overrides) -> Result<(), Refusal> {
-    check_lengths(seen, overrides)?;
+fn check(
+    seen: Observed<'_, Controller>,
+    overrides: &Overrides,
+    partitions: usize,
+) -> Result<(), Refusal> {
+    check_length(seen, overrides.iter(), partitions)?;
     for (name, value) in overrides {
         let refused = |error: ConfigError| Refusal::new(Why::ConfigInvalid, error.to_string());
         engine::config::parse(name, value).map_err(refused)?;
@@ -284,22 +293,22 @@ fn check(seen: Observed<'_, Controller>, overrides: &Overrides) -> Result<(), Re
     Ok(())
 }
 
-fn check_lengths(seen: Observed<'_, Controller>, overrides: &Overrides) -> Result<(), Refusal> {
-    check_length(seen, overrides.iter())
-}
-
+/// `partitions`: those of the topic, each of which a list of throttled replicas may name.
 fn check_length<'a>(
     seen: Observed<'_, Controller>,
-    mut given: impl Iterator<Item = (&'a String, &'a String)>,
+    given: impl Iterator<Item = (&'a String, &'a String)>,
+    partitions: usize,
 ) -> Result<(), Refusal> {
-    let most = seen.config.override_bytes_max;
-    match given.any(|(name, value)| name.len() > most || value.len() > most) {
-        true => {
+    for (name, value) in given {
+        let listed = if name.ends_with(".throttled.replicas") { partitions } else { 0 };
+        let most =
+            (seen.config.override_bytes_max + listed * LISTED_BYTES_MAX).min(i16::MAX as usize);
+        if name.len().max(value.len()) > most {
             let message = format!("A config name or value is longer than {most} bytes.");
-            Err(Refusal::new(Why::ConfigInvalid, message))
+            return Err(Refusal::new(Why::ConfigInvalid, message));
         }
-        false => Ok(()),
     }
+    Ok(())
 }
 
 /// The changes from `before` to `after`, if any.

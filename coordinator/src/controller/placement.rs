@@ -191,6 +191,18 @@ mod tests {
     }
 
     #[test]
+    fn a_cordoned_broker_gets_only_what_the_others_cannot_take() {
+        use crate::cluster::{CORDONED, broker_settings};
+        let (mut cluster, id) = (cluster(&[None; 3]), BrokerId(1));
+        let (group, changes) =
+            (broker_settings(Some(id)), vec![(CORDONED.into(), Some("*".into()))]);
+        cluster.apply(Offset::ZERO, &Record::GroupOverridesChanged { group, changes });
+        let placed = |replicas| place(&cluster, 9, replicas, &mut Random::new([1, 1])).unwrap();
+        assert!(placed(2).iter().all(|partition| !partition.replicas.contains(&id)));
+        assert!(placed(3).iter().all(|partition| partition.replicas[2] == id));
+    }
+
+    #[test]
     fn unequal_racks_still_give_distinct_brokers() {
         let cluster = cluster(&[Some("a"), Some("a"), Some("a"), Some("b"), None]);
         for seed in 0..50 {

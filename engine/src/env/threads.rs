@@ -201,6 +201,10 @@ fn pin(shard: usize) -> io::Result<Option<File>> {
     let allowed = sched_getaffinity(this_thread)?;
     let mut cpus: Vec<usize> =
         (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu).unwrap_or(false)).collect();
+    spread(&mut cpus, |cpu| {
+        let entries = std::fs::read_dir(format!("/sys/devices/system/cpu/cpu{cpu}")).ok()?;
+        entries.flatten().find_map(|it| it.file_name().to_str()?.strip_prefix("node")?.parse().ok())
+    });
     let first = shard % cpus.len();
     cpus.rotate_left(first);
     let free = cpus.into_iter().find_map(|cpu| {
@@ -213,4 +217,20 @@ fn pin(shard: usize) -> io::Result<Option<File>> {
     one.set(cpu)?;
     sched_setaffinity(this_thread, &one)?;
     Ok(Some(directory))
+}
+
+/// Orders processors so that their NUMA nodes take turns.
+fn spread(cpus: &mut [usize], node_of: impl Fn(usize) -> Option<usize>) {
+    let mut seen = std::collections::BTreeMap::new();
+    let rank = |&cpu| (*seen.entry(node_of(cpu)).and_modify(|count| *count += 1).or_insert(0), cpu);
+    let mut ranked: Vec<(usize, usize)> = cpus.iter().map(rank).collect();
+    ranked.sort_unstable();
+    cpus.iter_mut().zip(ranked).for_each(|(place, (_, cpu))| *place = cpu);
+}
+
+#[test]
+fn shards_alternate_between_numa_nodes() {
+    let mut cpus = [0, 1, 2, 3, 4, 5];
+    spread(&mut cpus, |cpu| Some(cpu / 3));
+    assert_eq!(cpus, [0, 3, 1, 4, 2, 5]);
 }

@@ -89,6 +89,11 @@ impl<E: Env> Log<E> {
 impl<E: Env> Moving<E> {
     /// Copies the bytes that the copy lacks; returns how many.
     pub async fn catch_up(&mut self) -> io::Result<u64> {
+        self.catch_up_paced(&async |_| ()).await
+    }
+
+    /// The same, and awaits `pace` with the length of each part.
+    pub async fn catch_up_paced(&mut self, pace: &impl AsyncFn(u64)) -> io::Result<u64> {
         let inner = self.log.0.clone();
         let (segments, end): (Vec<_>, _) = {
             let state = inner.state.borrow();
@@ -109,14 +114,18 @@ impl<E: Env> Moving<E> {
         }
         let mut copied = 0;
         for (at, segment) in segments.iter().enumerate() {
-            copied += self.copy(segment).await?;
+            copied += self.copy(segment, pace).await?;
             let next = segments.get(at + 1).map_or(end, |next| next.base);
             self.progress.end.set(next.value());
         }
         Ok(copied)
     }
 
-    async fn copy(&mut self, segment: &Rc<Segment<E>>) -> io::Result<u64> {
+    async fn copy(
+        &mut self,
+        segment: &Rc<Segment<E>>,
+        pace: &impl AsyncFn(u64),
+    ) -> io::Result<u64> {
         let (env, dir) = (&self.log.0.env, &self.log.0.dir);
         let known = self.copied.get(&segment.base).map(|(_, bytes)| *bytes);
         let (begun, end) = (known.unwrap_or(0), segment.size.get());
@@ -147,6 +156,7 @@ impl<E: Env> Moving<E> {
                 into.sync().await?;
                 flushed = at;
             }
+            pace(part.len() as u64).await;
             env.turn().await;
         }
         into.sync().await?;

@@ -73,6 +73,10 @@ impl<E: Env> Log<E> {
         let _pass = self.0.gate.enter().ok_or(closed)?;
         // A concurrent deletion is not durable yet.
         if to > self.0.checkpoint.get().start {
+            if self.0.state.borrow().active().base < to {
+                // If all records go, so does the active segment: the operator may need its space now.
+                self.0.roll_if_quiet(to);
+            }
             self.0.move_start(to).await?;
         }
         Ok(self.0.checkpoint.get().start)

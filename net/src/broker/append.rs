@@ -316,9 +316,13 @@ fn append<E: NetEnv>(
     let acks = call.acks;
     admit_producer(shard, partition, call.tenant, batch)?;
     let ticket = match guard {
-        Some(guard) => partition.append_verified(batch, acks, guard)?,
-        None => partition.append(batch, acks)?,
+        Some(guard) => partition.append_verified(batch, acks, guard),
+        None => partition.append(batch, acks),
     };
+    if matches!(ticket, Err(Refused::Log(AppendError::NoSpace))) {
+        shard.retain_soon();
+    }
+    let ticket = ticket?;
     if !ticket.appended.duplicate {
         let mut topics = shard.0.traffic.borrow_mut();
         let traffic = topics.entry(partition.log().identity().topic).or_default();

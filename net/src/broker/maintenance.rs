@@ -11,6 +11,7 @@ use coordinator::controller::Request;
 use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
 use engine::log::{Cleaner, CompactError, ReadError};
+use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
 
@@ -68,19 +69,29 @@ async fn open_one<E: NetEnv>(shard: Shard<E>, id: TopicPartition) {
 /// The least time between two rounds of chores.
 const CHORES_EVERY_MIN: Duration = Duration::from_millis(10);
 
-/// Does a chore for each partition, one after the other, every so often.
+/// The delay of an early round, which also limits their rate.
+const SOON: Duration = Duration::from_secs(2);
+
+/// Does a chore for each partition, one after the other, every so often, and soon after `early` rises.
 async fn look_after<E: NetEnv>(
     shard: Shard<E>,
     every: Duration,
+    early: Watch,
     chore: impl AsyncFn(&Partition<E>) -> Result<(), ReadError>,
 ) {
     let every = every.max(CHORES_EVERY_MIN);
+    let mut seen = early.value();
     loop {
         let next = shard.env().now().after(every);
         let stopping = async {
             let _ = shard.0.phase.stopping.reach(1).await;
         };
-        future::or(stopping, shard.env().sleep_until(next)).await;
+        let soon = async {
+            let _ = early.reach(seen + 1).await;
+            shard.env().sleep_until(shard.env().now().after(SOON)).await;
+        };
+        future::or(stopping, future::or(soon, shard.env().sleep_until(next))).await;
+        seen = early.value();
         for (id, partition) in shard.0.partitions.all() {
             if shard.0.phase.stopping.value() > 0 {
                 return;
@@ -102,15 +113,21 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     let (env, options) = (shard.env(), shard.options());
     env.spawn(Queue::Background, open_own(shard.clone()));
     let maintain =
-        look_after(shard.clone(), options.maintain_every, async |log| log.maintain().await);
+        look_after(shard.clone(), options.maintain_every, Watch::default(), async |log| {
+            log.maintain().await
+        });
     env.spawn(Queue::Background, maintain);
-    let retain = look_after(shard.clone(), options.retain_every, async |log| log.retain().await);
+    let retain =
+        look_after(shard.clone(), options.retain_every, shard.0.retention.clone(), async |log| {
+            log.retain().await
+        });
     env.spawn(Queue::Background, retain);
     // A separate task: the others may wait for a descriptor that this one releases.
-    let rest = look_after(shard.clone(), options.maintain_every, async |partition| {
-        partition.log().rest();
-        Ok(())
-    });
+    let rest =
+        look_after(shard.clone(), options.maintain_every, Watch::default(), async |partition| {
+            partition.log().rest();
+            Ok(())
+        });
     env.spawn(Queue::Background, rest);
     env.spawn(Queue::Background, compact(shard.clone()));
 }

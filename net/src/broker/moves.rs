@@ -19,12 +19,16 @@ use crate::broker::files::{discard, remove_files};
 use crate::broker::log_dirs::partition_dir;
 use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
+use crate::broker::usage::Meter;
+use crate::config::dynamic::MOVE_RATE;
 use crate::env::NetEnv;
 
 /// Roughly how many bytes are copied while the partition is closed: some 100 ms.
 const CLOSED_BYTES_MAX: u64 = 8 << 20;
 /// Pause before asking the controller again for a new leader epoch.
 const LEADERSHIP_PAUSE: Duration = Duration::from_millis(500);
+/// How often a throttled move looks whether its rate has changed.
+const THROTTLE_STEP: Duration = Duration::from_millis(200);
 
 /// The moves of one shard.
 #[derive(Default)]
@@ -124,7 +128,8 @@ async fn carry_out<E: NetEnv>(
     let to = partition_dir(&stores.dirs.all[begun.to].path, id);
     remove_files(env, &unfinished(&to)).await?;
     let mut copy = partition.log().begin_moving(&to, begun.progress.clone()).await?;
-    while copy.catch_up().await? > CLOSED_BYTES_MAX {
+    let pace = async |bytes| throttle(shard, begun, bytes).await;
+    while copy.catch_up_paced(&pace).await? > CLOSED_BYTES_MAX {
         if shard.0.phase.stopping.value() > 0 || !partition.log().is_open() {
             return Err(interrupted().into());
         }
@@ -159,6 +164,21 @@ async fn carry_out<E: NetEnv>(
     drop(closed);
     partitions.get(shard, id).await?;
     Ok(moved?)
+}
+
+/// Waits until the broker's moves have paid off so many more bytes.
+async fn throttle<E: NetEnv>(shard: &Shard<E>, begun: &Move, mut bytes: u64) {
+    while let Some(rate) =
+        shard.dynamic().text(MOVE_RATE).and_then(|text| text.trim().parse::<f64>().ok())
+        && !begun.progress.is_cancelled.get()
+        && shard.0.phase.stopping.value() == 0
+    {
+        let (meter, now) = (Meter::new(MOVE_RATE, rate.max(1.0), THROTTLE_STEP), shard.env().now());
+        match shard.options().usage.charge(meter, std::mem::take(&mut bytes) as f64, now) {
+            Duration::ZERO => return,
+            pause => shard.env().sleep_until(now.after(pause.min(THROTTLE_STEP))).await,
+        }
+    }
 }
 
 fn is_led<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> bool {

@@ -265,6 +265,8 @@ pub(crate) struct Inner<E: NetEnv> {
     pub traffic: RefCell<BTreeMap<TopicId, Traffic>>,
     /// The producers of the partitions that have many.
     pub producers: RefCell<BTreeMap<TopicPartition, Shares>>,
+    /// Rises when retention should not wait for its next round.
+    pub retention: Watch,
     /// The state of higher modules: [`Shard::state`].
     states: [OnceCell<Box<dyn Any>>; STATES_MAX],
     on_image: fn(&Shard<E>, &Delta),
@@ -318,6 +320,7 @@ impl<E: NetEnv> Shard<E> {
             budget,
             traffic: RefCell::default(),
             producers: RefCell::default(),
+            retention: Watch::default(),
             states: Default::default(),
             on_image,
         }));
@@ -366,6 +369,11 @@ impl<E: NetEnv> Shard<E> {
     pub fn log_config(&self, topic: &Topic) -> LogConfig {
         let dynamic = self.0.metadata.dynamic.borrow();
         topic_config::effective(topic, &dynamic.log, &dynamic.limits)
+    }
+
+    /// Brings the next round of retention forward: settings have changed, or a disk is full.
+    pub(crate) fn retain_soon(&self) {
+        self.0.retention.raise(self.0.retention.value() + 1);
     }
 
     /// The current values of the dynamic settings.
@@ -501,6 +509,7 @@ impl<E: NetEnv> Shard<E> {
         }
         for change in delta.changed.iter().filter(|change| change.overrides_changed()) {
             self.0.partitions.configure(self, &change.after);
+            self.retain_soon();
         }
         for topic in &delta.deleted {
             self.0.partitions.forget(topic.id);
@@ -525,6 +534,7 @@ impl<E: NetEnv> Shard<E> {
         self.0.metadata.dynamic.replace(Rc::new(dynamic));
         if changed {
             image.topics().for_each(|topic| self.0.partitions.configure(self, topic));
+            self.retain_soon();
         }
     }
 

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use engine::config::replicas;
+use engine::config::{NamedReplicas, replicas};
 use engine::env::Queue;
-use engine::ids::{BrokerId, Offset, TopicPartition};
+use engine::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use engine::time::Instant;
 use engine::wait::Watch;
 use replication::Partition;
@@ -57,7 +57,11 @@ pub struct Throttled {
     has_timer: Cell<bool>,
     /// Caches how many leaders each follower still has to copy from, for the image at that offset.
     leaders: RefCell<(Offset, BTreeMap<BrokerId, u64>)>,
+    /// Caches the parsed lists of topics likewise: that of leaders, and that of followers.
+    named: RefCell<(Offset, BTreeMap<TopicId, Lists>)>,
 }
+
+type Lists = [Option<NamedReplicas>; 2];
 
 /// The rates that one replica of one partition is under, in bytes per second.
 struct Limits {
@@ -112,9 +116,15 @@ fn limits<E: NetEnv>(
     if of_leaders.or(of_followers).is_none() || partition.isr()?.contains(&replica) {
         return None;
     }
-    let rate = |named: Option<&String>, broker: BrokerId, name: &str| -> Option<u64> {
+    let known = &mut *shard.0.throttled.named.borrow_mut();
+    if known.0 != image.offset() {
+        *known = (image.offset(), BTreeMap::new());
+    }
+    let parse = || [of_leaders, of_followers].map(|text| replicas(text?));
+    let [of_leaders, of_followers] = &*known.1.entry(id.topic).or_insert_with(parse);
+    let rate = |named: &Option<NamedReplicas>, broker: BrokerId, name: &str| -> Option<u64> {
         let given = |of| image.broker_overrides(of)?.get(name)?.trim().parse().ok();
-        let is_named = replicas(named?)?.contains(id.partition, broker);
+        let is_named = named.as_ref()?.contains(id.partition, broker);
         is_named.then(|| given(Some(broker)).or_else(|| given(None)))?
     };
     let leader = rate(of_leaders, shard.options().me, LEADER_RATE);

@@ -17,6 +17,8 @@ use super::{BrokerConfig, admin, log};
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
 /// Bytes per second that a broker is sent, as a follower, for throttled replicas.
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+/// Bytes per second that a broker copies between its log directories.
+pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// Rows of [`settings::SETTINGS`] that change at any time.
 const OF_THE_TABLE: [&str; 12] = [
@@ -99,7 +101,13 @@ static ONLY_HERE: &[Setting] = &[
     unused("num.network.threads", Values::Number(1, INT_MAX)),
     unused("num.recovery.threads.per.data.dir", Values::Number(1, INT_MAX)),
     unused("num.replica.fetchers", Values::Number(1, INT_MAX)),
-    unused("replica.alter.log.dirs.io.max.bytes.per.second", Values::Number(0, i64::MAX)),
+    only_here(
+        MOVE_RATE,
+        Values::Number(0, i64::MAX),
+        "9223372036854775807",
+        "bytes per second",
+        "How fast this broker copies partitions between its log directories.",
+    ),
     unused("transaction.partition.verification.enable", Values::Flag),
 ];
 

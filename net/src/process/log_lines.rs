@@ -26,11 +26,13 @@ const STEADY_LINES_MAX: u64 = 200;
 
 static AUDIT_FILE: OnceLock<File> = OnceLock::new();
 
+/// openraft warns of each late message. The quorum's own lines tell when a controller is lost.
+const FILTER: &str = "info,openraft=error";
+
 /// Sends the log to standard error. `RINGBOLT_LOG_FILTER` chooses its lines, but not those of the audit
 /// trail. The log and each audit target have their own rate limit.
 pub fn init() {
-    let wanted =
-        std::env::var("RINGBOLT_LOG_FILTER").unwrap_or_else(|_| "info,openraft=warn".into());
+    let wanted = std::env::var("RINGBOLT_LOG_FILTER").unwrap_or_else(|_| FILTER.into());
     // Colours are for people, not for a file, a pipe or the journal.
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let log = fmt::layer()

@@ -1,36 +1,69 @@
-//! A disk on which nothing is left: the broker that filled it ends, and starts again.
+//! A full disk: a broker starts on it, keeps its groups working, and frees it when it is told to.
 
-use std::process::Command;
+use net::wire::delete_records::{self, DeleteRecordsRequest};
 
-/// In a mount namespace of its own: a small file system; a broker there, killed; the rest filled up to
-/// the last byte; and another start, which has 20 s.
-const SCRIPT: &str = r#"
-mount -t tmpfs -o size=256m none "$1" || exit 77
-"$0" --listen 127.0.0.1:0 --data "$1/data" --shards 1 >"$1/out" 2>&1 &
-until grep -q ' on ' "$1/out"; do sleep 0.1; done
-kill -9 $!
-wait $!
-cat /dev/zero >"$1/filler" 2>/dev/null
-timeout 20 "$0" --listen 127.0.0.1:0 --data "$1/data" --shards 1 2>&1
-"#;
+use super::grow::until;
+use super::hostile_answers::{commit, find_groups};
+use super::*;
+
+/// A broker on a file system of 96 MiB, in a mount namespace of its own, after `script` has run there. `$4`
+/// is the data directory. `None`: this machine permits no such mount.
+fn on_small_disk(place: &Path, script: &str) -> Option<Broker> {
+    let after_mount = |script: &str| {
+        let mut command = Command::new("unshare");
+        let script =
+            format!("mount -t tmpfs -o size=96m none '{}' || exit\n{script}", place.display());
+        command
+            .args(["-rm", "sh", "-c", &script, env!("CARGO_BIN_EXE_ringbolt")])
+            .env("RINGBOLT_SHARDS", "1");
+        command
+    };
+    if !after_mount("").status().is_ok_and(|status| status.success()) {
+        eprintln!("not run: this machine permits no mounts");
+        return None;
+    }
+    Some(Broker::start_by(
+        &mut after_mount(&format!("{script}\nexec \"$0\" \"$@\"")),
+        &place.join("data"),
+    ))
+}
 
 #[test]
 fn a_broker_starts_on_a_full_disk() {
+    let script = r#"
+        "$0" "$@" >"$4.out" &
+        until grep -q ' on ' "$4.out"; do sleep 0.1; done
+        kill -9 $!; wait $!
+        cat /dev/zero >"$4.filler""#;
     let place = tempfile::tempdir().expect("a directory");
-    let mut command = Command::new("unshare");
-    command.args(["-rm", "sh", "-c", SCRIPT, env!("CARGO_BIN_EXE_ringbolt")]).arg(place.path());
-    let said = match command.output() {
-        Ok(output) if output.status.code() == Some(124) => output.stdout,
-        Ok(output) if matches!(output.status.code(), Some(1 | 77)) && output.stdout.is_empty() => {
-            eprintln!("no mounts here: {}", String::from_utf8_lossy(&output.stderr));
-            return;
+    on_small_disk(place.path(), script).inspect(|broker| drop(broker.client()));
+}
+
+#[test]
+fn a_disk_that_topics_have_filled_can_be_repaired() {
+    let place = tempfile::tempdir().expect("a directory");
+    let Some(broker) = on_small_disk(place.path(), "") else { return };
+    let client = &mut broker.client();
+    let write = |client: &mut Client, len| offer(client, "t", (Timestamp(1), &vec![0; len]), -1);
+    let fill = |client: &mut Client| {
+        for len in [900_000, 30_000, 1_000] {
+            while write(client, len).is_ok() {}
         }
-        Ok(output) => panic!("it ended: {output:?}"),
-        Err(error) => {
-            eprintln!("unshare: {error}");
-            return;
-        }
+        assert_eq!(write(client, 1_000), Err(ErrorCode::KafkaStorageError));
     };
-    let said = String::from_utf8_lossy(&said);
-    assert!(said.contains(" on 127.0.0.1:"), "{said}");
+    create(client, "t");
+    set(client, (2, "t"), "retention.ms", "-1");
+    fill(client);
+    find_groups(client);
+    commit(client, "g", "t", 1, "in the reserve");
+
+    let partitions =
+        vec![delete_records::RequestPartition { partition_index: 0, offset: -1 }].into();
+    let topics = vec![delete_records::RequestTopic { name: "t", partitions }].into();
+    client.call(&DeleteRecordsRequest { topics, timeout_ms: 30_000 }).expect("an answer");
+    until("DeleteRecords makes room", || write(client, 900_000).ok());
+
+    fill(client);
+    set(client, (2, "t"), "retention.ms", "1000");
+    until("retention makes room", || write(client, 900_000).ok());
 }

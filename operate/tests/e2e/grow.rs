@@ -336,3 +336,15 @@ fn a_mistyped_cluster_is_corrected_by_another_start() {
     nodes[1].start();
     nodes[1].client();
 }
+
+#[test]
+fn a_node_that_waits_for_its_quorum_stops_on_sigterm() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut nodes = [1, 2, 3].map(|id| Node::new(dir.path(), id));
+    nodes[0].configure("waits", &nodes);
+    nodes[0].start();
+    until("it listens", || std::net::TcpStream::connect(nodes[0].control).ok());
+    kill(Pid::from_raw(nodes[0].child.as_ref().expect("it runs").id() as i32), Signal::SIGTERM)
+        .expect("it runs");
+    assert!(nodes[0].ends());
+}

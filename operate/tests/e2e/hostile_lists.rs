@@ -69,3 +69,12 @@ fn a_segment_for_each_batch_is_no_descriptor_for_each() {
         std::thread::sleep(Duration::from_millis(50));
     }
 }
+
+#[test]
+fn a_throttle_may_name_every_replica_of_a_large_topic() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start(data.path());
+    super::hostile_answers::create_with(&mut broker.client(), "t", 200);
+    let all: Vec<_> = (0..600).map(|at| format!("{}:{}", at / 3, 1001 + at % 3)).collect();
+    set(&mut broker.client(), (2, "t"), "leader.replication.throttled.replicas", &all.join(","));
+}

@@ -13,7 +13,7 @@ use net::wire::alter_replica_log_dirs::{
 use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use nix::sys::signal::Signal;
 
-use super::{Broker, create, fetch_all, offer, produce};
+use super::{Broker, create, fetch_all, offer, produce, set};
 
 /// By directory: its error code and its topics.
 fn describe(client: &mut Client) -> BTreeMap<String, (ErrorCode, Vec<String>)> {
@@ -134,4 +134,22 @@ fn a_log_directory_that_is_away_takes_only_its_partitions_along() {
         let all = fetch_all(&mut client, name);
         assert!(all.windows(name.len()).any(|bytes| bytes == name.as_bytes()), "{name}");
     }
+}
+
+#[test]
+fn a_move_keeps_to_its_throttle() {
+    const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+    let place = tempfile::tempdir().expect("a directory");
+    let dirs = ["first", "second"].map(|name| place.path().join(name));
+    let broker = Broker::start(Path::new(&format!("{},{}", dirs[0].display(), dirs[1].display())));
+    let client = &mut broker.client();
+    create(client, "t");
+    produce(client, "t", &"x".repeat(100_000), -1);
+    let has_left = |client: &mut Client| describe(client)["first"].1.is_empty();
+    set(client, (4, "1"), RATE, "100");
+    assert_eq!(send_to(client, &dirs[1], "t"), ErrorCode::None);
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    assert!(!has_left(client));
+    set(client, (4, "1"), RATE, "1000000");
+    super::grow::until("it has moved", || has_left(client).then_some(()));
 }
