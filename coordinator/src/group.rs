@@ -184,7 +184,7 @@ impl Machine for Groups {
             }
             Request::Leave(leave) => Reply::Left(decide_leave(seen, soft, leave, out)),
             Request::CommitOffsets(commit) => {
-                let name = commit.group.as_str().into();
+                let name = soft.name(&commit.group);
                 let live = soft.live.get_mut(&*commit.group);
                 let mut context = context(seen, name, &mut soft.timers, out);
                 let topics = &soft.topics;
@@ -315,8 +315,10 @@ impl Machine for Groups {
     }
 
     fn apply_end(hard: &mut Hard, producer: ProducerId, commit: bool) {
-        for (key, at, value) in hard.pending.end(producer) {
-            if commit {
+        for (group, offsets) in hard.pending.end(producer).into_iter().filter(|_| commit) {
+            let mut key = OffsetKey { group, topic: String::new(), partition: 0 };
+            for (place, at, value) in offsets {
+                (key.topic, key.partition) = place;
                 hard.commit(&key, at, &value);
             }
         }
@@ -352,6 +354,11 @@ fn until_full<Q, A>(
 }
 
 impl Soft {
+    /// A group's name, shared with its live state: each timer holds it.
+    fn name(&self, group: &str) -> Rc<str> {
+        self.live.get_key_value(group).map_or_else(|| group.into(), |(name, _)| name.clone())
+    }
+
     /// Drops a group's live state once it is no longer needed.
     fn tidy(&mut self, name: &str) {
         if self.live.get(name).is_some_and(Live::is_over) {
@@ -434,7 +441,7 @@ fn decide_join(
         return out
             .reply(from, Reply::Joined(Joined { member: join.member, generation: Err(why) }));
     }
-    let name: Rc<str> = join.group.as_str().into();
+    let name = soft.name(&join.group);
     let live = soft.live.entry(name.clone()).or_insert_with(|| match found {
         Some((_, Group::Classic(Some(value)))) => Live::from_value(value),
         _ => Live::new(seen.at.wall),
@@ -464,7 +471,7 @@ fn decide_sync(
     if let Some(found) = consumers::find(seen.hard, &sync.group) {
         return out.reply(from, Reply::Synced(consumers::decide_sync(seen, soft, found, sync)));
     }
-    let name: Rc<str> = sync.group.as_str().into();
+    let name = soft.name(&sync.group);
     let found = check_name(&name)
         .and_then(|()| soft.live.get_mut(&name).ok_or(GroupFault::UnknownMemberId));
     match found {
@@ -492,7 +499,7 @@ fn decide_heartbeat(
             Err(why) => out.reply(from, Reply::Heartbeat(Err(why))),
         };
     }
-    let name: Rc<str> = beat.group.as_str().into();
+    let name = soft.name(&beat.group);
     let found = check_name(&name)
         .and_then(|()| soft.live.get_mut(&name).ok_or(GroupFault::UnknownMemberId));
     match found {
@@ -512,7 +519,7 @@ fn decide_leave(
     if let Some(found) = consumers::find(seen.hard, &leave.group) {
         return Ok(consumers::decide_leave(seen, soft, found, leave, out));
     }
-    let name: Rc<str> = leave.group.as_str().into();
+    let name = soft.name(&leave.group);
     let Some(live) = soft.live.get_mut(&name) else {
         let nobody = leave.members.into_iter().map(|leaver| Left {
             member: leaver.member,

@@ -97,8 +97,8 @@ pub struct LogConfig {
     /// Which part of a log is dirty before compaction is worth it, in millionths
     /// (`min.cleanable.dirty.ratio`).
     pub min_dirty_ppm: u32,
-    /// Whether the log may fill its volume beyond [`crate::env::Space::reserved_bytes`].
-    pub uses_reserve: bool,
+    /// How much of [`crate::env::Space::reserved_bytes`] the log leaves free, in percent.
+    pub reserve_percent: u8,
     /// [`EngineLimits::producers_max`].
     pub producers_max: usize,
     /// [`EngineLimits::producer_expiration_ms`].
@@ -497,7 +497,7 @@ pub fn effective(topic: &LogOverrides, broker: &LogOverrides, limits: &EngineLim
             let ratio = f64::from_bits(number("min.cleanable.dirty.ratio") as u64);
             (ratio * 1e6).round() as u32
         },
-        uses_reserve: true,
+        reserve_percent: 0,
         producers_max: limits.producers_max,
         producer_expiration_ms: limits.producer_expiration_ms,
     }

@@ -365,7 +365,14 @@ impl Producers {
     ) -> Option<ProducerId> {
         self.end = batch.next_offset();
         let producer = batch.producer()?;
-        if batch.attributes().is_control() && !self.has_room_for(producer.id, now) {
+        // Markers belong to no client's share, so those that end nothing get only half of the table.
+        let half = self.limits.producers_max / 2;
+        let is_crowded = batch.attributes().is_control()
+            && self.entries.len() > half
+            && self.busy_without(producer.id, now) > Some(half);
+        let known = is_crowded.then(|| self.entries.get(&producer.id)).flatten();
+        let now = known.map_or(now, |entry| entry.last_active);
+        if is_crowded && known.is_none() {
             // A marker is never refused. This one ends nothing here, and must not push out a producer
             // that may still try a batch again.
             self.on_control(producer.id, batch.base_offset(), marker);

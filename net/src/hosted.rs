@@ -17,6 +17,7 @@ use coordinator::journal::Journal;
 use coordinator::machine::{Footprint, Machine};
 use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
+use engine::env::Queue;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use replication::Partition;
 
@@ -100,6 +101,7 @@ pub struct Host<E: NetEnv, M: Machine> {
     machines: RefCell<BTreeMap<TopicPartition, Running<E, M>>>,
     /// Whether the reason for the missing topic has been logged.
     told: Cell<bool>,
+    parked: memory::Parked,
 }
 
 struct Running<E: NetEnv, M: Machine> {
@@ -109,7 +111,7 @@ struct Running<E: NetEnv, M: Machine> {
 
 impl<E: NetEnv, M: Machine> Default for Host<E, M> {
     fn default() -> Host<E, M> {
-        Host { machines: RefCell::default(), told: Cell::new(false) }
+        Host { machines: RefCell::default(), told: Cell::new(false), parked: Default::default() }
     }
 }
 
@@ -130,6 +132,7 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
         }
         let journal = Journal::new(partition.clone());
         let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone());
+        shard.env().spawn(Queue::Request, memory::on_load(shard.clone(), runtime.clone()));
         self.machines.borrow_mut().insert(id, Running { journal, runtime });
     }
 }
@@ -261,6 +264,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
 ) -> Result<M::Reply, ErrorCode> {
     let machine = machine::<E, M>(shard, id).await?;
     memory::admit(shard, &machine, tenant, &request)?;
+    let _place = M::waits(&request).then(|| M::host(shard).parked.enter(tenant)).transpose()?;
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));
     match deadline::in_time(shard, deadline, machine.request(request)).await {

@@ -273,8 +273,7 @@ impl ConsumerGroup {
         let used: std::collections::BTreeSet<_> =
             self.members.values().flat_map(|member| &member.pattern).collect();
         let matched = used.into_iter().filter_map(|text| self.patterns.get(text));
-        let named =
-            self.members.values().flat_map(|member| member.topics.iter().map(|name| &name[..]));
+        let named = self.lists().into_iter().flat_map(|list| list.iter().map(|name| &name[..]));
         named
             .chain(matched.flat_map(|pattern| pattern.topics.iter().map(|name| &name[..])))
             .collect()

@@ -1,12 +1,12 @@
 //! Estimates of the memory that groups take, and that a request would add.
 
-use std::collections::BTreeSet;
-
 use super::classic::Live;
 use super::classic::member::{self, Member};
 use super::consumer::ConsumerGroup;
+use super::consumer::patterns::{Amount, MACHINE_MAX};
 use super::consumer::records::MemberValue;
 use super::consumer::topics::Topics;
+use super::records::ClassicValue;
 use super::request::{CommitOffsets, ConsumerHeartbeat, Join, Request};
 use super::{Group, Groups, Hard, Soft, consumers};
 use crate::machine::{Footprint, LISTED_WEIGHT};
@@ -26,9 +26,7 @@ impl Footprint for Groups {
         let stored = hard.groups.iter().map(|(name, group)| {
             listed(name)
                 + match group {
-                    Group::Classic(value) => {
-                        value.map_or(0, |it| LISTED_WEIGHT * it.protocol_type.len())
-                    }
+                    Group::Classic(value) => value.map_or(0, |it| stored_group(it)),
                     Group::Consumer(group) => consumer_group(group),
                 }
         });
@@ -38,6 +36,7 @@ impl Footprint for Groups {
             + hard.offsets.metadata_bytes()
             + pending * PENDING_BYTES
             + strings
+            + patterns(soft.patterns_of_all)
     }
 
     fn growth(hard: &Hard, soft: &Soft, request: &Request) -> usize {
@@ -45,7 +44,7 @@ impl Footprint for Groups {
         match request {
             Request::Join(it) => new(&it.group) + join(hard, soft, it),
             Request::ConsumerHeartbeat(it) if it.beat.epoch >= 0 => {
-                new(&it.group) + heartbeat(hard, it)
+                new(&it.group) + heartbeat(hard, soft, it)
             }
             Request::CommitOffsets(it) => new(&it.group) + commit(hard, it),
             Request::Sync(it) => {
@@ -73,6 +72,23 @@ fn classic_member(it: &Member) -> usize {
     MEMBER_BYTES + METADATA_WEIGHT * (it.bytes() + it.client_id.len() + len(&it.instance))
 }
 
+/// The last assigned generation, which stays while members change.
+fn stored_group(value: &ClassicValue) -> usize {
+    let members = value.members.iter().map(|it| {
+        it.subscription.len() + it.assignment.len() + it.client_id.len() + len(&it.instance)
+    });
+    LISTED_WEIGHT * value.protocol_type.len() + members.sum::<usize>()
+}
+
+/// The upper half of a machine's regular expressions counts as half a gigabyte, which is more than
+/// one client gets by default.
+fn patterns(used: Amount) -> usize {
+    let upper = |used: usize, max: usize| used.saturating_sub(max / 2) * ((1 << 30) / max);
+    used.names * NAME_BYTES
+        + upper(used.patterns, MACHINE_MAX.patterns)
+        + upper(used.names, MACHINE_MAX.names)
+}
+
 fn classic_group(live: &Live) -> usize {
     let members = live.members().values().map(|it| classic_member(it) + it.assignment.len());
     let (pending, protocol_type) = live.pending_and_type();
@@ -88,12 +104,11 @@ fn consumer_member(it: &MemberValue) -> usize {
 }
 
 fn consumer_group(group: &ConsumerGroup) -> usize {
-    let lists: BTreeSet<_> = group.members().map(|(_, member)| &member.topics).collect();
     let members = group.members().map(|(id, member)| {
         let assigned = group.target(id).values().map(|all| all.len() + 4).sum::<usize>();
         id.len() + consumer_member(member) + assigned * ASSIGNED_BYTES
     });
-    members.chain(lists.into_iter().map(|list| names(list.iter()))).sum()
+    members.chain(group.lists().into_iter().map(|list| names(list.iter()))).sum()
 }
 
 fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
@@ -108,40 +123,50 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
         + LISTED_WEIGHT * join.protocol_type.len().saturating_sub(known_type)
 }
 
-fn heartbeat(hard: &Hard, ConsumerHeartbeat { group, beat, topics }: &ConsumerHeartbeat) -> usize {
+fn heartbeat(
+    hard: &Hard,
+    soft: &Soft,
+    ConsumerHeartbeat { group, beat, topics }: &ConsumerHeartbeat,
+) -> usize {
+    let life = soft.consumers.get(&**group);
     let group = consumers::find(hard, group).map(|(_, group)| group);
+    let due = group.zip(life).map_or(0, |(group, life)| group.untargeted(life, topics));
     let member = group.and_then(|group| group.member(&beat.member));
     let strings = beat.client_id.len() + len(&beat.instance) + len(&beat.rack);
     let own = MEMBER_BYTES + METADATA_WEIGHT * strings;
     let own = member.map_or(own + beat.member.len(), |it| own.saturating_sub(consumer_member(it)));
     // The members of a group mostly want the same.
     let like = member.or_else(|| Some(group?.members().next()?.1));
-    let topic = |name: &str| {
-        names([name]) + topics.by_name(name).map_or(0, |(_, count)| count as usize * ASSIGNED_BYTES)
-    };
-    let named = beat
-        .topics
-        .iter()
-        .flatten()
-        .filter(|name| like.is_none_or(|it| !it.topics.contains(*name)));
+    let assigned = |name: &String| topics.by_name(name).map_or(0, |(_, count)| count as usize);
+    let is_new = |name: &&String| like.is_none_or(|it| !it.topics.contains(*name));
+    let list = beat.topics.as_ref().filter(|all| {
+        like.is_none_or(|it| it.topics.len() != all.len()) || all.iter().any(|name| is_new(&name))
+    });
     let pattern = beat
         .pattern
         .as_deref()
         .filter(|text| like.is_none_or(|it| it.pattern.as_deref() != Some(text)));
-    let found = pattern.and_then(|text| topics.matching(text)?.topics.ok());
-    let matched = found.iter().flat_map(|all| all.iter()).map(|name| topic(name));
-    own + named.map(|name| topic(name)).chain(matched).sum::<usize>()
+    let found = pattern
+        .and_then(|text| topics.matching(text).or_else(|| soft.topics.matching(text))?.topics.ok());
+    let wanted =
+        list.into_iter().flatten().filter(is_new).chain(found.iter().flat_map(|all| all.iter()));
+    let before = soft.patterns_of_all;
+    let after = Amount {
+        patterns: before.patterns + usize::from(found.is_some()),
+        names: before.names + found.as_ref().map_or(0, |all| all.len()),
+    };
+    own + list.map_or(0, names)
+        + (due + wanted.map(assigned).sum::<usize>()) * ASSIGNED_BYTES
+        + patterns(after)
+        - patterns(before)
 }
 
 fn commit(hard: &Hard, commit: &CommitOffsets) -> usize {
-    let (committed, is_pending) =
-        (hard.offsets.lookup(&commit.group), hard.pending.lookup(&commit.group));
+    let committed = hard.offsets.lookup(&commit.group);
     let each =
         commit.topics.iter().flat_map(|(topic, all)| all.iter().map(move |one| (topic, one)));
     each.map(|(topic, one)| match committed(topic, one.partition) {
-        _ if commit.transactional && is_pending(topic, one.partition) => {
-            PENDING_BYTES + commit.group.len() + len(&one.metadata)
-        }
+        _ if commit.transactional => PENDING_BYTES + commit.group.len() + len(&one.metadata),
         // The metadata of Kafka Streams varies a little.
         Some(old) => len(&one.metadata).saturating_sub(old.metadata().len().max(NAME_BYTES)),
         None => OFFSET_BYTES + len(&one.metadata),

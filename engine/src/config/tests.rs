@@ -59,7 +59,7 @@ fn the_defaults_are_kafkas_but_for_syncing() {
         min_compaction_lag_ms: 0,
         max_compaction_lag_ms: None,
         min_dirty_ppm: 500_000,
-        uses_reserve: true,
+        reserve_percent: 0,
         producers_max: 10_000,
         producer_expiration_ms: 86_400_000,
     };

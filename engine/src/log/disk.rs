@@ -26,8 +26,8 @@ struct DiskState {
 }
 
 impl Disk {
-    /// Whether `len` more bytes in a file of `dir` leave the volume's reserve alone.
-    pub(super) fn has_room(&self, file: &impl Paged, dir: &Path, len: u64) -> bool {
+    /// Whether `len` more bytes in a file of `dir` leave `percent` of the volume's reserve free.
+    pub(super) fn has_room(&self, file: &impl Paged, dir: &Path, len: u64, percent: u8) -> bool {
         let left = self.0.unchecked.get().checked_sub(len).or_else(|| {
             let space = file.space().ok().filter(|space| space.total_bytes > 0);
             let Some(space) = space else { return Some(UNCHECKED_BYTES_MAX) };
@@ -40,8 +40,9 @@ impl Disk {
                 }
                 _ => {}
             }
+let fits = space.usable_bytes >= space.reserved_bytes() * u64::from(percent) / 100 + len;
             // Other shards write to it, too.
-            free.map(|free| (free / 64).min(UNCHECKED_BYTES_MAX))
+            fits.then(|| (free.unwrap_or(0) / 64).min(UNCHECKED_BYTES_MAX))
         });
         self.0.unchecked.set(left.unwrap_or(0));
         left.is_some()

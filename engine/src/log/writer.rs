@@ -98,9 +98,10 @@ impl<E: Env> Inner<E> {
         let (last, at) = run.last().expect("there is a first one");
         let end = at.base_offset.plus(u64::from(last.last_offset_delta()) + 1);
         let file = segment.file(&self.env, &self.dir)?;
-        let may_fill = state.config.uses_reserve
-            || run.iter().all(|(batch, _)| batch.attributes().is_control());
-        if !may_fill && !self.shared.disk.has_room(&*file, &self.dir, len as u64) {
+        // A marker may go further, so that open transactions can end.
+        let are_markers = run.iter().all(|(batch, _)| batch.attributes().is_control());
+        let kept = state.config.reserve_percent / if are_markers { 2 } else { 1 };
+        if kept > 0 && !self.shared.disk.has_room(&*file, &self.dir, len as u64, kept) {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         let pos = segment.size.get();

@@ -140,7 +140,9 @@ pub async fn start<E: NetEnv>(
     append::open_all(shard, unopened(shard, allowed()).into_iter()).await;
     // Boxed, so that connections without transactions do not pay for its state.
     let verified = match request.transactional_id {
-        Some(id) => Box::pin(verification::verify(shard, allowed(), id, version)).await,
+        Some(id) => {
+            Box::pin(verification::verify(shard, allowed(), (context.tenant(), id), version)).await
+        }
         None => Verified::new(),
     };
     let (acks, refused) = match request.acks {

@@ -1,8 +1,7 @@
 //! DescribeQuorum: the members of the metadata quorum and their progress.
 //!
-//! The quorum's leader knows everything. Another voter reports the members that it knows and its
-//! own progress, with -1 for the others' log ends. A broker without a vote names the leader and
-//! makes the client ask another node.
+//! Only the quorum's leader knows everything, so a broker forwards the request, as in Kafka. If no leader
+//! answers, a voter reports the members that it knows, with -1 for the others' log ends.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -11,10 +10,13 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::quorum::{Progress, Status};
 use engine::ids::{BrokerId, Offset};
 use engine::time::Timestamp;
+use engine::wait::Turns;
 
 use super::context::RequestContext;
+use crate::broker::deadline::in_time;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
+use crate::transport::link::Link;
 use crate::wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, ReplicaState, ResponsePartition,
     ResponseTopic,
@@ -28,6 +30,8 @@ const VOTER_LISTENER: &str = "CONTROLLER";
 /// Most partitions that one request may name, although only one exists. A client that names more
 /// loses its connection.
 const PARTITIONS_MAX: usize = 10_000;
+/// How long a controller may take to accept a connection, and to answer.
+const FORWARD_MAX: Duration = Duration::from_millis(400);
 /// Stands for an unknown value.
 const UNKNOWN: i64 = -1;
 
@@ -46,6 +50,12 @@ pub async fn describe_quorum<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let status = shard.quorum_status().await;
+    let deadline = Some(shard.env().now().after(3 * FORWARD_MAX));
+    if let Some(Some(response)) =
+        in_time(shard, deadline, forward(shard, context, &request, status.as_ref())).await
+    {
+        return Ok(response);
+    }
     if let Some(status) = status {
         return Ok(context.encode(&describe(&request, &status, shard.env().wall())));
     }
@@ -53,6 +63,41 @@ pub async fn describe_quorum<E: NetEnv>(
         return Ok(context.encode(&unknown(&request)));
     }
     Ok(context.encode(&of_metadata(elsewhere(shard.image().controller()), Vec::new())))
+}
+
+/// A shard forwards one request at a time, so that clients cannot use up a controller's connections.
+#[derive(Default)]
+struct Forwarding(Turns);
+
+/// The leader's response, if the leader is another node and answers.
+async fn forward<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    request: &DescribeQuorumRequest<'_>,
+    own: Option<&Status>,
+) -> Option<Encoded> {
+    let options = shard.options();
+    let candidates = match own {
+        _ if !is_of_metadata(request) => return None,
+        Some(own) => {
+            let leader =
+                own.voters.iter().find(|it| Some(it.id) == own.leader && it.id != own.me)?;
+            vec![(leader.id, leader.endpoint.clone())]
+        }
+        None => options.quorum.as_ref()?.voters.clone(),
+    };
+    let _turn = shard.state::<Forwarding>().0.take().await;
+    let connector = options.security.to_controllers();
+    for (id, endpoint) in candidates {
+        if let Ok(mut link) = Link::connect(shard.env(), &connector, &endpoint, FORWARD_MAX).await
+            && let Ok(frame) = link.call(request, context.version, FORWARD_MAX).await
+            && let Ok(response) = frame.decode::<DescribeQuorumResponse<'_>>(context.version)
+            && response.topics.first()?.partitions.first()?.leader_id == id.0
+        {
+            return Some(context.encode(&response));
+        }
+    }
+    None
 }
 
 /// A controller's description of the quorum at `now`.

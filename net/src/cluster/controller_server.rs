@@ -54,6 +54,8 @@ use crate::wire::{Encoded, ErrorCode, Message, Reader, RequestHeader, encode_res
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 /// How long a message to another controller may take.
 const DELIVERY_MAX: Duration = Duration::from_secs(5);
+/// The least time between two warnings that a controller is unreachable.
+const WARN_EVERY: Duration = Duration::from_secs(30);
 /// Most idle connections kept to one controller.
 const IDLE_LINKS_MAX: usize = 4;
 /// Connections of other nodes at the same time.
@@ -412,13 +414,18 @@ type Idle<E> = RefCell<BTreeMap<String, Vec<Link<E>>>>;
 /// Delivers the quorum's messages until it has ended. Messages do not wait for each other.
 pub async fn deliver_all<E: NetEnv>(env: E, connector: Arc<Connector>, metadata: Metadata<E>) {
     let idle: Rc<Idle<E>> = Rc::default();
+    let told: Rc<RefCell<BTreeMap<_, Instant>>> = Rc::default();
     let outbox = metadata.outbox();
     while let Some(outbound) = outbox.next().await {
         let (env, connector, idle) = (env.clone(), connector.clone(), idle.clone());
+        let told = told.clone();
         env.clone().spawn(Queue::Replication, async move {
-            let to = outbound.to;
-            if let Err(error) = deliver(&env, &connector, &idle, outbound).await {
-                tracing::debug!(%to, %error, "a controller is unreachable");
+            let (to, endpoint) = (outbound.to, outbound.endpoint.clone());
+            if let Err(error) = deliver(&env, &connector, &idle, outbound).await
+                && told.borrow().get(&to).is_none_or(|at| env.now().since(*at) >= WARN_EVERY)
+            {
+                told.borrow_mut().insert(to, env.now());
+                tracing::warn!(%to, endpoint, %error, "a controller is unreachable");
             }
         });
     }

@@ -18,6 +18,7 @@ pub fn overrides(topic: &Topic) -> LogOverrides {
 
 /// The configuration of a topic's logs: the broker's defaults with the topic's overrides.
 pub fn effective(topic: &Topic, broker: &LogOverrides, limits: &EngineLimits) -> LogConfig {
-    let uses_reserve = coordinator::controller::is_internal(&topic.name);
-    LogConfig { uses_reserve, ..config::effective(&overrides(topic), broker, limits) }
+    // Groups and transactions go on in one half of the reserve, and the metadata in the other.
+    let reserve_percent = if coordinator::controller::is_internal(&topic.name) { 50 } else { 100 };
+    LogConfig { reserve_percent, ..config::effective(&overrides(topic), broker, limits) }
 }

@@ -146,6 +146,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
         Verification::Ongoing => None,
         Verification::Needed(guard) => {
             let ask = Confirm {
+                tenant: by.tenant,
                 transactional_id: by.transactional_id,
                 producer: by.producer,
                 partitions: vec![(OFFSETS_TOPIC.to_owned(), vec![id.partition.0])],

@@ -3,9 +3,12 @@
 //! Only a request that adds state is charged, to its client's [share](crate::broker::shares). Such requests
 //! also have the state counted, once a second at most. Kafka has no such limit.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use coordinator::config::REQUESTS_WAITING_MAX;
 use coordinator::group::Groups;
 use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
@@ -49,6 +52,40 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
     is_taken.then_some(()).ok_or(ErrorCode::PolicyViolation)
 }
 
+/// Keeps the state that a new machine finds in its log from being charged to any client.
+pub(super) async fn on_load<E: NetEnv, M: Hosted<E>>(shard: Shard<E>, machine: Runtime<E, M>) {
+    machine.loaded().await;
+    shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner).0.has_other_cause =
+        true;
+}
+
+/// The requests of each client that wait for other clients, on one shard.
+#[derive(Default)]
+pub(super) struct Parked(RefCell<BTreeMap<Tenant, usize>>);
+
+/// One of them.
+pub(super) struct Place<'p>(&'p Parked, Tenant);
+
+impl Parked {
+    /// A client gets half of the places that a machine has.
+    pub fn enter(&self, tenant: Tenant) -> Result<Place<'_>, ErrorCode> {
+        let place = Place(self, tenant);
+        let count = *self.0.borrow_mut().entry(tenant).and_modify(|count| *count += 1).or_insert(1);
+        (count <= REQUESTS_WAITING_MAX / 2)
+            .then_some(place)
+            .ok_or(ErrorCode::CoordinatorLoadInProgress)
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut all = self.0.0.borrow_mut();
+        if let Some(count @ 2..) = all.remove(&self.1) {
+            all.insert(self.1, count - 1);
+        }
+    }
+}
+
 async fn count<E: NetEnv>(shard: Shard<E>) {
     let here = async |shard: &Shard<E>| {
         bytes::<E, Groups>(shard).await + bytes::<E, Transactions>(shard).await
@@ -69,4 +106,14 @@ async fn bytes<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> usize {
         shard.env().turn().await;
     }
     bytes
+}
+
+#[test]
+fn one_client_parks_half_of_the_requests_that_may_wait() {
+    let parked = Parked::default();
+    let places: Vec<_> =
+        (0..REQUESTS_WAITING_MAX).flat_map(|_| parked.enter(Tenant::BROKER)).collect();
+    assert_eq!(places.len(), REQUESTS_WAITING_MAX / 2);
+    drop(places);
+    assert!(parked.0.borrow().is_empty());
 }

@@ -13,9 +13,10 @@ use coordinator::transaction::request::{
 use engine::env::Queue;
 use engine::ids::TopicPartition;
 
-use super::{Host, Hosted, InternalTopic, ask_partition, locate, markers};
+use super::{Host, Hosted, InternalTopic, ask_for, locate, markers};
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 use crate::wire::add_partitions_to_txn::{
@@ -66,6 +67,8 @@ impl<E: NetEnv> Hosted<E> for Transactions {
 /// A partition leader's request to the coordinator, before it appends a transaction's first batch.
 #[derive(Clone, Debug)]
 pub struct Confirm {
+    /// The client. A coordinator on another broker sees only this broker.
+    pub tenant: Tenant,
     /// The transactional id.
     pub transactional_id: String,
     /// The producer.
@@ -93,7 +96,7 @@ pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missin
         verify_only: !ask.adds,
     };
     let request = Request::AddPartitions(vec![add]);
-    match ask_partition::<E, Transactions>(shard, location.partition, request).await? {
+    match ask_for::<E, Transactions>(shard, ask.tenant, location.partition, request).await? {
         Reply::PartitionsAdded(all) => {
             let one = all.into_iter().next().expect("one was asked");
             one.1.map_err(errors::of_transaction)

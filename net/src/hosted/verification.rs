@@ -15,6 +15,7 @@ use replication::partition::{Guard, Verification};
 
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::broker::topic_of;
 use crate::env::NetEnv;
 use crate::hosted::transactions::{Confirm, confirm};
@@ -53,7 +54,7 @@ pub type Verified = BTreeMap<TopicPartition, Result<Guard, ErrorCode>>;
 pub async fn verify<'r, E: NetEnv>(
     shard: &Shard<E>,
     topics: impl Iterator<Item = RequestTopic<'r>>,
-    transactional_id: &str,
+    (tenant, transactional_id): (Tenant, &str),
     version: i16,
 ) -> Verified {
     let bumps = version >= ADDING_VERSION_MIN;
@@ -74,6 +75,7 @@ pub async fn verify<'r, E: NetEnv>(
     }
     let partitions = partitions.into_iter().map(|(name, all)| (name.to_owned(), all)).collect();
     let ask = Confirm {
+        tenant,
         transactional_id: transactional_id.to_owned(),
         producer: Producer { id: by.id, epoch: by.epoch },
         partitions,

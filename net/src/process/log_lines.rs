@@ -26,7 +26,7 @@ const STEADY_LINES_MAX: u64 = 200;
 
 static AUDIT_FILE: OnceLock<File> = OnceLock::new();
 
-/// openraft warns of each late message. The quorum's own lines tell when a controller is lost.
+/// openraft warns of each late message, many times a second.
 const FILTER: &str = "info,openraft=error";
 
 /// Sends the log to standard error. `RINGBOLT_LOG_FILTER` chooses its lines, but not those of the audit

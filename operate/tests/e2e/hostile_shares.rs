@@ -106,7 +106,7 @@ fn one_host_cannot_fill_the_coordinators() {
             std::thread::sleep(Duration::from_millis(550));
         }
         taken += (taken..100).take_while(|number| add(&mut hostile, *number).is_none()).count();
-        let expected = if kind == 2 { 40..48 } else { 9..13 };
+        let expected = if kind == 2 { 40..48 } else { 8..13 };
         assert!(expected.contains(&taken), "kind {kind}: {taken}");
         assert_eq!(add(&mut hostile, 100), ErrorCode::PolicyViolation);
         commit(&mut hostile, "old", "t", 1, "");

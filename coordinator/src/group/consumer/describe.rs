@@ -51,6 +51,9 @@ pub struct DescribedMember {
 /// About how many bytes a topic or a partition of an assignment takes, at least.
 const ENTRY_BYTES: usize = 24;
 
+/// Most subscribed names in one description. Members share their lists, and a description repeats them.
+pub const NAMES_MAX: usize = 250_000;
+
 impl Described {
     /// About how many bytes it takes.
     pub fn size(&self) -> usize {
@@ -70,10 +73,12 @@ impl Described {
 }
 
 impl ConsumerGroup {
-    /// Describes the whole group.
+    /// Describes the whole group. Members beyond [`NAMES_MAX`] are shown without their subscriptions.
     pub fn describe(&self, config: &ConsumerConfig) -> Described {
+        let mut names = 0;
         let describe = |(id, value): (&std::rc::Rc<str>, &std::rc::Rc<MemberValue>)| {
             let current = self.current(id);
+            names += value.topics.len();
             DescribedMember {
                 id: id.to_string(),
                 instance: value.instance.as_deref().map(String::from),
@@ -81,7 +86,7 @@ impl ConsumerGroup {
                 client_id: value.client_id.clone(),
                 client_host: value.client_host.clone(),
                 epoch: current.epoch,
-                topics: (*value.topics).clone(),
+                topics: if names <= NAMES_MAX { (*value.topics).clone() } else { BTreeSet::new() },
                 pattern: value.pattern.as_deref().map(String::from),
                 is_classic: value.classic.is_some(),
                 assignment: current.partitions(),

@@ -36,8 +36,22 @@ impl ConsumerGroup {
         names.filter_map(exists).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
+    /// How many more partitions the next target may have. `life` tells whether one can be due.
+    pub(in crate::group) fn untargeted(&self, life: &super::Soft, topics: &dyn Topics) -> usize {
+        if self.epoch == self.target_epoch
+            && life.topics_seen.is_some_and(|(changed, _)| changed >= topics.changed())
+        {
+            return 0;
+        }
+        let wanted: usize =
+            self.wanted_by_any(topics).iter().map(|(_, count)| *count as usize).sum();
+        wanted.saturating_sub(
+            self.targets.values().flat_map(|it| it.values()).map(|all| all.len()).sum(),
+        )
+    }
+
     /// The lists of names that members bring, each list once.
-    fn lists(&self) -> BTreeSet<&Names> {
+    pub(in crate::group) fn lists(&self) -> BTreeSet<&Names> {
         self.members.values().map(|member| &member.topics).collect()
     }
 

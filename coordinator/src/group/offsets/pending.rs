@@ -26,6 +26,8 @@ struct OfGroup {
 type Places = BTreeSet<(String, i32)>;
 /// By producer: the record's offset in the log, and its value. Never empty.
 type Holders = BTreeMap<ProducerId, (Offset, OffsetValue)>;
+/// Topic and partition, the record's offset in the log, and its value.
+type Ended = ((String, i32), Offset, OffsetValue);
 
 impl Pending {
     /// An open transaction of `producer` commits an offset; the record stands at `at`.
@@ -59,22 +61,21 @@ impl Pending {
         }
     }
 
-    /// Ends the transaction of `producer` and returns its pending offsets.
-    pub(in crate::group) fn end(
-        &mut self,
-        producer: ProducerId,
-    ) -> Vec<(OffsetKey, Offset, OffsetValue)> {
+    /// Ends the transaction of `producer` and returns its pending offsets, by group.
+    pub(in crate::group) fn end(&mut self, producer: ProducerId) -> Vec<(String, Vec<Ended>)> {
         let mut all = Vec::new();
         for (group, places) in self.producers.remove(&producer).unwrap_or_default() {
             let of_group = self.groups.get_mut(&group).expect("it has the producer");
+            let mut offsets = Vec::new();
             for (topic, partition) in places {
                 let (at, value) = of_group.take(producer, &topic, partition);
-                all.push((OffsetKey { group: group.clone(), topic, partition }, at, value));
+                offsets.push(((topic, partition), at, value));
             }
             of_group.producers.remove(&producer);
             if of_group.producers.is_empty() {
                 self.groups.remove(&group);
             }
+            all.push((group, offsets));
         }
         all
     }
@@ -87,16 +88,18 @@ impl Pending {
         }
     }
 
-    /// The number of offsets, and the bytes of their metadata and group names.
+    /// The number of offsets, and the bytes of their metadata and group names. A name counts for each
+    /// offset, because a commit looks it up for each.
     pub fn size(&self) -> (usize, usize) {
-        let places =
-            self.groups.values().flat_map(|it| it.topics.values()).flat_map(BTreeMap::values);
-        let values = places.flat_map(BTreeMap::values).map(|(_, value)| value.metadata.len());
+        let each = self.groups.iter().flat_map(|(name, it)| {
+            let holders = it.topics.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
+            holders.map(|(_, value)| name.len() + value.metadata.len())
+        });
         let names = self
             .groups
             .iter()
             .map(|(name, it)| name.len() * (it.producers.len() + crate::machine::LISTED_WEIGHT));
-        values.fold((0, names.sum()), |(count, bytes), len| (count + 1, bytes + len))
+        each.fold((0, names.sum()), |(count, bytes), len| (count + 1, bytes + len))
     }
 
     /// Whether an open transaction has committed offsets of this group.

@@ -213,3 +213,10 @@ fn a_snapshot_has_the_transactions() {
     damaged.producers[1].transaction = Some(3);
     assert!(Producers::restore(&damaged, LIMITS).is_err(), "a transaction behind the end");
 }
+
+#[test]
+fn markers_that_end_nothing_leave_room_for_producers() {
+    let mut table = Table::new();
+    (1..10).for_each(|id| table.end(id, 0, 0));
+    assert!(table.0.has_room_for(ProducerId(10), Timestamp(0)));
+}
