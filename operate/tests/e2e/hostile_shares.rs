@@ -10,10 +10,11 @@ use net::wire::list_groups::ListGroupsRequest;
 use net::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use net::wire::sync_group::SyncGroupRequest;
 use socket2::{Domain, Socket, Type};
 
 use super::grow::until;
-use super::hostile_answers::{commit, find_groups};
+use super::hostile_answers::{commit, create_with, find_groups};
 use super::*;
 
 impl Broker {
@@ -45,16 +46,7 @@ fn offset(client: &mut Client, group_id: &str) -> ErrorCode {
 }
 
 fn classic(client: &mut Client, name: &str) -> ErrorCode {
-    let metadata = name.repeat(4);
-    let request = JoinGroupRequest {
-        group_id: &name[..8],
-        session_timeout_ms: 600_000,
-        protocol_type: "connect",
-        protocols: vec![JoinGroupRequestProtocol { name: "p", metadata: metadata.as_bytes() }]
-            .into(),
-        ..Default::default()
-    };
-    client.call_in(&request, 0).unwrap().error_code
+    join(client, 0, (&name[..8], ""), name.repeat(4).as_bytes()).0
 }
 
 fn consumer(client: &mut Client, name: &str) -> ErrorCode {
@@ -84,17 +76,7 @@ fn transactional(client: &mut Client, key: &str) -> ErrorCode {
 fn one_host_cannot_fill_the_coordinators() {
     for (kind, add) in [offset, classic, consumer, transactional].into_iter().enumerate() {
         let data = tempfile::tempdir().expect("a directory");
-        let broker = Broker::start_with(
-            data.path(),
-            &[
-                ("RINGBOLT_COORDINATOR_STATE_BYTES_MAX", "8000000"),
-                ("RINGBOLT_GROUP_INITIAL_REBALANCE_DELAY_MS", "0"),
-            ],
-        );
-        let mut hostile = broker.client();
-        create(&mut hostile, "t");
-        find_groups(&mut hostile);
-        commit(&mut hostile, "old", "t", 1, "");
+        let (broker, mut hostile) = with_8_megabytes(data.path());
         let add = |client: &mut Client, number: usize| {
             let name = format!("{number:x<30000}");
             until("a coordinator", || Some(add(client, &name)).filter(|code| !code.is_retriable()))
@@ -115,4 +97,107 @@ fn one_host_cannot_fill_the_coordinators() {
             hostile.call(&ListGroupsRequest::default()).ok()?.error_code.is_none().then_some(())
         });
     }
+}
+
+fn with_8_megabytes(data: &Path) -> (Broker, Client) {
+    let variables = [
+        ("RINGBOLT_COORDINATOR_STATE_BYTES_MAX", "8000000"),
+        ("RINGBOLT_GROUP_INITIAL_REBALANCE_DELAY_MS", "0"),
+        ("RINGBOLT_OFFSETS_TOPIC_NUM_PARTITIONS", "1"),
+    ];
+    let broker = Broker::start_with(data, &variables);
+    let mut client = broker.client();
+    create(&mut client, "t");
+    find_groups(&mut client);
+    commit(&mut client, "old", "t", 1, "");
+    (broker, client)
+}
+
+/// A heartbeat of the only member of a group. Returns its epoch.
+fn beat(
+    client: &mut Client,
+    group: usize,
+    member_epoch: i32,
+    pattern: Option<&str>,
+) -> Result<i32, ErrorCode> {
+    let request = ConsumerGroupHeartbeatRequest {
+        group_id: &group.to_string(),
+        member_id: "m",
+        member_epoch,
+        rebalance_timeout_ms: 600_000,
+        subscribed_topic_names: Some(vec!["late"].into()),
+        subscribed_topic_regex: pattern,
+        topic_partitions: Some(Vec::new().into()),
+        ..Default::default()
+    };
+    let response = client.call_in(&request, 1).unwrap();
+    response.error_code.is_none().then_some(response.member_epoch).ok_or(response.error_code)
+}
+
+#[test]
+fn assignments_of_a_later_topic_and_regular_expressions_are_charged() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut hostile) = with_8_megabytes(data.path());
+    let epochs: Vec<_> =
+        (0..1_000).map_while(|group| beat(&mut hostile, group, 0, Some("z")).ok()).collect();
+    assert!((500..510).contains(&epochs.len()), "{}", epochs.len());
+    create_with(&mut hostile, "late", 300);
+    std::thread::sleep(Duration::from_millis(1_100));
+    let mut codes =
+        epochs.iter().enumerate().map(|(group, epoch)| beat(&mut hostile, group, *epoch, None));
+    assert!(codes.any(|code| code == Err(ErrorCode::PolicyViolation)));
+    assert!(beat(&mut broker.client_elsewhere(), 2_000, 0, None).is_ok());
+}
+
+/// The error, the generation and the member id of a JoinGroup.
+fn join(
+    client: &mut Client,
+    version: i16,
+    (group_id, member_id): (&str, &str),
+    metadata: &[u8],
+) -> (ErrorCode, i32, String) {
+    let request = JoinGroupRequest {
+        group_id,
+        member_id,
+        session_timeout_ms: 600_000,
+        protocol_type: "connect",
+        protocols: vec![JoinGroupRequestProtocol { name: "p", metadata }].into(),
+        ..Default::default()
+    };
+    let response = client.call_in(&request, version).unwrap();
+    (response.error_code, response.generation_id, response.member_id.into())
+}
+
+#[test]
+fn timers_and_stored_generations_hide_no_memory() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut hostile) = with_8_megabytes(data.path());
+    let before = broker.resident_bytes();
+    for at in 0..2_000 {
+        let group = format!("{:x<32000}", at % 2);
+        assert_eq!(join(&mut hostile, 4, (&group, ""), b"").0, ErrorCode::MemberIdRequired);
+    }
+    assert!(broker.resident_bytes() < before + (32 << 20));
+    // Each round leaves metadata that only the last assigned generation still has.
+    let mut groups = (0..).map(|group| group.to_string());
+    let rounds = [(); 4].map(|()| {
+        let stored = groups.by_ref().map_while(|group_id| {
+            let (code, generation_id, member_id) =
+                join(&mut hostile, 0, (&group_id, ""), &[0; 20_000]);
+            let (group_id, member_id) = code.is_none().then_some((&*group_id, &*member_id))?;
+            hostile
+                .call_in(
+                    &SyncGroupRequest { group_id, generation_id, member_id, ..Default::default() },
+                    0,
+                )
+                .unwrap();
+            Some(join(&mut hostile, 0, (group_id, member_id), b""))
+        });
+        let stored = stored.take(200).count();
+        std::thread::sleep(Duration::from_millis(1_100));
+        // This has the state counted.
+        join(&mut hostile, 4, ("0", ""), b"");
+        stored
+    });
+    assert!(rounds.iter().sum::<usize>() < 120 && rounds[3] * 3 < rounds[0] * 2, "{rounds:?}");
 }
