@@ -3,8 +3,10 @@
 //! This crate is the binary `ringbolt`. It starts a node of [`net`], and adds all that an operator uses.
 //! Nothing here runs on a shard, and all steering goes through Kafka's protocol.
 
+pub mod admin;
 pub mod check;
 pub mod cli;
 pub mod http;
 pub mod metrics;
 pub mod node;
+pub mod units;

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use security::Connector;
-use security::settings::Outbound;
 
-use crate::cli::QuorumTask;
+use super::settings::Flags;
+use super::{Outcome, output};
 use net::client::{Client, ClientError};
 use net::wire::ErrorCode;
 use net::wire::describe_quorum::{
@@ -72,19 +72,60 @@ struct Member {
     endpoint: Option<String>,
 }
 
-/// Runs a task and returns the text to print.
-pub fn run(
-    way: &Outbound,
-    voters: &[String],
-    task: &QuorumTask,
-) -> Result<String, QuorumToolError> {
-    let way = &Connector::load(way).map_err(QuorumToolError::Refused)?;
-    match task {
-        QuorumTask::Status => Ok(show(&leaders_view(way, voters)?)),
-        QuorumTask::Change { add, remove } => {
-            change(way, voters, add, remove)?;
-            Ok(show(&leaders_view(way, voters)?))
+#[derive(clap::Args, Debug)]
+pub(super) struct Line {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Verb {
+    /// Show the controllers and their progress.
+    Status {
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Add running controllers as voters. Add two at once, or replace one, so that the number of
+    /// voters stays odd.
+    Add {
+        /// The controller listener of each new voter.
+        #[arg(required = true, value_name = "HOST:PORT")]
+        endpoints: Vec<String>,
+        /// The controller to remove in the same step.
+        #[arg(long, value_name = "ID")]
+        remove: Vec<i32>,
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Remove voters. Remove two at once, so that the number of voters stays odd.
+    Remove {
+        /// The node ids of the voters.
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<i32>,
+        #[command(flatten)]
+        flags: Flags,
+    },
+}
+
+impl Line {
+    pub(super) fn run(self) -> Outcome {
+        let (flags, add, remove) = match self.verb {
+            Verb::Status { flags } => (flags, Vec::new(), Vec::new()),
+            Verb::Add { endpoints, remove, flags } => (flags, endpoints, remove),
+            Verb::Remove { ids, flags } => (flags, Vec::new(), ids),
+        };
+        let config = flags.of_any_node()?.config;
+        let cluster = config.cluster.ok_or(
+            "these settings (see --config) name no controllers that others can reach: a broker that is \
+             alone lets others in when it has cluster.id, controller.quorum.voters and a listener named \
+             in controller.listener.names (see OPERATE.md)",
+        )?;
+        let voters = Vec::from_iter(cluster.voters.into_iter().map(|(_, endpoint)| endpoint));
+        let way = &Connector::load(&config.security.to_controllers)?;
+        if !add.is_empty() || !remove.is_empty() {
+            output::progress("Changing the voters", |_| change(way, &voters, &add, &remove))?;
         }
+        output::say(show(&leaders_view(way, &voters)?))
     }
 }
 

@@ -1,0 +1,282 @@
+//! A blocking admin client for any Kafka cluster. Its results are owned, and serialize.
+//!
+//! [`Admin`] keeps one connection per broker. A call about one thing retries until the target's timeout.
+//! A call about many things returns [`Each`]: it tries [`ROUNDS_MAX`] times, and a broker that is down
+//! fails only its own share.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use net::client::{Client, ClientError};
+use net::wire::{Array, ErrorCode, Request};
+
+mod cluster;
+mod configs;
+mod error;
+mod fetch;
+mod groups;
+mod health;
+mod offsets;
+mod replicas;
+mod target;
+mod topics;
+
+pub use cluster::{Broker, Cluster, Feature, Quorum, Voter};
+pub use configs::{Alter, Config, Resource};
+pub use error::{Error, Result, check};
+pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
+pub use groups::{Group, GroupListing, Member};
+pub use health::{Finding, Severity, Snapshot, health};
+pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
+pub use replicas::{Election, LogDir, Reassignment, Replica};
+pub use target::{Target, read_settings};
+pub use topics::{Partition, Topic, TopicPartition};
+
+/// Most attempts for each thing of a call about many.
+pub const ROUNDS_MAX: usize = 3;
+/// Most partitions, groups or resources in one request.
+const KEYS_MAX: usize = 2_000;
+/// Pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// An outcome for each thing that was asked about.
+pub type Each<K, V> = BTreeMap<K, Result<V>>;
+
+/// All values, or the first error with the name of its key.
+pub fn all<K: Ord + std::fmt::Display, V>(each: Each<K, V>) -> Result<BTreeMap<K, V>> {
+    let named = |(key, value): (K, Result<V>)| value.map_err(|it| it.of(&key)).map(|it| (key, it));
+    each.into_iter().map(named).collect()
+}
+
+/// The outcome of a call about one key.
+pub fn only<K, V>(each: Each<K, V>) -> Result<V> {
+    each.into_values().next().unwrap_or_else(|| Err(Error::left_out()))
+}
+
+/// The receiver of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum To {
+    /// The first broker that responds.
+    Any,
+    /// The broker that Metadata names as the controller.
+    Controller,
+    /// This broker.
+    Broker(i32),
+}
+
+/// The client. It connects on first use.
+#[derive(Debug)]
+pub struct Admin {
+    target: Target,
+    clients: BTreeMap<String, Client>,
+    /// Addresses that timed out, and when. They fail at once for the length of another timeout.
+    silent: BTreeMap<String, Instant>,
+    /// The last response to Metadata.
+    known: Cluster,
+    leaders: BTreeMap<String, Result<Vec<Option<i32>>>>,
+}
+
+impl Admin {
+    /// A client without connections.
+    pub fn new(target: Target) -> Admin {
+        let (clients, silent, known, leaders) = Default::default();
+        Admin { target, clients, silent, known, leaders }
+    }
+
+    /// Its cluster.
+    pub fn target(&self) -> &Target {
+        &self.target
+    }
+
+    /// The `timeout_ms` for requests. It leaves the broker time to report that it gave up.
+    pub fn timeout_ms(&self) -> i32 {
+        i32::try_from(self.target.timeout.as_millis() * 3 / 4).unwrap_or(i32::MAX)
+    }
+
+    /// Sends any request, and retries while `read` returns a retriable error.
+    pub fn call<'q, R: Request<'q>, T>(
+        &mut self,
+        to: To,
+        request: &R,
+        mut read: impl FnMut(R::Response<'_>) -> Result<T>,
+    ) -> Result<T> {
+        self.retry(|admin| admin.call_once(to, request, &mut read))
+    }
+
+    /// Repeats `attempt` after retriable errors, until the timeout.
+    pub fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Admin) -> Result<T>) -> Result<T> {
+        let began = Instant::now();
+        loop {
+            match attempt(self) {
+                Err(error) if error.is_retriable() && began.elapsed() < self.target.timeout => {
+                    self.back_off()
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn back_off(&mut self) {
+        std::thread::sleep(PAUSE);
+        self.known.controller = None;
+        self.leaders.clear();
+    }
+
+    /// Sends any request without retries, in the highest common version that has topic names.
+    pub fn call_once<'q, R: Request<'q>, T>(
+        &mut self,
+        to: To,
+        request: &R,
+        mut read: impl FnMut(R::Response<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let mut outcome = Err(Error::left_out());
+        self.exchange(to, &mut |client| {
+            outcome = read(client.call_in(request, version::<R>(client)?)?);
+            Ok(())
+        })?;
+        outcome
+    }
+
+    fn exchange(&mut self, to: To, talk: &mut Talk<'_>) -> Result<()> {
+        if to == To::Controller && self.known.controller.is_none() {
+            self.metadata(Some(&[]))?;
+        }
+        if let (To::Broker(id), _) | (To::Controller, Some(id)) = (to, self.known.controller) {
+            let address = self.address(id)?;
+            let outcome = self.exchange_at(&address, talk);
+            match outcome {
+                // It may come back at another address.
+                Err(Error::Unreached(_)) => self.known.brokers.retain(|broker| broker.id != id),
+                _ => return outcome,
+            }
+            // In KRaft, every broker forwards to the controller.
+            if to != To::Controller {
+                return outcome;
+            }
+            self.known.controller = None;
+        }
+        let mut addresses = self.target.bootstrap.clone();
+        let known = self.known.brokers.iter().map(|broker| broker.address.clone());
+        addresses.extend(known.filter(|address| !self.target.bootstrap.contains(address)));
+        addresses.sort_by_key(|address| !self.clients.contains_key(address));
+        let mut reasons = Vec::new();
+        for address in addresses {
+            match self.exchange_at(&address, talk) {
+                Err(Error::Unreached(why)) => reasons.push(why),
+                outcome => return outcome,
+            }
+        }
+        Err(Error::NoBroker(reasons.join("; ")))
+    }
+
+    /// The `host:port` of a broker that is alive.
+    pub fn address(&mut self, id: i32) -> Result<String> {
+        if self.known.broker(id).is_none() {
+            self.metadata(Some(&[]))?;
+        }
+        let address = self.known.broker(id).map(|broker| broker.address.clone());
+        address.ok_or_else(|| Error::Unreached(format!("broker {id} is down or does not exist")))
+    }
+
+    fn exchange_at(&mut self, address: &str, talk: &mut Talk<'_>) -> Result<()> {
+        let silence = || Error::Unreached(format!("{address} does not respond in time"));
+        self.silent.retain(|_, since| since.elapsed() < self.target.timeout);
+        if self.silent.contains_key(address) {
+            return Err(silence());
+        }
+        let kept = self.clients.remove(address);
+        let was_kept = kept.is_some();
+        let client = kept.map_or_else(|| self.target.connect(address), Ok);
+        match client.and_then(|mut client| talk(&mut client).map(|()| client)) {
+            Ok(client) => {
+                self.clients.insert(address.into(), client);
+                Ok(())
+            }
+            Err(ClientError::Io(error))
+                if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) =>
+            {
+                self.silent.insert(address.into(), Instant::now());
+                Err(silence())
+            }
+            // Brokers close connections that were idle, or whose login has expired.
+            Err(ClientError::Io(_) | ClientError::Closed) if was_kept => {
+                self.exchange_at(address, talk)
+            }
+            Err(error) => Err(Error::of_client(address, error)),
+        }
+    }
+
+    /// Groups `keys` by the receivers that `route` names, and has `ask` send each its share, sorted.
+    fn scatter<K: Ord + Clone, V>(
+        &mut self,
+        keys: impl IntoIterator<Item = K>,
+        route: fn(&mut Admin, &[K]) -> Result<Each<K, To>>,
+        mut ask: impl FnMut(&mut Admin, To, &[K]) -> Result<Each<K, V>>,
+    ) -> Result<Each<K, V>> {
+        let mut each: Each<K, V> =
+            keys.into_iter().map(|key| (key, Err(Error::left_out()))).collect();
+        for round in 0..ROUNDS_MAX {
+            let open = each.iter().filter(|it| it.1.as_ref().is_err_and(Error::is_retriable));
+            let open: Vec<K> = open.map(|(key, _)| key.clone()).collect();
+            if open.is_empty() {
+                break;
+            } else if round > 0 {
+                self.back_off();
+            }
+            for open in open.chunks(KEYS_MAX) {
+                let mut shares: BTreeMap<To, Vec<K>> = BTreeMap::new();
+                for (key, to) in route(self, open)? {
+                    match to {
+                        Ok(to) => shares.entry(to).or_default().push(key),
+                        Err(error) => drop(each.insert(key, Err(error))),
+                    }
+                }
+                for (to, share) in shares {
+                    match ask(self, to, &share) {
+                        Ok(told) => each.extend(
+                            told.into_iter().filter(|it| share.binary_search(&it.0).is_ok()),
+                        ),
+                        Err(error) => {
+                            each.extend(share.into_iter().map(|it| (it, Err(error.clone()))))
+                        }
+                    }
+                }
+            }
+        }
+        Ok(each)
+    }
+}
+
+type Talk<'t> = dyn FnMut(&mut Client) -> Result<(), ClientError> + 't;
+
+/// The highest common version of a request in which topics go by their names (KIP-516).
+pub fn version<'q, R: Request<'q>>(client: &Client) -> Result<i16, ClientError> {
+    client.versions().at_most::<R>(match net::wire::apis::lookup(R::KEY).map(|api| api.name) {
+        Some("Produce" | "Fetch") => 12,
+        Some("OffsetCommit" | "OffsetFetch") => 9,
+        Some("DeleteTopics") => 5,
+        Some("ApiVersions") => 4,
+        _ => i16::MAX,
+    })
+}
+
+/// Nests partitions under their topics, as requests have them.
+fn nest<'k, P: 'k, T>(
+    partitions: impl IntoIterator<Item = (&'k TopicPartition, P)>,
+    topic: impl Fn(&'k str, Array<'k, P>) -> T,
+) -> Array<'k, T> {
+    let mut topics: BTreeMap<&str, Vec<P>> = BTreeMap::new();
+    for (id, partition) in partitions {
+        topics.entry(&id.topic).or_default().push(partition);
+    }
+    topics.into_iter().map(|(name, partitions)| topic(name, partitions.into())).collect()
+}
+
+/// Like [`check`], for a partition that Metadata has listed. Its leader may not have heard of it yet.
+fn check_leader(code: ErrorCode, message: Option<&str>) -> Result<()> {
+    match code {
+        ErrorCode::UnknownTopicOrPartition => check(ErrorCode::NotLeaderOrFollower, None),
+        code => check(code, message),
+    }
+}

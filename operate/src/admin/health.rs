@@ -1,0 +1,253 @@
+//! Says where a cluster or a topic hurts. [`health`] is pure; [`Admin::snapshot`] gathers its input.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::{
+    Admin, Cluster, Each, Error, LogDir, Partition, Quorum, Reassignment, Resource, Result, Topic,
+    TopicPartition,
+};
+use crate::units;
+
+/// Most use of a volume without a warning, in percent.
+const USED_PERCENT_MAX: u64 = 85;
+/// Longest silence of a voter without a warning, in milliseconds.
+const SILENT_MS_MAX: i64 = 5_000;
+/// Largest partition without a warning, in times the mean of its topic's other partitions.
+const SKEW_TIMES_MAX: u64 = 4;
+/// Largest partition whose skew does not matter, in bytes.
+const SMALL_BYTES_MAX: u64 = 16 << 20;
+
+/// The state of a cluster, with all topics or one. Parts that the principal may not see are empty.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// The brokers.
+    pub cluster: Cluster,
+    /// The quorum, if a broker told of it.
+    pub quorum: Option<Quorum>,
+    /// The topics, by name.
+    pub topics: Vec<Topic>,
+    /// The directories of each broker that is not fenced.
+    pub dirs: Each<i32, Vec<LogDir>>,
+    /// `min.insync.replicas` of the topics that have a replica out of sync.
+    pub min_isr: BTreeMap<String, usize>,
+    /// The moves between brokers. They are asked for only if a replica is out of sync.
+    pub reassignments: Vec<Reassignment>,
+}
+
+/// The weight of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Clients fail, or a part of the cluster has failed.
+    Critical,
+    /// A margin is gone.
+    Warning,
+}
+
+/// One thing that hurts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// Its weight.
+    pub severity: Severity,
+    /// `no-controller`, `voter-silent`, `broker-down`, `dir-offline`, `dir-full`, `dir-nearly-full`,
+    /// `offline`, `under-min-isr`, `under-replicated` or `skew`.
+    pub kind: &'static str,
+    /// The incident in `ringbolt help incidents`.
+    pub incident: &'static str,
+    /// A sentence for people.
+    pub text: String,
+    /// The broker, if it is about one.
+    pub broker: Option<i32>,
+    /// The topic, if it is about one.
+    pub topic: Option<String>,
+    /// The affected partitions of that topic.
+    pub partitions: Vec<i32>,
+}
+
+impl Finding {
+    fn new(
+        severity: Severity,
+        kind: &'static str,
+        incident: &'static str,
+        text: String,
+    ) -> Finding {
+        Finding {
+            severity,
+            kind,
+            incident,
+            text,
+            broker: None,
+            topic: None,
+            partitions: Vec::new(),
+        }
+    }
+}
+
+impl Admin {
+    /// Gathers the state of the cluster, with one topic or all.
+    pub fn snapshot(&mut self, topic: Option<&str>) -> Result<Snapshot> {
+        let cluster = self.cluster()?;
+        let topics = match topic {
+            Some(name) => vec![self.topic(name)?],
+            None => self.topics()?,
+        };
+        let dirs = self.log_dirs(topic.and(topics.first()).map(Topic::ids).as_deref())?;
+        let quorum = self.quorum().ok();
+        let short = topics
+            .iter()
+            .filter(|topic| topic.partitions.iter().any(|it| it.isr.len() < it.replicas.len()));
+        let short = Vec::from_iter(short.map(|topic| Resource::Topic(topic.name.clone())));
+        let configs = self.configs_of(&short, Some(&["min.insync.replicas"]))?;
+        let min_isr = BTreeMap::from_iter(configs.into_iter().filter_map(|(resource, configs)| {
+            let Resource::Topic(name) = resource else { return None };
+            Some((name, configs.ok()?.pop()?.value?.parse().ok()?))
+        }));
+        let may_move = !short.is_empty() && quorum.as_ref().is_some_and(|it| it.leader.is_some());
+        let reassignments =
+            if may_move { self.reassignments().unwrap_or_default() } else { Vec::new() };
+        Ok(Snapshot { cluster, quorum, topics, dirs, min_isr, reassignments })
+    }
+}
+
+impl Snapshot {
+    /// The bytes of each partition's largest replica.
+    pub fn sizes(&self) -> BTreeMap<TopicPartition, u64> {
+        let mut sizes = BTreeMap::new();
+        for replica in self.dirs.values().flatten().flatten().flat_map(|dir| &dir.replicas) {
+            let size = sizes.entry(replica.id.clone()).or_default();
+            *size = replica.bytes.max(*size);
+        }
+        sizes
+    }
+}
+
+/// The findings, the worst first, and causes before their effects. A topic has one of each kind at most.
+pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
+    let mut found = snapshot.quorum.as_ref().map(of_quorum).unwrap_or_default();
+    let partitions = snapshot.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut brokers = BTreeSet::from_iter(partitions.flat_map(|it| &it.replicas));
+    brokers.extend(snapshot.cluster.brokers.iter().map(|broker| &broker.id));
+    for &id in brokers {
+        found.extend(
+            of_broker(snapshot, id).into_iter().map(|it| Finding { broker: Some(id), ..it }),
+        );
+    }
+    let sizes = snapshot.sizes();
+    let moves =
+        BTreeMap::from_iter(snapshot.reassignments.iter().map(|it| (&it.id, &it.adding[..])));
+    for topic in &snapshot.topics {
+        let min_isr = snapshot.min_isr.get(&topic.name).copied().unwrap_or(1);
+        let mut hurt: BTreeMap<_, Vec<i32>> = BTreeMap::new();
+        for (id, partition) in topic.ids().iter().zip(&topic.partitions) {
+            if let Some(how) =
+                of_partition(partition, min_isr, moves.get(id).copied().unwrap_or_default())
+            {
+                hurt.entry(how).or_default().push(id.partition);
+            }
+        }
+        let hurt = hurt.into_iter().map(|((severity, kind, incident, state), partitions)| {
+            let all = units::plural(topic.partitions.len(), "partition");
+            let verb = if partitions.len() == 1 { "is" } else { "are" };
+            let text =
+                format!("Topic {}: {} of {all} {verb} {state}.", topic.name, partitions.len());
+            Finding { partitions, ..Finding::new(severity, kind, incident, text) }
+        });
+        found.extend(
+            hurt.chain(skew(topic, &sizes))
+                .map(|it| Finding { topic: Some(topic.name.clone()), ..it }),
+        );
+    }
+    found.sort_by_key(|finding| finding.severity);
+    found
+}
+
+fn of_quorum(quorum: &Quorum) -> Vec<Finding> {
+    let is_told = quorum.voters.iter().any(|it| it.silent_ms.is_some());
+    let silent = quorum
+        .voters
+        .iter()
+        .filter(|it| is_told && it.silent_ms.is_none_or(|ms| ms > SILENT_MS_MAX));
+    if quorum.leader.is_none() || silent.clone().count() * 2 > quorum.voters.len() {
+        let text = "No controller is active: leaders, topics and settings cannot change.".into();
+        return vec![Finding::new(Severity::Critical, "no-controller", "lost-quorum", text)];
+    }
+    let texts =
+        silent.map(|it| format!("Controller {} does not respond to the active one.", it.id));
+    texts.map(|text| Finding::new(Severity::Warning, "voter-silent", "lost-quorum", text)).collect()
+}
+
+fn of_broker(snapshot: &Snapshot, id: i32) -> Vec<Finding> {
+    let down =
+        |text| vec![Finding::new(Severity::Critical, "broker-down", "lagging-replica", text)];
+    let of_dir = |dir: &LogDir| {
+        let free = units::bytes(dir.usable_bytes.unwrap_or(0));
+        let (severity, kind, incident, state) = if dir.offline {
+            (Severity::Critical, "dir-offline", "dead-disk", "has failed".into())
+        } else if dir.is_full() {
+            (Severity::Critical, "dir-full", "disk-full", format!("is full ({free} free)"))
+        } else {
+            let used = dir.used_percent().filter(|used| *used > USED_PERCENT_MAX)?;
+            (
+                Severity::Warning,
+                "dir-nearly-full",
+                "disk-full",
+                format!("is {used}% full ({free} free)"),
+            )
+        };
+        Some(Finding::new(severity, kind, incident, format!("Broker {id}: {} {state}.", dir.path)))
+    };
+    match snapshot.dirs.get(&id) {
+        _ if snapshot.cluster.broker(id).is_none_or(|it| it.fenced) => {
+            down(format!("Broker {id} is down."))
+        }
+        Some(Err(Error::Unreached(why))) => down(format!("Broker {id} is out of reach: {why}.")),
+        Some(Ok(dirs)) => dirs.iter().filter_map(of_dir).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Severity, kind, incident and state. A replica that a move is `adding` need not be in sync.
+fn of_partition(
+    partition: &Partition,
+    min_isr: usize,
+    adding: &[i32],
+) -> Option<(Severity, &'static str, &'static str, &'static str)> {
+    let Partition { leader, replicas, isr, .. } = partition;
+    if leader.is_none() {
+        Some((Severity::Critical, "offline", "dead-disk", "offline, without a leader"))
+    } else if replicas.iter().all(|id| isr.contains(id) || adding.contains(id)) {
+        None
+    } else if isr.len() < min_isr {
+        Some((
+            Severity::Critical,
+            "under-min-isr",
+            "lagging-replica",
+            "below min.insync.replicas, so acks=all fails",
+        ))
+    } else {
+        Some((Severity::Warning, "under-replicated", "lagging-replica", "under-replicated"))
+    }
+}
+
+fn skew(topic: &Topic, sizes: &BTreeMap<TopicPartition, u64>) -> Option<Finding> {
+    let mut sizes =
+        Vec::from_iter(topic.ids().iter().filter_map(|id| Some((*sizes.get(id)?, id.partition))));
+    sizes.sort_unstable();
+    let (largest, partition) = sizes.pop()?;
+    let mean =
+        sizes.iter().map(|it| it.0).fold(0, u64::saturating_add).checked_div(sizes.len() as u64)?;
+    (!topic.internal && largest > SMALL_BYTES_MAX.max(mean.saturating_mul(SKEW_TIMES_MAX))).then(
+        || {
+            let (name, largest, mean) = (&topic.name, units::bytes(largest), units::bytes(mean));
+            let text = format!(
+                "Topic {name}: partition {partition} holds {largest}, the others {mean} on average."
+            );
+            Finding {
+                partitions: vec![partition],
+                ..Finding::new(Severity::Warning, "skew", "hot-partition", text)
+            }
+        },
+    )
+}

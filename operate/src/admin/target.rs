@@ -1,0 +1,127 @@
+//! The way to a cluster: addresses, security and a timeout.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::client::{Client, ClientError};
+use net::config::properties;
+use net::process::Node;
+use security::Connector;
+
+use super::{Error, Result};
+
+/// Longest file of settings, in bytes.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The way to a cluster.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// The `host:port` of the brokers to ask first.
+    pub bootstrap: Vec<String>,
+    /// TLS and login.
+    pub connector: Arc<Connector>,
+    /// The `client.id` of its requests.
+    pub client_id: String,
+    /// Bounds each connect, read and write, and the retries of a call. The default is 10 s.
+    pub timeout: Duration,
+}
+
+impl Target {
+    /// Plain connections to `host:port,…`. The default port is 9092.
+    pub fn plain(bootstrap: &str) -> Target {
+        let addresses = bootstrap.split(',').filter_map(|it| it.trim().rsplit("://").next());
+        let with_port = |it: &str| match it.contains(':') && !it.ends_with(']') {
+            true => it.to_owned(),
+            false => format!("{it}:9092"),
+        };
+        Target {
+            bootstrap: addresses.filter(|it| !it.is_empty()).map(with_port).collect(),
+            connector: Arc::default(),
+            client_id: "ringbolt".into(),
+            timeout: Duration::from_secs(10),
+        }
+    }
+
+    /// Reads a Kafka client's properties. `bootstrap` is empty if they lack `bootstrap.servers`.
+    pub fn of_file(path: &Path) -> Result<Target> {
+        let wrong = |why: String| Error::Invalid(why).of(path.display());
+        let text = read_settings(path).map_err(|error| wrong(error.to_string()))?;
+        let entries = properties::parse(&text);
+        let entries = entries.map_err(|it| wrong(format!("line {}: {}", it.line, it.reason)))?;
+        let mut all: BTreeMap<_, _> = entries.into_iter().map(|it| (it.key, it.value)).collect();
+        let mut target = Target::plain(all.get("bootstrap.servers").map_or("", String::as_str));
+        target.connector = Connector::of_client(&all).map_err(wrong)?.into();
+        target.client_id = all.remove("client.id").unwrap_or(target.client_id);
+        Ok(target)
+    }
+
+    /// The way of a node's own tools: `admin.client.config`, else the inter-broker listener with the
+    /// node's identity, else a plain client listener. The error says which setting is missing.
+    pub fn of_node(node: &Node) -> Result<Target> {
+        let config = &node.config;
+        let peers = config.cluster.as_ref().map(|cluster| &cluster.peer_listener);
+        let mut target =
+            config.admin.client.as_deref().map_or(Ok(Target::plain("")), Target::of_file)?;
+        if !target.bootstrap.is_empty() {
+            return Ok(target);
+        }
+        let is_own = config.admin.client.is_none() && peers.is_some();
+        if is_own {
+            target.connector = node.security.to_brokers().clone();
+        }
+        let has_tls = !matches!(target.connector.tls("localhost"), Ok(None));
+        let fits = |name: &String| {
+            let protocol =
+                config.security.listeners.get(name).map(|it| it.protocol).unwrap_or_default();
+            (protocol.has_tls(), protocol.has_sasl())
+                == (has_tls, target.connector.sasl().is_some())
+        };
+        let listeners = config.listeners.iter().zip(&node.addresses).filter(|it| fits(&it.0.name));
+        let Some((listener, bound)) =
+            listeners.min_by_key(|it| (Some(&it.0.name) == peers) != is_own)
+        else {
+            return Err(Error::Invalid(
+                "this node has no listener that its own tools can use: set admin.client.config to \
+                 a client's properties file with bootstrap.servers and a login"
+                    .into(),
+            ));
+        };
+        // A certificate names the advertised host, but that host may be out of reach from inside.
+        let advertised =
+            config.advertised.iter().filter(|it| has_tls && it.listener == listener.name);
+        target.bootstrap = advertised.map(|it| address(&it.host, it.port.into())).collect();
+        let ip = match bound.ip() {
+            ip if !ip.is_unspecified() => ip,
+            ip if ip.is_ipv4() => Ipv4Addr::LOCALHOST.into(),
+            _ => Ipv6Addr::LOCALHOST.into(),
+        };
+        target.bootstrap.push(SocketAddr::new(ip, bound.port()).to_string());
+        target.bootstrap.dedup();
+        Ok(target)
+    }
+
+    /// Opens a connection to `host:port`, and logs in.
+    pub fn connect(&self, address: &str) -> Result<Client, ClientError> {
+        Client::connect_over(&self.connector, address, &self.client_id, self.timeout)
+    }
+}
+
+pub(super) fn address(host: &str, port: i32) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// Reads a file of settings, of at most 1 MiB.
+pub fn read_settings(path: &Path) -> io::Result<String> {
+    // A text that grows leaves copies of its secrets behind.
+    let mut text = String::with_capacity(path.metadata()?.len().min(FILE_BYTES_MAX) as usize);
+    let read = std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
+    if read as u64 > FILE_BYTES_MAX {
+        let message = format!("longer than {FILE_BYTES_MAX} bytes, the limit for settings");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(text)
+}

@@ -1,0 +1,138 @@
+//! Tables, questions and progress bars. Results go to standard output, all else to standard error.
+
+use std::fmt::Display;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use comfy_table::{CellAlignment, Table, presets};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use super::Outcome;
+
+/// Longest work without a progress bar.
+const QUIET_MAX: Duration = Duration::from_secs(2);
+
+/// The value of `--format`.
+#[derive(clap::ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Format {
+    /// For people.
+    #[default]
+    #[value(help = None::<&str>)]
+    Table,
+    /// For scripts.
+    #[value(help = None::<&str>)]
+    Json,
+}
+
+/// Prints a line. A closed pipe is no error: the command finishes its work, and keeps its exit code.
+pub fn say(text: impl Display) -> Outcome {
+    write(format!("{text}\n").as_bytes()).map(drop)
+}
+
+/// Prints bytes. Returns whether the output still has a reader.
+pub fn write(bytes: &[u8]) -> Outcome<bool> {
+    let mut out = io::stdout().lock();
+    match out.write_all(bytes).and_then(|()| out.flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(format!("standard output: {error}").into()),
+    }
+}
+
+/// Prints a line to standard error.
+pub fn note(text: impl Display) {
+    _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Lays out a table. A head that begins with `>` aligns its column to the right.
+/// Control characters are replaced, because clients choose names.
+pub fn table<const N: usize>(
+    heads: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING).set_header(heads.map(|head| head.trim_start_matches('>')));
+    table.add_rows(rows.into_iter().map(|row| row.map(|cell| printable(&cell))));
+    for (column, head) in table.column_iter_mut().zip(heads) {
+        column.set_padding((0, 2));
+        if head.starts_with('>') {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    table.trim_fmt()
+}
+
+/// The text without control characters.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+/// The value, or `-`.
+pub fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or("-".into(), |value| value.to_string())
+}
+
+/// The values with commas between them, or `-`.
+pub fn list(values: impl IntoIterator<Item = impl Display>) -> String {
+    or_dash(values.into_iter().map(|it| it.to_string()).reduce(|all, one| all + "," + &one))
+}
+
+/// The flag of a command that cannot be undone.
+#[derive(clap::Args, Clone, Copy, Debug)]
+#[command(about = None, long_about = None)]
+pub struct Confirm {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+impl Confirm {
+    /// Fails unless the user agrees. Without a terminal, only `--yes` agrees.
+    pub fn ask(self, question: impl Display) -> Outcome {
+        if self.yes {
+            return Ok(());
+        } else if !io::stdin().is_terminal() {
+            note(question);
+            return Err(
+                "nothing was changed: there is no terminal to ask, so confirm with --yes".into()
+            );
+        }
+        write!(io::stderr(), "{question} [y/N] ")?;
+        let mut answer = String::new();
+        io::stdin().read_line(&mut answer)?;
+        match answer.trim().to_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            _ => Err("nothing was changed".into()),
+        }
+    }
+}
+
+/// Runs `work`. After two seconds a terminal shows `message`, with a bar once `work` has set a length.
+pub fn progress<T>(message: &str, work: impl FnOnce(&ProgressBar) -> T) -> T {
+    let bar = &ProgressBar::hidden().with_message(message.to_owned());
+    let (working, ended) = mpsc::channel::<()>();
+    let draw = move || {
+        let lasts = |time| ended.recv_timeout(time) == Err(mpsc::RecvTimeoutError::Timeout);
+        let mut wait = QUIET_MAX;
+        while lasts(wait) {
+            let style = ProgressStyle::with_template(match bar.length() {
+                Some(_) => "{bar:30} {percent}%, {eta} left  {wide_msg}",
+                None => "{spinner} {elapsed}  {wide_msg}",
+            });
+            bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
+            if std::mem::replace(&mut wait, Duration::from_millis(100)) == QUIET_MAX {
+                bar.set_draw_target(ProgressDrawTarget::stderr());
+            }
+            bar.tick();
+        }
+        bar.finish_and_clear();
+    };
+    std::thread::scope(|scope| {
+        let _working = working;
+        if io::stderr().is_terminal() {
+            scope.spawn(draw);
+        }
+        work(bar)
+    })
+}

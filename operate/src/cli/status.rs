@@ -1,0 +1,126 @@
+//! `ringbolt cluster status`: brokers, disks, the quorum, and where it hurts.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use super::output::{list, or_dash, progress, table};
+use super::{Connection, Exit, Outcome};
+use crate::admin::{Error, Finding, Severity, health};
+use crate::units::{bytes, count, plural};
+
+/// Most findings in the output for people.
+const FINDINGS_MAX: usize = 20;
+
+pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
+    let mut admin = connection.admin()?;
+    let snapshot = progress("Asking the brokers", |_| admin.snapshot(None))?;
+    let (cluster, found) = (&snapshot.cluster, health(&snapshot));
+    let partitions = || snapshot.topics.iter().flat_map(|topic| &topic.partitions);
+    let (mut brokers, mut broker_rows, mut dir_rows) = (Vec::new(), Vec::new(), Vec::new());
+    let mut hidden = None;
+    for broker in &cluster.brokers {
+        let (id, told) = (broker.id, snapshot.dirs.get(&broker.id));
+        let leaders = partitions().filter(|it| it.leader == Some(id)).count();
+        let replicas = partitions().filter(|it| it.replicas.contains(&id));
+        let behind = replicas.clone().filter(|it| !it.isr.contains(&id)).count();
+        let replicas = replicas.count();
+        let state = match told {
+            _ if broker.fenced => "down",
+            Some(Err(Error::Unreached(_))) => "unreachable",
+            _ => "up",
+        };
+        hidden = hidden.or(told.and_then(|it| it.as_ref().err()?.code()));
+        let mut dirs = Vec::new();
+        for dir in told.into_iter().flatten().flatten() {
+            let states =
+                [(dir.offline, "offline"), (dir.is_full(), "full"), (dir.cordoned, "cordoned")];
+            let state = states.iter().find(|it| it.0).map_or("ok", |it| it.1);
+            dirs.push(json!({
+                "path": dir.path, "state": state, "replicas": dir.replicas.len(), "bytes": dir.bytes(),
+                "usable_bytes": dir.usable_bytes, "total_bytes": dir.total_bytes,
+            }));
+            let used = or_dash(dir.used_percent().map(|it| format!("{it}%")));
+            dir_rows.push([
+                id.to_string(),
+                dir.path.clone(),
+                state.into(),
+                count(dir.replicas.len()),
+                bytes(dir.bytes()),
+                or_dash(dir.usable_bytes.map(bytes)),
+                used,
+            ]);
+        }
+        brokers.push(json!({
+            "id": id, "address": broker.address, "rack": broker.rack, "state": state,
+            "leaders": leaders, "replicas": replicas, "out_of_sync": behind, "dirs": dirs,
+        }));
+        broker_rows.push([
+            id.to_string(),
+            broker.address.clone(),
+            or_dash(broker.rack.as_ref()),
+            state.into(),
+            count(leaders),
+            count(replicas),
+            count(behind),
+        ]);
+    }
+    let (topics, partitions) = (snapshot.topics.len(), partitions().count());
+    let mut head = format!(
+        "Cluster {}: {}, {}, {}.",
+        cluster.id,
+        plural(brokers.len(), "broker"),
+        plural(topics, "topic"),
+        plural(partitions, "partition")
+    );
+    if let Some(quorum) = &snapshot.quorum {
+        head.extend(quorum.leader.map(|id| format!(" Controller {id} is active.")));
+        if quorum.voters.len() > 1 {
+            head += &format!(" Voters: {}.", list(quorum.voters.iter().map(|it| it.id)));
+        }
+    }
+    if !snapshot.reassignments.is_empty() {
+        head += &format!(" Moving: {}.", plural(snapshot.reassignments.len(), "partition"));
+    }
+    let text = [
+        head,
+        table(
+            [">BROKER", "ADDRESS", "RACK", "STATE", ">LEADERS", ">REPLICAS", ">OUT-OF-SYNC"],
+            broker_rows,
+        ),
+        match hidden {
+            Some(code) => format!("The disks were not examined ({code})."),
+            None => table(
+                [">BROKER", "DIRECTORY", "STATE", ">REPLICAS", ">LOGS", ">FREE", ">USED"],
+                dir_rows,
+            ),
+        },
+        findings(&found),
+    ];
+    let value = json!({
+        "id": cluster.id, "topics": topics, "partitions": partitions, "brokers": brokers,
+        "quorum": snapshot.quorum, "reassignments": snapshot.reassignments, "findings": found,
+    });
+    connection.show(&value, text.join("\n\n"))?;
+    let is_critical = found.iter().any(|it| it.severity == Severity::Critical);
+    let is_behind = found.iter().any(|it| ["under-replicated", "voter-silent"].contains(&it.kind));
+    if check && (is_critical || is_behind) { Err(Exit(1).into()) } else { Ok(()) }
+}
+
+/// The findings for people, with the way to the runbook.
+pub(super) fn findings(found: &[Finding]) -> String {
+    if found.is_empty() {
+        return "No problems found.".into();
+    }
+    let mut lines = Vec::from_iter(found.iter().take(FINDINGS_MAX).map(|it| match it.severity {
+        Severity::Critical => format!("CRITICAL  {}", it.text),
+        Severity::Warning => format!("warning   {}", it.text),
+    }));
+    if found.len() > FINDINGS_MAX {
+        lines.push(format!("… and {} more; --format json lists all.", found.len() - FINDINGS_MAX));
+    }
+    let mut seen = BTreeSet::new();
+    let incidents = found.iter().map(|it| it.incident).filter(|it| seen.insert(*it));
+    lines.extend(incidents.map(|it| format!("See `ringbolt help incidents {it}`.")));
+    lines.join("\n")
+}
