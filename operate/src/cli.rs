@@ -47,7 +47,7 @@ enum Command {
     Cluster(cluster::Line),
     /// Show or change the metadata quorum, through the controllers named in the settings.
     Quorum(quorum::Line),
-    /// Examine the settings without starting a node.
+    /// Examine this machine and its drives, and say what to change. A danger gives exit code 1.
     Check(check::Line),
 }
 

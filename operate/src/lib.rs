@@ -9,4 +9,5 @@ pub mod cli;
 pub mod http;
 pub mod metrics;
 pub mod node;
+pub mod systemd;
 pub mod units;

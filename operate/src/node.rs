@@ -11,6 +11,7 @@ pub struct Operated;
 
 impl Supervisor for Operated {
     fn starting(&self, node: &Arc<Node>) -> Result<Vec<String>, Stopped> {
+        crate::systemd::starting(&node.config)?;
         let Some((host, port)) = &node.config.admin.listener else { return Ok(Vec::new()) };
         let address = process::resolve(host, *port)?;
         let served = http::serve(address, node.metrics.clone(), node.config.node_id);
@@ -18,7 +19,11 @@ impl Supervisor for Operated {
         Ok(vec![format!("metrics at http://{served}/metrics")])
     }
 
-    fn ready(&self, _: &Arc<Node>) {}
+    fn ready(&self, node: &Arc<Node>) {
+        crate::systemd::ready(&node.config);
+    }
 
-    fn stopping(&self) {}
+    fn stopping(&self) {
+        crate::systemd::stopping();
+    }
 }

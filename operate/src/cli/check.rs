@@ -1,24 +1,111 @@
-//! `ringbolt check`.
+//! `ringbolt check`: prints the findings about this machine, or about a node's security.
 
-use super::{Exit, Outcome, output, settings};
+use std::fmt::Write as _;
+use std::io::IsTerminal;
+use std::path::Path;
+
+use super::output::{self, Format};
+use super::settings::{Flags, INSTALLED};
+use super::{Exit, Outcome};
+use crate::check::{Finding, Level, Machine, Probes, Section, examine, security};
 
 #[derive(clap::Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(super) struct Line {
     #[command(subcommand)]
-    subject: Subject,
+    subject: Option<Subject>,
+    /// Change the kernel's settings where that is safe; it needs root, and lasts until a reboot
+    #[arg(long)]
+    fix: bool,
+    /// A table for people, or JSON for scripts
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+    #[command(flatten)]
+    flags: Flags,
 }
 
 #[derive(clap::Subcommand, Debug)]
 enum Subject {
     /// Tell what is open to whom. The exit code is 1 if there is a danger.
-    Security(settings::Flags),
+    Security(Flags),
 }
 
 impl Line {
     pub(super) fn run(self) -> Outcome {
-        let Subject::Security(flags) = self.subject;
-        let report = crate::check::security::run(&flags.of_any_node()?, crate::units::now() / 1000);
-        output::say(report.text)?;
-        if report.dangers > 0 { Err(Exit(1).into()) } else { Ok(()) }
+        let (text, dangers) = match &self.subject {
+            None => machine(&self)?,
+            Some(Subject::Security(flags)) => {
+                let report = security::run(&flags.of_any_node()?, crate::units::now() / 1000);
+                (report.text, report.dangers)
+            }
+        };
+        output::say(text)?;
+        if dangers > 0 { Err(Exit(1).into()) } else { Ok(()) }
     }
+}
+
+/// The report about this machine, and the number of dangers that remain.
+fn machine(line: &Line) -> Outcome<(String, usize)> {
+    let (file, resolved) = (line.flags.file_to_examine(), line.flags.of_any_node()?);
+    let is_installed = file.as_deref() == Some(Path::new(INSTALLED));
+    let (machine, config) = (Machine("/".into()), &resolved.config);
+    let probes = output::progress("Timing flushes", |_| Probes::take(config));
+    let mut sections = examine(&machine, config, &probes, is_installed);
+    if line.fix {
+        sections.iter_mut().flat_map(|it| &mut it.findings).for_each(|it| it.fix(&machine));
+    }
+    let all = || sections.iter().flat_map(|section| &section.findings);
+    let count = |level| all().filter(|finding| finding.level == level).count();
+    let (dangers, warnings) = (count(Level::Danger), count(Level::Warning));
+    let text = if line.format == Format::Json {
+        let report = serde_json::json!({
+            "settings": file, "sections": sections, "dangers": dangers, "warnings": warnings,
+        });
+        format!("{report:#}")
+    } else {
+        let fixable = all().filter(|finding| !finding.writes.is_empty()).count();
+        let next = match (line.fix, count(Level::Fixed)) {
+            (false, _) if fixable > 0 => format!(" As root, --fix mends {fixable} of them."),
+            (_, 0) => String::new(),
+            _ if is_installed => {
+                " To repeat the fixes at each boot: systemctl enable ringbolt-tune".into()
+            }
+            _ => " The fixes last until the next boot.".into(),
+        };
+        let file = file.map_or("no file (see --config)".into(), |it| it.display().to_string());
+        format!(
+            "Settings: {file}\n{}\nDangers: {dangers}. Warnings: {warnings}.{next}",
+            table(&sections)
+        )
+    };
+    Ok((text, dangers))
+}
+
+fn table(sections: &[Section]) -> String {
+    let has_colour = std::io::stdout().is_terminal()
+        && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
+    let mut out = String::new();
+    for Section { subject, findings } in sections {
+        _ = writeln!(out, "\n{subject}");
+        for Finding { check, level, text, remedy, .. } in findings {
+            let (word, colour) = match level {
+                Level::Ok => ("ok", 32),
+                Level::Fixed => ("fixed", 32),
+                Level::Note => ("note", 36),
+                Level::Warning => ("WARNING", 33),
+                Level::Danger => ("DANGER", 31),
+            };
+            let word =
+                if has_colour { format!("\x1b[{colour}m{word:7}\x1b[0m") } else { word.into() };
+            _ = writeln!(out, "  {word:7}  {check:12}  {text}");
+            for line in remedy.iter().flat_map(|remedy| remedy.lines()) {
+                _ = writeln!(
+                    out,
+                    "{:>23}  {line}",
+                    if *level == Level::Fixed { "done:" } else { "do:" }
+                );
+            }
+        }
+    }
+    out
 }

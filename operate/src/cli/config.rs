@@ -16,7 +16,7 @@ impl Line {
         output::say(if self.docs {
             settings::docs()
         } else {
-            settings::effective(&self.flags.of_broker()?)
+            settings::effective(&self.flags.of_any_node()?)
         })
     }
 }

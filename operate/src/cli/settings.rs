@@ -14,6 +14,9 @@ use crate::admin::read_settings;
 const DEV: [(&str, &str); 2] =
     [("admin.listener", "127.0.0.1:9644"), ("group.initial.rebalance.delay.ms", "0")];
 
+/// The settings that the package installs and its unit runs.
+pub const INSTALLED: &str = "/etc/ringbolt/ringbolt.properties";
+
 /// A flag, the setting that it stands for, and its value.
 type Flag = (&'static str, &'static str, String);
 
@@ -57,9 +60,17 @@ impl Flags {
 
     /// The file may be a broker's or a controller's; only the node's command says which.
     pub fn of_any_node(&self) -> Outcome<Resolved> {
-        self.of_broker().or_else(|error| {
-            self.of_controller().ok().filter(|it| it.config.listeners.is_empty()).ok_or(error)
+        let flags = Flags { config: self.file_to_examine(), ..self.clone() };
+        flags.of_broker().or_else(|error| {
+            flags.of_controller().ok().filter(|it| it.config.listeners.is_empty()).ok_or(error)
         })
+    }
+
+    /// The file that is named, or else [`INSTALLED`] if it may exist. A node never starts with that
+    /// default: started by root, it would take over the unit's files.
+    pub fn file_to_examine(&self) -> Option<PathBuf> {
+        let named = self.config.clone().or(std::env::var_os("RINGBOLT_CONFIG").map(Into::into));
+        named.or_else(|| std::fs::exists(INSTALLED).unwrap_or(true).then(|| INSTALLED.into()))
     }
 
     fn resolve(&self, role: Option<Flag>, variables: Vec<(String, String)>) -> Outcome<Resolved> {

@@ -1,0 +1,18 @@
+# An image around the binary that scripts/package leaves. It needs no privilege and no seccomp profile.
+#
+#   docker build --tag ringbolt:0.1.0 --file operate/package/Dockerfile target/package/root/usr/bin
+#   docker run -p 127.0.0.1:9092:9092 -v ringbolt:/var/lib/ringbolt ringbolt:0.1.0 --advertise 127.0.0.1:9092
+#
+# The base needs a glibc as new as that of the machine that built the binary.
+ARG BASE=debian:stable-slim
+FROM $BASE
+RUN install -d -o 9092 -g 9092 /var/lib/ringbolt
+COPY ringbolt /usr/bin/ringbolt
+# A file holds the defaults, so that RINGBOLT_… variables or a mounted file can replace them.
+RUN printf '%s\n' >/etc/ringbolt.properties \
+    log.dirs=/var/lib/ringbolt/data listeners=PLAINTEXT://:9092 admin.listener=0.0.0.0:9644
+ENV RINGBOLT_CONFIG=/etc/ringbolt.properties
+USER 9092:9092
+VOLUME /var/lib/ringbolt
+EXPOSE 9092 9644
+ENTRYPOINT ["ringbolt"]

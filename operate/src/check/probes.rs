@@ -1,0 +1,72 @@
+//! The facts that no file of the kernel tells: they are measured on the real machine.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use net::config::{BrokerConfig, IoRuntime};
+use net::process::checks;
+use nix::sys::statvfs::statvfs;
+
+use super::flush::Flushes;
+
+/// The measurements for a node's settings.
+#[derive(Debug)]
+pub struct Probes {
+    pub(super) dirs: Vec<Dir>,
+    pub(super) shards: usize,
+    /// The reason why a node would not start on io_uring.
+    pub(super) uring_error: Option<String>,
+    /// Whether NTP steers the clock; `None`: unknown.
+    pub(super) is_synchronized: Option<bool>,
+}
+
+/// One of `log.dirs`.
+#[derive(Debug)]
+pub(super) struct Dir {
+    pub named: PathBuf,
+    /// The directory or its nearest existing ancestor, without symbolic links.
+    pub real: PathBuf,
+    /// The user id of the owner of `real`.
+    pub owner: Option<u32>,
+    /// Usable and total bytes.
+    pub space: Option<(u64, u64)>,
+    pub flushes: io::Result<Flushes>,
+}
+
+impl Probes {
+    /// Takes about a second for each log directory. It leaves no file, and a node may run meanwhile.
+    pub fn take(config: &BrokerConfig) -> Probes {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let shards = config.shards.map_or(cores.div_ceil(2), usize::from);
+        let ntp =
+            Command::new("timedatectl").args(["show", "--value", "-pNTPSynchronized"]).output();
+        let ntp = ntp.ok().filter(|output| output.status.success());
+        Probes {
+            dirs: [&config.data_dir]
+                .into_iter()
+                .chain(&config.more_dirs)
+                .map(|it| dir(it))
+                .collect(),
+            shards,
+            uring_error: checks::machine(shards, IoRuntime::Uring).err().map(|it| it.to_string()),
+            is_synchronized: ntp.map(|output| output.stdout.starts_with(b"yes")),
+        }
+    }
+}
+
+fn dir(named: &Path) -> Dir {
+    let named = std::path::absolute(named).unwrap_or_else(|_| named.into());
+    let real = named.ancestors().find_map(|it| it.canonicalize().ok()).unwrap_or_default();
+    let space = statvfs(&real).ok().filter(|fs| fs.blocks() > 0);
+    Dir {
+        owner: real.metadata().ok().map(|it| it.uid()),
+        space: space.map(|fs| {
+            (fs.blocks_available() * fs.fragment_size(), fs.blocks() * fs.fragment_size())
+        }),
+        flushes: Flushes::measure(&real),
+        named,
+        real,
+    }
+}
