@@ -8,9 +8,12 @@ pub mod connection;
 pub mod output;
 pub mod settings;
 
+mod balance;
 mod check;
 mod cluster;
 mod config;
+mod drain;
+mod incidents;
 mod quorum;
 mod status;
 
@@ -45,6 +48,8 @@ enum Command {
     Config(config::Line),
     /// See where a cluster hurts, and steer it.
     Cluster(cluster::Line),
+    /// The runbook, also as `ringbolt help incidents`: disk full, dead disk, lost quorum and more.
+    Incidents(incidents::Line),
     /// Show or change the metadata quorum, through the controllers named in the settings.
     Quorum(quorum::Line),
     /// Examine this machine and its drives, and say what to change. A danger gives exit code 1.
@@ -58,12 +63,13 @@ pub fn command() -> clap::Command {
 
 /// Runs the process's command line. The exit code is 1 after a failure, and 2 after a wrong line.
 pub fn main() -> ExitCode {
-    let line = Line::parse();
+    let line = Line::parse_from(incidents::arguments());
     let outcome = match line.command.unwrap_or(Command::Broker(line.broker)) {
         Command::Broker(flags) => flags.of_broker().and_then(serve),
         Command::Controller(flags) => flags.of_controller().and_then(serve),
         Command::Config(line) => line.run(),
         Command::Cluster(line) => line.run(),
+        Command::Incidents(line) => line.run(),
         Command::Quorum(line) => line.run(),
         Command::Check(line) => line.run(),
     };

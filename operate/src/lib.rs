@@ -4,6 +4,7 @@
 //! Nothing here runs on a shard, and all steering goes through Kafka's protocol.
 
 pub mod admin;
+pub mod balance;
 pub mod check;
 pub mod cli;
 pub mod http;

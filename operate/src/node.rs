@@ -20,6 +20,7 @@ impl Supervisor for Operated {
     }
 
     fn ready(&self, node: &Arc<Node>) {
+        crate::balance::continuous::start(node);
         crate::systemd::ready(&node.config);
     }
 

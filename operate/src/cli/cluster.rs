@@ -18,6 +18,12 @@ enum Verb {
         #[arg(long)]
         check: bool,
     },
+    /// Spread replicas by size and leaders by load, over brokers and disks; shows the plan first.
+    Balance(super::balance::Balance),
+    /// Move one partition to other brokers, or to another directory.
+    Move(super::balance::MoveOne),
+    /// Take all leadership from a broker, and end when it is safe to stop.
+    Drain(super::drain::Drain),
 }
 
 impl Line {
@@ -25,6 +31,9 @@ impl Line {
         let connection = &self.connection;
         match self.verb {
             Verb::Status { check } => status::run(connection, check),
+            Verb::Balance(line) => line.run(connection),
+            Verb::Move(line) => line.run(connection),
+            Verb::Drain(line) => line.run(connection),
         }
     }
 }
