@@ -50,6 +50,9 @@ enum Command {
     Cluster(cluster::Line),
     /// The runbook, also as `ringbolt help incidents`: disk full, dead disk, lost quorum and more.
     Incidents(incidents::Line),
+    /// Explain the metrics, or print a Grafana dashboard or Prometheus alerts for them.
+    #[command(subcommand)]
+    Metrics(crate::metrics::generate::Document),
     /// Show or change the metadata quorum, through the controllers named in the settings.
     Quorum(quorum::Line),
     /// Examine this machine and its drives, and say what to change. A danger gives exit code 1.
@@ -70,6 +73,7 @@ pub fn main() -> ExitCode {
         Command::Config(line) => line.run(),
         Command::Cluster(line) => line.run(),
         Command::Incidents(line) => line.run(),
+        Command::Metrics(document) => output::say(document.text().trim_end()),
         Command::Quorum(line) => line.run(),
         Command::Check(line) => line.run(),
     };

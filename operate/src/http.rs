@@ -13,7 +13,8 @@ use engine::ids::BrokerId;
 
 use net::metrics::Metrics;
 
-use crate::metrics as text;
+/// Gives the content type and the body of `/metrics` for an `Accept` header.
+pub type Scrape = Arc<dyn Fn(&str) -> (&'static str, String) + Send + Sync>;
 
 /// Longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 8 << 10;
@@ -24,12 +25,15 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Most concurrent clients. Further ones are disconnected.
 const CLIENTS_MAX: usize = 32;
 
-/// Text that Prometheus understands.
-const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN: &str = "text/plain; charset=utf-8";
 
 /// Serves on `address` until the process ends. Returns the bound address, with the actual port.
-pub fn serve(address: SocketAddr, metrics: Arc<Metrics>, me: BrokerId) -> io::Result<SocketAddr> {
+pub fn serve(
+    address: SocketAddr,
+    metrics: Arc<Metrics>,
+    me: BrokerId,
+    scrape: Scrape,
+) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind(address)?;
     let local = listener.local_addr()?;
     let served = Arc::new(());
@@ -38,7 +42,7 @@ pub fn serve(address: SocketAddr, metrics: Arc<Metrics>, me: BrokerId) -> io::Re
             // One is this thread's own.
             let begun = stream.and_then(|stream| match Arc::strong_count(&served) > CLIENTS_MAX {
                 true => Err(io::Error::other("too many clients at once")),
-                false => answer_aside(stream, &metrics, me, &served),
+                false => answer_aside(stream, &metrics, me, scrape.clone(), &served),
             });
             if let Err(error) = begun {
                 tracing::debug!(%error, "a client of the admin listener is turned away");
@@ -56,11 +60,12 @@ fn answer_aside(
     stream: TcpStream,
     metrics: &Arc<Metrics>,
     me: BrokerId,
+    scrape: Scrape,
     served: &Arc<()>,
 ) -> io::Result<()> {
     let (metrics, served) = (metrics.clone(), served.clone());
     let answering = move || {
-        if let Err(error) = answer(stream, &metrics, me) {
+        if let Err(error) = answer(stream, &metrics, me, scrape) {
             tracing::debug!(%error, "a request to the admin listener was not answered");
         }
         drop(served);
@@ -71,8 +76,13 @@ fn answer_aside(
 /// A response: status, content type and body.
 type Page = (&'static str, &'static str, String);
 
-fn answer(mut stream: TcpStream, metrics: &Metrics, me: BrokerId) -> io::Result<()> {
-    let (status, kind, body) = page(&read_head(&mut stream)?, metrics, me);
+fn answer(
+    mut stream: TcpStream,
+    metrics: &Metrics,
+    me: BrokerId,
+    scrape: Scrape,
+) -> io::Result<()> {
+    let (status, kind, body) = page(&read_head(&mut stream)?, metrics, me, scrape);
     let head = format!(
         "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
         body.len()
@@ -109,7 +119,7 @@ fn read_head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-fn page(head: &[u8], metrics: &Metrics, me: BrokerId) -> Page {
+fn page(head: &[u8], metrics: &Metrics, me: BrokerId, scrape: Scrape) -> Page {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     if !request.parse(head).is_ok_and(|parsed| parsed.is_complete()) {
@@ -120,7 +130,11 @@ fn page(head: &[u8], metrics: &Metrics, me: BrokerId) -> Page {
     }
     let path = request.path.unwrap_or_default();
     match path.split('?').next().unwrap_or_default() {
-        "/metrics" => ("200 OK", METRICS_TYPE, text::page(metrics, me)),
+        "/metrics" => {
+            let accept = request.headers.iter().find(|it| it.name.eq_ignore_ascii_case("accept"));
+            let (kind, body) = scrape(&String::from_utf8_lossy(accept.map_or(&[], |it| it.value)));
+            ("200 OK", kind, body)
+        }
         "/healthz" => ("200 OK", PLAIN, "the process answers\n".into()),
         "/readyz" => match metrics.image().broker(me).is_some_and(|broker| !broker.fenced) {
             true => ("200 OK", PLAIN, "the broker serves\n".into()),
@@ -138,7 +152,15 @@ mod tests {
     #[test]
     fn pages_are_found_and_nonsense_is_answered() {
         let metrics = Metrics::new(1);
-        let status = |head: &str| page(head.as_bytes(), &metrics, BrokerId(1)).0;
+        let status = |head: &str| {
+            page(
+                head.as_bytes(),
+                &metrics,
+                BrokerId(1),
+                Arc::new(|_| (PLAIN, "ringbolt_connections 0\n".into())),
+            )
+            .0
+        };
         assert_eq!(status("GET /metrics?x=1 HTTP/1.1\r\nHost: a\r\n\r\n"), "200 OK");
         assert_eq!(status("GET /healthz HTTP/1.0\r\n\r\n"), "200 OK");
         assert_eq!(status("GET /readyz HTTP/1.1\r\n\r\n"), "503 Service Unavailable");
@@ -151,7 +173,13 @@ mod tests {
     #[test]
     fn silent_clients_keep_no_other_waiting() {
         let here = SocketAddr::from(([127, 0, 0, 1], 0));
-        let address = serve(here, Arc::new(Metrics::new(1)), BrokerId(1)).expect("a free port");
+        let address = serve(
+            here,
+            Arc::new(Metrics::new(1)),
+            BrokerId(1),
+            Arc::new(|_| (PLAIN, "ringbolt_connections 0\n".into())),
+        )
+        .expect("a free port");
         let connect = || TcpStream::connect(address).expect("it accepts");
         let silent: Vec<_> = (1..CLIENTS_MAX).map(|_| connect()).collect();
         let begun = Instant::now();
@@ -172,7 +200,13 @@ mod tests {
     #[test]
     fn a_client_that_dribbles_is_hung_up_on() {
         let here = SocketAddr::from(([127, 0, 0, 1], 0));
-        let address = serve(here, Arc::new(Metrics::new(1)), BrokerId(1)).expect("a free port");
+        let address = serve(
+            here,
+            Arc::new(Metrics::new(1)),
+            BrokerId(1),
+            Arc::new(|_| (PLAIN, "ringbolt_connections 0\n".into())),
+        )
+        .expect("a free port");
         let (mut slow, begun) = (TcpStream::connect(address).expect("it accepts"), Instant::now());
         while slow.write_all(b"G").is_ok() {
             assert!(begun.elapsed() < PATIENCE * 2, "it is listened to for ever");

@@ -8,6 +8,7 @@ pub mod balance;
 pub mod check;
 pub mod cli;
 pub mod http;
+pub mod lag;
 pub mod metrics;
 pub mod node;
 pub mod systemd;

@@ -14,7 +14,9 @@ impl Supervisor for Operated {
         crate::systemd::starting(&node.config)?;
         let Some((host, port)) = &node.config.admin.listener else { return Ok(Vec::new()) };
         let address = process::resolve(host, *port)?;
-        let served = http::serve(address, node.metrics.clone(), node.config.node_id);
+        let scraped = node.clone();
+        let scrape = Arc::new(move |accept: &str| crate::metrics::scrape(&scraped, accept));
+        let served = http::serve(address, node.metrics.clone(), node.config.node_id, scrape);
         let served = served.map_err(|error| checks::port(address, error))?;
         Ok(vec![format!("metrics at http://{served}/metrics")])
     }

@@ -1,0 +1,66 @@
+//! Asks the cluster for one sample.
+
+use net::process::Node;
+
+use super::track::{GroupLag, Position};
+use crate::admin::{Admin, Error, Lag, Result, Target};
+
+/// Most groups that are asked about at once.
+const BATCH_GROUPS_MAX: usize = 100;
+/// A sample ends with the batch that brings it to so many committed offsets.
+const OFFSETS_MAX: usize = 200_000;
+
+type Sample = Vec<(GroupLag, Vec<Position>)>;
+
+/// The positions of this broker's groups, or of `all`, and the last error. A group is left out if
+/// one of its partitions has no known end, because a part of its lag would look like a recovery.
+pub fn offsets(node: &Node, admin: &mut Option<Admin>, all: bool) -> (Sample, Option<Error>) {
+    let (mut sample, mut failure) = (Sample::new(), None);
+    let (me, image) = (node.config.node_id.0, node.metrics.image());
+    let mut read = || -> Result<()> {
+        let admin = match &mut *admin {
+            Some(admin) => admin,
+            none => none.insert(Admin::new(Target::of_node(node)?)),
+        };
+        let mut groups = Vec::new();
+        for listed in if all { admin.list_groups()? } else { [(me, admin.groups_of(me))].into() } {
+            groups.extend(listed.1.map_err(|error| failure = Some(error)).unwrap_or_default());
+        }
+        groups.sort_by_key(|group| (group.coordinator != me, group.state == "Empty"));
+        let mut count = 0;
+        for batch in groups.chunks(BATCH_GROUPS_MAX) {
+            if count >= OFFSETS_MAX {
+                return Err(Error::Invalid(format!("a sample ends after {OFFSETS_MAX} offsets")));
+            }
+            let mut lags = admin.lags(&Vec::from_iter(batch.iter().map(|it| it.name.clone())))?;
+            for (group, lags) in batch.iter().filter_map(|it| Some((it, lags.remove(&it.name)?))) {
+                let exists = |lag: &Lag| image.topic(&lag.id.topic).is_some();
+                let known =
+                    |lags: Vec<Lag>| lags.into_iter().filter(exists).map(position).collect();
+                let summary = GroupLag {
+                    name: group.name.clone(),
+                    is_own: group.coordinator == me,
+                    is_active: !matches!(&*group.state, "Empty" | "Dead"),
+                    ..GroupLag::default()
+                };
+                match lags.inspect(|lags| count += lags.len()).and_then(known) {
+                    Ok(positions) => sample.push((summary, positions)),
+                    Err(error) => failure = Some(error),
+                }
+            }
+        }
+        Ok(())
+    };
+    // A cluster without this topic has never had a group.
+    let error = image.topic("__consumer_offsets").and_then(|_| read().err());
+    if error.is_some() {
+        // The next client reads its certificates and passwords anew.
+        *admin = None;
+    }
+    (sample, error.or(failure))
+}
+
+fn position(Lag { id, committed, end, .. }: Lag) -> Result<Position> {
+    let end = end.ok_or_else(|| Error::Unreached(format!("no leader tells the end of {id}")))?;
+    Ok((id.topic, id.partition, committed.max(0) as u64, end.max(0) as u64))
+}

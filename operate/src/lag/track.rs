@@ -1,0 +1,151 @@
+//! Turns samples of offsets into lag, stalls and history. It does no IO and asks no clock.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::hash::BuildHasher;
+use std::time::{Duration, Instant};
+
+/// Most groups with a history.
+const HISTORIES_MAX: usize = 1000;
+/// Most points of one group: an hour at the shortest interval.
+const POINTS_MAX: usize = 720;
+/// How long a history outlives its last point, in milliseconds.
+const ABSENCE_MS_MAX: i64 = 600_000;
+
+/// A group's lag at one time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// Milliseconds since 1970.
+    pub at_ms: i64,
+    /// Records behind, over all partitions with a committed offset.
+    pub lag: u64,
+}
+
+/// One group in one sample.
+#[derive(Clone, Debug, Default)]
+pub struct GroupLag {
+    /// The group id.
+    pub name: String,
+    /// Whether this broker coordinates it.
+    pub is_own: bool,
+    /// Whether it has members.
+    pub is_active: bool,
+    /// By topic.
+    pub topics: BTreeMap<String, TopicLag>,
+}
+
+impl GroupLag {
+    /// Records behind, over all topics.
+    pub fn lag(&self) -> u64 {
+        self.topics.values().fold(0, |sum, topic| sum.saturating_add(topic.lag))
+    }
+}
+
+/// One group on the partitions of one topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TopicLag {
+    /// Records between the committed offsets and the high watermarks.
+    pub lag: u64,
+    /// The sum of the committed offsets.
+    pub committed: u64,
+    /// The longest time for which a partition has had lag and the same committed offset.
+    pub stalled: Duration,
+}
+
+/// Topic, partition, committed offset and high watermark.
+pub(super) type Position = (String, i32, u64, u64);
+
+/// Since when each lagging offset has stood still, by a hash of group, partition and offset.
+#[derive(Default)]
+pub(super) struct Stalls(HashMap<u64, Instant>);
+
+impl Stalls {
+    /// Fills in the topics of each group. The group with most lag comes first.
+    pub fn sum_up(
+        &mut self,
+        sample: Vec<(GroupLag, Vec<Position>)>,
+        now: Instant,
+    ) -> Vec<GroupLag> {
+        let (mut stalls, mut groups) = (HashMap::with_hasher(self.0.hasher().clone()), Vec::new());
+        for (mut group, positions) in sample {
+            for (topic, partition, committed, end) in positions {
+                let key = stalls.hasher().hash_one((&group.name, &topic, partition, committed));
+                let (sum, lag) =
+                    (group.topics.entry(topic).or_default(), end.saturating_sub(committed));
+                sum.lag = sum.lag.saturating_add(lag);
+                sum.committed = sum.committed.saturating_add(committed);
+                // Many clients never commit past the marker that ends the last transaction.
+                if lag > 1 {
+                    let since = self.0.get(&key).copied().unwrap_or(now);
+                    stalls.insert(key, since);
+                    sum.stalled = sum.stalled.max(now.duration_since(since));
+                }
+            }
+            groups.push(group);
+        }
+        self.0 = stalls;
+        groups.sort_by_cached_key(|group| Reverse(group.lag()));
+        groups
+    }
+}
+
+/// The recent points of each group.
+#[derive(Default)]
+pub(super) struct History(BTreeMap<String, VecDeque<Point>>);
+
+impl History {
+    /// Adds a sample. Free places go to the groups that come first.
+    pub fn add(&mut self, groups: &[GroupLag], at_ms: i64) {
+        let is_recent = |last: &Point| (0..=ABSENCE_MS_MAX).contains(&(at_ms - last.at_ms));
+        self.0.retain(|_, points| points.back().is_some_and(is_recent));
+        for group in groups {
+            if self.0.len() < HISTORIES_MAX || self.0.contains_key(&group.name) {
+                let points = self.0.entry(group.name.clone()).or_default();
+                if points.len() == POINTS_MAX {
+                    points.pop_front();
+                }
+                points.push_back(Point { at_ms, lag: group.lag() });
+            }
+        }
+    }
+
+    /// The points of one group, the oldest first.
+    pub fn of(&self, group: &str) -> Vec<Point> {
+        self.0.get(group).into_iter().flatten().copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_stuck_partition_shows_while_the_others_advance() {
+        let (mut stalls, start) = (Stalls::default(), Instant::now());
+        let mut at = |seconds, offsets: [(u64, u64); 2]| {
+            let positions = (0..).zip(offsets).map(|(at, it)| ("t".into(), at, it.0, it.1));
+            let sample = vec![(GroupLag::default(), positions.collect())];
+            let sum = stalls.sum_up(sample, start + Duration::from_secs(seconds))[0].topics["t"];
+            (sum.lag, sum.stalled.as_secs())
+        };
+        assert_eq!(at(0, [(5, 6), (0, 10)]), (11, 0));
+        assert_eq!(at(10, [(5, 9), (10, 20)]), (14, 0), "a marker alone was no stall");
+        assert_eq!(at(30, [(5, 9), (20, 30)]), (14, 20));
+        assert_eq!(at(40, [(6, 9), (u64::MAX, 30)]), (3, 0));
+    }
+
+    #[test]
+    fn history_is_bounded_and_forgets_groups_that_are_gone() {
+        let group = |n: usize| GroupLag { name: n.to_string(), ..GroupLag::default() };
+        let mut history = History::default();
+        history.add(&Vec::from_iter((0..=HISTORIES_MAX).map(group)), 0);
+        (1..=POINTS_MAX).for_each(|at| history.add(&[group(0)], at as i64));
+        let points = history.of("0");
+        assert_eq!(
+            (history.0.len(), points.len(), points[0].at_ms),
+            (HISTORIES_MAX, POINTS_MAX, 1)
+        );
+        history.add(&[], ABSENCE_MS_MAX + 1);
+        assert_eq!(history.0.len(), 1);
+    }
+}

@@ -1,0 +1,271 @@
+//! Gathers all that one scrape reports, and bounds the number of its series.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use coordinator::image::Image;
+use coordinator::quorum::Status;
+use engine::env::DEVICES;
+use engine::histogram::Counted;
+use engine::ids::BrokerId;
+use net::metrics::survey::Survey;
+use net::metrics::{Metrics, Stage};
+use net::process::Node;
+
+use super::system::{self, Process};
+use super::text::escape;
+use super::topics::{Counts, TopicSeries, Topics};
+use crate::lag::{self, GroupLag, TopicLag};
+
+/// The label of all that has no series of its own. No topic can have this name.
+pub const OTHER: &str = "(other)";
+/// Most pairs of group and topic with series of their own.
+pub const GROUPS_MAX: usize = 250;
+/// Most bytes of their names together.
+pub const GROUP_NAME_BYTES_MAX: usize = 16 << 10;
+/// Most pairs of API and error with series of their own.
+pub const ERRORS_MAX: usize = 200;
+/// How long a scrape waits for the shards.
+const SURVEY_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The series, and the bytes of labels, that may still be given out.
+pub struct Room {
+    pub series: usize,
+    pub bytes: usize,
+}
+
+impl Room {
+    /// Takes the room for one series if it is there. Clients choose group ids, and a control
+    /// character in one would make some parsers refuse the whole page.
+    pub fn admits(&mut self, labels: &[&str]) -> bool {
+        if self.series == 0 || labels.iter().any(|label| label.contains(char::is_control)) {
+            return false;
+        }
+        let left = self.bytes.checked_sub(labels.iter().map(|label| escape(label).len()).sum());
+        left.inspect(|&bytes| *self = Room { series: self.series - 1, bytes }).is_some()
+    }
+}
+
+/// One shard's thread.
+#[derive(Clone, Default)]
+pub struct Shard {
+    pub polls: u64,
+    pub runnable: u64,
+    pub cpu_seconds: f64,
+}
+
+/// One log directory.
+pub struct Dir {
+    pub path: String,
+    pub has_failed: bool,
+    /// Usable and total bytes.
+    pub space: Option<(u64, u64)>,
+}
+
+/// The cluster in a broker's metadata.
+#[derive(Clone, Copy, Default)]
+pub struct Cluster {
+    pub offset: u64,
+    pub topics: u64,
+    pub partitions: u64,
+    pub offline: u64,
+    pub brokers: u64,
+    pub fenced: u64,
+    /// Whether this is the live broker with the lowest id.
+    pub is_first: bool,
+    /// Partitions with a replica on this broker.
+    pub replicas: u64,
+    /// Those that it leads; the next three count among these.
+    pub led: u64,
+    pub under_replicated: u64,
+    pub not_preferred: u64,
+    pub reassigning: u64,
+}
+
+impl Cluster {
+    /// `None` on a controller, and on a broker that has not registered yet.
+    fn of(image: &Image, me: BrokerId) -> Option<Cluster> {
+        image.broker(me)?;
+        let live = || image.brokers().filter(|broker| !broker.fenced);
+        let mut all = Cluster {
+            offset: image.offset().value(),
+            brokers: live().count() as u64,
+            fenced: image.brokers().filter(|broker| broker.fenced).count() as u64,
+            is_first: live().map(|broker| broker.id).min() == Some(me),
+            ..Cluster::default()
+        };
+        for it in image.topics().inspect(|_| all.topics += 1).flat_map(|topic| &topic.partitions) {
+            all.partitions += 1;
+            all.offline += u64::from(it.leader.is_none());
+            all.replicas += u64::from(it.replicas.contains(&me));
+            if it.leader == Some(me) {
+                all.led += 1;
+                // A replica that a reassignment adds is not missed (KIP-352).
+                all.under_replicated +=
+                    u64::from(it.isr.len() + it.adding.len() < it.replicas.len());
+                all.not_preferred += u64::from(it.replicas.first() != Some(&me));
+                all.reassigning += u64::from(!it.adding.is_empty() || !it.removing.is_empty());
+            }
+        }
+        Some(all)
+    }
+}
+
+/// The names of an API and of an error.
+pub type ErrorKey = (&'static str, &'static str);
+
+/// A node at one moment.
+pub struct Snapshot {
+    pub me: BrokerId,
+    pub metrics: Arc<Metrics>,
+    pub requests: BTreeMap<(&'static str, Stage), Counted>,
+    pub errors: BTreeMap<ErrorKey, u64>,
+    pub cluster: Option<Cluster>,
+    pub shards: Vec<Shard>,
+    pub surveys: Vec<Survey>,
+    /// Empty unless all shards have answered.
+    pub topics: Vec<TopicSeries>,
+    pub traffic: Counts,
+    pub groups: Vec<GroupSeries>,
+    pub lag_failures: u64,
+    pub dirs: Vec<Dir>,
+    pub flushes: Counted,
+    /// Page cache misses, their bytes, and device errors.
+    pub devices: [u64; 3],
+    pub held_bytes_max: usize,
+    pub process: Process,
+}
+
+impl Snapshot {
+    /// Asks the shards and the kernel.
+    pub fn of(node: &Arc<Node>) -> Snapshot {
+        static KEPT: LazyLock<Mutex<(Topics, BTreeSet<ErrorKey>)>> = LazyLock::new(Mutex::default);
+        let (begun, metrics, me) = (Instant::now(), &node.metrics, node.config.node_id);
+        // Scrapes take turns, so that the counts of topics arrive in order.
+        let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
+        let surveys = node.survey(SURVEY_WAIT_MAX.saturating_sub(begun.elapsed()));
+        let image = metrics.image();
+        let name_of = |id| Some(image.topic_by_id(id)?.name.clone());
+        let is_whole = surveys.len() == metrics.shards.len();
+        let topics = if is_whole { kept.0.update(&surveys, name_of, begun) } else { Vec::new() };
+        let errors = metrics.errors().into_iter().map(|((api, code), n)| ((api, code.name()), n));
+        let (errors, traffic) = (bound_errors(errors, &mut kept.1), kept.0.total);
+        drop(kept);
+        let shards = node.shards.get().into_iter().flatten().map(|shard| Shard {
+            polls: shard.polls(),
+            runnable: shard.runnable(),
+            cpu_seconds: shard
+                .thread()
+                .and_then(|(_, id)| system::cpu_seconds(id))
+                .unwrap_or(f64::NAN),
+        });
+        let dirs = node.dirs.all.iter().map(|dir| Dir {
+            path: dir.path.display().to_string(),
+            has_failed: dir.has_failed(),
+            space: if dir.has_failed() { None } else { system::space(&dir.path) },
+        });
+        let mut flushes = Counted::default();
+        DEVICES.flushes.lock().unwrap_or_else(PoisonError::into_inner).add_to(&mut flushes);
+        Snapshot {
+            me,
+            metrics: metrics.clone(),
+            requests: metrics.requests(),
+            errors,
+            cluster: Cluster::of(&image, me),
+            shards: shards.collect(),
+            surveys,
+            topics,
+            traffic,
+            groups: bound_groups(&lag::latest(node)),
+            lag_failures: lag::failures(),
+            dirs: dirs.collect(),
+            flushes,
+            devices: [&DEVICES.misses, &DEVICES.missed_bytes, &DEVICES.errors]
+                .map(|it| it.load(Relaxed)),
+            held_bytes_max: node.config.shard_queued_bytes_max,
+            process: Process::read(),
+        }
+    }
+
+    /// A sum over the shards; `None` unless all have answered.
+    pub fn surveyed(&self, of: fn(&Survey) -> u64) -> Option<u64> {
+        (self.surveys.len() == self.metrics.shards.len()).then(|| self.surveys.iter().map(of).sum())
+    }
+
+    /// The quorum, on a controller.
+    pub fn quorum(&self) -> Option<&Status> {
+        self.surveys.iter().find_map(|survey| survey.quorum.as_ref())
+    }
+
+    /// The number of requests by API.
+    pub fn request_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let local = self.requests.iter().filter(|((_, stage), _)| *stage == Stage::Local);
+        local.map(|((api, _), counted)| (*api, counted.count()))
+    }
+
+    /// One figure of each topic.
+    pub fn by_topic(&self, of: fn(&TopicSeries) -> u64) -> impl Iterator<Item = (&str, u64)> {
+        self.topics.iter().map(move |topic| (&*topic.name, of(topic)))
+    }
+}
+
+/// The first pairs that occur keep their series for ever, so that the sum of the rest never falls.
+pub fn bound_errors(
+    errors: impl Iterator<Item = (ErrorKey, u64)>,
+    named: &mut BTreeSet<ErrorKey>,
+) -> BTreeMap<ErrorKey, u64> {
+    let mut all = BTreeMap::new();
+    for (key, count) in errors {
+        if named.len() < ERRORS_MAX {
+            named.insert(key);
+        }
+        *all.entry(if named.contains(&key) { key } else { (OTHER, OTHER) }).or_default() += count;
+    }
+    all
+}
+
+/// The series of one group on one topic, or of the rest.
+pub struct GroupSeries {
+    group: String,
+    topic: String,
+    pub is_active: bool,
+    pub sum: TopicLag,
+}
+
+impl GroupSeries {
+    /// Group and topic.
+    pub fn labels(&self) -> [&str; 2] {
+        [&self.group, &self.topic]
+    }
+}
+
+/// Groups with members come first, and among them the pairs with most lag. The rest has only its lag.
+pub fn bound_groups(groups: &[GroupLag]) -> Vec<GroupSeries> {
+    let pairs = groups.iter().flat_map(|group| group.topics.iter().map(move |it| (group, it)));
+    let mut pairs = Vec::from_iter(pairs);
+    pairs.sort_by_key(|(group, (_, sum))| std::cmp::Reverse((group.is_active, sum.lag)));
+    let mut room = Room { series: GROUPS_MAX, bytes: GROUP_NAME_BYTES_MAX };
+    let (mut all, mut rest) = (Vec::new(), None::<TopicLag>);
+    for (GroupLag { name, is_active, .. }, (topic, &sum)) in pairs {
+        if room.admits(&[name, topic]) {
+            all.push(GroupSeries {
+                group: name.clone(),
+                topic: topic.clone(),
+                is_active: *is_active,
+                sum,
+            });
+        } else {
+            let rest = rest.get_or_insert_default();
+            rest.lag = rest.lag.saturating_add(sum.lag);
+        }
+    }
+    all.extend(rest.map(|sum| GroupSeries {
+        group: OTHER.into(),
+        topic: OTHER.into(),
+        is_active: false,
+        sum,
+    }));
+    all
+}

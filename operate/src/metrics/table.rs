@@ -1,0 +1,26 @@
+//! The table of all metrics, by the sections of the board and of the documentation.
+
+use super::row::Metric;
+
+mod clients;
+mod cluster;
+mod kafka;
+mod machine;
+
+pub use kafka::KAFKA;
+
+/// The title and the rows of each section.
+pub const SECTIONS: &[(&str, &[Metric])] = &[
+    ("Topics", clients::TOPICS),
+    ("Requests", clients::REQUESTS),
+    ("Consumer groups", clients::GROUPS),
+    ("Replication", cluster::REPLICATION),
+    ("Cluster and quorum", cluster::QUORUM),
+    ("Storage", machine::STORAGE),
+    ("Shards and process", machine::PROCESS),
+];
+
+/// The rows of all sections.
+pub fn all() -> impl Iterator<Item = &'static Metric> {
+    SECTIONS.iter().flat_map(|(_, rows)| *rows)
+}

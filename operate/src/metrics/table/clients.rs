@@ -1,0 +1,208 @@
+//! The metrics about the work of clients.
+
+use net::metrics::ACKS;
+
+use crate::metrics::row::Panel::Graph;
+use crate::metrics::row::{Alert, Metric, PLAIN};
+use crate::metrics::text::Buckets::{Coarse, Fine};
+
+/// Traffic by topic.
+pub const TOPICS: &[Metric] = &[
+    Metric {
+        name: "ringbolt_topic_produced_records_total",
+        labels: &["topic"],
+        help: "Records that producers have appended.",
+        read: |node, out| out.each(node.by_topic(|it| it.counts[0])),
+        panels: &[Graph("Records in, top topics", "cps", "topk(10, sum by (topic) (rate(@{}[])))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_topic_produced_bytes_total",
+        labels: &["topic"],
+        help: "Bytes of the batches that producers have appended.",
+        read: |node, out| out.each(node.by_topic(|it| it.counts[1])),
+        panels: &[Graph(
+            "Bytes in, top topics",
+            "binBps",
+            "topk(10, sum by (topic) (rate(@{}[])))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_topic_fetched_bytes_total",
+        labels: &["topic"],
+        help: "Bytes of the batches sent to consumers.",
+        read: |node, out| out.each(node.by_topic(|it| it.counts[2])),
+        panels: &[Graph(
+            "Bytes out, top topics",
+            "binBps",
+            "topk(10, sum by (topic) (rate(@{}[])))",
+        )],
+        ..PLAIN
+    },
+];
+
+/// Requests and connections.
+pub const REQUESTS: &[Metric] = &[
+    Metric {
+        name: "ringbolt_produce_duration_seconds",
+        labels: &["acks"],
+        help: "Time from the last byte of a Produce until it is as durable as its acks ask.",
+        read: |node, out| {
+            for (acks, counted) in ACKS.iter().zip(node.metrics.produced()) {
+                out.histogram(&[acks], &counted, Fine);
+            }
+        },
+        panels: &[Graph(
+            "Produce by acks, p99",
+            "s",
+            "histogram_quantile(0.99, sum by (le, acks) (rate(@_bucket{}[])))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_request_duration_seconds",
+        labels: &["api", "stage"],
+        help: "Time of requests: receive, local (includes check and write), remote (until there \
+               is a response; includes read and parked), send.",
+        read: |node, out| {
+            for ((api, stage), counted) in &node.requests {
+                let buckets = if matches!(*api, "Produce" | "Fetch") { Fine } else { Coarse };
+                out.histogram(&[api, stage.name()], counted, buckets);
+            }
+        },
+        panels: &[
+            Graph(
+                "Produce by stage, p99",
+                "s",
+                r#"histogram_quantile(0.99, sum by (le, stage) (rate(@_bucket{api="Produce"}[])))"#,
+            ),
+            Graph(
+                "Fetch by stage without waits, p99",
+                "s",
+                r#"histogram_quantile(0.99, sum by (le, stage) (rate(@_bucket{api="Fetch",stage!~"remote|parked"}[])))"#,
+            ),
+        ],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_produce_request_bytes_total",
+        labels: &["acks"],
+        help: "Bytes of Produce requests.",
+        read: |node, out| {
+            let bytes = |at: usize| node.metrics.sum(|shard| &shard.produced_bytes[at]);
+            out.each(ACKS.iter().zip((0..).map(bytes)))
+        },
+        panels: &[Graph("Bytes in by acks", "binBps", "sum by (acks) (rate(@{}[]))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_requests_total",
+        labels: &["api"],
+        help: "Requests of Kafka's protocol.",
+        read: |node, out| out.each(node.request_counts()),
+        panels: &[Graph("Requests, top APIs", "reqps", "topk(10, sum by (api) (rate(@{}[])) > 0)")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_request_errors_total",
+        labels: &["api", "error"],
+        help: "Responses with an error, by their first error.",
+        read: |node, out| {
+            node.errors.iter().for_each(|((api, error), n)| out.put(&[api, error], n))
+        },
+        panels: &[Graph("Errors", "reqps", "topk(10, sum by (api, error) (rate(@{}[])))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_received_bytes_total",
+        help: "Bytes of requests.",
+        read: |node, out| out.one(node.metrics.sum(|shard| &shard.bytes_in)),
+        panels: &[Graph("Received", "binBps", "sum by (instance) (rate(@{}[]))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_sent_bytes_total",
+        help: "Bytes of responses.",
+        read: |node, out| out.one(node.metrics.sum(|shard| &shard.bytes_out)),
+        panels: &[Graph("Sent", "binBps", "sum by (instance) (rate(@{}[]))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_connections",
+        help: "Open connections.",
+        read: |node, out| out.one(node.metrics.sum(|shard| &shard.connections)),
+        kafka: &["kafka_server_socket_server_metrics_connection_count"],
+        panels: &[Graph("Connections", "short", "sum by (instance) (@{})")],
+        ..PLAIN
+    },
+];
+
+/// The groups that this broker coordinates.
+pub const GROUPS: &[Metric] = &[
+    Metric {
+        name: "ringbolt_group_lag_records",
+        labels: &["group", "topic"],
+        help: "Records between the committed offsets and the high watermarks.",
+        read: |node, out| node.groups.iter().for_each(|it| out.put(&it.labels(), it.sum.lag)),
+        panels: &[Graph(
+            "Lag in records, top groups",
+            "short",
+            "topk(10, max by (group, topic) (@{}))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_group_committed_offsets",
+        labels: &["group", "topic"],
+        help: "The sum of the committed offsets. Its slope is the rate of consumption.",
+        read: |node, out| node.groups.iter().for_each(|it| out.put(&it.labels(), it.sum.committed)),
+        panels: &[Graph(
+            "Records committed, top groups",
+            "cps",
+            "topk(10, max by (group, topic) (deriv(@{}[]) >= 0))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_group_stalled_seconds",
+        labels: &["group", "topic"],
+        help: "Longest time for which a partition has had lag above 1 and the same offset.",
+        read: |node, out| {
+            node.groups.iter().for_each(|it| out.put(&it.labels(), it.sum.stalled.as_secs()))
+        },
+        panels: &[Graph("Time without progress", "s", "topk(10, max by (group, topic) (@{}))")],
+        alerts: &[Alert {
+            name: "GroupStalled",
+            query: "@ > 600 and max_over_time(ringbolt_group_active[5m]) == 1",
+            minutes: 5,
+            is_critical: false,
+            summary: "Group <group> has members, but is stuck on a partition of <topic>.",
+            incident: Some("poison-record"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_group_active",
+        labels: &["group", "topic"],
+        help: "1 if the group has members.",
+        read: |node, out| {
+            node.groups.iter().for_each(|it| out.put(&it.labels(), u8::from(it.is_active)))
+        },
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_group_sample_failures_total",
+        help: "Samples in which the lag of some group could not be read.",
+        read: |node, out| out.one(node.lag_failures),
+        alerts: &[Alert {
+            name: "LagUnknown",
+            query: "rate(@[5m]) > 0",
+            minutes: 15,
+            is_critical: false,
+            summary: "<instance> cannot read the lag of groups. Its log says why.",
+            incident: None,
+        }],
+        ..PLAIN
+    },
+];

@@ -1,0 +1,278 @@
+//! The metrics about disks, processors and memory.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::metrics::row::Panel::{Graph, Trouble};
+use crate::metrics::row::{Alert, Metric, PLAIN};
+use crate::metrics::text::Buckets::Fine;
+
+/// Log directories and their devices.
+pub const STORAGE: &[Metric] = &[
+    Metric {
+        name: "ringbolt_log_dir_usable_bytes",
+        labels: &["dir"],
+        help: "Free space on the volume of a log directory.",
+        read: |node, out| out.each(node.dirs.iter().filter_map(|it| Some((&it.path, it.space?.0)))),
+        panels: &[Graph(
+            "Disks, used",
+            "percentunit",
+            "max by (instance, dir) (1 - @{} / ringbolt_log_dir_capacity_bytes{})",
+        )],
+        alerts: &[
+            Alert {
+                name: "DiskFilling",
+                query: "@ / ringbolt_log_dir_capacity_bytes < 0.4 and predict_linear(@[1h], 4 * 3600) < 0",
+                minutes: 15,
+                is_critical: false,
+                summary: "At this rate <dir> on <instance> is full within four hours.",
+                incident: Some("disk-full"),
+            },
+            Alert {
+                name: "DiskFull",
+                query: "@ / ringbolt_log_dir_capacity_bytes < 0.05",
+                minutes: 1,
+                is_critical: true,
+                summary: "<dir> on <instance> has less than 5 % free.",
+                incident: Some("disk-full"),
+            },
+        ],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_log_dir_capacity_bytes",
+        labels: &["dir"],
+        help: "The size of the volume of a log directory.",
+        read: |node, out| out.each(node.dirs.iter().filter_map(|it| Some((&it.path, it.space?.1)))),
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_log_dir_offline",
+        labels: &["dir"],
+        help: "1 if a log directory has failed.",
+        read: |node, out| out.each(node.dirs.iter().map(|it| (&it.path, u8::from(it.has_failed)))),
+        panels: &[Trouble("Dead disks", "sum(@{})")],
+        alerts: &[Alert {
+            name: "DiskDead",
+            query: "@ == 1",
+            minutes: 0,
+            is_critical: true,
+            summary: "<dir> on <instance> has failed.",
+            incident: Some("dead-disk"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_topic_size_bytes",
+        labels: &["topic"],
+        help: "Bytes of a topic's open replicas on this broker.",
+        read: |node, out| out.each(node.by_topic(|it| it.size)),
+        kafka: &["kafka_log_log_size"],
+        panels: &[Graph(
+            "Size with all replicas, top topics",
+            "bytes",
+            "topk(10, sum by (topic) (@{}))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_journal_write_duration_seconds",
+        help: "Time of the synced writes that make batches of all partitions survive a power cut.",
+        read: |node, out| out.histogram(&[], &node.metrics.journal(), Fine),
+        panels: &[Graph(
+            "Journal write, p99",
+            "s",
+            "histogram_quantile(0.99, sum by (le, instance) (rate(@_bucket{}[])))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_log_flush_duration_seconds",
+        help: "Time of flushes from the page cache to a device.",
+        read: |node, out| out.histogram(&[], &node.flushes, Fine),
+        panels: &[Graph(
+            "Log flush, p99",
+            "s",
+            "histogram_quantile(0.99, sum by (le, instance) (rate(@_bucket{}[])))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_page_cache_misses_total",
+        help: "Reads that had to wait for a device.",
+        read: |node, out| out.one(node.devices[0]),
+        panels: &[Graph("Page cache misses", "cps", "sum by (instance) (rate(@{}[]))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_page_cache_missed_bytes_total",
+        help: "Bytes of the reads that had to wait for a device.",
+        read: |node, out| out.one(node.devices[1]),
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_device_errors_total",
+        help: "Reads, writes and flushes of logs that failed, also for lack of space.",
+        read: |node, out| out.one(node.devices[2]),
+        panels: &[Graph("Device errors", "cps", "sum by (instance) (rate(@{}[]))")],
+        alerts: &[Alert {
+            name: "DeviceErrors",
+            query: "rate(@[5m]) > 0",
+            minutes: 0,
+            is_critical: false,
+            summary: "A device of <instance> fails, or is full.",
+            incident: Some("dead-disk"),
+        }],
+        ..PLAIN
+    },
+];
+
+/// Shards and their process.
+pub const PROCESS: &[Metric] = &[
+    Metric {
+        name: "ringbolt_shard_cpu_seconds_total",
+        labels: &["shard"],
+        help: "Processor time of a shard's thread.",
+        read: |node, out| out.each(node.shards.iter().map(|it| it.cpu_seconds).enumerate()),
+        panels: &[Graph(
+            "Processor, top shards",
+            "percentunit",
+            "topk(10, sum by (instance, shard) (rate(@{}[])))",
+        )],
+        alerts: &[Alert {
+            name: "ShardSaturated",
+            query: "rate(@[5m]) > 0.9",
+            minutes: 10,
+            is_critical: false,
+            summary: "Shard <shard> of <instance> uses all of its core.",
+            incident: Some("hot-partition"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_shard_turns_total",
+        labels: &["shard"],
+        help: "Turns that a shard has given its tasks.",
+        read: |node, out| out.each(node.shards.iter().map(|it| it.polls).enumerate()),
+        panels: &[Graph(
+            "Turns, top shards",
+            "cps",
+            "topk(10, sum by (instance, shard) (rate(@{}[])))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_shard_runnable_tasks",
+        labels: &["shard"],
+        help: "Tasks that wait for a turn.",
+        read: |node, out| out.each(node.shards.iter().map(|it| it.runnable).enumerate()),
+        panels: &[Graph(
+            "Waiting tasks, top shards",
+            "short",
+            "topk(10, sum by (instance, shard) (@{}))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_shards_unresponsive",
+        help: "Shards that did not answer this scrape in 2 s. Topics are then left out.",
+        read: |node, out| out.one(node.shards.len().saturating_sub(node.surveys.len())),
+        alerts: &[Alert {
+            name: "ShardUnresponsive",
+            query: "@ > 0",
+            minutes: 5,
+            is_critical: true,
+            summary: "A shard of <instance> does not answer, or has not finished starting.",
+            incident: None,
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_shard_held_bytes",
+        labels: &["shard"],
+        help: "Memory for requests and responses in flight.",
+        read: |node, out| {
+            out.each(node.metrics.shards.iter().map(|it| it.held_bytes.load(Relaxed)).enumerate())
+        },
+        panels: &[Graph(
+            "Memory budget, fullest shard",
+            "percentunit",
+            "max by (instance) (@{}) / on (instance) ringbolt_shard_budget_bytes{}",
+        )],
+        alerts: &[Alert {
+            name: "MemoryBudgetSpent",
+            query: "@ / ignoring (shard) group_left ringbolt_shard_budget_bytes > 0.9",
+            minutes: 5,
+            is_critical: false,
+            summary: "Shard <shard> of <instance> is near shard.queued.bytes.max.",
+            incident: Some("hot-partition"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_shard_budget_bytes",
+        help: "The memory that each shard may hold: shard.queued.bytes.max.",
+        read: |node, out| out.one(node.held_bytes_max),
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_build_info",
+        labels: &["version", "node_id"],
+        help: "Always 1.",
+        read: |node, out| out.put(&[env!("CARGO_PKG_VERSION"), &node.me.to_string()], 1),
+        alerts: &[Alert {
+            name: "NodeDown",
+            query: "up == 0 and on (job, instance) last_over_time(@[1d])",
+            minutes: 2,
+            is_critical: true,
+            summary: "<instance> does not answer scrapes.",
+            incident: None,
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "process_cpu_seconds_total",
+        help: "Processor time of all threads.",
+        read: |node, out| out.known(node.process.cpu_seconds),
+        ..PLAIN
+    },
+    Metric {
+        name: "process_resident_memory_bytes",
+        help: "Resident memory.",
+        read: |node, out| out.known(node.process.resident_bytes),
+        panels: &[Graph("Resident memory", "bytes", "sum by (instance) (@{})")],
+        ..PLAIN
+    },
+    Metric {
+        name: "process_virtual_memory_bytes",
+        help: "Address space in use.",
+        read: |node, out| out.known(node.process.virtual_bytes),
+        ..PLAIN
+    },
+    Metric {
+        name: "process_open_fds",
+        help: "Open files and sockets.",
+        read: |node, out| out.known(node.process.open_files),
+        panels: &[Graph("Open files and sockets", "short", "sum by (instance) (@{})")],
+        alerts: &[Alert {
+            name: "FilesRunningOut",
+            query: "@ / process_max_fds > 0.9 and on (job, instance) ringbolt_build_info",
+            minutes: 5,
+            is_critical: false,
+            summary: "<instance> is near its limit of open files. Raise LimitNOFILE.",
+            incident: None,
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "process_max_fds",
+        help: "The limit of open files and sockets.",
+        read: |node, out| out.known(node.process.files_max),
+        ..PLAIN
+    },
+    Metric {
+        name: "process_start_time_seconds",
+        help: "The start of the process, in seconds since 1970.",
+        read: |node, out| out.known(node.process.start),
+        ..PLAIN
+    },
+];
