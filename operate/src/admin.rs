@@ -18,6 +18,7 @@ mod fetch;
 mod groups;
 mod health;
 mod offsets;
+mod produce;
 mod replicas;
 mod target;
 mod topics;
@@ -29,6 +30,7 @@ pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use groups::{Group, GroupListing, Member};
 pub use health::{Finding, Severity, Snapshot, health};
 pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
+pub use produce::Producer;
 pub use replicas::{Election, LogDir, Reassignment, Replica};
 pub use target::{Target, read_settings};
 pub use topics::{Partition, Topic, TopicPartition};
@@ -216,10 +218,11 @@ impl Admin {
     ) -> Result<Each<K, V>> {
         let mut each: Each<K, V> =
             keys.into_iter().map(|key| (key, Err(Error::left_out()))).collect();
+        let began = Instant::now();
         for round in 0..ROUNDS_MAX {
             let open = each.iter().filter(|it| it.1.as_ref().is_err_and(Error::is_retriable));
             let open: Vec<K> = open.map(|(key, _)| key.clone()).collect();
-            if open.is_empty() {
+            if open.is_empty() || round > 0 && began.elapsed() > self.target.timeout / 2 {
                 break;
             } else if round > 0 {
                 self.back_off();
@@ -252,13 +255,23 @@ type Talk<'t> = dyn FnMut(&mut Client) -> Result<(), ClientError> + 't;
 
 /// The highest common version of a request in which topics go by their names (KIP-516).
 pub fn version<'q, R: Request<'q>>(client: &Client) -> Result<i16, ClientError> {
-    client.versions().at_most::<R>(match net::wire::apis::lookup(R::KEY).map(|api| api.name) {
+    let name = net::wire::apis::lookup(R::KEY).map(|api| api.name);
+    let version = client.versions().at_most::<R>(match name {
         Some("Produce" | "Fetch") => 12,
         Some("OffsetCommit" | "OffsetFetch") => 9,
         Some("DeleteTopics") => 5,
         Some("ApiVersions") => 4,
         _ => i16::MAX,
-    })
+    })?;
+    // Version 0 lacks `validate_only`, and would execute a dry run.
+    if name == Some("UpdateFeatures") && version == 0 {
+        return Err(ClientError::Version {
+            key: R::KEY,
+            theirs: Some((0, 0)),
+            ours: (1, R::VERSION_MAX),
+        });
+    }
+    Ok(version)
 }
 
 /// Nests partitions under their topics, as requests have them.

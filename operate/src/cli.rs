@@ -8,14 +8,25 @@ pub mod connection;
 pub mod output;
 pub mod settings;
 
+mod acl;
 mod balance;
+mod bench;
 mod check;
 mod cluster;
 mod config;
+mod consume;
 mod drain;
+mod group;
 mod incidents;
+mod manual;
+mod produce;
 mod quorum;
+mod quota;
+mod records;
 mod status;
+mod steer;
+mod topic;
+mod user;
 
 pub use connection::Connection;
 
@@ -44,6 +55,14 @@ enum Command {
     /// Run a controller: it votes in the metadata quorum and holds no partitions.
     #[command(alias = "coordinator")]
     Controller(settings::Flags),
+    /// List, describe, create, trim and delete topics.
+    Topic(topic::Line),
+    /// Show consumer groups and their lag, and reset their offsets.
+    Group(group::Line),
+    /// Write each line of standard input as a record.
+    Produce(produce::Line),
+    /// Print the records of a topic.
+    Consume(consume::Line),
     /// Show a node's settings, or show and change those of a running cluster.
     Config(config::Line),
     /// See where a cluster hurts, and steer it.
@@ -53,10 +72,28 @@ enum Command {
     /// Explain the metrics, or print a Grafana dashboard or Prometheus alerts for them.
     #[command(subcommand)]
     Metrics(crate::metrics::generate::Document),
+    /// List, add and remove access rules.
+    Acl(acl::Line),
+    /// Limit the rates of users, clients and addresses.
+    Quota(quota::Line),
+    /// List, create and delete users with a password (SCRAM).
+    User(user::Line),
+    /// Compare the latencies of acks 0, 1 and all.
+    Bench(bench::Line),
     /// Show or change the metadata quorum, through the controllers named in the settings.
     Quorum(quorum::Line),
     /// Examine this machine and its drives, and say what to change. A danger gives exit code 1.
     Check(check::Line),
+    /// Print a shell's completion script, as for `source <(ringbolt completion bash)`.
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages.
+    Man {
+        /// The directory for them, such as /usr/local/share/man/man1
+        dir: std::path::PathBuf,
+    },
 }
 
 /// The definition of the whole command line.
@@ -70,6 +107,16 @@ pub fn main() -> ExitCode {
     let outcome = match line.command.unwrap_or(Command::Broker(line.broker)) {
         Command::Broker(flags) => flags.of_broker().and_then(serve),
         Command::Controller(flags) => flags.of_controller().and_then(serve),
+        Command::Topic(line) => line.run(),
+        Command::Group(line) => line.run(),
+        Command::Produce(line) => line.run(),
+        Command::Consume(line) => line.run(),
+        Command::Acl(line) => line.run(),
+        Command::Quota(line) => line.run(),
+        Command::User(line) => line.run(),
+        Command::Bench(line) => line.run(),
+        Command::Completion { shell } => manual::completion(shell),
+        Command::Man { dir } => manual::man(&dir),
         Command::Config(line) => line.run(),
         Command::Cluster(line) => line.run(),
         Command::Incidents(line) => line.run(),

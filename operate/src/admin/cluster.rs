@@ -128,8 +128,12 @@ impl Admin {
                 let leader = Some(log.leader_id).filter(|id| *id >= 0);
                 Ok(Quorum { leader, epoch: log.leader_epoch, voters: voters.collect() })
             })?;
-        // Only the leader knows that it still leads. An empty dry run has to reach it.
-        if quorum.leader.is_some() && quorum.voters.iter().all(|it| it.silent_ms.is_none()) {
+        // A leader without a majority may not know it yet. An empty dry run has to get through.
+        let heard = quorum
+            .voters
+            .iter()
+            .filter(|it| it.silent_ms.is_some_and(|ms| ms <= PROBE_MS_MAX.into()));
+        if quorum.leader.is_some() && heard.count() * 2 <= quorum.voters.len() {
             let timeout_ms = self.timeout_ms().min(PROBE_MS_MAX);
             let probe =
                 UpdateFeaturesRequest { timeout_ms, validate_only: true, ..Default::default() };

@@ -24,12 +24,15 @@ enum Verb {
     Move(super::balance::MoveOne),
     /// Take all leadership from a broker, and end when it is safe to stop.
     Drain(super::drain::Drain),
+    #[command(flatten)]
+    Steer(super::steer::Verb),
 }
 
 impl Line {
     pub(super) fn run(self) -> Outcome {
         let connection = &self.connection;
         match self.verb {
+            Verb::Steer(verb) => verb.run(connection),
             Verb::Status { check } => status::run(connection, check),
             Verb::Balance(line) => line.run(connection),
             Verb::Move(line) => line.run(connection),

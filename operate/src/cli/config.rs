@@ -1,22 +1,174 @@
 //! `ringbolt config`: the settings that a node would start with, and those of a running cluster.
 
-use super::{Outcome, output, settings};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::output::{self, list, progress, table};
+use super::{Connection, Outcome, settings};
+use crate::admin::{Alter, Config, Resource};
+use crate::units;
 
 #[derive(clap::Args, Debug)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Without a command, it prints the settings that a node would start with, and their sources.
+
+Examples:
+  ringbolt config --config node.properties
+  ringbolt config describe --broker 1
+  ringbolt config set --topic hits retention.ms=3d retention.bytes=10GiB"
+)]
 pub(super) struct Line {
-    /// Explain every setting instead.
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    /// Explain every setting of a node
     #[arg(long)]
     docs: bool,
     #[command(flatten)]
     flags: settings::Flags,
 }
 
+#[derive(clap::Subcommand, Debug)]
+enum Verb {
+    /// Show the settings in force in a running cluster, and their sources.
+    #[command(alias = "get")]
+    Describe {
+        /// Show only the settings whose names contain one of these
+        names: Vec<String>,
+        /// Leave out the defaults
+        #[arg(long)]
+        changed: bool,
+        #[command(flatten)]
+        of: Subject,
+    },
+    /// Change settings in a running cluster.
+    Set {
+        /// The settings. Times and sizes may have units, as in retention.ms=7d
+        #[arg(required = true, value_name = "NAME=VALUE", value_parser = setting)]
+        settings: Vec<(String, String)>,
+        #[command(flatten)]
+        of: Subject,
+    },
+    /// Take back changes, so that the defaults apply again.
+    #[command(alias = "delete")]
+    Unset {
+        /// The settings
+        #[arg(required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        of: Subject,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+#[command(group = clap::ArgGroup::new("of").required(true))]
+struct Subject {
+    /// The settings of this topic
+    #[arg(short, long, group = "of")]
+    topic: Option<String>,
+    /// The settings of this broker
+    #[arg(long, group = "of", value_name = "ID")]
+    broker: Option<i32>,
+    /// The settings that all brokers share
+    #[arg(long, group = "of")]
+    cluster: bool,
+    /// The settings of this group
+    #[arg(short, long, group = "of")]
+    group: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
 impl Line {
     pub(super) fn run(self) -> Outcome {
-        output::say(if self.docs {
-            settings::docs()
-        } else {
-            settings::effective(&self.flags.of_any_node()?)
-        })
+        match self.verb {
+            None if self.docs => output::say(settings::docs()),
+            None => output::say(settings::effective(&self.flags.of_any_node()?)),
+            Some(Verb::Describe { names, changed, of }) => {
+                let mut admin = of.connection.admin()?;
+                let mut configs =
+                    progress("Asking for settings", |_| admin.configs(&of.resource()))?;
+                configs.retain(|it| {
+                    names.is_empty() || names.iter().any(|name| it.name.contains(name))
+                });
+                configs.retain(|it| !changed || it.source != "default");
+                of.connection.show(&configs, show(&configs))
+            }
+            Some(Verb::Set { settings, of }) => of.alter(
+                "Set",
+                settings.iter().map(|(name, value)| (&**name, Some(&**value))).collect(),
+            ),
+            Some(Verb::Unset { names, of }) => {
+                of.alter("Unset", names.iter().map(|name| (&**name, None)).collect())
+            }
+        }
     }
+}
+
+impl Subject {
+    fn resource(&self) -> Resource {
+        let named =
+            self.topic.clone().map(Resource::Topic).or(self.group.clone().map(Resource::Group));
+        named.or(self.broker.map(Resource::Broker)).unwrap_or(Resource::Cluster)
+    }
+
+    fn alter(&self, done: &str, values: BTreeMap<&str, Option<&str>>) -> Outcome {
+        let (mut admin, resource) = (self.connection.admin()?, self.resource());
+        let changes = Vec::from_iter(
+            values.iter().map(|(name, value)| (*name, value.map_or(Alter::Delete, Alter::Set))),
+        );
+        progress("Changing settings", |_| admin.alter_configs(&resource, &changes))?;
+        // A value may be a secret.
+        let names = Vec::from_iter(values.keys());
+        self.connection.show(
+            &serde_json::json!({ "changed": names }),
+            format!("{done} {} for {resource}.", list(&names)),
+        )
+    }
+}
+
+/// Reads `NAME=VALUE`.
+pub(super) fn pair(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.into(), value.into()))
+}
+
+/// Reads `NAME=VALUE`, and turns a time or size with a unit into Kafka's number.
+pub(super) fn setting(text: &str) -> Result<(String, String), String> {
+    let (name, value) = pair(text)?;
+    let value = match value.contains(char::is_alphabetic) {
+        true if name.ends_with(".ms") => units::parse_duration(&value)?.as_millis().to_string(),
+        true if is_size(&name) => units::parse_bytes(&value)?.to_string(),
+        _ => value,
+    };
+    Ok((name, value))
+}
+
+fn is_size(name: &str) -> bool {
+    name.contains("byte") || name.ends_with(".throttled.rate")
+}
+
+/// The value of one setting.
+pub(super) fn value<'c>(configs: &'c [Config], name: &str) -> Option<&'c str> {
+    configs.iter().find(|it| it.name == name)?.value.as_deref()
+}
+
+/// A value, followed by its meaning if it is a large time or size.
+pub(super) fn explained(name: &str, value: &str) -> String {
+    match value.parse().ok().filter(|it| (1024..i64::MAX as u64).contains(it)) {
+        Some(ms) if name.ends_with(".ms") => {
+            format!("{value} ({})", units::duration(Duration::from_millis(ms)))
+        }
+        Some(bytes) if is_size(name) => format!("{value} ({})", units::bytes(bytes)),
+        _ => value.into(),
+    }
+}
+
+/// A table of settings.
+pub(super) fn show(configs: &[Config]) -> String {
+    let rows = configs.iter().map(|it| {
+        let value = it.value.as_deref().unwrap_or(if it.sensitive { "[hidden]" } else { "-" });
+        [it.name.clone(), it.source.into(), explained(&it.name, value)]
+    });
+    table(["SETTING", "SOURCE", "VALUE"], rows)
 }

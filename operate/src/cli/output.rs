@@ -13,6 +13,9 @@ use super::Outcome;
 /// Longest work without a progress bar.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
+/// The last line of a dry run.
+pub const DRY_RUN: &str = "This was a dry run: nothing was changed.";
+
 /// The value of `--format`.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
@@ -88,6 +91,12 @@ pub struct Confirm {
 }
 
 impl Confirm {
+    /// Asks below a plan. Returns the plan as a paragraph for the result, unless it has been shown.
+    pub fn ask_below(self, plan: String, question: impl Display) -> Outcome<String> {
+        self.ask(format!("{plan}\n\n{question}"))?;
+        Ok(if self.yes { plan + "\n\n" } else { String::new() })
+    }
+
     /// Fails unless the user agrees. Without a terminal, only `--yes` agrees.
     pub fn ask(self, question: impl Display) -> Outcome {
         if self.yes {

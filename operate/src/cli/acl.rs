@@ -1,0 +1,299 @@
+//! `ringbolt acl`: lists, adds and removes access rules (KIP-140, KIP-290).
+
+use std::collections::BTreeSet;
+
+use coordinator::cluster::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use net::wire::alter_acls::{AclCreation, AclFilter, CreateAclsRequest, DeleteAclsRequest};
+use serde_json::{Value, json};
+
+use super::output::{Confirm, list, progress, table};
+use super::{Connection, Outcome};
+use crate::admin::{self, Admin, To, check};
+use crate::units::plural;
+
+/// The code that matches everything, in each field of a filter.
+const ANY: i8 = 1;
+/// The pattern type that matches every rule that applies to a name.
+const MATCH: i8 = 2;
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  ringbolt acl add --principal alice --producer --topic hits
+  ringbolt acl add --principal bob --consumer --topic logs. --group bob. --prefixed
+  ringbolt acl list --topic logs.web
+  ringbolt acl remove --principal alice")]
+pub(super) struct Line {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Verb {
+    /// List rules. For a named resource, those with a wildcard or prefix that covers it are listed too.
+    #[command(alias = "ls")]
+    List(Rules),
+    /// Add rules.
+    #[command(alias = "create")]
+    Add(Rules),
+    /// Remove the rules that match the flags. Rules that deny go only with --deny.
+    #[command(alias = "delete")]
+    Remove {
+        #[command(flatten)]
+        rules: Rules,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+struct Rules {
+    /// The principal: alice stands for User:alice, and * for every user
+    #[arg(long, alias = "user", value_parser = principal)]
+    principal: Option<String>,
+    /// A topic, or *
+    #[arg(short, long)]
+    topic: Vec<String>,
+    /// A group, or *
+    #[arg(short, long)]
+    group: Vec<String>,
+    /// A transactional id, or *
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// The cluster itself
+    #[arg(long)]
+    cluster: bool,
+    /// The names are prefixes
+    #[arg(long)]
+    prefixed: bool,
+    /// Operations, such as read, write, describe, alter-configs or all
+    #[arg(short, long, value_delimiter = ',', value_parser = operation)]
+    operation: Vec<Operation>,
+    /// Write, describe and create for the topics; write and describe for the transactional ids
+    #[arg(long, requires = "topic")]
+    producer: bool,
+    /// Read and describe for the topics; read for the groups
+    #[arg(long, requires_all = ["topic", "group"])]
+    consumer: bool,
+    /// The client's IP address [default: any]
+    #[arg(long)]
+    host: Option<String>,
+    /// Deny instead of allow
+    #[arg(long)]
+    deny: bool,
+}
+
+fn principal(text: &str) -> Result<String, &'static str> {
+    match text {
+        "" => Err("the principal is empty"),
+        _ if text.contains(':') => Ok(text.into()),
+        _ => Ok(format!("User:{text}")),
+    }
+}
+
+fn operation(text: &str) -> Result<Operation, String> {
+    let all = || (0..i8::MAX).filter_map(Operation::of_code);
+    let found = all().find(|it| name(Some(it)).eq_ignore_ascii_case(&text.replace(['-', '_'], "")));
+    found.ok_or_else(|| format!("expected one of {}", list(all().map(Some).map(name))))
+}
+
+fn name(known: Option<impl std::fmt::Debug>) -> String {
+    known.map_or("Unknown".into(), |it| format!("{it:?}"))
+}
+
+/// A rule, in Kafka's codes.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rule {
+    principal: String,
+    resource_type: i8,
+    name: String,
+    pattern: i8,
+    host: String,
+    operation: i8,
+    permission: i8,
+}
+
+impl Line {
+    pub(super) fn run(self) -> Outcome {
+        let admin = &mut self.connection.admin()?;
+        let (literal, allow) = (PatternType::Literal as i8, Permission::Allow as i8);
+        let (values, text) = match self.verb {
+            Verb::List(rules) => show(&find(admin, &rules.filters(MATCH, ANY)?)?),
+            Verb::Add(rules) => {
+                let added = add(admin, &rules.filters(literal, allow)?)?;
+                let (values, table) = show(&added);
+                (values, format!("{table}\n\nAdded {}.", plural(added.len(), "rule")))
+            }
+            Verb::Remove { rules, confirm } => {
+                let filters = rules.filters(literal, allow)?;
+                if rules.principal.is_none()
+                    && filters.iter().any(|it| it.resource_type_filter == ANY)
+                {
+                    return Err("name a --principal, or a resource such as --topic".into());
+                }
+                let found = find(admin, &filters)?;
+                if found.is_empty() {
+                    return Err(
+                        "no rule matches: see `ringbolt acl list`, and mind --prefixed and --deny"
+                            .into(),
+                    );
+                }
+                let ((values, table), rules) = (show(&found), plural(found.len(), "rule"));
+                let table = confirm.ask_below(table, format!("Remove {rules}?"))?;
+                progress("Removing", |_| remove(admin, &found))?;
+                (values, format!("{table}Removed {rules}."))
+            }
+        };
+        self.connection.show(&values, text)
+    }
+}
+
+impl Rules {
+    /// A filter for each resource and operation. `pattern` and `permission` apply where no flag does.
+    fn filters(&self, pattern: i8, permission: i8) -> Outcome<Vec<AclFilter<'_>>> {
+        use {Operation::*, ResourceType::*};
+        let named =
+            [(Topic, &self.topic), (Group, &self.group), (TransactionalId, &self.transactional_id)];
+        let named = named
+            .into_iter()
+            .flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.as_str())));
+        let mut resources =
+            Vec::from_iter(named.chain(self.cluster.then_some((Cluster, CLUSTER_NAME))).map(Some));
+        resources.extend(resources.is_empty().then_some(None));
+        let mut filters = Vec::new();
+        for (kind, name) in resources.into_iter().map(Option::unzip) {
+            let roles: [(_, _, &[Operation]); 4] = [
+                (self.producer, Topic, &[Write, Describe, Create]),
+                (self.producer, TransactionalId, &[Write, Describe]),
+                (self.consumer, Topic, &[Read, Describe]),
+                (self.consumer, Group, &[Read]),
+            ];
+            let of_roles = roles.iter().filter(|it| it.0 && Some(it.1) == kind).flat_map(|it| it.2);
+            let mut operations =
+                BTreeSet::from_iter(of_roles.chain(&self.operation).map(|it| *it as i8));
+            if operations.is_empty() && (self.producer || self.consumer) {
+                return Err(format!(
+                    "this role has no operation on a {}: use --operation",
+                    self::name(kind)
+                )
+                .into());
+            }
+            operations.extend(operations.is_empty().then_some(ANY));
+            filters.extend(operations.into_iter().map(|operation| AclFilter {
+                resource_type_filter: kind.map_or(ANY, |kind| kind as i8),
+                resource_name_filter: name,
+                pattern_type_filter: match kind {
+                    _ if self.prefixed && kind != Some(Cluster) => PatternType::Prefixed as i8,
+                    Some(_) => pattern,
+                    None => ANY,
+                },
+                principal_filter: self.principal.as_deref(),
+                host_filter: self.host.as_deref(),
+                operation,
+                permission_type: if self.deny { Permission::Deny as i8 } else { permission },
+            }));
+        }
+        Ok(filters)
+    }
+}
+
+fn find(admin: &mut Admin, filters: &[AclFilter<'_>]) -> admin::Result<BTreeSet<Rule>> {
+    let mut found = BTreeSet::new();
+    for filter in filters {
+        admin.call(To::Any, filter, |response| {
+            for resource in &response.resources {
+                found.extend(resource.acls.iter().map(|it| Rule {
+                    principal: it.principal.into(),
+                    resource_type: resource.resource_type,
+                    name: resource.resource_name.to_string(),
+                    pattern: resource.pattern_type,
+                    host: it.host.into(),
+                    operation: it.operation,
+                    permission: it.permission_type,
+                }));
+            }
+            check(response.error_code, response.error_message.as_deref())
+        })?;
+    }
+    Ok(found)
+}
+
+fn add(admin: &mut Admin, filters: &[AclFilter<'_>]) -> Outcome<BTreeSet<Rule>> {
+    let mut rules = BTreeSet::new();
+    for it in filters {
+        rules.insert(Rule {
+            principal: it.principal_filter.ok_or("a rule needs --principal")?.into(),
+            resource_type: it.resource_type_filter,
+            name: it
+                .resource_name_filter
+                .ok_or("a rule needs --topic, --group, --transactional-id or --cluster")?
+                .into(),
+            pattern: it.pattern_type_filter,
+            host: it.host_filter.unwrap_or("*").into(),
+            operation: Some(it.operation)
+                .filter(|it| *it != ANY)
+                .ok_or("a rule needs --operation, --producer or --consumer")?,
+            permission: it.permission_type,
+        });
+    }
+    let creations = rules.iter().map(|it| AclCreation {
+        resource_type: it.resource_type,
+        resource_name: &it.name,
+        resource_pattern_type: it.pattern,
+        principal: &it.principal,
+        host: &it.host,
+        operation: it.operation,
+        permission_type: it.permission,
+    });
+    progress("Adding", |_| {
+        admin.call(To::Any, &CreateAclsRequest { creations: creations.collect() }, |response| {
+            response
+                .results
+                .iter()
+                .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+        })
+    })?;
+    Ok(rules)
+}
+
+/// Removes exactly the rules that the user has seen.
+fn remove(admin: &mut Admin, rules: &BTreeSet<Rule>) -> admin::Result<()> {
+    let filters = rules.iter().map(|it| AclFilter {
+        resource_type_filter: it.resource_type,
+        resource_name_filter: Some(&it.name),
+        pattern_type_filter: it.pattern,
+        principal_filter: Some(&it.principal),
+        host_filter: Some(&it.host),
+        operation: it.operation,
+        permission_type: it.permission,
+    });
+    admin.call(To::Any, &DeleteAclsRequest { filters: filters.collect() }, |response| {
+        response.filter_results.iter().try_for_each(|result| {
+            check(result.error_code, result.error_message.as_deref())?;
+            result
+                .matching_acls
+                .iter()
+                .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+        })
+    })
+}
+
+fn show(rules: &BTreeSet<Rule>) -> (Vec<Value>, String) {
+    let heads = ["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST"];
+    let rows = rules.iter().map(|it| {
+        [
+            it.principal.clone(),
+            name(Permission::of_code(it.permission)),
+            name(Operation::of_code(it.operation)),
+            name(ResourceType::of_code(it.resource_type)),
+            it.name.clone(),
+            name(PatternType::of_code(it.pattern)),
+            it.host.clone(),
+        ]
+    });
+    let value = |row: [String; 7]| {
+        heads.iter().zip(row).map(|(head, cell)| (head.to_lowercase(), json!(cell))).collect()
+    };
+    (rows.clone().map(value).collect(), table(heads, rows))
+}

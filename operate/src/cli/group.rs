@@ -1,0 +1,254 @@
+//! `ringbolt group`: consumer groups, their lag, and resets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use net::wire::ErrorCode;
+use serde_json::json;
+
+use super::output::{Confirm, DRY_RUN, list, note, or_dash, printable, progress, table};
+use super::{Connection, Exit, Outcome, topic};
+use crate::admin::{Admin, Error, OffsetSpec, ResetTo, only};
+use crate::units::{self, count, plural};
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Line {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Verb {
+    /// List the groups with their lag.
+    #[command(alias = "ls")]
+    List,
+    /// Show a group's members, and its lag in each partition.
+    Describe {
+        /// The group
+        group: String,
+    },
+    /// Move the committed offsets of a group whose consumers are stopped.
+    #[command(after_help = "Examples:
+  ringbolt group reset billing --to-datetime '2h ago' --dry-run
+  ringbolt group reset billing --topic hits:3 --shift-by 1")]
+    Reset(Reset),
+    /// Delete groups without members, and their offsets.
+    Delete {
+        /// The groups
+        #[arg(required = true)]
+        groups: Vec<String>,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+#[command(group = clap::ArgGroup::new("to").required(true))]
+struct Reset {
+    /// The group
+    group: String,
+    /// A topic, or some of its partitions as in hits:0,3 [default: all that have an offset]
+    #[arg(short, long)]
+    topic: Vec<String>,
+    /// Only these partitions of --topic
+    #[arg(short, long, value_name = "N", value_delimiter = ',', requires = "topic")]
+    partition: Vec<i32>,
+    /// To the first record since a time: 2026-12-25T08:30 (UTC unless it has a zone), or "2h ago"
+    #[arg(long, group = "to", value_name = "TIME", allow_hyphen_values = true, value_parser = topic::time)]
+    to_datetime: Option<i64>,
+    /// To the oldest record
+    #[arg(long, group = "to")]
+    to_earliest: bool,
+    /// Past the newest record
+    #[arg(long, group = "to")]
+    to_latest: bool,
+    /// To this offset, or the nearest one that the log has
+    #[arg(long, group = "to", value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// Forward by N, or back by -N
+    #[arg(long, group = "to", value_name = "N", allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+impl Line {
+    pub(super) fn run(self) -> Outcome {
+        let (connection, admin) = (&self.connection, &mut self.connection.admin()?);
+        match self.verb {
+            Verb::List => list_all(connection, admin),
+            Verb::Describe { group } => describe(connection, admin, &group),
+            Verb::Reset(reset) => reset.run(connection, admin),
+            Verb::Delete { groups, confirm } => {
+                confirm.ask(format!("Delete {} with all committed offsets?", list(&groups)))?;
+                progress("Deleting", |_| {
+                    groups.iter().try_for_each(|name| admin.delete_group(name))
+                })?;
+                connection
+                    .show(&json!({ "deleted": groups }), format!("Deleted {}.", list(&groups)))
+            }
+        }
+    }
+}
+
+fn list_all(connection: &Connection, admin: &mut Admin) -> Outcome {
+    let listed = progress("Asking for groups", |_| admin.list_groups())?;
+    let groups =
+        BTreeMap::from_iter(listed.values().flatten().flatten().map(|it| (it.name.clone(), it)));
+    let names = Vec::from_iter(groups.keys().cloned());
+    let described = progress("Asking for members", |_| admin.describe_groups(&names))?;
+    let lags = progress("Asking for offsets", |_| admin.lags(&names))?;
+    let (mut values, mut rows) = (Vec::new(), Vec::new());
+    for (name, group) in groups {
+        let members = described[&name].as_ref().ok().map(|it| it.members.len());
+        let lags = lags[&name].as_deref().unwrap_or_default();
+        let topics = BTreeSet::from_iter(lags.iter().map(|it| &it.id.topic));
+        let lag = total(lags.iter().map(|it| it.lag));
+        values.push(json!({
+            "name": name, "state": group.state, "protocol": group.protocol, "members": members,
+            "coordinator": group.coordinator, "lag": lag, "topics": topics,
+        }));
+        rows.push([
+            name,
+            group.state.clone(),
+            group.protocol.clone(),
+            or_dash(members),
+            or_dash(lag.map(count)),
+            list(topics),
+        ]);
+    }
+    connection
+        .show(&values, table(["GROUP", "STATE", "PROTOCOL", ">MEMBERS", ">LAG", "TOPICS"], rows))?;
+    let mut outcome = Ok(());
+    for (id, error) in listed.iter().filter_map(|(id, it)| Some((id, it.as_ref().err()?))) {
+        note(format!("ringbolt: the groups of broker {id} are missing: {error}"));
+        outcome = Err(Exit(1).into());
+    }
+    outcome
+}
+
+/// The sum is unknown if a part of it is.
+fn total(lags: impl IntoIterator<Item = Option<i64>>) -> Option<i64> {
+    lags.into_iter().reduce(|sum, lag| Some(sum?.saturating_add(lag?)))?
+}
+
+fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
+    let group = progress("Asking for members", |_| admin.group(name))?;
+    let committed = admin.retry(|admin| only(admin.committed(&[name.into()])?))?;
+    let owners = BTreeMap::from_iter(
+        group.members.iter().flat_map(|it| it.assignment.iter().map(move |id| (id, it))),
+    );
+    let ids = Vec::from_iter(committed.keys().chain(owners.keys().copied()).cloned());
+    let (mut offsets, mut rows, mut lags) = (Vec::new(), Vec::new(), Vec::new());
+    for (id, end) in progress("Asking for offsets", |_| admin.offsets(&ids, OffsetSpec::Latest))? {
+        let (committed, end, owner) = (committed.get(&id).copied(), end.ok(), owners.get(&id));
+        let lag = end.zip(committed).map(|(end, committed)| end.max(committed) - committed);
+        lags.extend(committed.and(Some(lag)));
+        offsets.push(json!({
+            "topic": id.topic, "partition": id.partition, "committed": committed, "end": end,
+            "lag": lag, "member": owner.map(|it| &it.id),
+        }));
+        let owner = owner.map(|it| format!("{}@{}", it.client_id, it.host));
+        rows.push([
+            id.topic,
+            id.partition.to_string(),
+            or_dash(committed),
+            or_dash(end),
+            or_dash(lag.map(count)),
+            or_dash(owner),
+        ]);
+    }
+    let lag = total(lags);
+    let mut text = vec![
+        printable(&format!(
+            "Group {name}: {}, {}, lag {}. It uses the {} protocol; broker {} coordinates it.",
+            group.state,
+            plural(group.members.len(), "member"),
+            lag.map_or("unknown".into(), count),
+            group.protocol,
+            group.coordinator
+        )),
+        table(["TOPIC", ">PARTITION", ">COMMITTED", ">END", ">LAG", "CONSUMER"], rows),
+    ];
+    if !group.members.is_empty() {
+        let rows = group.members.iter().cloned().map(|it| {
+            [it.client_id, it.host, count(it.assignment.len()), or_dash(it.instance_id), it.id]
+        });
+        text.push(table(["CLIENT", "HOST", ">PARTITIONS", "INSTANCE", "MEMBER"], rows));
+    }
+    let mut value = json!(group);
+    (value["lag"], value["offsets"]) = (json!(lag), json!(offsets));
+    connection.show(&value, text.join("\n\n"))
+}
+
+impl Reset {
+    fn run(&self, connection: &Connection, admin: &mut Admin) -> Outcome {
+        let (group, mut ids) = (&self.group, Vec::new());
+        for text in &self.topic {
+            let (name, partitions) = match text.split_once(':') {
+                Some((name, some)) => (name, some.split(',').map(str::parse).collect()),
+                None => (text.as_str(), Ok(self.partition.clone())),
+            };
+            let partitions = partitions.map_err(|_| {
+                format!("`{text}` is not a topic with partitions, such as hits:0,3")
+            })?;
+            ids.extend(topic::select(&topic::find(admin, name)?, &partitions)?);
+        }
+        match progress("Asking for members", |_| admin.group(group)) {
+            Ok(found) if found.members.is_empty() => {}
+            Ok(_) if self.dry_run => {
+                note(format!("{group} has members. Stop them before the real reset."))
+            }
+            Ok(_) => return Err(Error::from(ErrorCode::NonEmptyGroup).of(group).into()),
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && !ids.is_empty() => {
+                note(format!("There is no group {group}. The reset creates it."))
+            }
+            Err(error) => return Err(error.into()),
+        }
+        let to = self
+            .to_datetime
+            .map(ResetTo::Time)
+            .or(self.to_offset.map(ResetTo::Offset))
+            .or(self.shift_by.map(ResetTo::Shift));
+        let to = to.unwrap_or(if self.to_earliest { ResetTo::Earliest } else { ResetTo::Latest });
+        let of = Some(&ids[..]).filter(|ids| !ids.is_empty());
+        let plan = progress("Asking for offsets", |_| admin.plan_reset(group, of, to))?;
+        if plan.is_empty() {
+            return Err(
+                format!("{group} has no committed offsets: name a topic with --topic").into()
+            );
+        }
+        let rows = plan.iter().map(|it| {
+            let effect = it.from.filter(|from| *from != it.to).map(|from| {
+                format!(
+                    "{} {}",
+                    if from < it.to { "skips" } else { "repeats" },
+                    count(from.abs_diff(it.to))
+                )
+            });
+            [
+                it.id.topic.clone(),
+                it.id.partition.to_string(),
+                or_dash(it.from),
+                it.to.to_string(),
+                count(it.end - it.to),
+                or_dash(effect),
+            ]
+        });
+        let since =
+            self.to_datetime.map(|it| format!("The first records since {}:\n\n", units::time(it)));
+        let table = since.unwrap_or_default()
+            + &table(["TOPIC", ">PARTITION", ">FROM", ">TO", ">NEW-LAG", "EFFECT"], rows);
+        if self.dry_run {
+            return connection.show(&plan, format!("{table}\n\n{DRY_RUN}"));
+        }
+        let deed = format!("Reset {group} in {}", plural(plan.len(), "partition"));
+        let table = self.confirm.ask_below(table, format!("{deed}?"))?;
+        progress("Committing", |_| admin.reset(group, &plan))?;
+        connection.show(&plan, format!("{table}{deed}."))
+    }
+}

@@ -1,0 +1,174 @@
+//! `ringbolt produce`: writes the lines of standard input to a topic.
+
+use std::io::{self, IsTerminal as _, Read as _};
+use std::os::fd::AsFd as _;
+
+use engine::batch::{Codec, NewRecord};
+use engine::time::Timestamp;
+use nix::poll::{PollFd, PollFlags, poll};
+use serde_json::json;
+
+use super::output::{self, Format};
+use super::records::{Bytes, Json, unescape};
+use super::{Connection, Outcome, config, topic};
+use crate::admin::{Producer, Resource};
+use crate::units;
+
+/// Longest line of input, in bytes.
+const LINE_BYTES_MAX: usize = 64 << 20;
+/// Kafka's default `batch.size`. It serves where the topic's limit may not be read.
+const BATCH_BYTES: usize = 16 << 10;
+
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Writes are idempotent, with acks=all. A key goes to the partition that Java's producer chooses.
+
+Examples:
+  seq 1000 | ringbolt produce hits
+  echo 'alice:{\"age\":7}' | ringbolt produce users -K : -H source=shell
+  ringbolt consume old --format json | ringbolt produce new --from-json"
+)]
+pub(super) struct Line {
+    /// The topic
+    topic: String,
+    /// Write to this partition only
+    #[arg(short, long, value_name = "N")]
+    partition: Option<i32>,
+    /// The key of every record that has no other
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Split each line into key and value at the first TEXT, such as : or \t
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    key_separator: Option<String>,
+    /// Add this header to every record
+    #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = config::pair)]
+    header: Vec<(String, String)>,
+    /// The codec of the batches
+    #[arg(short = 'z', long, value_enum, default_value = "none", value_name = "CODEC")]
+    compression: Compression,
+    /// Write an empty value as null, which deletes its key from a compacted topic
+    #[arg(short = 'Z', long)]
+    tombstones: bool,
+    /// Take key, value, headers and timestamp from lines as `consume --format json` prints them
+    #[arg(long, conflicts_with = "key_separator")]
+    from_json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// In the order of [`Codec::ALL`].
+#[derive(clap::ValueEnum, Clone, Copy, Debug)]
+enum Compression {
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
+}
+
+impl Line {
+    pub(super) fn run(mut self) -> Outcome {
+        self.key_separator = self.key_separator.as_deref().map(unescape).transpose()?;
+        let mut admin = self.connection.admin()?;
+        let topic = topic::find(&mut admin, &self.topic)?;
+        topic::select(&topic, self.partition.as_slice())?;
+        let configs = admin.configs(&Resource::Topic(self.topic.clone())).unwrap_or_default();
+        let limit = config::value(&configs, "max.message.bytes").and_then(|it| it.parse().ok());
+        // A codec may make a batch larger.
+        let batch_bytes = limit.map_or(BATCH_BYTES, |limit: usize| limit / 2);
+        let mut producer =
+            Producer::new(admin, &topic, Codec::ALL[self.compression as usize], batch_bytes)?;
+        let outcome = if io::stdin().is_terminal() {
+            output::note("Type one record per line. Ctrl-D ends.");
+            self.copy(&mut producer, &indicatif::ProgressBar::hidden())
+        } else {
+            output::progress("Producing", |bar| self.copy(&mut producer, bar))
+        };
+        let records = producer.acknowledged;
+        if self.connection.format == Format::Json {
+            self.connection.show(&json!({ "topic": self.topic, "acknowledged": records }), "")?;
+        } else if outcome.is_err() || io::stderr().is_terminal() {
+            output::note(format!("The cluster acknowledged {}.", units::plural(records, "record")));
+        }
+        outcome
+    }
+
+    fn copy(&self, producer: &mut Producer, bar: &indicatif::ProgressBar) -> Outcome {
+        let mut input = std::fs::File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        if let Some(file) = input.metadata().ok().filter(|it| it.is_file()) {
+            bar.set_length(file.len());
+        }
+        let (mut chunk, mut line, mut number) = (vec![0; 64 << 10], Vec::new(), 1);
+        loop {
+            // Records do not wait for a slow writer, such as `tail -f`.
+            if poll(&mut [PollFd::new(input.as_fd(), PollFlags::POLLIN)], 0u8)? == 0 {
+                producer.flush()?;
+            }
+            bar.set_message(units::plural(producer.acknowledged, "record"));
+            let read = input.read(&mut chunk)?;
+            bar.inc(read as u64);
+            let bytes = if read == 0 && !line.is_empty() { b"\n" } else { &chunk[..read] };
+            for piece in bytes.split_inclusive(|&byte| byte == b'\n') {
+                line.extend_from_slice(piece);
+                if line.len() > LINE_BYTES_MAX {
+                    producer.flush()?;
+                    return Err(format!(
+                        "line {number} is longer than {}",
+                        units::bytes(LINE_BYTES_MAX as u64)
+                    )
+                    .into());
+                } else if let Some(whole) = line.strip_suffix(b"\n") {
+                    self.send(producer, whole, number)?;
+                    line.clear();
+                    number += 1;
+                }
+            }
+            if read == 0 {
+                return Ok(producer.flush()?);
+            }
+        }
+    }
+
+    /// All lines before a wrong one are written.
+    fn send(&self, producer: &mut Producer, line: &[u8], number: u64) -> Outcome {
+        let read = match self.parse(line) {
+            Ok(read) => read,
+            Err(why) => {
+                producer.flush()?;
+                return Err(format!("line {number} {why}").into());
+            }
+        };
+        let own = read
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_ref().map(|it| &it.0[..])));
+        let common =
+            self.header.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes())));
+        let record = NewRecord {
+            timestamp: Timestamp(read.timestamp.filter(|it| *it >= 0).unwrap_or_else(units::now)),
+            key: read.key.as_ref().map(|it| &it.0[..]).or(self.key.as_deref().map(str::as_bytes)),
+            value: read
+                .value
+                .as_ref()
+                .map(|it| &it.0[..])
+                .filter(|it| !(self.tombstones && it.is_empty())),
+            headers: &Vec::from_iter(own.chain(common)),
+        };
+        Ok(producer.send(self.partition, &record)?)
+    }
+
+    fn parse(&self, line: &[u8]) -> Result<Json, String> {
+        if self.from_json {
+            return serde_json::from_slice(line).map_err(|error| {
+                format!("is not a record such as {{\"key\":\"k\",\"value\":\"v\"}}: {error}")
+            });
+        }
+        let (mut key, mut value) = (None, line);
+        if let Some(separator) = &self.key_separator {
+            let at = line.windows(separator.len()).position(|it| it == separator.as_bytes());
+            let at = at.ok_or_else(|| format!("lacks the key separator {separator:?}"))?;
+            (key, value) = (Some(Bytes(line[..at].into())), &line[at + separator.len()..]);
+        }
+        Ok(Json { key, value: Some(Bytes(value.into())), ..Json::default() })
+    }
+}

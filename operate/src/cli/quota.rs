@@ -1,0 +1,141 @@
+//! `ringbolt quota`: the limits of users, client ids and addresses (KIP-546).
+
+use std::collections::BTreeMap;
+
+use net::wire::client_quotas::{
+    AlterClientQuotasRequest, Alteration, DescribeClientQuotasRequest, EntityPart, QuotaOp,
+};
+use net::wire::message::Float;
+use serde_json::json;
+
+use super::output::{list, progress, table};
+use super::{Connection, Outcome, config};
+use crate::admin::{To, check};
+
+/// The name that stands for Kafka's default entity.
+const DEFAULT: &str = "*";
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Each broker applies a quota by itself. Rates are per second.
+
+Examples:
+  ringbolt quota set --user alice producer_byte_rate=10MB
+  ringbolt quota set --client-id '*' consumer_byte_rate=50MiB")]
+pub(super) struct Line {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Verb {
+    /// List all quotas.
+    #[command(alias = "ls")]
+    List,
+    /// Set quotas.
+    Set {
+        /// producer_byte_rate, consumer_byte_rate, request_percentage or controller_mutation_rate;
+        /// for --ip, connection_creation_rate
+        #[arg(required = true, value_name = "NAME=VALUE", value_parser = quota)]
+        quotas: Vec<(String, f64)>,
+        #[command(flatten)]
+        entity: Entity,
+    },
+    /// Remove quotas.
+    #[command(alias = "delete")]
+    Unset {
+        /// The quotas
+        #[arg(required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        entity: Entity,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+#[group(required = true, multiple = true)]
+struct Entity {
+    /// A user, or * for each one without a quota of its own
+    #[arg(long)]
+    user: Option<String>,
+    /// A client.id, or *
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// An IP address, or *
+    #[arg(long, conflicts_with_all = ["user", "client_id"])]
+    ip: Option<String>,
+}
+
+fn quota(text: &str) -> Result<(String, f64), String> {
+    let (name, value) = config::setting(text)?;
+    let number = value.parse().ok().filter(|it: &f64| it.is_finite() && *it > 0.0);
+    Ok((name, number.ok_or(format!("`{value}` is not a number above 0"))?))
+}
+
+impl Line {
+    pub(super) fn run(self) -> Outcome {
+        let (done, entity, changes): (_, _, BTreeMap<_, _>) = match self.verb {
+            Verb::List => return list_all(&self.connection),
+            Verb::Set { quotas, entity } => {
+                ("Set", entity, quotas.into_iter().map(|(name, it)| (name, Some(it))).collect())
+            }
+            Verb::Unset { names, entity } => {
+                ("Unset", entity, names.into_iter().map(|name| (name, None)).collect())
+            }
+        };
+        let parts = [("user", &entity.user), ("client-id", &entity.client_id), ("ip", &entity.ip)];
+        let parts = Vec::from_iter(parts.into_iter().filter_map(|(entity_type, name)| {
+            Some(EntityPart {
+                entity_type,
+                entity_name: Some(name.as_deref()?).filter(|it| *it != DEFAULT),
+            })
+        }));
+        let text =
+            format!("{done} {} for {}.", list(changes.keys()), list(parts.iter().map(label)));
+        let ops = changes.iter().map(|(key, value)| QuotaOp {
+            key,
+            value: Float(value.unwrap_or(0.0)),
+            remove: value.is_none(),
+        });
+        let entries = vec![Alteration { entity: parts.into(), ops: ops.collect() }].into();
+        let (mut admin, request) =
+            (self.connection.admin()?, AlterClientQuotasRequest { entries, validate_only: false });
+        progress("Changing quotas", |_| {
+            admin.call(To::Any, &request, |response| {
+                response
+                    .entries
+                    .iter()
+                    .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+            })
+        })?;
+        self.connection.show(&changes, text)
+    }
+}
+
+fn label(part: &EntityPart<'_>) -> String {
+    format!("{}={}", part.entity_type, part.entity_name.unwrap_or(DEFAULT))
+}
+
+fn list_all(connection: &Connection) -> Outcome {
+    let mut all = BTreeMap::new();
+    connection.admin()?.call(To::Any, &DescribeClientQuotasRequest::default(), |response| {
+        for entry in response.entries.iter().flatten() {
+            let entity =
+                BTreeMap::from_iter(entry.entity.iter().map(|it| (it.entity_type, it.entity_name)));
+            for it in &entry.values {
+                let row = [
+                    list(entry.entity.iter().map(|it| label(&it))),
+                    it.key.into(),
+                    config::explained(it.key, &it.value.0.to_string()),
+                ];
+                all.insert(row, json!({ "entity": entity, "name": it.key, "value": it.value.0 }));
+            }
+        }
+        check(response.error_code, response.error_message.as_deref())
+    })?;
+    connection.show(
+        &Vec::from_iter(all.values()),
+        table(["ENTITY", "QUOTA", "VALUE"], all.keys().cloned()),
+    )
+}

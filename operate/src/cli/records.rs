@@ -1,0 +1,135 @@
+//! Records as text: by a template like kcat's, or as JSON that loses no byte.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::{Deserialize, Serialize};
+
+use crate::admin::{Record, TopicPartition};
+use crate::units;
+
+/// The help on templates.
+pub(super) const PLACEHOLDERS: &str = r"Placeholders of -f:
+  %s value       %S its length (-1: null)   %x the value in hex   %R its length in 4 bytes
+  %k key         %K its length (-1: null)   %h headers
+  %t topic       %p partition               %o offset
+  %T time in ms  %d time as a date in UTC   %% \n \r \t \0 \\";
+
+/// A record in JSON.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Json {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp: Option<i64>,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    pub headers: Vec<(String, Option<Bytes>)>,
+}
+
+impl Json {
+    pub(super) fn of(id: &TopicPartition, record: Record) -> Json {
+        Json {
+            topic: id.topic.clone(),
+            partition: id.partition,
+            offset: record.offset,
+            timestamp: Some(record.timestamp),
+            key: record.key.map(Bytes),
+            value: record.value.map(Bytes),
+            headers: record.headers.into_iter().map(|(name, it)| (name, it.map(Bytes))).collect(),
+        }
+    }
+}
+
+/// A string if the bytes are UTF-8, else `{"base64": "…"}`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(into = "Spelled", try_from = "Spelled")]
+pub(super) struct Bytes(pub Vec<u8>);
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged, expecting = "expected a string, null, or an object with the field base64")]
+enum Spelled {
+    Text(String),
+    Binary { base64: String },
+}
+
+impl From<Bytes> for Spelled {
+    fn from(bytes: Bytes) -> Spelled {
+        match String::from_utf8(bytes.0) {
+            Ok(text) => Spelled::Text(text),
+            Err(error) => Spelled::Binary { base64: BASE64_STANDARD.encode(error.as_bytes()) },
+        }
+    }
+}
+
+impl TryFrom<Spelled> for Bytes {
+    type Error = base64::DecodeError;
+
+    fn try_from(spelled: Spelled) -> Result<Bytes, Self::Error> {
+        match spelled {
+            Spelled::Text(text) => Ok(Bytes(text.into())),
+            Spelled::Binary { base64 } => BASE64_STANDARD.decode(base64).map(Bytes),
+        }
+    }
+}
+
+/// Replaces `\n` and its like.
+pub(super) fn unescape(text: &str) -> Result<String, String> {
+    let (mut plain, mut chars) = (String::new(), text.chars());
+    while let Some(char) = chars.next() {
+        plain.push(match (char == '\\').then(|| chars.next()) {
+            None | Some(Some('\\')) => char,
+            Some(Some('n')) => '\n',
+            Some(Some('r')) => '\r',
+            Some(Some('t')) => '\t',
+            Some(Some('0')) => '\0',
+            _ => return Err(format!(r"`{text}` has an escape other than \n \r \t \0 \\")),
+        });
+    }
+    Ok(plain)
+}
+
+/// Unescapes a template, and tries it.
+pub(super) fn template(text: &str) -> Result<String, String> {
+    let template = unescape(text)?;
+    render(&template, &TopicPartition::default(), &Record::default(), &mut Vec::new())?;
+    match text {
+        "json" => Err("JSON is printed by --format json".into()),
+        _ => Ok(template),
+    }
+}
+
+/// Appends a record to `out`.
+pub(super) fn render(
+    template: &str,
+    id: &TopicPartition,
+    record: &Record,
+    out: &mut Vec<u8>,
+) -> Result<(), String> {
+    let len = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(-1, |it| it.len() as i32);
+    let value = record.value.as_deref().unwrap_or_default();
+    let mut bytes = template.bytes();
+    while let Some(byte) = bytes.next() {
+        match if byte == b'%' { bytes.next().unwrap_or(0) } else { b'%' } {
+            b'%' => out.push(byte),
+            b's' => out.extend(value),
+            b'S' => out.extend(len(&record.value).to_string().bytes()),
+            b'R' => out.extend(len(&record.value).to_be_bytes()),
+            b'x' => out.extend(value.iter().flat_map(|it| format!("{it:02x}").into_bytes())),
+            b'k' => out.extend(record.key.as_deref().unwrap_or_default()),
+            b'K' => out.extend(len(&record.key).to_string().bytes()),
+            b't' => out.extend(id.topic.bytes()),
+            b'p' => out.extend(id.partition.to_string().bytes()),
+            b'o' => out.extend(record.offset.to_string().bytes()),
+            b'T' => out.extend(record.timestamp.to_string().bytes()),
+            b'd' => out.extend(units::time(record.timestamp).bytes()),
+            b'h' => {
+                let pairs = record.headers.iter().map(|(name, it)| {
+                    [name.as_bytes(), it.as_deref().unwrap_or(b"NULL")].join(&b'=')
+                });
+                out.extend(Vec::from_iter(pairs).join(&b','));
+            }
+            _ => return Err(format!("a placeholder is unknown\n\n{PLACEHOLDERS}")),
+        }
+    }
+    Ok(())
+}

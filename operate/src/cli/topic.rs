@@ -1,0 +1,301 @@
+//! `ringbolt topic`: creates, grows, trims and deletes topics.
+
+use std::collections::BTreeMap;
+
+use net::wire::ErrorCode;
+use net::wire::create_partitions::{self, CreatePartitionsRequest};
+use net::wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
+use net::wire::delete_topics::DeleteTopicsRequest;
+use serde_json::json;
+
+use super::output::{Confirm, DRY_RUN, list, progress, table};
+use super::{Connection, Outcome, config};
+use crate::admin::{self, Admin, OffsetSpec, To, Topic, TopicPartition, all, check};
+use crate::units::{self, count, plural};
+
+mod show;
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Line {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Verb {
+    /// List the topics with their sizes and problems.
+    #[command(alias = "ls")]
+    List {
+        /// Also list the brokers' own topics
+        #[arg(long)]
+        internal: bool,
+    },
+    /// Show a topic's partitions and settings, and where it hurts.
+    Describe {
+        /// The topic
+        topic: String,
+    },
+    /// Create a topic, and wait until its partitions have leaders.
+    Create {
+        /// The topic
+        topic: String,
+        /// How many partitions [default: the brokers' num.partitions]
+        #[arg(short, long, value_name = "N")]
+        partitions: Option<i32>,
+        #[command(flatten)]
+        layout: Layout,
+        /// Succeed if the topic exists, and leave it as it is
+        #[arg(long)]
+        if_not_exists: bool,
+    },
+    /// Add partitions. For settings, see `ringbolt config set --topic`.
+    Alter {
+        /// The topic
+        topic: String,
+        /// How many partitions it shall have in all
+        #[arg(short, long, value_name = "N")]
+        partitions: i32,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Delete the oldest records of a topic.
+    Trim(Trim),
+    /// Delete topics with all their records.
+    Delete {
+        /// The topics
+        #[arg(required = true)]
+        topics: Vec<String>,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Layout {
+    /// How many replicas [default: the brokers' default.replication.factor]
+    #[arg(short, long, alias = "replicas", value_name = "N")]
+    replication_factor: Option<i16>,
+    /// A setting of the topic, such as retention.ms=7d or cleanup.policy=compact
+    #[arg(short, long, value_name = "NAME=VALUE", value_parser = config::setting)]
+    config: Vec<(String, String)>,
+}
+
+#[derive(clap::Args, Debug)]
+#[command(group = clap::ArgGroup::new("to").required(true))]
+struct Trim {
+    /// The topic
+    topic: String,
+    /// Trim these partitions only
+    #[arg(short, long, value_name = "N", value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// Delete the records below this offset
+    #[arg(long, group = "to", value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// Delete the records before a time: 2026-12-25T08:30 (UTC unless it has a zone), or "2h ago"
+    #[arg(long, group = "to", value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
+    to_datetime: Option<i64>,
+    /// Delete all records
+    #[arg(long, group = "to")]
+    to_latest: bool,
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+impl Line {
+    pub(super) fn run(self) -> Outcome {
+        let (connection, admin) = (&self.connection, &mut self.connection.admin()?);
+        match self.verb {
+            Verb::List { internal } => show::all(connection, admin, internal),
+            Verb::Describe { topic } => show::one(connection, admin, &topic),
+            Verb::Create { topic, partitions, layout, if_not_exists } => {
+                let done = match progress("Creating", |_| layout.create(admin, &topic, partitions))
+                {
+                    Err(error)
+                        if if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) =>
+                    {
+                        "Kept"
+                    }
+                    created => created.map(|()| "Created")?,
+                };
+                let topic = settled(admin, &topic, 1)?;
+                connection.show(&topic, format!("{done} topic {}.", show::outline(&topic)))
+            }
+            Verb::Alter { topic, partitions, confirm } => {
+                let has = find(admin, &topic)?.partitions.len();
+                if partitions <= has as i32 {
+                    return Err(format!(
+                        "{topic} has {}, and that number can only grow",
+                        plural(has, "partition")
+                    )
+                    .into());
+                }
+                confirm.ask(format!("Grow {topic} from {has} to {partitions} partitions for good? Most keys will go to another partition."))?;
+                let topics = vec![create_partitions::RequestTopic {
+                    name: &topic,
+                    count: partitions,
+                    assignments: None,
+                }]
+                .into();
+                let request = CreatePartitionsRequest {
+                    topics,
+                    timeout_ms: admin.timeout_ms(),
+                    validate_only: false,
+                };
+                progress("Adding partitions", |_| {
+                    admin.call(To::Controller, &request, |response| {
+                        response
+                            .topics
+                            .iter()
+                            .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+                    })
+                })?;
+                let topic = settled(admin, &topic, partitions as usize)?;
+                connection.show(&topic, format!("Grew topic {}.", show::outline(&topic)))
+            }
+            Verb::Trim(trim) => trim.run(connection, admin),
+            Verb::Delete { topics, confirm } => {
+                topics.iter().try_for_each(|name| find(admin, name).map(drop))?;
+                confirm.ask(format!("Delete {} with all records?", list(&topics)))?;
+                progress("Deleting", |_| topics.iter().try_for_each(|name| delete(admin, name)))?;
+                connection
+                    .show(&json!({ "deleted": topics }), format!("Deleted {}.", list(&topics)))
+            }
+        }
+    }
+}
+
+impl Layout {
+    pub(super) fn create(
+        &self,
+        admin: &mut Admin,
+        name: &str,
+        partitions: Option<i32>,
+    ) -> admin::Result<()> {
+        let topic = RequestTopic {
+            name,
+            num_partitions: partitions.unwrap_or(-1),
+            replication_factor: self.replication_factor.unwrap_or(-1),
+            configs: self
+                .config
+                .iter()
+                .map(|(name, value)| RequestConfig { name, value: Some(value) })
+                .collect(),
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest {
+            topics: vec![topic].into(),
+            timeout_ms: admin.timeout_ms(),
+            validate_only: false,
+        };
+        admin.call(To::Controller, &request, |response| {
+            response
+                .topics
+                .iter()
+                .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+        })
+    }
+}
+
+/// Waits until a new topic has so many partitions, and their leaders serve.
+pub(super) fn settled(admin: &mut Admin, name: &str, partitions: usize) -> admin::Result<Topic> {
+    let attempt = |admin: &mut Admin| match admin.topic(name) {
+        Ok(topic) if topic.partitions.len() >= partitions => {
+            all(admin.offsets(&topic.ids(), OffsetSpec::Latest)?).map(|_| topic)
+        }
+        Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => Err(error),
+        _ => Err(ErrorCode::LeaderNotAvailable.into()),
+    };
+    progress("Waiting for leaders", |_| admin.retry(attempt))
+        .map_err(|it| it.of("the change is made, but cannot be seen"))
+}
+
+pub(super) fn delete(admin: &mut Admin, name: &str) -> admin::Result<()> {
+    let request = DeleteTopicsRequest {
+        topic_names: vec![name].into(),
+        timeout_ms: admin.timeout_ms(),
+        ..Default::default()
+    };
+    let deleted = admin.call(To::Controller, &request, |response| {
+        response.topics.iter().try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+    });
+    deleted.map_err(|error| error.of(name))
+}
+
+impl Trim {
+    fn run(&self, connection: &Connection, admin: &mut Admin) -> Outcome {
+        let ids = select(&find(admin, &self.topic)?, &self.partition)?;
+        let mut offsets = |spec| progress("Asking for offsets", |_| admin.all_offsets(&ids, spec));
+        let starts = offsets(OffsetSpec::Earliest)?;
+        let ends = offsets(self.to_datetime.map_or(OffsetSpec::Latest, OffsetSpec::Time))?;
+        let (mut below, mut rows, mut plan, mut total) =
+            (BTreeMap::new(), Vec::new(), Vec::new(), 0);
+        for ((id, from), end) in starts.into_iter().zip(ends.into_values()) {
+            let to = self.to_offset.unwrap_or(end).max(from);
+            if to > end {
+                return Err(format!(
+                    "{id} ends at offset {end}: choose partitions with -p, or use --to-latest"
+                )
+                .into());
+            }
+            total += to - from;
+            rows.push([
+                id.partition.to_string(),
+                from.to_string(),
+                to.to_string(),
+                count(to - from),
+            ]);
+            plan.push(
+                json!({ "topic": id.topic, "partition": id.partition, "from": from, "to": to }),
+            );
+            below.extend((to > from).then_some((id, to)));
+        }
+        let table = table([">PARTITION", ">START", ">NEW-START", ">DELETED"], rows);
+        if self.dry_run {
+            return connection.show(&plan, format!("{table}\n\n{DRY_RUN}"));
+        }
+        let records = format!("{} of {}", plural(total, "record"), self.topic);
+        let table = self.confirm.ask_below(table, format!("Delete {records}?"))?;
+        progress("Trimming", |_| admin.retry(|admin| all(admin.delete_records(&below)?)))?;
+        connection
+            .show(&plan, format!("{table}Deleted {records}. Space returns in whole segments."))
+    }
+}
+
+/// The topic, or an error that names a similar one.
+pub(super) fn find(admin: &mut Admin, name: &str) -> Outcome<Topic> {
+    match progress("Asking for the topic", |_| admin.topic(name)) {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            let names = admin
+                .topics()?
+                .into_iter()
+                .map(|it| (strsim::osa_distance(name, &it.name), it.name));
+            let near = names.min().filter(|it| (1..=2).contains(&it.0));
+            let near = near.map(|it| format!("Did you mean {}? ", it.1)).unwrap_or_default();
+            Err(format!("there is no topic {name}\n  {near}See `ringbolt topic list`, or run `ringbolt topic create {name}`.").into())
+        }
+        found => Ok(found?),
+    }
+}
+
+/// These partitions of a topic, or all if none is named.
+pub(super) fn select(topic: &Topic, partitions: &[i32]) -> Outcome<Vec<TopicPartition>> {
+    let last = topic.partitions.len() as i32 - 1;
+    if let Some(wrong) = partitions.iter().find(|it| !(0..=last).contains(*it)) {
+        return Err(format!("{} has no partition {wrong}, only 0 to {last}", topic.name).into());
+    }
+    Ok(topic
+        .ids()
+        .into_iter()
+        .filter(|id| partitions.is_empty() || partitions.contains(&id.partition))
+        .collect())
+}
+
+/// Reads the value of a flag as a time.
+pub(super) fn time(text: &str) -> Result<i64, String> {
+    units::parse_time(text, units::now())
+}

@@ -1,0 +1,118 @@
+//! `ringbolt topic list` and `describe`.
+
+use serde_json::json;
+
+use crate::admin::{Admin, OffsetSpec, Resource, Topic, health};
+use crate::cli::output::{list, or_dash, progress, table};
+use crate::cli::{Connection, Outcome, config, status};
+use crate::units::{bytes, count, plural};
+
+/// The settings that are shown even where the topic does not set them.
+const VITAL: [&str; 4] =
+    ["cleanup.policy", "min.insync.replicas", "retention.bytes", "retention.ms"];
+
+/// A partition that moves has more replicas for a while.
+fn replication_factor(topic: &Topic) -> usize {
+    topic.partitions.iter().map(|it| it.replicas.len()).min().unwrap_or(0)
+}
+
+pub(super) fn outline(topic: &Topic) -> String {
+    let replicas = plural(replication_factor(topic), "replica");
+    format!("{}: {}, {replicas}", topic.name, plural(topic.partitions.len(), "partition"))
+}
+
+pub(super) fn all(connection: &Connection, admin: &mut Admin, internal: bool) -> Outcome {
+    let snapshot = progress("Asking the brokers", |_| admin.snapshot(None))?;
+    let (sizes, found) = (snapshot.sizes(), health(&snapshot));
+    let (mut values, mut rows) = (Vec::new(), Vec::new());
+    for topic in snapshot.topics.iter().filter(|topic| internal || !topic.internal) {
+        let size =
+            topic.ids().iter().filter_map(|id| sizes.get(id).copied()).reduce(u64::saturating_add);
+        let problems = Vec::from_iter(
+            found.iter().filter(|it| it.topic.as_ref() == Some(&topic.name)).map(|it| it.kind),
+        );
+        let (partitions, replicas) = (topic.partitions.len(), replication_factor(topic));
+        values.push(json!({
+            "name": topic.name, "internal": topic.internal, "partitions": partitions,
+            "replication_factor": replicas, "bytes": size, "problems": problems,
+        }));
+        rows.push([
+            topic.name.clone(),
+            count(partitions),
+            count(replicas),
+            or_dash(size.map(bytes)),
+            list(problems),
+        ]);
+    }
+    connection
+        .show(&values, table(["TOPIC", ">PARTITIONS", ">REPLICAS", ">SIZE", "PROBLEMS"], rows))
+}
+
+pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
+    let ids = super::find(admin, name)?.ids();
+    let (snapshot, starts, ends) = progress("Asking the brokers", |_| {
+        Outcome::Ok((
+            admin.snapshot(Some(name))?,
+            admin.offsets(&ids, OffsetSpec::Earliest)?,
+            admin.offsets(&ids, OffsetSpec::Latest)?,
+        ))
+    })?;
+    let mut configs = admin.configs(&Resource::Topic(name.into())).unwrap_or_default();
+    configs.retain(|it| it.source == "topic" || VITAL.contains(&it.name.as_str()));
+    let (topic, sizes, mut found) = (&snapshot.topics[0], snapshot.sizes(), health(&snapshot));
+    found.retain(|it| {
+        it.broker.is_none_or(|id| topic.partitions.iter().any(|it| it.replicas.contains(&id)))
+    });
+    let (mut values, mut rows) = (Vec::new(), Vec::new());
+    for (id, partition) in ids.iter().zip(&topic.partitions) {
+        let [start, end] = [&starts, &ends].map(|offsets| offsets.get(id)?.as_ref().ok());
+        let size = sizes.get(id).copied();
+        let problems = Vec::from_iter(
+            found.iter().filter(|it| it.partitions.contains(&id.partition)).map(|it| it.kind),
+        );
+        let behind = partition.replicas.iter().filter(|id| !partition.isr.contains(id));
+        values.push(json!({
+            "partition": id.partition, "leader": partition.leader, "replicas": partition.replicas,
+            "isr": partition.isr, "start": start, "end": end, "bytes": size, "problems": problems,
+        }));
+        let moving = snapshot.reassignments.iter().any(|it| it.id == *id).then_some("(moving)");
+        rows.push([
+            id.partition.to_string(),
+            or_dash(partition.leader),
+            list(&partition.replicas),
+            list(behind),
+            or_dash(start),
+            or_dash(end),
+            or_dash(size.map(bytes)),
+            list(problems.into_iter().chain(moving)),
+        ]);
+    }
+    let size = sizes.into_values().reduce(u64::saturating_add);
+    let mut text = vec![
+        format!(
+            "Topic {}{}.",
+            outline(topic),
+            size.map(|it| format!(", {}", bytes(it))).unwrap_or_default()
+        ),
+        table(
+            [
+                ">PARTITION",
+                ">LEADER",
+                "REPLICAS",
+                "OUT-OF-SYNC",
+                ">START",
+                ">END",
+                ">SIZE",
+                "PROBLEMS",
+            ],
+            rows,
+        ),
+    ];
+    text.extend((!configs.is_empty()).then(|| config::show(&configs)));
+    text.push(status::findings(&found));
+    let value = json!({
+        "name": name, "id": topic.id, "bytes": size, "partitions": values, "configs": configs,
+        "findings": found,
+    });
+    connection.show(&value, text.join("\n\n"))
+}

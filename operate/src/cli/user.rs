@@ -1,0 +1,173 @@
+//! `ringbolt user`: SCRAM users (KIP-554). A password is never an argument, and is salted before it is sent.
+
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
+
+use clap::ValueEnum as _;
+use net::wire::scram_credentials::{
+    AlterUserScramCredentialsRequest, Deletion, DescribeUserScramCredentialsRequest, Upsertion,
+};
+use security::scram::{Credential, Hash, ITERATIONS_MAX, ITERATIONS_MIN};
+use serde_json::json;
+
+use super::output::{Confirm, list, progress, table};
+use super::{Connection, Outcome};
+use crate::admin::{self, Admin, To, check};
+
+/// Longest password, in bytes.
+const PASSWORD_BYTES_MAX: usize = 4096;
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Line {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Verb {
+    /// List the users that the cluster stores. Those in sasl.jaas.config are not among them.
+    #[command(alias = "ls")]
+    List,
+    /// Create a user, or change a password. It is asked for, or read from standard input.
+    #[command(aliases = ["create", "add"])]
+    Set {
+        /// The user
+        user: String,
+        /// Only for this mechanism [default: both]
+        #[arg(long, value_enum, ignore_case = true)]
+        mechanism: Option<Mechanism>,
+        /// Rounds of the key derivation
+        #[arg(long, value_name = "N", default_value_t = ITERATIONS_MIN)]
+        #[arg(value_parser = clap::value_parser!(u32).range(ITERATIONS_MIN as i64..=ITERATIONS_MAX as i64))]
+        iterations: u32,
+    },
+    /// Delete a user's passwords. Its ACLs, quotas and open connections stay.
+    Delete {
+        /// The user
+        user: String,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq)]
+enum Mechanism {
+    #[value(name = "SCRAM-SHA-256")]
+    Sha256 = 1,
+    #[value(name = "SCRAM-SHA-512")]
+    Sha512 = 2,
+}
+
+fn name(code: i8) -> String {
+    let known = Mechanism::value_variants().iter().find(|it| **it as i8 == code);
+    known.and_then(Mechanism::to_possible_value).map_or(code.to_string(), |it| it.get_name().into())
+}
+
+impl Line {
+    // A request may name a user only once, so each mechanism has its own.
+    pub(super) fn run(self) -> Outcome {
+        let (connection, admin) = (&self.connection, &mut self.connection.admin()?);
+        match self.verb {
+            Verb::List => {
+                let all = credentials(admin)?;
+                let values = all
+                    .iter()
+                    .map(|it| json!({ "user": it.0, "mechanism": name(it.1), "iterations": it.2 }));
+                let rows = all.iter().map(|it| [it.0.clone(), name(it.1), it.2.to_string()]);
+                connection.show(
+                    &Vec::from_iter(values),
+                    table(["USER", "MECHANISM", ">ITERATIONS"], rows),
+                )
+            }
+            Verb::Set { user, mechanism, iterations } => {
+                let (password, mut names) = (password()?, Vec::new());
+                let both = [(Mechanism::Sha256, Hash::Sha256), (Mechanism::Sha512, Hash::Sha512)];
+                for (one, hash) in
+                    both.into_iter().filter(|it| mechanism.is_none_or(|only| only == it.0))
+                {
+                    let salt = &Credential::of_password(hash, password.as_bytes(), iterations).salt;
+                    let salted_password = &hash.salted(password.as_bytes(), salt, iterations);
+                    let new = Upsertion {
+                        name: &user,
+                        mechanism: one as i8,
+                        iterations: iterations as i32,
+                        salt,
+                        salted_password,
+                    };
+                    alter(admin, &[], &[new])?;
+                    names.push(name(one as i8));
+                }
+                connection.show(
+                    &json!({ "user": user, "mechanisms": names }),
+                    format!("Set the password of {user} for {}.", list(&names)),
+                )
+            }
+            Verb::Delete { user, confirm } => {
+                let own = Vec::from_iter(credentials(admin)?.into_iter().filter(|it| it.0 == user));
+                if own.is_empty() {
+                    return Err(format!("there is no user {user}: see `ringbolt user list`").into());
+                }
+                confirm.ask(format!("Delete the user {user}?"))?;
+                own.iter().try_for_each(|it| {
+                    alter(admin, &[Deletion { name: &user, mechanism: it.1 }], &[])
+                })?;
+                connection.show(&json!({ "deleted": [user] }), format!("Deleted {user}."))
+            }
+        }
+    }
+}
+
+/// The user, mechanism and iterations of every credential.
+fn credentials(admin: &mut Admin) -> admin::Result<Vec<(String, i8, i32)>> {
+    admin.call(To::Any, &DescribeUserScramCredentialsRequest { users: None }, |response| {
+        check(response.error_code, response.error_message.as_deref())?;
+        let mut all = Vec::new();
+        for one in &response.results {
+            all.extend(
+                one.credential_infos
+                    .iter()
+                    .map(|it| (one.user.into(), it.mechanism, it.iterations)),
+            );
+        }
+        all.sort();
+        Ok(all)
+    })
+}
+
+fn alter(admin: &mut Admin, old: &[Deletion<'_>], new: &[Upsertion<'_>]) -> admin::Result<()> {
+    let request =
+        AlterUserScramCredentialsRequest { deletions: old.into(), upsertions: new.into() };
+    progress("Changing the user", |_| {
+        admin.call(To::Controller, &request, |response| {
+            response
+                .results
+                .iter()
+                .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+        })
+    })
+}
+
+fn password() -> Outcome<String> {
+    let password = if io::stdin().is_terminal() {
+        let terminal = console::Term::stderr();
+        let ask = |prompt| terminal.write_str(prompt).and_then(|()| terminal.read_secure_line());
+        let (first, second) = (ask("Password: ")?, ask("Once more: ")?);
+        Some(first).filter(|first| *first == second).ok_or("the two passwords differ")?
+    } else {
+        io::stdin()
+            .lock()
+            .take(PASSWORD_BYTES_MAX as u64 + 2)
+            .lines()
+            .next()
+            .transpose()?
+            .unwrap_or_default()
+    };
+    match password.len() {
+        1..=PASSWORD_BYTES_MAX => Ok(password),
+        _ => {
+            Err(format!("expected a password of 1 to {PASSWORD_BYTES_MAX} bytes on standard input")
+                .into())
+        }
+    }
+}
