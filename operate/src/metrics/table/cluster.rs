@@ -184,7 +184,7 @@ pub const QUORUM: &[Metric] = &[
         read: |node, out| out.known(node.quorum().map(|it| u8::from(leads(it)))),
         kafka: &["kafka_controller_kafkacontroller_activecontrollercount"],
         panels: &[
-            Trouble("Quorum lost", r#"1 - max(@{job="$job"})"#),
+            Trouble("Quorum lost", r#"1 - max(@{job="$job"}) or vector(1)"#),
             Graph("Active controller", "short", "sum by (instance) (@{})"),
         ],
         alerts: &[Alert {

@@ -181,7 +181,7 @@ pub const PROCESS: &[Metric] = &[
             query: "@ > 0",
             minutes: 5,
             is_critical: true,
-            summary: "A shard of <instance> does not answer, or has not finished starting.",
+            summary: "A shard of <instance> does not answer.",
             incident: None,
         }],
         ..PLAIN

@@ -1,15 +1,12 @@
 package main
 
 import (
-	"fmt"
-
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 func kminion(client *kgo.Client) {
 	admin := kadm.NewClient(client)
-	fmt.Println("     franz-go takes the broker for:", must(admin.ApiVersions(ctx)).Sorted()[0].VersionGuess())
 	sees("kminion: the size of each replica", "9", func() []any {
 		filled := 0
 		must(admin.DescribeAllLogDirs(ctx, nil)).Each(func(dir kadm.DescribedLogDir) {
