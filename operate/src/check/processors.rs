@@ -81,12 +81,16 @@ fn numa(machine: &Machine, shards: usize, drives: &[Device]) -> Vec<Finding> {
     if nodes.len() < 2 {
         return vec![Finding::new("numa", Level::Ok, "All memory is equally near.")];
     }
-    // Shard N pins itself to the Nth allowed processor.
-    let mut pinned = cpus(&machine.field("/proc/self/status", "Cpus_allowed_list:"));
-    pinned.truncate(shards);
+    let list = |node: &str| machine.read(format!("/sys/devices/system/node/node{node}/cpulist"));
+    // Shards pin themselves to the allowed processors, and the NUMA nodes take turns.
+    let allowed = cpus(&machine.field("/proc/self/status", "Cpus_allowed_list:"));
+    let ranked =
+        |node: &&str| cpus(&list(node)).into_iter().filter(|cpu| allowed.contains(cpu)).enumerate();
+    let order: BTreeSet<_> = nodes.iter().flat_map(ranked).collect();
+    let pinned: Vec<_> = order.into_iter().take(shards).map(|(_, cpu)| cpu).collect();
     let mut findings = Vec::new();
     for node in nodes {
-        let list = machine.read(format!("/sys/devices/system/node/node{node}/cpulist"));
+        let list = list(node);
         let shards = cpus(&list).iter().filter(|cpu| pinned.contains(cpu)).count();
         let is_here = |drive: &&Device| {
             machine

@@ -93,7 +93,7 @@ impl Server {
             flushes: Ok(flushes(micros)),
         });
         let probes =
-            Probes { dirs: dirs.into(), shards: 5, uring_error: None, is_synchronized: Some(true) };
+            Probes { dirs: dirs.into(), shards: 2, uring_error: None, is_synchronized: Some(true) };
         let machine = Machine(root.path().canonicalize().unwrap());
         Server { machine, config: BrokerConfig::default(), probes, _root: root }
     }
@@ -176,7 +176,7 @@ fn measurements_become_findings() {
     after(|it| it.dirs[0].flushes = Err(std::io::Error::other("dead")), Level::Danger, "dead");
     after(|it| it.dirs[0].space = Some((14, 100)), Level::Warning, "disk full");
     after(|it| it.dirs[0].owner = Some(0), Level::Danger, "chown -R ringbolt: /srv/a/log");
-    after(|it| it.shards = 4, Level::Note, "shards=all");
+    after(|it| it.shards = 1, Level::Note, "shards=all");
     after(|it| it.is_synchronized = Some(false), Level::Warning, "set-ntp");
     after(|it| it.uring_error = Some("seccomp".into()), Level::Danger, "seccomp");
     assert_eq!(flushes(10).finding(Medium::ProtectedFlash).level, Level::Ok);
