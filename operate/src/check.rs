@@ -14,6 +14,7 @@ mod machine;
 mod probes;
 mod processors;
 pub mod security;
+mod start;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -101,6 +102,7 @@ pub fn examine(
     let (mut sections, drives) = disks::examine(machine, &probes.dirs, is_installed);
     let mut findings = system::examine(machine, config.runtime, probes, is_installed);
     findings.extend(processors::examine(machine, probes.shards, &drives));
+    findings.extend(start::examine(machine, config, probes));
     sections.push(Section { subject: "machine".into(), findings });
     sections
 }

@@ -1,12 +1,14 @@
 //! The facts that no file of the kernel tells: they are measured on the real machine.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::UdpSocket;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use net::config::{BrokerConfig, IoRuntime};
-use net::process::checks;
+use net::process::{checks, resolve};
 use nix::sys::statvfs::statvfs;
 
 use super::flush::Flushes;
@@ -18,6 +20,8 @@ pub struct Probes {
     pub(super) shards: usize,
     /// The reason why a node would not start on io_uring.
     pub(super) uring_error: Option<String>,
+    /// The hosts of listeners that cannot be bound here.
+    pub(super) foreign_hosts: BTreeSet<String>,
     /// Whether NTP steers the clock; `None`: unknown.
     pub(super) is_synchronized: Option<bool>,
 }
@@ -43,7 +47,11 @@ impl Probes {
         let ntp =
             Command::new("timedatectl").args(["show", "--value", "-pNTPSynchronized"]).output();
         let ntp = ntp.ok().filter(|output| output.status.success());
+        let control = config.cluster.as_ref().and_then(|cluster| cluster.control.as_ref());
+        let hosts = config.listeners.iter().chain(control).map(|listener| listener.host.clone());
+        let is_here = |host: &str| resolve(host, 0).is_ok_and(|it| UdpSocket::bind(it).is_ok());
         Probes {
+            foreign_hosts: hosts.filter(|host| !is_here(host)).collect(),
             dirs: [&config.data_dir]
                 .into_iter()
                 .chain(&config.more_dirs)

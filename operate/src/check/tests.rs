@@ -48,6 +48,7 @@ const TREE: &str = r"
 /proc/7/comm = ringbolt
 /proc/7/cgroup = 0::/system.slice/ringbolt.service
 /proc/7/limits = Max open files  1024  65536  files
+/srv/a/log/meta.properties = node.id=1
 /etc/passwd = root:x:0:0|ringbolt:x:990:991
 /proc/self/mountinfo = 2 1 259:1 / /srv/a rw shared:1 - xfs /dev/x rw|3 1 253:0 / /srv/b\040c rw - ext4 /dev/y rw|1 0 0:9 / / rw - tmpfs none rw
 ";
@@ -92,8 +93,13 @@ impl Server {
             space: Some((15, 100)),
             flushes: Ok(flushes(micros)),
         });
-        let probes =
-            Probes { dirs: dirs.into(), shards: 2, uring_error: None, is_synchronized: Some(true) };
+        let probes = Probes {
+            dirs: dirs.into(),
+            shards: 2,
+            uring_error: None,
+            foreign_hosts: [].into(),
+            is_synchronized: Some(true),
+        };
         let machine = Machine(root.path().canonicalize().unwrap());
         Server { machine, config: BrokerConfig::default(), probes, _root: root }
     }
@@ -145,6 +151,7 @@ fn other_faults_are_left_to_the_operator() {
         (&*over("253:0", "ext4 x rw,nobarrier"), Level::Danger, "remount,barrier '/srv/b c'"),
         (&over("253:0", "tmpfs x rw"), Level::Danger, "memory"),
         (&over("0:33", "xfs /dev/nvme0n1p2 rw"), Level::Warning, "nvme0n1 also holds /srv/a/log"),
+        ("/srv/a/log/meta.properties = node.id=2", Level::Danger, "node.id=2, not 1"),
         ("/proc/sys/kernel/osrelease = 5.7.1", Level::Danger, "5.8"),
         ("/proc/sys/kernel/osrelease = 5.10.0", Level::Note, "cachestat"),
         ("/proc/7/limits = Max open files 1 65535 files", Level::Warning, "LimitNOFILE"),
