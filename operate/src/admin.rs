@@ -108,14 +108,16 @@ impl Admin {
 
     /// Repeats `attempt` after retriable errors, until the timeout.
     pub fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Admin) -> Result<T>) -> Result<T> {
-        let began = Instant::now();
+        let (began, mut is_first) = (Instant::now(), true);
         loop {
-            match attempt(self) {
-                Err(error) if error.is_retriable() && began.elapsed() < self.target.timeout => {
-                    self.back_off()
-                }
-                outcome => return outcome,
+            let outcome = attempt(self);
+            // A broker that hangs uses up the timeout. Its successor still gets one attempt.
+            let was_hung = std::mem::take(&mut is_first) && !self.silent.is_empty();
+            let has_time = was_hung || began.elapsed() < self.target.timeout;
+            if !(has_time && outcome.as_ref().is_err_and(Error::is_retriable)) {
+                return outcome;
             }
+            self.back_off();
         }
     }
 

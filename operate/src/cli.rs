@@ -103,7 +103,16 @@ pub fn command() -> clap::Command {
 
 /// Runs the process's command line. The exit code is 1 after a failure, and 2 after a wrong line.
 pub fn main() -> ExitCode {
-    let line = Line::parse_from(incidents::arguments());
+    let mut words = incidents::arguments();
+    // Kafka's tools take these flags first, and so does a shell's alias.
+    let leading = ["-b", "--bootstrap-server", "--command-config", "--request-timeout", "--format"];
+    let flags =
+        words.iter().skip(1).step_by(2).take_while(|word| leading.iter().any(|it| *word == it));
+    let moved = 2 * flags.count();
+    if moved < words.len() {
+        words[1..].rotate_left(moved);
+    }
+    let line = Line::parse_from(words);
     let outcome = match line.command.unwrap_or(Command::Broker(line.broker)) {
         Command::Broker(flags) => flags.of_broker().and_then(serve),
         Command::Controller(flags) => flags.of_controller().and_then(serve),

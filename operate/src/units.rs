@@ -98,3 +98,45 @@ pub fn parse_time(text: &str, now: i64) -> Result<i64, String> {
         )
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_print_for_people() {
+        assert_eq!(
+            [0, 1023, 1536, 120 << 20, u64::MAX].map(bytes),
+            ["0 B", "1023 B", "1.5 KiB", "120 MiB", "16.0 EiB"]
+        );
+        assert_eq!([0, -999, 1000, -1_234_567].map(count), ["0", "-999", "1,000", "-1,234,567"]);
+        assert_eq!(
+            [0, 1500, 10_000_000].map(Duration::from_micros).map(duration),
+            ["0 µs", "1.5 ms", "10 s"]
+        );
+        assert_eq!([1, -1, i64::MAX].map(time), ["1970-01-01T00:00:00.001Z", "-", "-"]);
+    }
+
+    #[test]
+    fn texts_are_read_or_refused() {
+        const NOON: i64 = 1_577_880_000_000;
+        assert_eq!(
+            ["7", "1.5 KiB", "2k", "2MB"].map(parse_bytes),
+            [7, 1536, 2048, 2_000_000].map(Ok)
+        );
+        for text in [
+            "2020-01-01 12:00",
+            "2020-01-01T13:00+01:00",
+            &time(NOON),
+            "1577880000000",
+            "1m ago",
+            "-60s",
+        ] {
+            assert_eq!(parse_time(text, NOON + 60_000), Ok(NOON), "{text}");
+        }
+        for text in ["", "-1", "1é", "9999999P", "2020-13-01", "999999999999y"] {
+            assert!(parse_bytes(text).is_err() && parse_time(text, NOON).is_err(), "{text}");
+        }
+        assert!(parse_time("1577880000", NOON).is_err(), "seconds would mean January 1970");
+    }
+}

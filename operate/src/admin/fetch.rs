@@ -203,3 +203,29 @@ fn gather(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decoding_stops_at_its_room_at_a_cut_and_at_damage() {
+        let mut batch = batch::BatchBuilder::new(1 << 20).codec(batch::Codec::Zstd);
+        let record = batch::NewRecord { value: Some(&[0; 1000]), ..Default::default() };
+        (0..5).for_each(|_| batch.push(&record).unwrap());
+        let sound = batch.build().unwrap();
+        let read = |rest: &[u8], from, mut room| {
+            let bytes = [&sound, rest].concat();
+            let partition =
+                ResponsePartition { records: Some(Records::Here(&bytes)), ..Default::default() };
+            decode(&partition, from, FetchOptions::default(), &mut room)
+                .ok()
+                .map(|it| (it.records.len(), it.next))
+        };
+        assert_eq!(read(&[], 1, 2500), Some((2, 3)));
+        assert_eq!(read(&sound[..70], 5, 9999), Some((0, 5)));
+        let mut damaged = sound.clone();
+        damaged[30] ^= 1;
+        assert_eq!([0, 5].map(|from| read(&damaged, from, 9999)), [Some((5, 5)), None]);
+    }
+}

@@ -325,3 +325,22 @@ fn consumer(group: consumer_group_describe::DescribedGroup<'_>, coordinator: i32
         members: members.collect(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_cannot_claim_unbounded_memory() {
+        let read = |(name, mut room): (u8, usize)| {
+            let bytes = [
+                &[0, 0, 0, 0, 0, 1, 0, name][..],
+                &vec![b't'; name.into()],
+                &[0, 0, 0, 2],
+                &[0; 8],
+            ];
+            assignment(&bytes.concat(), &mut room).map(|ids| ids.len())
+        };
+        assert_eq!([(249, 2), (250, 2), (1, 1)].map(read), [Some(2), None, None]);
+    }
+}

@@ -251,3 +251,6 @@ fn skew(topic: &Topic, sizes: &BTreeMap<TopicPartition, u64>) -> Option<Finding>
         },
     )
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,81 @@
+//! Each finding, on both sides of its limit.
+
+use super::*;
+use crate::admin::{Broker, Replica, Voter};
+
+/// The findings of two sound brokers with one topic, after a change.
+fn kinds(change: impl FnOnce(&mut Snapshot, &mut LogDir)) -> String {
+    let partition = |partition| Partition {
+        partition,
+        leader: Some(1),
+        replicas: vec![1, 2],
+        isr: vec![1, 2],
+        offline: vec![],
+    };
+    let (mut snapshot, mut dir) = <(Snapshot, LogDir)>::default();
+    snapshot.cluster.brokers.extend([1, 2].map(|id| Broker { id, ..Broker::default() }));
+    snapshot.topics.push(Topic {
+        name: "t".into(),
+        partitions: [0, 1].map(partition).into(),
+        ..Topic::default()
+    });
+    change(&mut snapshot, &mut dir);
+    snapshot.dirs.insert(1, Ok(vec![dir]));
+    Vec::from_iter(health(&snapshot).iter().map(|it| it.kind)).join(" ")
+}
+
+#[test]
+fn a_disk_fills_up_and_fails() {
+    let free = |mib: u64| {
+        kinds(|_, dir| (dir.total_bytes, dir.usable_bytes) = (Some(3200 << 20), Some(mib << 20)))
+    };
+    assert_eq!(
+        [480, 479, 109, 108].map(free),
+        ["", "dir-nearly-full", "dir-nearly-full", "dir-full"]
+    );
+    assert_eq!(kinds(|_, dir| dir.offline = true), "dir-offline");
+}
+
+#[test]
+fn skew_counts_when_it_is_large() {
+    let replica = |index, mib: u64| Replica {
+        id: TopicPartition::new("t", index),
+        bytes: mib << 20,
+        future: false,
+    };
+    let sized = |(a, b)| kinds(|_, dir| dir.replicas = vec![replica(0, a), replica(1, b)]);
+    assert_eq!([(16, 0), (17, 0), (10, 40), (10, 41)].map(sized), ["", "skew", "", "skew"]);
+}
+
+#[test]
+fn a_replica_that_is_being_added_may_lag() {
+    let lagging = |(min_isr, adding)| {
+        kinds(|snapshot, _| {
+            snapshot.topics[0].partitions[0].isr.pop();
+            snapshot.min_isr.insert("t".into(), min_isr);
+            snapshot.reassignments.push(Reassignment {
+                id: TopicPartition::new("t", 0),
+                adding,
+                ..Default::default()
+            });
+        })
+    };
+    assert_eq!(
+        [(1, vec![]), (2, vec![]), (1, vec![2])].map(lagging),
+        ["under-replicated", "under-min-isr", ""]
+    );
+}
+
+#[test]
+fn a_leader_needs_a_majority() {
+    let silent = |ms: [i64; 3]| {
+        kinds(|snapshot, _| {
+            let voters = ms.map(|ms| Voter { silent_ms: Some(ms), ..Voter::default() }).into();
+            snapshot.quorum = Some(Quorum { leader: Some(0), epoch: 1, voters });
+        })
+    };
+    assert_eq!(
+        [[0, 0, 5000], [0, 0, 5001], [0, 5001, 5001]].map(silent),
+        ["", "voter-silent", "no-controller"]
+    );
+}
