@@ -106,6 +106,24 @@ impl Admin {
         self.retry(|admin| admin.call_once(to, request, &mut read))
     }
 
+    /// Sends a change to the controller. An attempt without a clear response may have taken effect,
+    /// so the refusal `done` of a later attempt counts as success.
+    pub fn change<'q, R: Request<'q>>(
+        &mut self,
+        request: &R,
+        done: ErrorCode,
+        mut read: impl FnMut(R::Response<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let mut attempts = 0;
+        self.retry(|admin| {
+            attempts += 1;
+            match admin.call_once(To::Controller, request, &mut read) {
+                Err(error) if error.code() == Some(done) && attempts > 1 => Ok(()),
+                outcome => outcome,
+            }
+        })
+    }
+
     /// Repeats `attempt` after retriable errors, until the timeout.
     pub fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Admin) -> Result<T>) -> Result<T> {
         let (began, mut is_first) = (Instant::now(), true);

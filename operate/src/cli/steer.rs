@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use net::wire::ErrorCode;
 use net::wire::unregister_broker::UnregisterBrokerRequest;
 use net::wire::update_features::{FeatureUpdate, UpdateFeaturesRequest};
 use serde_json::json;
@@ -88,7 +89,7 @@ impl Verb {
                 confirm.ask(format!("Unregister broker {id}?"))?;
                 let request = UnregisterBrokerRequest { broker_id: id };
                 progress("Unregistering", |_| {
-                    admin.call(To::Controller, &request, |it| {
+                    admin.change(&request, ErrorCode::BrokerIdNotRegistered, |it| {
                         check(it.error_code, it.error_message.as_deref())
                     })
                 })?;

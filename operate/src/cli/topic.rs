@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::output::{Confirm, DRY_RUN, list, progress, table};
 use super::{Connection, Outcome, config};
-use crate::admin::{self, Admin, OffsetSpec, To, Topic, TopicPartition, all, check};
+use crate::admin::{self, Admin, OffsetSpec, Topic, TopicPartition, all, check};
 use crate::units::{self, count, plural};
 
 mod show;
@@ -147,7 +147,7 @@ impl Line {
                     validate_only: false,
                 };
                 progress("Adding partitions", |_| {
-                    admin.call(To::Controller, &request, |response| {
+                    admin.change(&request, ErrorCode::InvalidPartitions, |response| {
                         response
                             .topics
                             .iter()
@@ -176,6 +176,9 @@ impl Layout {
         name: &str,
         partitions: Option<i32>,
     ) -> admin::Result<()> {
+        if admin.topic(name).is_ok() {
+            return check(ErrorCode::TopicAlreadyExists, Some(&format!("topic {name} exists")));
+        }
         let topic = RequestTopic {
             name,
             num_partitions: partitions.unwrap_or(-1),
@@ -192,7 +195,7 @@ impl Layout {
             timeout_ms: admin.timeout_ms(),
             validate_only: false,
         };
-        admin.call(To::Controller, &request, |response| {
+        admin.change(&request, ErrorCode::TopicAlreadyExists, |response| {
             response
                 .topics
                 .iter()
@@ -220,7 +223,7 @@ pub(super) fn delete(admin: &mut Admin, name: &str) -> admin::Result<()> {
         timeout_ms: admin.timeout_ms(),
         ..Default::default()
     };
-    let deleted = admin.call(To::Controller, &request, |response| {
+    let deleted = admin.change(&request, ErrorCode::UnknownTopicOrPartition, |response| {
         response.topics.iter().try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
     });
     deleted.map_err(|error| error.of(name))
