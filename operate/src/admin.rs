@@ -28,7 +28,7 @@ pub use configs::{Alter, Config, Resource};
 pub use error::{Error, Result, check};
 pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use groups::{Group, GroupListing, Member};
-pub use health::{Finding, Severity, Snapshot, health};
+pub use health::{Finding, Severity, Snapshot, USED_PERCENT_MAX, health};
 pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
 pub use produce::Producer;
 pub use replicas::{Election, LogDir, Reassignment, Replica};
@@ -74,6 +74,8 @@ pub struct Admin {
     clients: BTreeMap<String, Client>,
     /// Addresses that timed out, and when. They fail at once for the length of another timeout.
     silent: BTreeMap<String, Instant>,
+    /// See [`Admin::short_lived`].
+    patience: Option<Duration>,
     /// The last response to Metadata.
     known: Cluster,
     leaders: BTreeMap<String, Result<Vec<Option<i32>>>>,
@@ -83,7 +85,13 @@ impl Admin {
     /// A client without connections.
     pub fn new(target: Target) -> Admin {
         let (clients, silent, known, leaders) = Default::default();
-        Admin { target, clients, silent, known, leaders }
+        Admin { target, patience: None, clients, silent, known, leaders }
+    }
+
+    /// A client that tells a busy broker from a dead one. It waits for a silent broker only once.
+    /// A broker that has greeted within the target's timeout gets `patience` for each response.
+    pub fn short_lived(target: Target, patience: Duration) -> Admin {
+        Admin { patience: Some(patience), ..Admin::new(target) }
     }
 
     /// Its cluster.
@@ -203,13 +211,17 @@ impl Admin {
 
     fn exchange_at(&mut self, address: &str, talk: &mut Talk<'_>) -> Result<()> {
         let silence = || Error::Unreached(format!("{address} does not respond in time"));
-        self.silent.retain(|_, since| since.elapsed() < self.target.timeout);
+        self.silent
+            .retain(|_, since| self.patience.is_some() || since.elapsed() < self.target.timeout);
         if self.silent.contains_key(address) {
             return Err(silence());
         }
         let kept = self.clients.remove(address);
         let was_kept = kept.is_some();
         let client = kept.map_or_else(|| self.target.connect(address), Ok);
+        if let (Ok(client), Some(_)) = (&client, self.patience) {
+            _ = client.set_timeout(self.patience);
+        }
         match client.and_then(|mut client| talk(&mut client).map(|()| client)) {
             Ok(client) => {
                 self.clients.insert(address.into(), client);

@@ -7,6 +7,7 @@ pub mod admin;
 pub mod balance;
 pub mod check;
 pub mod cli;
+pub mod console;
 pub mod http;
 pub mod lag;
 pub mod metrics;

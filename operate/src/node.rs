@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use net::process::{self, Node, Stopped, Supervisor, checks};
 
-use crate::http;
+use crate::console::Console;
+use crate::http::{self, routes};
 
 /// Starts them, and tells the init system how far the node is.
 pub struct Operated;
@@ -14,11 +15,12 @@ impl Supervisor for Operated {
         crate::systemd::starting(&node.config)?;
         let Some((host, port)) = &node.config.admin.listener else { return Ok(Vec::new()) };
         let address = process::resolve(host, *port)?;
-        let scraped = node.clone();
-        let scrape = Arc::new(move |accept: &str| crate::metrics::scrape(&scraped, accept));
-        let served = http::serve(address, node.metrics.clone(), node.config.node_id, scrape);
+        let (node, console) = (node.clone(), Console::new(node, address));
+        let has_console = console.is_some();
+        let served = http::serve(address, move |it| routes::answer(&node, console.as_ref(), it));
         let served = served.map_err(|error| checks::port(address, error))?;
-        Ok(vec![format!("metrics at http://{served}/metrics")])
+        let console = has_console.then(|| format!("console at http://{served}/"));
+        Ok(console.into_iter().chain([format!("metrics at http://{served}/metrics")]).collect())
     }
 
     fn ready(&self, node: &Arc<Node>) {

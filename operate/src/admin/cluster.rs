@@ -108,26 +108,30 @@ impl Admin {
         Ok(ids.into_iter().map(|id| (id, ask(self, id))).collect())
     }
 
-    /// The controller quorum (KIP-836). Without an active controller, this takes up to 3 s.
-    pub fn quorum(&mut self) -> Result<Quorum> {
+    /// The quorum as one node sees it. The node may name a leader that is gone.
+    pub fn quorum_at(&mut self, to: To) -> Result<Quorum> {
         let partitions = vec![RequestPartition { partition_index: 0 }].into();
         let topics = vec![RequestTopic { topic_name: "__cluster_metadata", partitions }].into();
-        let mut quorum =
-            self.call_once(To::Controller, &DescribeQuorumRequest { topics }, |response| {
-                check(response.error_code, response.error_message.as_deref())?;
-                let log = response.topics.first().and_then(|topic| topic.partitions.first());
-                let log = log.ok_or_else(Error::left_out)?;
-                let now =
-                    log.current_voters.iter().map(|it| it.last_fetch_timestamp).max().unwrap_or(0);
-                let behind = |ahead: i64, at: i64| (at >= 0).then(|| ahead.max(at) - at);
-                let voters = log.current_voters.iter().map(|it| Voter {
-                    id: it.replica_id,
-                    lag: behind(log.high_watermark, it.log_end_offset),
-                    silent_ms: behind(now, it.last_fetch_timestamp),
-                });
-                let leader = Some(log.leader_id).filter(|id| *id >= 0);
-                Ok(Quorum { leader, epoch: log.leader_epoch, voters: voters.collect() })
-            })?;
+        self.call_once(to, &DescribeQuorumRequest { topics }, |response| {
+            check(response.error_code, response.error_message.as_deref())?;
+            let log = response.topics.first().and_then(|topic| topic.partitions.first());
+            let log = log.ok_or_else(Error::left_out)?;
+            let now =
+                log.current_voters.iter().map(|it| it.last_fetch_timestamp).max().unwrap_or(0);
+            let behind = |ahead: i64, at: i64| (at >= 0).then(|| ahead.max(at) - at);
+            let voters = log.current_voters.iter().map(|it| Voter {
+                id: it.replica_id,
+                lag: behind(log.high_watermark, it.log_end_offset),
+                silent_ms: behind(now, it.last_fetch_timestamp),
+            });
+            let leader = Some(log.leader_id).filter(|id| *id >= 0);
+            Ok(Quorum { leader, epoch: log.leader_epoch, voters: voters.collect() })
+        })
+    }
+
+    /// The controller quorum (KIP-836). Without an active controller, this takes up to 3 s.
+    pub fn quorum(&mut self) -> Result<Quorum> {
+        let mut quorum = self.quorum_at(To::Controller)?;
         // A leader without a majority may not know it yet. An empty dry run has to get through.
         let heard = quorum
             .voters

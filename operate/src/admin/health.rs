@@ -11,7 +11,7 @@ use super::{
 use crate::units;
 
 /// Most use of a volume without a warning, in percent.
-const USED_PERCENT_MAX: u64 = 85;
+pub const USED_PERCENT_MAX: u64 = 85;
 /// Longest silence of a voter without a warning, in milliseconds.
 const SILENT_MS_MAX: i64 = 5_000;
 /// Largest partition without a warning, in times the mean of its topic's other partitions.

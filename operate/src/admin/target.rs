@@ -80,16 +80,22 @@ impl Target {
             (protocol.has_tls(), protocol.has_sasl())
                 == (has_tls, target.connector.sasl().is_some())
         };
-        let listeners = config.listeners.iter().zip(&node.addresses).filter(|it| fits(&it.0.name));
-        let Some((listener, bound)) =
-            listeners.min_by_key(|it| (Some(&it.0.name) == peers) != is_own)
-        else {
+        let listeners = config.listeners.iter().zip(0..).filter(|it| fits(&it.0.name));
+        let Some((_, at)) = listeners.min_by_key(|it| (Some(&it.0.name) == peers) != is_own) else {
             return Err(Error::Invalid(
                 "this node has no listener that its own tools can use: set admin.client.config to \
                  a client's properties file with bootstrap.servers and a login"
                     .into(),
             ));
         };
+        Ok(Target { bootstrap: Target::of_listener(node, at).bootstrap, ..target })
+    }
+
+    /// The addresses of the node's own listener at this place of `listeners`, without TLS or login.
+    pub fn of_listener(node: &Node, at: usize) -> Target {
+        let (config, mut target) = (&node.config, Target::plain(""));
+        let (listener, bound) = (&config.listeners[at], node.addresses[at]);
+        let has_tls = node.security.acceptor(&listener.name).protocol().has_tls();
         // A certificate names the advertised host, but that host may be out of reach from inside.
         let advertised =
             config.advertised.iter().filter(|it| has_tls && it.listener == listener.name);
@@ -101,7 +107,7 @@ impl Target {
         };
         target.bootstrap.push(SocketAddr::new(ip, bound.port()).to_string());
         target.bootstrap.dedup();
-        Ok(target)
+        target
     }
 
     /// Opens a connection to `host:port`, and logs in.

@@ -11,7 +11,10 @@ use security::settings::{Inbound, Outbound};
 use security::tls::{ClientAuth, TlsSettings};
 use security::{Principal, Security, Settings};
 
-use net::config::{Resolved, Source, trust};
+use net::config::admin::Console;
+use net::config::{BrokerConfig, Resolved, Source, trust};
+
+use crate::console::access::{self, Identity};
 
 /// A certificate with fewer days left gets a warning.
 const RENEW_DAYS: i64 = 30;
@@ -70,13 +73,14 @@ pub fn run(resolved: &Resolved, now: i64) -> Report {
     }
     if let Some((host, port)) = &config.admin.listener {
         let address = &format!("{host}:{port}");
-        report.head(&format!("Metrics: HTTP on {address}"));
+        report.head(&format!("Metrics and console: HTTP on {address}"));
         match is_local(host_of(address)) {
             true => report.say("Only this machine can connect."),
             false => {
                 report.warn("Anybody who can connect reads the metrics, without TLS or a login.")
             }
         }
+        report.console(config, is_local(host_of(address)));
     }
     report.permissions(settings);
     report.files(resolved);
@@ -152,6 +156,30 @@ impl Report {
             } else {
                 self.warn(&format!("{anybody} do what ACLs allow to it or to User:*."));
             }
+        }
+    }
+
+    fn console(&mut self, config: &BrokerConfig, is_local: bool) {
+        let does = match access::mode(config, is_local) {
+            Console::Read => "reads records and settings",
+            Console::Write => "reads records and settings and resets groups",
+            _ => return self.say("The console is off."),
+        };
+        let anybody = |who| format!("Anybody who opens the console {does}, as {who}.");
+        match Identity::of(config) {
+            Identity::Missing => {
+                return self.say("The console shows nothing without admin.client.config.");
+            }
+            Identity::Visitor(_) => self.say(&format!(
+                "A visitor of the console {does}, with their own password and ACLs."
+            )),
+            Identity::Configured => {
+                self.find(!is_local, &anybody("the client of admin.client.config"))
+            }
+            Identity::Anonymous(_) => self.find(!is_local, &anybody("User:ANONYMOUS")),
+        }
+        if !is_local {
+            self.find(true, "The console is plain HTTP: records and passwords travel in clear text. Keep it on loopback, behind SSH or a TLS proxy.");
         }
     }
 
@@ -304,6 +332,9 @@ mod tests {
             ("listener.security.protocol.map=A:SASL_PLAINTEXT,R:SSL,C:SSL", 2, "travel in clear"),
             ("ssl.truststore.location=/none", 1, "will not start"),
             ("admin.listener=:4", 0, "reads the metrics"),
+            ("admin.listener=:4\nadmin.console=read", 0, "shows nothing"),
+            ("admin.listener=:4\nadmin.console=read\nadmin.client.config=f", 2, "is plain HTTP"),
+            ("admin.listener=[::1]:4\nadmin.client.config=f", 0, "resets groups, as the client"),
         ] {
             let report = check(flaw, YEAR_2040);
             assert!(report.dangers == dangers && report.text.contains(expected), "{}", report.text);

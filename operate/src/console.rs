@@ -1,0 +1,245 @@
+//! The web console: pages that the server renders, one style sheet and one small script.
+//!
+//! Each request connects to the cluster anew, as the client that [`access`] chooses. So the console
+//! keeps no session, no password and no data of one visitor that another could get.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use maud::html;
+use net::api::authorizer::AUDIT_DENIED;
+use net::config::admin::Console as Mode;
+use net::process::Node;
+use net::wire::ErrorCode;
+use security::Connector;
+use security::settings::Outbound;
+
+use crate::admin::{Admin, Error, Result, Target};
+use crate::http::{Request, Response};
+use access::Identity;
+use view::Page;
+
+pub mod access;
+mod brokers;
+mod charts;
+mod configs;
+mod groups;
+mod messages;
+mod overview;
+mod payload;
+mod reset;
+mod runbook;
+mod search;
+mod topics;
+mod traffic;
+mod view;
+
+/// The time for a broker to greet, and for the retries of a call.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for a broker that has greeted to respond.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Longest name, in bytes: the limit of a string in Kafka's protocol.
+const NAME_BYTES_MAX: usize = i16::MAX as usize;
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+const ICON: &str = "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 18 18' fill='none' \
+    stroke='#3b82d9' stroke-width='2'><circle cx='9' cy='9' r='2.8'/><path d='M9 1l7 4v8l-7 4-7-4V5z'/></svg>";
+
+/// The console of one broker.
+pub struct Console {
+    node: Arc<Node>,
+    may_write: bool,
+    /// The names by which a browser may call this node.
+    hosts: Vec<String>,
+    started: Instant,
+    traffic: Mutex<traffic::Traffic>,
+}
+
+/// One request that was let in.
+struct Visit<'v> {
+    console: &'v Console,
+    request: &'v Request,
+    admin: Admin,
+    /// The visitor's name in the audit trail.
+    principal: String,
+}
+
+impl Console {
+    /// The console for a listener on `address`; `None`: it is off.
+    pub fn new(node: &Arc<Node>, address: SocketAddr) -> Option<Console> {
+        let mode = access::mode(&node.config, address.ip().is_loopback());
+        let mut hosts = vec!["localhost".to_owned()];
+        hosts.extend(node.config.admin.listener.iter().map(|it| it.0.clone()));
+        hosts.extend(node.config.advertised.iter().map(|it| it.host.clone()));
+        hosts.extend(nix::unistd::gethostname().ok().and_then(|it| it.into_string().ok()));
+        let (node, may_write, started) = (node.clone(), mode == Mode::Write, Instant::now());
+        (mode != Mode::Off).then(|| Console {
+            node,
+            may_write,
+            hosts,
+            started,
+            traffic: Mutex::default(),
+        })
+    }
+
+    /// Answers one request. It blocks while it asks the cluster.
+    pub fn answer(&self, request: &Request) -> Response {
+        self.route(request)
+            .unwrap_or_else(|error| self.failure(request, &error))
+            .with("Content-Security-Policy", POLICY)
+            .with("Cross-Origin-Resource-Policy", "same-origin")
+            .with("Referrer-Policy", "same-origin")
+            .with("Cache-Control", "no-store")
+    }
+
+    fn route(&self, request: &Request) -> Result<Response> {
+        if !access::is_own_host(request, &self.hosts) {
+            let advice = "Call this node by its IP address, or by its name in admin.listener or \
+                          advertised.listeners. A proxy must send one of those as Host.";
+            return Ok(Response::text(421, advice));
+        }
+        if request.field("name").len() > NAME_BYTES_MAX {
+            return Ok(Response::text(400, "No group or topic has so long a name."));
+        }
+        if request.method == "POST" {
+            return Ok(if request.path != "/groups/reset" {
+                Response::wrong_method("GET, HEAD")
+            } else if !access::is_same_origin(request) {
+                Response::text(403, "This form does not come from the console.")
+            } else if !self.may_write {
+                Response::text(403, "This console only reads. Set admin.console=write.")
+            } else {
+                reset::confirm(&mut self.admit(request)?)?
+            });
+        }
+        let asset = |kind, text| Ok(Response::new(200, &format!("{kind}; charset=utf-8"), text));
+        let page = match request.path.as_str() {
+            "/assets/console.css" => return asset("text/css", include_str!("console/console.css")),
+            "/assets/console.js" => {
+                return asset("text/javascript", include_str!("console/console.js"));
+            }
+            "/assets/icon.svg" => return asset("image/svg+xml", ICON),
+            "/runbook" => return Ok(self.show(request, 200, None, &runbook::page())),
+            "/" => overview::page,
+            "/brokers" => brokers::list,
+            "/brokers/replicas" => brokers::replicas,
+            "/brokers/configs" => configs::of_broker,
+            "/topics" => topics::list,
+            "/topics/partitions" => topics::partitions,
+            "/topics/messages" => messages::page,
+            "/topics/configs" => configs::of_topic,
+            "/groups" => groups::list,
+            "/groups/offsets" => groups::offsets,
+            "/groups/members" => groups::members,
+            "/groups/reset" => reset::preview,
+            _ => return Ok(self.refuse(request, 404, "No such page", "Choose one above.")),
+        };
+        let mut visit = self.admit(request)?;
+        let page = page(&mut visit)?;
+        Ok(self.show(request, 200, Some(&visit.principal), &page))
+    }
+
+    /// Logs in to the cluster. No page is made before the cluster has accepted that.
+    fn admit<'v>(&'v self, request: &'v Request) -> Result<Visit<'v>> {
+        let config = &self.node.config;
+        let visit = |target: Target, principal: &str| {
+            let target =
+                Target { client_id: "ringbolt-console".into(), timeout: TIMEOUT, ..target };
+            let mut admin = Admin::short_lived(target, PATIENCE);
+            admin.cluster().map(|_| Visit {
+                console: self,
+                request,
+                admin,
+                principal: principal.into(),
+            })
+        };
+        // This listener takes no identity from a certificate, so the node's own grants nothing.
+        let target = |at, login| -> Result<Target> {
+            let connector =
+                Connector::load(&Outbound { tls: access::inbound(config, at).tls, login });
+            let connector = connector.map_err(Error::Invalid)?.into();
+            Ok(Target { connector, ..Target::of_listener(&self.node, at) })
+        };
+        match Identity::of(config) {
+            Identity::Anonymous(at) => visit(target(at, None)?, "User:ANONYMOUS"),
+            Identity::Configured => visit(Target::of_node(&self.node)?, "admin.client.config"),
+            Identity::Visitor(at) => {
+                for login in access::logins(request, &access::inbound(config, at)).unwrap_or_default() {
+                    let principal = format!("User:{}", login.user);
+                    match visit(target(at, Some(login))?, &principal) {
+                        Err(Error::Refused(ErrorCode::SaslAuthenticationFailed, _)) => {
+                            let peer = request.peer;
+                            tracing::info!(target: AUDIT_DENIED, "a login from {peer} on the console failed");
+                        }
+                        outcome => return outcome,
+                    }
+                }
+                Err(ErrorCode::SaslAuthenticationFailed.into())
+            }
+            Identity::Missing => Err(Error::Refused(
+                ErrorCode::ClusterAuthorizationFailed,
+                "This cluster wants a certificate or a token, and the console does not lend out the \
+                 node's. Add a listener with SCRAM or PLAIN, so that visitors log in. Or set \
+                 `admin.client.config` to a client's properties file, whose rights every visitor then has"
+                    .into(),
+            )),
+        }
+    }
+
+    fn failure(&self, request: &Request, error: &Error) -> Response {
+        let asks = matches!(Identity::of(&self.node.config), Identity::Visitor(_));
+        let (status, title, advice) = match error.code() {
+            Some(ErrorCode::SaslAuthenticationFailed) if asks => {
+                let advice = "Reload, and give the name and password of a user of this cluster.";
+                let challenge = "Basic realm=\"Ringbolt\", charset=\"UTF-8\"";
+                return self
+                    .refuse(request, 401, "Log in", advice)
+                    .with("WWW-Authenticate", challenge);
+            }
+            Some(ErrorCode::SaslAuthenticationFailed) => {
+                (403, "Not allowed", "Check `admin.client.config`.")
+            }
+            Some(code) if code.name().ends_with("AUTHORIZATION_FAILED") => (403, "Not allowed", ""),
+            Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound) => {
+                (404, "Not found", "")
+            }
+            Some(ErrorCode::UnknownMemberId) => {
+                (409, "Nothing was reset", "Stop its consumers first.")
+            }
+            _ if matches!(error, Error::NoBroker(_)) => (
+                503,
+                "This broker does not serve",
+                "A broker that starts waits for the controllers: see Lost quorum in the runbook. With \
+                 TLS, `ssl.truststore.location` must trust the brokers' certificates.",
+            ),
+            _ if error.is_retriable() => (503, "No answer", "The overview shows what is down."),
+            _ => (400, "That did not work", ""),
+        };
+        self.refuse(request, status, title, &format!("{error}. {advice}"))
+    }
+
+    fn refuse(&self, request: &Request, status: u16, title: &str, text: &str) -> Response {
+        let note = view::note("bad", &format!("{title}:"), runbook::with_code(text));
+        // The script keeps asking while the trouble may pass.
+        let body = html! { div #failure data-passing[status == 503 && request.method != "POST"] { (note) } };
+        self.show(request, status, None, &Page { title: title.into(), body })
+    }
+
+    fn show(
+        &self,
+        request: &Request,
+        status: u16,
+        principal: Option<&str>,
+        page: &Page,
+    ) -> Response {
+        let node = format!("broker {}", self.node.config.node_id);
+        let who = [
+            Some(&*node),
+            principal.filter(|it| *it != "User:ANONYMOUS"),
+            (!self.may_write).then_some("read only"),
+        ];
+        let who = Vec::from_iter(who.into_iter().flatten()).join(" · ");
+        Response::new(status, "text/html; charset=utf-8", view::frame(&request.path, &who, page))
+    }
+}

@@ -1,0 +1,134 @@
+//! Decides which requests get in, and as whom the console talks to the cluster.
+//!
+//! The console never uses the node's own identity, which is a super user. It talks to a listener for
+//! clients, so the cluster checks logins and ACLs as for any client.
+
+use std::net::IpAddr;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use net::config::BrokerConfig;
+use net::config::admin::Console as Mode;
+use security::sasl::Mechanism;
+use security::settings::{Inbound, Login};
+use security::tls::ClientAuth;
+
+use crate::http::Request;
+
+/// Resolves `auto`. A node that is only a controller has no console.
+pub fn mode(config: &BrokerConfig, is_loopback: bool) -> Mode {
+    match config.admin.console {
+        _ if config.cluster.as_ref().is_some_and(|cluster| !cluster.serves) => Mode::Off,
+        Mode::Auto if is_loopback => Mode::Write,
+        Mode::Auto => Mode::Off,
+        mode => mode,
+    }
+}
+
+/// The identity of a visitor in the cluster. A number is a place in `listeners`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Identity {
+    /// Each visitor logs in to this listener with their own password.
+    Visitor(usize),
+    /// All visitors share the client of `admin.client.config`.
+    Configured,
+    /// No listener for clients asks for an identity.
+    Anonymous(usize),
+    /// Clients need a certificate or a token, which a visitor cannot pass on.
+    Missing,
+}
+
+impl Identity {
+    /// Passwords come first: a client that is configured for the balancer must not open the console.
+    pub fn of(config: &BrokerConfig) -> Identity {
+        let peers = config.cluster.as_ref().map(|cluster| &cluster.peer_listener);
+        let clients =
+            (0..config.listeners.len()).filter(|at| Some(&config.listeners[*at].name) != peers);
+        let clients: Vec<_> = clients.map(|at| (at, inbound(config, at))).collect();
+        let asks = |it: &Inbound| it.tls.as_ref().map_or(ClientAuth::None, |tls| tls.client_auth);
+        let by_password = |it| asks(it) != ClientAuth::Required && mechanisms(it).next().is_some();
+        let is_open = |it| asks(it) == ClientAuth::None && !it.protocol.has_sasl();
+        match (clients.iter().find(|it| by_password(&it.1)), clients.first()) {
+            (Some((at, _)), _) => Identity::Visitor(*at),
+            _ if config.admin.client.is_some() => Identity::Configured,
+            (_, Some((at, _))) if clients.iter().all(|it| is_open(&it.1)) => {
+                Identity::Anonymous(*at)
+            }
+            _ => Identity::Missing,
+        }
+    }
+}
+
+/// The security settings of the listener at this place.
+pub(super) fn inbound(config: &BrokerConfig, at: usize) -> Inbound {
+    config.security.listeners.get(&config.listeners[at].name).cloned().unwrap_or_default()
+}
+
+fn mechanisms(inbound: &Inbound) -> impl Iterator<Item = Mechanism> {
+    inbound.mechanisms.iter().map(|it| it.0).filter(|it| *it != Mechanism::OauthBearer)
+}
+
+/// The visitor's name and password (RFC 7617), once for each mechanism that may know them.
+pub(super) fn logins(request: &Request, inbound: &Inbound) -> Option<Vec<Login>> {
+    let (scheme, encoded) = request.header("authorization")?.split_once(' ')?;
+    let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
+    let is_sound = scheme.eq_ignore_ascii_case("basic") && !text.contains(char::is_control);
+    let (user, password) = text.split_once(':').filter(|_| is_sound)?;
+    let login = |mechanism| Login {
+        mechanism,
+        user: user.into(),
+        password: password.into(),
+        by_token: false,
+    };
+    Some(mechanisms(inbound).map(login).collect())
+}
+
+/// Stops DNS rebinding: the browser must have called this node by an address or by one of `names`.
+pub(super) fn is_own_host(request: &Request, names: &[String]) -> bool {
+    let host = request.header("host").unwrap_or_default();
+    let name =
+        host.rsplit_once(':').filter(|it| it.1.parse::<u16>().is_ok()).map_or(host, |it| it.0);
+    name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || !name.is_empty() && names.iter().any(|own| own.eq_ignore_ascii_case(name))
+}
+
+/// Stops forged forms (CSRF). No page can set these headers, and a browser sends one with each POST.
+pub(super) fn is_same_origin(request: &Request) -> bool {
+    let origin = request.header("origin").and_then(|it| it.split_once("://"));
+    match request.header("sec-fetch-site") {
+        Some(site) => site == "same-origin",
+        None => origin.is_some_and(|(_, host)| Some(host) == request.header("host")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use net::config::{Inputs, resolve};
+
+    use super::*;
+
+    #[test]
+    fn no_visitor_gets_an_identity_for_free() {
+        let (file, cert) = ("admin.client.config=f", "listener.name.b.ssl.client.auth");
+        for (protocols, more, expected) in [
+            ("A:PLAINTEXT,B:SSL", "", Identity::Anonymous(1)),
+            ("A:PLAINTEXT,B:SASL_SSL", file, Identity::Visitor(2)),
+            ("A:PLAINTEXT,B:SSL", &format!("{cert}=requested"), Identity::Missing),
+            ("A:SSL,B:SASL_SSL", &format!("{cert}=required"), Identity::Missing),
+            ("A:SSL,B:SSL", &format!("{cert}=required\n{file}"), Identity::Configured),
+        ] {
+            let text = format!(
+                "cluster.id=c\ncontroller.quorum.voters=1@h:4\nlisteners=R://h:1,A://h:2,B://h:3,C://h:4\n\
+                 inter.broker.listener.name=R\ncontroller.listener.names=C\nssl.keystore.location=k\n\
+                 ssl.truststore.location=t\nsasl.enabled.mechanisms=SCRAM-SHA-512\n\
+                 listener.security.protocol.map=R:PLAINTEXT,C:PLAINTEXT,{protocols}\n{more}"
+            );
+            let inputs = Inputs { file: Some(("f".into(), text)), ..Inputs::default() };
+            assert_eq!(
+                Identity::of(&resolve(inputs).unwrap().config),
+                expected,
+                "{protocols} {more}"
+            );
+        }
+    }
+}

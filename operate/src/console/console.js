@@ -1,0 +1,91 @@
+// Adds keys, a choice of theme and live refresh. Every page works without this script.
+"use strict";
+const REFRESH_MS = 2000, WAIT_MS_MAX = 30000;
+const $ = (selector) => document.querySelector(selector);
+const rows = () => [...document.querySelectorAll("main tbody tr, main summary, .note:has(a)")];
+const root = document.documentElement;
+let paused = false, previousKey = "", shownAt = new Date();
+
+try { root.dataset.theme = localStorage.theme ?? ""; } catch { /* Storage is forbidden. */ }
+
+function switchTheme() {
+  const system = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+  root.dataset.theme = (root.dataset.theme || system) === "dark" ? "light" : "dark";
+  try { localStorage.theme = root.dataset.theme; } catch { /* It lasts for this page. */ }
+}
+
+function pause() {
+  paused = !paused;
+  $("#pause").textContent = paused ? "Paused" : "Live";
+}
+
+function move(by) {
+  const all = rows(), row = all[Math.max(0, all.indexOf($(".chosen")) + by)];
+  if (!row) return;
+  $(".chosen")?.classList.remove("chosen");
+  row.classList.add("chosen");
+  document.activeElement.blur();
+  (row.querySelector("a") ?? row).focus({ preventScroll: true });
+  row.scrollIntoView({ block: "nearest" });
+}
+
+// Changes only what differs, so focus, the chosen row and scrolled tables stay as they are.
+function update(old, fresh) {
+  if (old.classList?.contains("chosen")) fresh.classList?.add("chosen");
+  if (!old.cloneNode().isEqualNode(fresh.cloneNode())) return old.replaceWith(fresh);
+  const before = [...old.childNodes], after = [...fresh.childNodes];
+  after.forEach((child, at) => before[at] ? update(before[at], child) : old.append(child));
+  before.slice(after.length).forEach((child) => child.remove());
+}
+
+async function refresh() {
+  const began = performance.now();
+  if (!paused && !document.hidden) {
+    let failure;
+    try {
+      const address = location.origin + location.pathname + location.search;
+      const response = await fetch(address, { signal: AbortSignal.timeout(WAIT_MS_MAX) });
+      const page = new DOMParser().parseFromString(await response.text(), "text/html");
+      failure = page.querySelector("#failure");
+      if (response.ok && !$("#live")) return location.reload();
+      update($("#live") ?? $("#failure"), $("#live") ? page.querySelector("#live") : failure);
+      document.title = page.title;
+      shownAt = new Date();
+      $("#stale").hidden = true;
+    } catch {
+      const why = failure?.textContent ?? "This node does not answer. Try the console of another broker.";
+      $("#stale").textContent = `${why} This page is from ${shownAt.toLocaleTimeString()}.`;
+      $("#stale").hidden = false;
+      document.title = "⚠ No answer · Ringbolt";
+    }
+  }
+  // A page that is slow to make is asked for less often.
+  setTimeout(refresh, REFRESH_MS + Math.min(WAIT_MS_MAX, 4 * (performance.now() - began)));
+}
+
+const keys = {
+  "/": () => { $("[type=search]")?.focus(); $("[type=search]")?.select(); },
+  "?": () => $("dialog").open ? $("dialog").close() : $("dialog").showModal(),
+  "[": () => $("[rel=prev]")?.click(),
+  "]": () => $("[rel=next]")?.click(),
+  j: () => move(1),
+  k: () => move(-1),
+  d: switchTheme,
+  p: pause,
+};
+
+addEventListener("keydown", (event) => {
+  if (event.ctrlKey || event.metaKey || event.altKey) return;
+  if (event.target.matches("input, select")) return event.key === "Escape" && event.target.blur();
+  const link = previousKey === "g" && $(`[data-key="${CSS.escape(event.key)}"]`);
+  previousKey = link ? "" : event.key;
+  const action = link ? () => link.click() : keys[event.key];
+  if (action) { event.preventDefault(); action(); }
+});
+
+addEventListener("DOMContentLoaded", () => {
+  Object.assign($("#theme"), { hidden: false, onclick: switchTheme });
+  Object.assign($("#help"), { hidden: false, onclick: keys["?"] });
+  Object.assign($("#pause"), { hidden: !$("#live"), onclick: pause });
+  if ($("#live, [data-passing]")) setTimeout(refresh, REFRESH_MS);
+});

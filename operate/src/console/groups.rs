@@ -1,0 +1,153 @@
+//! Consumer groups: their lag now and over time, their offsets and their members.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+
+use super::view::{self, Page, count, known, link, note, table, tile};
+use super::{Visit, charts};
+use crate::admin::{GroupListing, Lag, Result, only};
+use crate::{lag, units};
+
+/// The groups on the overview.
+const SUMMARY_ROWS: usize = 5;
+
+/// The groups that pass the filter, by their last sampled lag, and a line on those that are missing.
+fn listed(visit: &mut Visit<'_>) -> (Vec<GroupListing>, Markup) {
+    let each = visit.admin.list_groups();
+    let errors = each
+        .iter()
+        .flat_map(|it| it.values())
+        .filter_map(|it| it.as_ref().err())
+        .chain(each.as_ref().err());
+    let missing =
+        html! { @for error in errors.take(1) { .foot { "Groups may be missing: " (error) "." } } };
+    let all = each.unwrap_or_default().into_values().flatten().flatten();
+    let mut all = Vec::from_iter(all.filter(|it| view::passes(visit.request, &it.name)));
+    all.sort_by_cached_key(|it| {
+        (Reverse(history(visit, &it.name).last().map(|it| it.1)), it.name.clone())
+    });
+    (all, missing)
+}
+
+fn history(visit: &Visit<'_>, group: &str) -> Vec<(i64, u64)> {
+    lag::history(&visit.console.node, group).iter().map(|it| (it.at_ms, it.lag)).collect()
+}
+
+/// The sum is only a lower bound while a partition has no leader.
+fn total(lags: &[Lag]) -> String {
+    let sum = known(lags.iter().filter_map(|it| it.lag).reduce(i64::saturating_add).map(count));
+    if lags.iter().any(|it| it.lag.is_none()) && sum != "–" { format!("≥ {sum}") } else { sum }
+}
+
+fn rows(visit: &mut Visit<'_>, groups: &[GroupListing]) -> Markup {
+    let lags = visit
+        .admin
+        .lags(&Vec::from_iter(groups.iter().map(|it| it.name.clone())))
+        .unwrap_or_default();
+    table(
+        &["Group", "State", "Lag.n", "Over time.wide"],
+        html! {
+            @for it in groups { tr {
+                // The sampler has the node's rights, so its history needs the visitor's right to the offsets.
+                @let lags = lags.get(&it.name).and_then(|it| it.as_deref().ok()).unwrap_or_default();
+                td.wrap { (link("/groups/offsets", &it.name)) }
+                td { span.badge.ok[it.state == "Stable"].idle[it.state == "Empty"] { (it.state) } }
+                td.n { (total(lags)) }
+                td.wide.spark { @if !lags.is_empty() { (charts::spark(&history(visit, &it.name))) } }
+            } }
+        },
+    )
+}
+
+/// The few groups with most lag.
+pub(super) fn summary(visit: &mut Visit<'_>) -> Markup {
+    let (mut all, missing) = listed(visit);
+    all.truncate(SUMMARY_ROWS);
+    html! { (rows(visit, &all)) (view::paged(visit.request, &all).1) (missing) }
+}
+
+pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
+    let (all, missing) = listed(visit);
+    let (shown, foot) = view::paged(visit.request, &all);
+    let body = html! {
+        (view::heading(visit.request, "Groups", Some("Group")))
+        #live { section { (rows(visit, shown)) (foot) (missing) } }
+    };
+    Ok(Page { title: "Groups".into(), body })
+}
+
+pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
+    let (request, name) = (visit.request, visit.request.field("name"));
+    let (group, lags) = (visit.admin.group(name)?, only(visit.admin.lags(&[name.into()])?)?);
+    let owners = BTreeMap::from_iter(
+        group.members.iter().flat_map(|it| it.assignment.iter().map(move |id| (id, it))),
+    );
+    let mut all =
+        Vec::from_iter(lags.iter().filter(|it| view::passes(request, &it.id.to_string())));
+    match request.field("sort") {
+        "lag" => all.sort_by_key(|it| Reverse(it.lag)),
+        _ => all.sort_by_key(|it| it.lag.is_some()),
+    }
+    let mut points = history(visit, name);
+    let now = lags.iter().try_fold(0u64, |sum, it| sum.checked_add_signed(it.lag?));
+    points.extend(now.map(|lag| (units::now(), lag)));
+    let most = lags.iter().filter_map(|it| it.lag).max().unwrap_or(0);
+    let (rows, foot) = view::paged(request, &all);
+    let content = html! {
+        @if request.field("reset") == "done" { (note("ok", "The offsets are reset.", "The consumers can start again.")) }
+        #live {
+            dl.tiles {
+                (tile("Lag", "", total(&lags)))
+                (tile("State", "", &group.state))
+                (tile("Members", "", count(group.members.len())))
+                (tile("Partitions", "", count(lags.len())))
+                (tile("Protocol", "", &group.protocol))
+                (tile("Coordinator", "", format!("broker {}", group.coordinator)))
+            }
+            @if !lags.is_empty() {
+                section { h2 { "Lag over time" small { "records" } } (charts::over_time(&points, count)) }
+            }
+            section {
+                h2 { "Committed offsets" (view::order(request, "name", "lag")) }
+                (table(&["Partition", "Committed.n", "End.n.wide", "Lag", "Member.wide"], html! {
+                    @for it in rows { tr {
+                        @let (partition, at) = (it.id.partition.to_string(), it.committed.to_string());
+                        @let next = [("name", &*it.id.topic), ("partition", &partition), ("from", "offset"), ("at", &at)];
+                        td.wrap { a href=(view::url("/topics/messages", &next)) title="The records that the group reads next" { (it.id) } }
+                        td.n { (count(it.committed)) }
+                        td.n.wide { (known(it.end.map(count))) }
+                        td { (charts::meter(it.lag.unwrap_or(0) as u64, most as u64, "")) (known(it.lag.map(count))) }
+                        td.wide.wrap.dim { (known(owners.get(&it.id).map(|it| format!("{} at {}", it.client_id, it.host)))) }
+                    } }
+                }))
+                (foot)
+            }
+        }
+    };
+    Ok(view::tabbed(request, Some("Topic or partition"), content))
+}
+
+pub(super) fn members(visit: &mut Visit<'_>) -> Result<Page> {
+    let mut all = visit.admin.group(visit.request.field("name"))?.members;
+    all.retain(|it| view::passes(visit.request, &format!("{} {}", it.client_id, it.host)));
+    let (rows, foot) = view::paged(visit.request, &all);
+    let table = table(
+        &["Client", "Host", "Partitions.n", "Instance.wide", "Member id.wide"],
+        html! {
+            @for it in rows { tr {
+                td.wrap { (it.client_id) }
+                td { (it.host) }
+                td.n { (count(it.assignment.len())) }
+                td.wide.wrap { (known(it.instance_id.clone())) }
+                td.wide.wrap.dim { (it.id) }
+            } }
+        },
+    );
+    Ok(view::tabbed(
+        visit.request,
+        Some("Client or host"),
+        html! { #live { section { (table) (foot) } } },
+    ))
+}

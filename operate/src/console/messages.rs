@@ -1,0 +1,225 @@
+//! A topic's committed records: the newest, or from an offset or a time on, by key and by value.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use maud::{Markup, html};
+
+use super::search::{self, Hit, RECORDS_MAX};
+use super::view::{self, Page, count, number};
+use super::{Visit, payload};
+use crate::admin::{Error, FetchOptions, OffsetSpec, Record, Result, TopicPartition, only};
+use crate::units;
+
+/// Most partitions in one search. The link to the next page holds an offset for each.
+const PARTITIONS_MAX: i32 = 256;
+/// After this time a search shows its hits so far, and a link to go on.
+const SEARCH_TIME: Duration = Duration::from_secs(2);
+/// Most headers of one record on the page.
+const HEADERS_MAX: usize = 32;
+
+pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
+    let request = visit.request;
+    let ids = visit.admin.topic(request.field("name"))?.ids();
+    let starts = [
+        ("", "the newest, back"),
+        ("oldest", "the oldest"),
+        ("offset", "an offset"),
+        ("time", "a time"),
+    ];
+    let content = html! {
+        form role="search" {
+            (view::hidden(request, &["name"]))
+            label { "Key is" input type="search" name="key" value=(request.field("key")); }
+            label { "Value contains" input name="value" value=(request.field("value")); }
+            label { "Partitions" input name="partition" value=(request.field("partition")) placeholder="all, or 3, or 0-7"; }
+            (view::select(request, "Start at", "from", &starts))
+            label { "Offset or time (UTC)" input name="at" value=(request.field("at")) placeholder="1200, 2h ago, 2026-12-25 08:30"; }
+            (view::select(request, "Show as", "format", &[("", "JSON, or what fits"), ("text", "text"), ("hex", "hex")]))
+            button.primary { "Search" }
+        }
+        (found(visit, ids).unwrap_or_else(|error| view::failed("No search:", &error)))
+    };
+    Ok(view::tabbed(request, None, content))
+}
+
+/// The first and the last partition to search, and whether more were asked for.
+fn chosen(text: &str, count: i32) -> Result<(i32, i32, bool)> {
+    let (first, last) = match text.split_once('-').unwrap_or((text, text)) {
+        ("" | "all", "" | "all") => (0, count - 1),
+        (first, last) => {
+            (number(first, "a partition")?, number::<i32>(last, "a partition")?.min(count - 1))
+        }
+    };
+    if first > last {
+        return Err(Error::Invalid(format!("the topic has the partitions 0 to {}", count - 1)));
+    }
+    Ok((first, last.min(first + PARTITIONS_MAX - 1), last - first >= PARTITIONS_MAX))
+}
+
+fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> {
+    let request = visit.request;
+    let [name, partitions, from, at, next] =
+        ["name", "partition", "from", "at", "next"].map(|it| request.field(it).trim());
+    let (first, last, is_cut) = chosen(partitions, ids.len() as i32)?;
+    let resumed = next.split_whitespace().map(|it| it.split_once('_').unwrap_or_default());
+    let resumed = resumed.map(|it| Ok((number(it.0, "a partition")?, number(it.1, "an offset")?)));
+    let resumed: BTreeMap<i32, i64> = resumed.collect::<Result<_>>()?;
+    ids.retain(|id| {
+        (first..=last).contains(&id.partition)
+            && (next.is_empty() || resumed.contains_key(&id.partition))
+    });
+    // A value counts even if the visitor has not said of which kind it is.
+    let (spec, lowest) = match (from, number::<i64>(&at.replace(',', ""), "the offset")) {
+        ("" | "oldest", _) if at.is_empty() => (OffsetSpec::Earliest, 0),
+        _ if !next.is_empty() => (OffsetSpec::Earliest, 0),
+        ("offset", offset) | ("" | "oldest", offset @ Ok(_)) => (OffsetSpec::Earliest, offset?),
+        _ => (OffsetSpec::Time(units::parse_time(at, units::now()).map_err(Error::Invalid)?), 0),
+    };
+    let (backwards, mut left, mut errors) =
+        (from.is_empty() && at.is_empty(), BTreeMap::new(), Vec::new());
+    let starts = visit.admin.offsets(&ids, spec)?;
+    for ((id, start), end) in
+        starts.into_iter().zip(visit.admin.offsets(&ids, OffsetSpec::Stable)?.into_values())
+    {
+        match (start, end, resumed.get(&id.partition)) {
+            (Ok(start), Ok(end), Some(at)) if backwards => {
+                _ = left.insert(id.partition, start..end.min(*at))
+            }
+            (Ok(start), Ok(end), at) => {
+                _ = left.insert(id.partition, start.max(*at.unwrap_or(&lowest))..end)
+            }
+            (Err(error), ..) | (_, Err(error), _) => errors.push(error.of(id)),
+        }
+    }
+    let (mut deadline, mut is_late) = (None, false);
+    let rows = search::page(&mut left, backwards, |partition, window| {
+        let id = TopicPartition::new(name, partition);
+        let hits = read(visit, &id, window, backwards, deadline);
+        // The first window has no deadline, so every page gets ahead.
+        deadline.get_or_insert(Instant::now() + SEARCH_TIME);
+        is_late |= matches!(hits, Ok(None));
+        hits.map_err(|error| errors.push(error.of(id))).ok().flatten()
+    });
+    let next = left
+        .iter()
+        .map(|(at, range)| format!("{at}_{}", if backwards { range.end } else { range.start }));
+    let next = view::url_with(request, "next", &Vec::from_iter(next).join(" "));
+    let unread = left.values().fold(0i64, |sum, range| sum.saturating_add(range.end - range.start));
+    Ok(html! {
+        @if is_cut { (view::note("idle", &format!("Partitions {first} to {last} only."), "Name another range to search the others.")) }
+        @if let Some(error) = errors.first() { (view::failed(&format!("{} cannot be read:", units::plural(errors.len(), "partition")), error)) }
+        @if is_late { (view::note("idle", "The search is not finished.", html! { a href=(next) { "Search on" } })) }
+        section {
+            .legend.dim { @for name in ["Partition", "Offset", "Time (UTC)", "Key", "Value"] { span { (name) } } }
+            @for row in &rows { (row) }
+            .foot {
+                span { (units::plural(rows.len(), "committed record")) " · " (units::plural(unread, "offset")) " left" }
+                @if unread > 0 { a rel="next" href=(next) { @if backwards { "Older" } @else { "Newer" } } }
+            }
+        }
+    })
+}
+
+/// The hits in a window, as [`search::page`] wants them; `None`: the time is over.
+fn read(
+    visit: &mut Visit<'_>,
+    id: &TopicPartition,
+    mut window: Range<i64>,
+    backwards: bool,
+    deadline: Option<Instant>,
+) -> Result<Option<Vec<Hit<Markup>>>> {
+    let [key, value, format] = ["key", "value", "format"].map(|it| visit.request.field(it));
+    let mut hits = Vec::new();
+    while !window.is_empty() && (backwards || hits.len() <= RECORDS_MAX) {
+        if deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            return Ok(None);
+        }
+        let options = FetchOptions {
+            records_max: (window.end - window.start) as usize,
+            ..FetchOptions::default()
+        };
+        let mut fetched = only(visit.admin.fetch(&[(id.clone(), window.start)].into(), options)?)?;
+        if fetched.next <= window.start {
+            // Either a quota holds the records back, or compaction has left none.
+            return Ok((fetched.end != i64::MAX).then_some(hits));
+        }
+        fetched.records.retain(|it| {
+            it.offset < window.end
+                && (key.is_empty() || it.key.as_deref() == Some(key.as_bytes()))
+                && (value.is_empty()
+                    || it
+                        .value
+                        .as_ref()
+                        .is_some_and(|it| String::from_utf8_lossy(it).contains(value)))
+        });
+        let hit = |it: &Record| Hit {
+            offset: it.offset,
+            timestamp: it.timestamp,
+            shown: row(id, it, format),
+        };
+        match backwards {
+            true => {
+                drop(hits.splice(..0, fetched.records.iter().rev().take(RECORDS_MAX + 1).map(hit)))
+            }
+            false => hits.extend(fetched.records.iter().take(RECORDS_MAX + 1).map(hit)),
+        }
+        hits.truncate(RECORDS_MAX + 1);
+        window.start = fetched.next;
+    }
+    Ok(Some(hits))
+}
+
+fn row(id: &TopicPartition, record: &Record, wanted: &str) -> Markup {
+    let line = |bytes: &Option<Vec<u8>>| {
+        html! {
+            @if let Some(bytes) = bytes { code { (payload::line(bytes, wanted)) } } @else { code.dim { i { "null" } } }
+        }
+    };
+    html! {
+        details {
+            summary {
+                span { (id.partition) }
+                span { (count(record.offset)) }
+                span.dim { (units::time(record.timestamp).replace(['T', 'Z'], " ")) }
+                (line(&record.key))
+                (line(&record.value))
+            }
+            dl {
+                @for (name, bytes) in [("Key", &record.key), ("Value", &record.value)] {
+                    @if let Some(bytes) = bytes {
+                        @let format = payload::format(bytes, wanted);
+                        dt {
+                            (name) " · " (format) " · " (units::bytes(bytes.len() as u64))
+                            @if bytes.len() > payload::SHOWN_BYTES_MAX { " · cut short; " code { "ringbolt consume" } " shows all" }
+                        }
+                        dd { pre.(format) { (payload::whole(bytes, format)) } }
+                    }
+                }
+                dt { (units::plural(record.headers.len(), "header")) }
+                @for (name, value) in record.headers.iter().take(HEADERS_MAX) {
+                    dd { code { (payload::line(name.as_bytes(), "text")) ": " } (line(value)) }
+                }
+                @if record.headers.len() > HEADERS_MAX { dd { "…" } }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_and_headers_are_bounded() {
+        assert_eq!(chosen("", PARTITIONS_MAX), Ok((0, PARTITIONS_MAX - 1, false)));
+        assert_eq!(chosen("1-2147483647", 9999), Ok((1, PARTITIONS_MAX, true)));
+        assert!(["6", "-1", "3-2", "x", "0--1"].iter().all(|it| chosen(it, 6).is_err()));
+        let record = Record { headers: vec![("<h>".into(), None); 1000], ..Record::default() };
+        assert_eq!(
+            row(&TopicPartition::default(), &record, "").0.matches("&lt;h&gt;").count(),
+            HEADERS_MAX
+        );
+    }
+}

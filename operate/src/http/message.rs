@@ -1,0 +1,140 @@
+//! Requests and responses of HTTP/1.1 (RFC 9112), without IO.
+
+use std::net::SocketAddr;
+
+/// Longest head of a request, in bytes.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+/// Most header lines.
+const HEADERS_MAX: usize = 64;
+/// Longest body of a request, in bytes. The reset of 10,000 partitions fits.
+const BODY_BYTES_MAX: usize = 256 << 10;
+
+/// A whole request.
+pub struct Request {
+    /// GET, HEAD or POST.
+    pub method: String,
+    /// The target without its query.
+    pub path: String,
+    /// The fields of a POST's form, or else of the query.
+    pub fields: Vec<(String, String)>,
+    /// The client's address.
+    pub peer: SocketAddr,
+    headers: Vec<(String, String)>,
+}
+
+impl Request {
+    /// Reads the bytes received so far; `None`: more must come. An error is the refusal to send.
+    pub fn parse(bytes: &[u8], peer: SocketAddr) -> Result<Option<Request>, Response> {
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut head = httparse::Request::new(&mut headers);
+        let body = match head.parse(&bytes[..bytes.len().min(HEAD_BYTES_MAX)]) {
+            Ok(httparse::Status::Complete(length)) => &bytes[length..],
+            Ok(_) if bytes.len() < HEAD_BYTES_MAX => return Ok(None),
+            Ok(_) | Err(httparse::Error::TooManyHeaders) => {
+                return Err(Response::text(431, "the request's head is too long"));
+            }
+            Err(_) => return Err(Response::text(400, "this port speaks plain HTTP")),
+        };
+        let Some(method @ ("GET" | "HEAD" | "POST")) = head.method else {
+            return Err(Response::wrong_method("GET, HEAD, POST"));
+        };
+        let target = head.path.unwrap_or_default();
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let headers = head.headers.iter();
+        let headers = headers.map(|it| (it.name.into(), String::from_utf8_lossy(it.value).into()));
+        let (method, path, headers) = (method.into(), path.into(), headers.collect());
+        let request = Request { method, path, fields: Vec::new(), peer, headers };
+        let length = request.header("content-length").unwrap_or("0").parse::<usize>();
+        let (Ok(length), None) = (length, request.header("transfer-encoding")) else {
+            return Err(Response::text(411, "send a valid Content-Length"));
+        };
+        if length > BODY_BYTES_MAX {
+            return Err(Response::text(413, "the form is too large; use the command line"));
+        }
+        Ok(body.get(..length).map(|body| {
+            let form = if request.method == "POST" { body } else { query.as_bytes() };
+            Request { fields: form_urlencoded::parse(form).into_owned().collect(), ..request }
+        }))
+    }
+
+    /// The first header of this name, in any case.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.iter().find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1.as_str())
+    }
+
+    /// The first field of this name; empty if there is none.
+    pub fn field(&self, name: &str) -> &str {
+        self.fields.iter().find(|it| it.0 == name).map_or("", |it| &it.1)
+    }
+}
+
+/// A whole response.
+#[derive(Debug)]
+pub struct Response {
+    status: u16,
+    headers: String,
+    body: String,
+}
+
+impl Response {
+    /// A response whose body has the content type `kind`.
+    pub fn new(status: u16, kind: &str, body: impl Into<String>) -> Response {
+        Response { status, headers: String::new(), body: body.into() }.with("Content-Type", kind)
+    }
+
+    /// One line of plain text.
+    pub fn text(status: u16, line: &str) -> Response {
+        Response::new(status, "text/plain; charset=utf-8", format!("{line}\n"))
+    }
+
+    /// The refusal of all methods but the `allowed` ones.
+    pub fn wrong_method(allowed: &str) -> Response {
+        Response::text(405, &format!("use one of {allowed}")).with("Allow", allowed)
+    }
+
+    /// Adds a header. The value loses its control characters.
+    pub fn with(mut self, name: &str, value: &str) -> Response {
+        self.headers += &format!("{name}: {}\r\n", value.replace(char::is_control, ""));
+        self
+    }
+
+    pub(super) fn encode(&self, with_body: bool) -> Vec<u8> {
+        let (Response { status, headers, body }, length) = (self, self.body.len());
+        let reason = match status {
+            ..300 => "OK",
+            300..400 => "See Other",
+            400..500 => "Refused",
+            _ => "Service Unavailable",
+        };
+        let body = if with_body { body.as_str() } else { "" };
+        let text = format!(
+            "HTTP/1.1 {status} {reason}\r\n{headers}X-Content-Type-Options: nosniff\r\n\
+             Content-Length: {length}\r\nConnection: close\r\n\r\n{body}"
+        );
+        text.into_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_whole_or_awaited_or_refused() {
+        let field = |text: &str| {
+            let parsed = Request::parse(text.as_bytes(), ([127, 0, 0, 1], 1).into());
+            parsed.map(|it| it.map(|it| it.field("a").to_owned())).map_err(|it| it.status)
+        };
+        let post = |rest: &str| field(&format!("POST /?a=query HTTP/1.1\r\n{rest}"));
+        assert_eq!(field("GET /x?a=b+%3C HTTP/1.0\r\n\r\n"), Ok(Some("b <".into())));
+        assert_eq!(post("content-LENGTH: 3\r\n\r\na=bc"), Ok(Some("b".into())));
+        assert_eq!(post(&format!("Content-Length: {BODY_BYTES_MAX}\r\n\r\na=")), Ok(None));
+        assert_eq!(post(&format!("Content-Length: {}\r\n\r\n", BODY_BYTES_MAX + 1)), Err(413));
+        assert_eq!(post("Content-Length: -1\r\n\r\n"), Err(411));
+        assert_eq!(post("Transfer-Encoding: chunked\r\n\r\n"), Err(411));
+        assert_eq!(post(&"a: b\r\n".repeat(HEADERS_MAX + 1)), Err(431));
+        assert_eq!(post(&"a".repeat(HEAD_BYTES_MAX)), Err(431));
+        assert_eq!(field("PUT / HTTP/1.1\r\n\r\n"), Err(405));
+        assert_eq!(field("\0\0\0\x10\0\x12"), Err(400));
+    }
+}
