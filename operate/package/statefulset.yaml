@@ -87,6 +87,8 @@ spec:
             - {name: RINGBOLT_INTER_BROKER_LISTENER_NAME, value: REPLICATION}
             - {name: RINGBOLT_DEFAULT_REPLICATION_FACTOR, value: "3"}
             - {name: RINGBOLT_MIN_INSYNC_REPLICAS, value: "2"}
+            - {name: RINGBOLT_CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS, value: "1000"}
+            - {name: RINGBOLT_BROKER_SESSION_TIMEOUT_MS, value: "4000"}
             # Without this, a pod counts the cores of its whole machine.
             - {name: RINGBOLT_SHARDS, value: "1"}
           resources:
