@@ -31,8 +31,8 @@ def get(url, accept="*/*"):
 
 
 @contextlib.contextmanager
-def running(*command):
-    with subprocess.Popen(command) as process:
+def running(*command, **options):
+    with subprocess.Popen(command, **options) as process:
         try:
             yield
         finally:
