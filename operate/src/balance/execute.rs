@@ -153,9 +153,9 @@ fn finish(
         });
         let unled = copied.iter().filter(|(step, it)| {
             let can_lead = |id| now.is_open(id) && it.isr.contains(&id);
-            let is_new =
-                step.to.leader != step.from.leader || step.to.brokers() != step.from.brokers();
-            is_new && it.leader != step.to.leader && step.to.leader.is_some_and(can_lead)
+            // A leader also steps down to change its directory.
+            let is_preferred = it.brokers().first().copied() == step.to.leader;
+            is_preferred && it.leader != step.to.leader && step.to.leader.is_some_and(can_lead)
         });
         let unled = Vec::from_iter(unled.map(|(_, it)| *it));
         let waiting = Vec::from_iter(copying.iter().map(|(_, it)| *it).chain(unled.clone()));

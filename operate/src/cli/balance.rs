@@ -214,7 +214,9 @@ pub(super) fn as_text(plan: &Plan) -> String {
                 units::bytes(share.bytes),
                 units::count(share.leaders),
                 output::or_dash(busiest.map(|_| units::count(share.load as u64))),
-                output::list(disks.iter().map(|disk| format!("{:.0}%", (disk.fill() * 100.0).ceil()))),
+                output::list(
+                    disks.iter().map(|disk| format!("{:.0}%", (disk.fill() * 100.0).ceil())),
+                ),
             ]
         });
         std::array::from_fn(|at| match (&before[at], &after[at]) {
