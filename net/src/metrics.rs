@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use coordinator::image::Image;
 use engine::histogram::{Counted, Histogram, raise};
-use engine::ids::BrokerId;
 use replication::Acks;
 
 use crate::wire::ErrorCode;
@@ -251,36 +250,5 @@ impl Metrics {
             journals.iter().for_each(|journal| journal.add_to(&mut counted));
         }
         counted
-    }
-}
-
-/// The health of the partitions that have a replica on one broker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Replicas {
-    /// Partitions that it leads.
-    pub led: u64,
-    /// The led partitions that have fewer replicas in sync than assigned.
-    pub under_replicated: u64,
-    /// Partitions without a leader that have a replica assigned to this broker.
-    pub offline: u64,
-}
-
-impl Replicas {
-    /// Counts in the image of the cluster.
-    pub fn of(image: &Image, me: BrokerId) -> Replicas {
-        let mut all = Replicas::default();
-        let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
-        for partition in partitions.filter(|partition| partition.replicas.contains(&me)) {
-            match partition.leader {
-                None => all.offline += 1,
-                Some(leader) if leader == me => {
-                    all.led += 1;
-                    let all_in_sync = partition.isr.len() >= partition.replicas.len();
-                    all.under_replicated += u64::from(!all_in_sync);
-                }
-                Some(_) => {}
-            }
-        }
-        all
     }
 }

@@ -245,7 +245,7 @@ impl Admin {
     fn scatter<K: Ord + Clone, V>(
         &mut self,
         keys: impl IntoIterator<Item = K>,
-        route: fn(&mut Admin, &[K]) -> Result<Each<K, To>>,
+        route: impl Fn(&mut Admin, &[K]) -> Result<Each<K, To>>,
         mut ask: impl FnMut(&mut Admin, To, &[K]) -> Result<Each<K, V>>,
     ) -> Result<Each<K, V>> {
         let mut each: Each<K, V> =

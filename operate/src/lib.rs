@@ -2,6 +2,17 @@
 //!
 //! This crate is the binary `ringbolt`. It starts a node of [`net`], and adds all that an operator uses.
 //! Nothing here runs on a shard, and all steering goes through Kafka's protocol.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`admin`] | a typed client for any Kafka cluster, and the findings of where it hurts |
+//! | [`cli`] | the command line, a file for each command |
+//! | [`node`], [`systemd`] | the threads beside the shards, and the notices to the init system |
+//! | [`http`], [`metrics`], [`console`](mod@console), [`lag`] | the admin listener and its pages |
+//! | [`balance`] | a pure planner, and the executor of its plans |
+//! | [`check`] | the examination of a machine and its settings |
+//!
+//! `incidents.md` is the runbook. `../package` has the unit, the container recipe and the StatefulSet.
 
 pub mod admin;
 pub mod balance;

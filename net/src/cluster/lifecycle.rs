@@ -249,7 +249,8 @@ impl<E: NetEnv> Lifecycle<E> {
         let clock = Clock::Agreed(Agreed { at: env.now(), wall });
         env.set_clock(clock);
         inner.shard.call_others(move |shard| shard.env().set_clock(clock));
-        let is_apart = env.wall() != env.own_wall();
+        // Two readings of one clock differ a little.
+        let is_apart = env.wall().0.abs_diff(env.own_wall().0) > 1_000;
         if inner.is_apart.replace(is_apart) != is_apart {
             let ahead_secs = (env.own_wall().0.saturating_sub(wall.0)) / 1_000;
             match is_apart {

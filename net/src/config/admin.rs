@@ -124,7 +124,7 @@ pub(super) const CLIENT: Setting = row(
     Values::Text,
     "",
     "",
-    "A client's properties file for the console, the lag metrics and the balancer; default: this node's identity.",
+    "A client's properties file for the lag metrics and the balancer (default: this node's identity), and for a console without logins.",
     Apply::Text(|config, text| {
         config.admin.client = (!text.is_empty()).then(|| text.into());
         Ok(())

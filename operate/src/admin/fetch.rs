@@ -71,7 +71,7 @@ impl Admin {
         options: FetchOptions,
     ) -> Result<Each<TopicPartition, Fetched>> {
         let mut room = DECODED_BYTES_MAX;
-        self.scatter(from.keys().cloned(), Admin::to_leaders, |admin, to, share| {
+        self.scatter(from.keys().cloned(), Admin::leaders_of, |admin, to, share| {
             let partition_max_bytes =
                 (options.bytes_max / share.len() as i32).max(options.bytes_max / 8);
             let partitions = share.iter().map(|id| {

@@ -100,7 +100,7 @@ impl Admin {
 
     /// Many groups with their members.
     pub fn describe_groups(&mut self, names: &[String]) -> Result<Each<String, Group>> {
-        self.scatter(names.to_vec(), Admin::to_coordinators, |admin, to, share| {
+        self.scatter(names.to_vec(), Admin::coordinators_of, |admin, to, share| {
             let coordinator = if let To::Broker(id) = to { id } else { -1 };
             let request = DescribeGroupsRequest {
                 groups: share.iter().map(String::as_str).collect(),
@@ -141,7 +141,7 @@ impl Admin {
 
     /// The committed offsets of many groups. An unknown group has none.
     pub fn committed(&mut self, names: &[String]) -> Result<Each<String, Offsets>> {
-        self.scatter(names.to_vec(), Admin::to_coordinators, |admin, to, share| {
+        self.scatter(names.to_vec(), Admin::coordinators_of, |admin, to, share| {
             let mut each = Each::new();
             // A broker before KIP-709 responds for `group_id` alone.
             for group_id in share {
@@ -193,7 +193,7 @@ impl Admin {
         });
         let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
         self.retry(|admin| {
-            let to = only(admin.to_coordinators(&[group_id.into()])?)?;
+            let to = only(admin.coordinators_of(&[group_id.into()])?)?;
             admin.call_once(to, &request, |response| {
                 response.topics.iter().try_for_each(|topic| {
                     topic.partitions.iter().try_for_each(|it| check(it.error_code, None))
@@ -206,7 +206,7 @@ impl Admin {
     pub fn delete_group(&mut self, name: &str) -> Result<()> {
         let request = DeleteGroupsRequest { groups_names: vec![name].into() };
         self.retry(|admin| {
-            let to = only(admin.to_coordinators(&[name.into()])?)?;
+            let to = only(admin.coordinators_of(&[name.into()])?)?;
             admin.call_once(to, &request, |response| {
                 response
                     .results
@@ -216,7 +216,7 @@ impl Admin {
         })
     }
 
-    fn to_coordinators(&mut self, names: &[String]) -> Result<Each<String, To>> {
+    fn coordinators_of(&mut self, names: &[String]) -> Result<Each<String, To>> {
         let mut each = Each::new();
         let found = |code, id| check(code, None).map(|()| To::Broker(id));
         // A broker before KIP-699 responds for `key` alone.

@@ -79,7 +79,7 @@ impl Admin {
             OffsetSpec::Latest | OffsetSpec::Stable => (LATEST, Each::new()),
             OffsetSpec::Time(millis) => (millis.max(0), self.offsets(ids, OffsetSpec::Latest)?),
         };
-        self.scatter(ids.to_vec(), Admin::to_leaders, |admin, to, share| {
+        self.scatter(ids.to_vec(), Admin::leaders_of, |admin, to, share| {
             let partition = |partition_index| RequestPartition {
                 partition_index,
                 timestamp,
@@ -176,7 +176,7 @@ impl Admin {
         &mut self,
         below: &BTreeMap<TopicPartition, i64>,
     ) -> Result<Each<TopicPartition, i64>> {
-        self.scatter(below.keys().cloned(), Admin::to_leaders, |admin, to, share| {
+        self.scatter(below.keys().cloned(), Admin::leaders_of, |admin, to, share| {
             let partitions = share.iter().map(|id| {
                 (
                     id,

@@ -127,7 +127,7 @@ impl Admin {
         &mut self,
         batches: &BTreeMap<TopicPartition, (Vec<u8>, u32)>,
     ) -> Result<Each<TopicPartition, ()>> {
-        self.scatter(batches.keys().cloned(), Admin::to_leaders, |admin, to, share| {
+        self.scatter(batches.keys().cloned(), Admin::leaders_of, |admin, to, share| {
             let partitions = share.iter().map(|id| {
                 (
                     id,

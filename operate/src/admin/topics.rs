@@ -122,7 +122,7 @@ impl Admin {
         Ok(topics)
     }
 
-    pub(super) fn to_leaders(
+    pub(super) fn leaders_of(
         &mut self,
         ids: &[TopicPartition],
     ) -> Result<Each<TopicPartition, To>> {

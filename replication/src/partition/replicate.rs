@@ -170,6 +170,16 @@ impl<E: Env> Partition<E> {
         let Outcome::Records(Some(bytes)) = &answer.outcome else {
             unreachable!("only records are appended")
         };
+        if answer.log_start > self.log().start() {
+            // This comes first: a full disk takes the records only after the old ones are gone.
+            let end = self.log().end();
+            self.0.follow_with(|follower| {
+                follower.on_appended(answer.high_watermark, end);
+                Duration::ZERO
+            });
+            self.0.tell();
+            self.delete_with_leader(answer).await;
+        }
         let mut appending = self.0.append_replicated(bytes);
         if let Appending::Straddling(base) = appending {
             // Nothing is lost: the log is empty.
