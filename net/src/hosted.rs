@@ -17,7 +17,6 @@ use coordinator::journal::Journal;
 use coordinator::machine::{Footprint, Machine};
 use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
-use engine::env::Queue;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use replication::Partition;
 
@@ -132,7 +131,6 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
         }
         let journal = Journal::new(partition.clone());
         let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone());
-        shard.env().spawn(Queue::Request, memory::on_load(shard.clone(), runtime.clone()));
         self.machines.borrow_mut().insert(id, Running { journal, runtime });
     }
 }

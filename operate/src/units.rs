@@ -67,9 +67,23 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
 
 /// Reads `500ms`, `90s`, `1h30m` or `7d`, up to 2^63 milliseconds.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let read =
-        humantime::parse_duration(text).ok().filter(|it| i64::try_from(it.as_millis()).is_ok());
+    let read = sum_of_terms(text).filter(|it| i64::try_from(it.as_millis()).is_ok());
     read.ok_or_else(|| format!("`{text}` is not a duration such as 500ms, 90s, 1h30m or 7d"))
+}
+
+/// Gives humantime one number and unit at a time: its own sum panics at exactly 2^64 seconds.
+fn sum_of_terms(mut text: &str) -> Option<Duration> {
+    let mut sum = Duration::ZERO;
+    loop {
+        let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
+        let next = text[unit..].find(|c: char| c.is_ascii_digit());
+        let (term, rest) = text.split_at(next.map_or(text.len(), |at| unit + at));
+        sum = sum.checked_add(humantime::parse_duration(term).ok()?)?;
+        if rest.is_empty() {
+            return Some(sum);
+        }
+        text = rest;
+    }
 }
 
 /// Reads a date with an optional time and zone (UTC by default), `now`, a duration before `now`
@@ -115,6 +129,14 @@ mod tests {
             ["0 µs", "1.5 ms", "10 s"]
         );
         assert_eq!([1, -1, i64::MAX].map(time), ["1970-01-01T00:00:00.001Z", "-", "-"]);
+    }
+
+    #[test]
+    fn the_terms_of_a_duration_add_up_without_a_panic() {
+        for text in ["1h30m", "1 h 30 min ", "1.5h"] {
+            assert_eq!(parse_duration(text), Ok(Duration::from_secs(5400)), "{text}");
+        }
+        assert!(parse_time("18446744073709551615s 1000ms", 0).is_err());
     }
 
     #[test]

@@ -21,6 +21,9 @@ use crate::records::Record;
 /// Bytes that one partition may take in a list of throttled replicas.
 const LISTED_BYTES_MAX: usize = 64;
 
+/// Most bytes of present values in the topics that one request changes. Checking them takes some 100 ms.
+const STORED_BYTES_MAX: usize = 2 << 20;
+
 /// The overrides of a new topic. Refused if one has no value or is invalid.
 pub(super) fn of_new_topic(
     seen: Observed<'_, Controller>,
@@ -46,7 +49,12 @@ pub(super) fn alter(
     validate_only: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
+    let mut room = STORED_BYTES_MAX;
     each(changes, |change| {
+        let stored = seen.hard.topic(&change.name).into_iter().flat_map(|it| it.overrides.values());
+        room = room.checked_sub(stored.map(String::len).sum()).ok_or_else(|| {
+            Refusal::new(Why::LimitReached, "These topics have too many settings for one request.")
+        })?;
         let record = alter_topic(seen, change)?;
         if !validate_only && let Some(record) = record {
             follow(seen, &record, records);

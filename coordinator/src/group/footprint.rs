@@ -1,11 +1,16 @@
 //! Estimates of the memory that groups take, and that a request would add.
+//!
+//! Both use the same weights. State that a request adds for free must be paid for by an earlier one.
 
 use super::classic::Live;
 use super::classic::member::{self, Member};
+use super::classic::subscription::read_topics;
 use super::consumer::ConsumerGroup;
+use super::consumer::names::GROUP_NAMES_MAX;
 use super::consumer::patterns::{Amount, MACHINE_MAX};
 use super::consumer::records::MemberValue;
 use super::consumer::topics::Topics;
+use super::offsets::METADATA_BYTES;
 use super::records::ClassicValue;
 use super::request::{CommitOffsets, ConsumerHeartbeat, Join, Request};
 use super::{Group, Groups, Hard, Soft, consumers};
@@ -14,10 +19,12 @@ use crate::machine::{Footprint, LISTED_WEIGHT};
 /// Bytes of each thing beyond its strings.
 const GROUP_BYTES: usize = 512;
 const MEMBER_BYTES: usize = 1 << 10;
-const OFFSET_BYTES: usize = 128;
+const OFFSET_BYTES: usize = 128 + METADATA_BYTES;
 const PENDING_BYTES: usize = 1 << 10;
-const ASSIGNED_BYTES: usize = 64;
+const ASSIGNED_BYTES: usize = 96;
 const NAME_BYTES: usize = 64;
+/// The part of [`MEMBER_BYTES`] that is for a classic member's assignment.
+const ASSIGNMENT_BYTES: usize = 256;
 /// A subscription takes several times its length once its names are read.
 const METADATA_WEIGHT: usize = 4;
 
@@ -26,12 +33,14 @@ impl Footprint for Groups {
         let stored = hard.groups.iter().map(|(name, group)| {
             listed(name)
                 + match group {
-                    Group::Classic(value) => value.map_or(0, |it| stored_group(it)),
+                    Group::Classic(value) => value
+                        .map_or(0, |it| stored_group(it))
+                        .max(soft.live.get(name).map_or(0, classic_group)),
                     Group::Consumer(group) => consumer_group(group),
                 }
         });
         let (pending, strings) = hard.pending.size();
-        stored.chain(soft.live.values().map(classic_group)).sum::<usize>()
+        stored.sum::<usize>()
             + hard.offsets.len() * OFFSET_BYTES
             + hard.offsets.metadata_bytes()
             + pending * PENDING_BYTES
@@ -47,10 +56,7 @@ impl Footprint for Groups {
                 new(&it.group) + heartbeat(hard, soft, it)
             }
             Request::CommitOffsets(it) => new(&it.group) + commit(hard, it),
-            Request::Sync(it) => {
-                // Small assignments are part of a member's size.
-                it.assignments.iter().map(|(_, one)| one.len().saturating_sub(MEMBER_BYTES)).sum()
-            }
+            Request::Sync(it) => it.assignments.iter().map(|(_, one)| assignment(one)).sum(),
             _ => 0,
         }
     }
@@ -68,6 +74,10 @@ fn names(all: impl IntoIterator<Item = impl AsRef<str>>) -> usize {
     all.into_iter().map(|name| NAME_BYTES + name.as_ref().len()).sum()
 }
 
+fn assignment(bytes: &[u8]) -> usize {
+    bytes.len().saturating_sub(ASSIGNMENT_BYTES)
+}
+
 fn classic_member(it: &Member) -> usize {
     MEMBER_BYTES + METADATA_WEIGHT * (it.bytes() + it.client_id.len() + len(&it.instance))
 }
@@ -75,7 +85,7 @@ fn classic_member(it: &Member) -> usize {
 /// The last assigned generation, which stays while members change.
 fn stored_group(value: &ClassicValue) -> usize {
     let members = value.members.iter().map(|it| {
-        it.subscription.len() + it.assignment.len() + it.client_id.len() + len(&it.instance)
+        it.subscription.len() + assignment(&it.assignment) + it.client_id.len() + len(&it.instance)
     });
     LISTED_WEIGHT * value.protocol_type.len() + members.sum::<usize>()
 }
@@ -90,7 +100,7 @@ fn patterns(used: Amount) -> usize {
 }
 
 fn classic_group(live: &Live) -> usize {
-    let members = live.members().values().map(|it| classic_member(it) + it.assignment.len());
+    let members = live.members().values().map(|it| classic_member(it) + assignment(&it.assignment));
     let (pending, protocol_type) = live.pending_and_type();
     members.sum::<usize>() + pending * MEMBER_BYTES + LISTED_WEIGHT * protocol_type.len()
 }
@@ -105,7 +115,7 @@ fn consumer_member(it: &MemberValue) -> usize {
 
 fn consumer_group(group: &ConsumerGroup) -> usize {
     let members = group.members().map(|(id, member)| {
-        let assigned = group.target(id).values().map(|all| all.len() + 4).sum::<usize>();
+        let assigned = group.target(id).values().map(|all| all.len()).sum::<usize>();
         id.len() + consumer_member(member) + assigned * ASSIGNED_BYTES
     });
     members.chain(group.lists().into_iter().map(|list| names(list.iter()))).sum()
@@ -118,8 +128,20 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
         || Some(consumer_member(consumers::find(hard, &join.group)?.1.member(&join.member)?));
     let strings = member::bytes(&join.protocols) + join.client_id.len() + len(&join.instance);
     let known_type = live.map_or(0, |live| live.pending_and_type().1.len());
-    (MEMBER_BYTES + METADATA_WEIGHT * strings)
-        .saturating_sub(classic.or_else(converted).unwrap_or(0))
+    // In a consumer group the broker keeps a classic member's topics, and assigns them.
+    let assigned = || {
+        let (_, group) = consumers::find(hard, &join.group)?;
+        let known = group.member(&join.member);
+        let wanted = read_topics(&join.protocols.first()?.metadata).ok()?.map_while(Result::ok);
+        let new = wanted.filter(|name| known.is_none_or(|it| !it.topics.contains(*name)));
+        let counts =
+            new.map(|name| 1 + join.topics.by_name(name).map_or(0, |(_, count)| count as usize));
+        let due = group.untargeted(soft.consumers.get(&*join.group)?, &join.topics);
+        Some((due + counts.take(GROUP_NAMES_MAX).sum::<usize>()) * ASSIGNED_BYTES)
+    };
+    assigned().unwrap_or(0)
+        + (MEMBER_BYTES + METADATA_WEIGHT * strings)
+            .saturating_sub(classic.or_else(converted).unwrap_or(0))
         + LISTED_WEIGHT * join.protocol_type.len().saturating_sub(known_type)
 }
 
@@ -167,8 +189,7 @@ fn commit(hard: &Hard, commit: &CommitOffsets) -> usize {
         commit.topics.iter().flat_map(|(topic, all)| all.iter().map(move |one| (topic, one)));
     each.map(|(topic, one)| match committed(topic, one.partition) {
         _ if commit.transactional => PENDING_BYTES + commit.group.len() + len(&one.metadata),
-        // The metadata of Kafka Streams varies a little.
-        Some(old) => len(&one.metadata).saturating_sub(old.metadata().len().max(NAME_BYTES)),
+        Some(old) => len(&one.metadata).saturating_sub(old.metadata().len().max(METADATA_BYTES)),
         None => OFFSET_BYTES + len(&one.metadata),
     })
     .sum()

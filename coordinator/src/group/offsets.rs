@@ -20,6 +20,9 @@ pub mod interned;
 pub mod pending;
 pub mod sweep;
 
+/// Metadata that counts as part of every offset, in bytes. That of Kafka Streams varies below it.
+pub const METADATA_BYTES: usize = 32;
+
 /// The committed offsets of one partition's groups.
 #[derive(Clone, Default)]
 pub struct OffsetTable {
@@ -90,9 +93,9 @@ impl OffsetTable {
             topic: topic_number.unwrap_or_else(|| self.topics.add(topic.into())),
             partition,
         };
-        self.metadata_bytes += of.metadata.len();
+        self.metadata_bytes += of.metadata.len().saturating_sub(METADATA_BYTES);
         if let Some(old) = self.committed.insert(spot, Committed::new(of)) {
-            self.metadata_bytes -= old.metadata().len();
+            self.metadata_bytes -= old.metadata().len().saturating_sub(METADATA_BYTES);
         } else {
             self.groups.hold(spot.group);
             self.topics.hold(spot.topic);
@@ -103,7 +106,7 @@ impl OffsetTable {
     pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
         let Some(spot) = self.spot(group, topic, partition) else { return };
         if let Some(old) = self.committed.remove(&spot) {
-            self.metadata_bytes -= old.metadata().len();
+            self.metadata_bytes -= old.metadata().len().saturating_sub(METADATA_BYTES);
             self.groups.let_go(spot.group);
             self.topics.let_go(spot.topic);
         }
@@ -134,7 +137,7 @@ impl OffsetTable {
         }
     }
 
-    /// The bytes of all offsets' metadata.
+    /// The bytes of all offsets' metadata beyond [`METADATA_BYTES`] each.
     pub fn metadata_bytes(&self) -> usize {
         self.metadata_bytes
     }

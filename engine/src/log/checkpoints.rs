@@ -120,6 +120,10 @@ impl<E: Env> Inner<E> {
             if self.state.borrow().reached.is_loose() {
                 self.start_sync();
             }
+            // Recovery takes the checkpoint's segment for durably named. An empty one has no offset to wait for.
+            if self.state.borrow().has_rolled() && checkpoint.segment == checkpoint.offset {
+                self.sync_names().await.inspect_err(|error| self.on_checkpoint_error(error))?;
+            }
             synced.reach(checkpoint.offset).await.map_err(gone)?;
         }
         self.store(&checkpoint, put_bytes as i64).await?;

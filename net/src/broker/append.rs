@@ -297,7 +297,6 @@ fn admit_producer<E: NetEnv>(
     let Some(busy) = busy else { return Ok(()) };
     let mut all = shard.0.producers.borrow_mut();
     let shares = all.entry(log.identity()).or_default();
-    shares.has_other_cause = true;
     shares.count(busy, max);
     if shares.take(tenant, 1, max) {
         return Ok(());

@@ -14,6 +14,8 @@ use security::Principal;
 
 /// Most clients with an account of their own. Further ones share one.
 const TENANTS_MAX: usize = 10_000;
+/// A count raises a charge at most this many times. More growth has another cause, such as a failover.
+const CORRECTION_MAX: i64 = 16;
 
 /// A client as limits see it: its principal, or its host if it has not logged in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,8 +52,6 @@ pub struct Shares {
     charged: i64,
     /// The same for each client, in the upper half.
     tenants: BTreeMap<Tenant, (i64, i64)>,
-    /// The use has also grown for a cause such as a failover, so the next count raises no charge.
-    pub has_other_cause: bool,
 }
 
 impl Shares {
@@ -77,8 +77,7 @@ impl Shares {
         let (used, upper) = (used as i64, used.saturating_sub(max / 2) as i64);
         let all = std::mem::take(&mut self.charged).max(1);
         let growth = used - std::mem::replace(&mut self.counted, used);
-        let growth =
-            if std::mem::take(&mut self.has_other_cause) { growth.min(all) } else { growth };
+        let growth = growth.min(all * CORRECTION_MAX);
         self.tenants.retain(|_, (counted, charged)| {
             let part = i128::from(growth) * i128::from(std::mem::take(charged)) / i128::from(all);
             *counted = upper.min(*counted + part as i64);

@@ -52,13 +52,6 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
     is_taken.then_some(()).ok_or(ErrorCode::PolicyViolation)
 }
 
-/// Keeps the state that a new machine finds in its log from being charged to any client.
-pub(super) async fn on_load<E: NetEnv, M: Hosted<E>>(shard: Shard<E>, machine: Runtime<E, M>) {
-    machine.loaded().await;
-    shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner).0.has_other_cause =
-        true;
-}
-
 /// The requests of each client that wait for other clients, on one shard.
 #[derive(Default)]
 pub(super) struct Parked(RefCell<BTreeMap<Tenant, usize>>);

@@ -176,8 +176,10 @@ fn gather(
                 }
                 let len =
                     |bytes: Option<&[u8]>| size_of::<Record>() / 2 + bytes.map_or(0, <[u8]>::len);
+                // Each byte of a header's name that is not UTF-8 may become three.
+                let name = |bytes: &[u8]| str::from_utf8(bytes).map_or(3 * bytes.len(), str::len);
                 let cost =
-                    len(key) + len(value) + headers.map(|it| it.0.len() + len(it.1)).sum::<usize>();
+                    len(key) + len(value) + headers.map(|it| name(it.0) + len(it.1)).sum::<usize>();
                 if cost >= DECODED_BYTES_MAX {
                     return Err(format!("the record takes {cost} bytes of memory").into());
                 } else if fetched.records.len() >= options.records_max {

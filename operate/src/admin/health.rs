@@ -173,6 +173,10 @@ fn of_quorum(quorum: &Quorum) -> Vec<Finding> {
         let text = "No controller is active: leaders, topics and settings cannot change.".into();
         return vec![Finding::new(Severity::Critical, "no-controller", "lost-quorum", text)];
     }
+    if !is_told && quorum.voters.len() > 1 {
+        let text = "The active controller has not told which voters respond.".into();
+        return vec![Finding::new(Severity::Warning, "voter-silent", "lost-quorum", text)];
+    }
     let texts =
         silent.map(|it| format!("Controller {} does not respond to the active one.", it.id));
     texts.map(|text| Finding::new(Severity::Warning, "voter-silent", "lost-quorum", text)).collect()

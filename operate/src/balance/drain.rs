@@ -3,7 +3,10 @@
 //! The mark of a drain is the broker's dynamic setting `cordoned.log.dirs=*` (KIP-1066). Other drained
 //! brokers count as stopped, because their operators may stop them at any moment.
 
+use std::collections::BTreeSet;
+
 use coordinator::cluster::CORDONED;
+use net::wire::ErrorCode;
 
 use super::layout::{Layout, Partition};
 use super::plan::Plan;
@@ -107,6 +110,25 @@ pub fn mark(admin: &mut Admin, id: i32, is_drained: bool) -> Result<()> {
     admin.alter_configs(&Resource::Broker(id), &[(CORDONED, change)])
 }
 
+/// Metadata leaves out the topics that the principal may not describe, but the directories list them.
+/// A broker that is down may have any topic that the others have.
+fn hidden_topic(admin: &mut Admin, layout: &Layout, id: i32) -> Result<Option<Blocker>> {
+    let mut dirs = admin.log_dirs(None)?;
+    if dirs.get(&id).is_some_and(|told| told.is_ok()) {
+        dirs.retain(|broker, _| *broker == id);
+    }
+    let logs = dirs.values().flatten().flatten().flat_map(|dir| &dir.replicas);
+    let unknown = logs.filter(|log| layout.position(&log.id.topic, log.id.partition).is_none());
+    for name in BTreeSet::from_iter(unknown.map(|log| log.id.topic.as_str())) {
+        if admin.topic(name).is_err_and(|it| it.code() == Some(ErrorCode::TopicAuthorizationFailed))
+        {
+            let why = format!("topic {name} is hidden; drain as a user who may describe it");
+            return Ok(Some(Blocker { why, is_lasting: true }));
+        }
+    }
+    Ok(None)
+}
+
 /// All reasons not to stop broker `id` of `layout`, the lasting ones first.
 pub fn blockers(
     admin: &mut Admin,
@@ -135,6 +157,7 @@ pub fn blockers(
         let min_isr = configs[topic].first().and_then(|it| it.value.as_ref()?.parse().ok());
         blocker(layout, it, id, min_isr.unwrap_or(usize::MAX), replicas)
     }));
+    found.extend(hidden_topic(admin, layout, id)?);
     found.sort_by_key(|it| !it.is_lasting);
     Ok(found)
 }

@@ -60,9 +60,10 @@ impl Connection {
 
     /// Prints `value` as JSON, or `text` for people.
     pub fn show(&self, value: &impl Serialize, text: impl std::fmt::Display) -> Outcome {
-        match self.format {
-            Format::Json => output::say(serde_json::to_string_pretty(value)?),
-            Format::Table => output::say(text),
-        }
+        let text = match self.format {
+            Format::Json => serde_json::to_string_pretty(value)?,
+            Format::Table => text.to_string(),
+        };
+        output::say(output::escaped(&text))
     }
 }

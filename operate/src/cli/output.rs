@@ -45,7 +45,7 @@ pub fn write(bytes: &[u8]) -> Outcome<bool> {
 
 /// Prints a line to standard error.
 pub fn note(text: impl Display) {
-    _ = writeln!(io::stderr(), "{text}");
+    _ = writeln!(io::stderr(), "{}", escaped(&text.to_string()));
 }
 
 /// Lays out a table. A head that begins with `>` aligns its column to the right.
@@ -69,6 +69,18 @@ pub fn table<const N: usize>(
 /// The text without control characters.
 pub fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
+}
+
+/// Spells out the control characters but for line feeds and tabs. JSON keeps its meaning.
+pub fn escaped(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c.is_control() && !matches!(c, '\n' | '\t') {
+            true => out += &format!("\\u{:04x}", u32::from(c)),
+            false => out.push(c),
+        }
+    }
+    out
 }
 
 /// The value, or `-`.
@@ -144,4 +156,12 @@ pub fn progress<T>(message: &str, work: impl FnOnce(&ProgressBar) -> T) -> T {
         }
         work(bar)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_name_steers_the_terminal() {
+        assert_eq!(super::escaped("a\x1b\u{9b}\n"), "a\\u001b\\u009b\n");
+    }
 }

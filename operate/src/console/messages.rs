@@ -133,6 +133,9 @@ fn read(
     let [key, value, format] = ["key", "value", "format"].map(|it| visit.request.field(it));
     let mut hits = Vec::new();
     while !window.is_empty() && (backwards || hits.len() <= RECORDS_MAX) {
+        // Decoded records may take much memory, so all visitors take turns.
+        static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+        let _turn = TURN.lock();
         if deadline.is_some_and(|deadline| Instant::now() > deadline) {
             return Ok(None);
         }
@@ -148,11 +151,7 @@ fn read(
         fetched.records.retain(|it| {
             it.offset < window.end
                 && (key.is_empty() || it.key.as_deref() == Some(key.as_bytes()))
-                && (value.is_empty()
-                    || it
-                        .value
-                        .as_ref()
-                        .is_some_and(|it| String::from_utf8_lossy(it).contains(value)))
+                && (value.is_empty() || it.value.as_ref().is_some_and(|it| contains(it, value)))
         });
         let hit = |it: &Record| Hit {
             offset: it.offset,
@@ -169,6 +168,11 @@ fn read(
         window.start = fetched.next;
     }
     Ok(Some(hits))
+}
+
+/// Searches in place: a lossy copy of hostile bytes is three times as large.
+fn contains(bytes: &[u8], text: &str) -> bool {
+    bytes.utf8_chunks().any(|chunk| chunk.valid().contains(text))
 }
 
 fn row(id: &TopicPartition, record: &Record, wanted: &str) -> Markup {

@@ -66,7 +66,7 @@ impl Live {
 }
 
 /// The topics of a `ConsumerProtocolSubscription`. All versions begin as version 0 does.
-fn read_topics(
+pub(in crate::group) fn read_topics(
     metadata: &[u8],
 ) -> Result<impl Iterator<Item = Result<&str, RecordError>>, RecordError> {
     let (_, mut subscription) = Reader::new(metadata)?;
