@@ -96,7 +96,7 @@ pub fn create(
     configs: &[(&str, &str)],
 ) -> Result<Topic, PerfError> {
     // A yardstick that makes no topics has every topic.
-    if client.versions().highest::<CreateTopicsRequest<'_>>().is_ok() {
+    if find(client, name)?.is_none() {
         request_creation(client, name, partitions, configs)?;
     }
     wait(client, name, partitions as usize)
