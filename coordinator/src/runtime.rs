@@ -332,12 +332,13 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
             // No retry in this leader epoch, as in Kafka (`CoordinatorRuntime`, where it is FAILED
             // and answers NOT_COORDINATOR until the next leader epoch): a retry would read the same
             // bytes. The next leader reads another replica.
-            tracing::error!(%error, "a machine's log cannot be loaded");
+            tracing::error!(%error, "a coordinator cannot load a partition");
             inner.end(RequestError::Ended(error.to_string()));
         }
         Ok(bytes) => {
             let took = inner.env.now().since(begun);
-            tracing::info!(epoch = %inner.journal.epoch(), bytes, ?took, "a machine is loaded");
+            let of = std::any::type_name::<M>().rsplit("::").next();
+            tracing::info!(of, epoch = %inner.journal.epoch(), bytes, ?took, "a coordinator has loaded a partition");
             // A failure here is retried before the next request.
             let _ = inner.driver.begin(&mut inner.writer());
         }

@@ -128,7 +128,7 @@ impl ShardMetrics {
         }
     }
 
-    /// Counts a Produce of so many bytes that is as durable as its acks ask, or has failed.
+    /// Counts a Produce of so many bytes that is as durable as its acks ask, or has timed out.
     pub fn produced(&self, acks: Acks, bytes: usize, time: Duration) {
         self.produced[acks as usize].note(time);
         raise(&self.produced_bytes[acks as usize], bytes as u64);

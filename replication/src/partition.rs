@@ -478,7 +478,7 @@ impl<E: Env> Inner<E> {
             Change::Ignored => return change,
             Change::Version => {}
             Change::Leads | Change::Follows { .. } | Change::Stands => {
-                tracing::info!(id = %self.log.identity(), %epoch, ?change, "new leadership");
+                tracing::debug!(id = %self.log.identity(), %epoch, ?change, "new leadership");
                 self.verifications.borrow_mut().clear();
                 let ended = self.ended.replace(Rc::default());
                 let high_watermark = self.replica.borrow().high_watermark();

@@ -319,7 +319,15 @@ impl<E: NetEnv> Produce<E> {
         if shard.options().broker.replication.mutant != Some(Mutant::RefusalsForgotten) {
             self.share_refusals(&image, &mut refusals.borrow_mut());
         }
-        shard.metrics().produced(self.acks, self.bytes, shard.env().now().since(self.received_at));
+        // Quick refusals would make an outage look fast. They count as errors.
+        let mut outcomes = self.topics.iter().flat_map(|topic| &topic.partitions);
+        if outcomes.any(|(_, it)| matches!(it, Some(Ok(_) | Err(Failure::TimedOut)))) {
+            shard.metrics().produced(
+                self.acks,
+                self.bytes,
+                shard.env().now().since(self.received_at),
+            );
+        }
         self.encode(&image, listener)
     }
 

@@ -488,6 +488,14 @@ impl<E: NetEnv> Shard<E> {
         let me = self.options().me;
         self.take_settings(&image);
         for replica in delta.replica_changes(me).filter(|replica| self.owns(replica.id)) {
+            if let Some(after) = replica.after
+                && replica.before.is_none_or(|it| it.leader != after.leader)
+                && let Some(topic) = image.topic_by_id(replica.id.topic)
+            {
+                let (id, epoch) = (replica.id, after.leader_epoch);
+                let leader = after.leader.map_or("no broker".into(), |it| format!("broker {it}"));
+                tracing::info!(%id, %epoch, "{leader} leads {}-{}", topic.name, id.partition.0);
+            }
             if let (Some(before), Some(after)) = (replica.before, replica.after)
                 && after.leader == Some(me)
             {

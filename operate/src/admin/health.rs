@@ -28,6 +28,8 @@ pub struct Snapshot {
     pub quorum: Option<Quorum>,
     /// The topics, by name.
     pub topics: Vec<Topic>,
+    /// Whether only one topic was asked for.
+    pub is_of_one_topic: bool,
     /// The directories of each broker that is not fenced.
     pub dirs: Each<i32, Vec<LogDir>>,
     /// `min.insync.replicas` of the topics that have a replica out of sync.
@@ -107,11 +109,18 @@ impl Admin {
         let may_move = !short.is_empty() && quorum.as_ref().is_some_and(|it| it.leader.is_some());
         let reassignments =
             if may_move { self.reassignments().unwrap_or_default() } else { Vec::new() };
-        Ok(Snapshot { cluster, quorum, topics, dirs, min_isr, reassignments })
+        let is_of_one_topic = topic.is_some();
+        Ok(Snapshot { cluster, quorum, topics, is_of_one_topic, dirs, min_isr, reassignments })
     }
 }
 
 impl Snapshot {
+    /// Whether all working directories of a broker are cordoned.
+    pub fn is_drained(&self, id: i32) -> bool {
+        let Some(Ok(dirs)) = self.dirs.get(&id) else { return false };
+        dirs.iter().any(|dir| dir.cordoned) && dirs.iter().all(|dir| dir.cordoned || dir.offline)
+    }
+
     /// The bytes of each partition's largest replica.
     pub fn sizes(&self) -> BTreeMap<TopicPartition, u64> {
         let mut sizes = BTreeMap::new();
@@ -190,7 +199,13 @@ fn of_broker(snapshot: &Snapshot, id: i32) -> Vec<Finding> {
         let (severity, kind, incident, state) = if dir.offline {
             (Severity::Critical, "dir-offline", "dead-disk", "has failed".into())
         } else if dir.is_full() {
-            (Severity::Critical, "dir-full", "disk-full", format!("is full ({free} free)"))
+            let mut state =
+                format!("is full: records are refused, and the last {free} are reserved");
+            // The snapshot of one topic lacks the sizes of the others.
+            if let Some((bytes, name)) = largest_topic(dir).filter(|_| !snapshot.is_of_one_topic) {
+                state += &format!(". Its largest topic is {name} ({})", units::bytes(bytes));
+            }
+            (Severity::Critical, "dir-full", "disk-full", state)
         } else {
             let used = dir.used_percent().filter(|used| *used > USED_PERCENT_MAX)?;
             (
@@ -210,6 +225,13 @@ fn of_broker(snapshot: &Snapshot, id: i32) -> Vec<Finding> {
         Some(Ok(dirs)) => dirs.iter().filter_map(of_dir).collect(),
         _ => Vec::new(),
     }
+}
+
+fn largest_topic(dir: &LogDir) -> Option<(u64, &str)> {
+    let topics = dir.replicas.chunk_by(|a, b| a.id.topic == b.id.topic).map(|logs| {
+        (logs.iter().map(|it| it.bytes).fold(0, u64::saturating_add), logs[0].id.topic.as_str())
+    });
+    topics.max()
 }
 
 /// Severity, kind, incident and state. A replica that a move is `adding` need not be in sync.

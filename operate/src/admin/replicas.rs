@@ -47,6 +47,11 @@ impl LogDir {
         self.replicas.iter().map(|replica| replica.bytes).fold(0, u64::saturating_add)
     }
 
+    /// The bytes of its volume that are neither free nor in its replicas.
+    pub fn other_bytes(&self) -> Option<u64> {
+        Some(self.total_bytes?.saturating_sub(self.usable_bytes?).saturating_sub(self.bytes()))
+    }
+
     /// The used share of its volume, from 0 to 100.
     pub fn used_percent(&self) -> Option<u64> {
         let free = self.usable_bytes?.saturating_mul(100).checked_div(self.total_bytes?)?;

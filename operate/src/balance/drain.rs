@@ -38,6 +38,20 @@ pub fn plan(mut layout: Layout, id: i32, replicas: bool) -> Plan {
     plan
 }
 
+/// Plans to give broker `id` a share of the leaders: first of each topic, then of all together.
+pub fn plan_undo(mut layout: Layout, id: i32) -> Plan {
+    layout.brokers.entry(id).and_modify(|broker| broker.is_cordoned = false);
+    let mut plan = Plan::new(layout);
+    for topic in plan.after.partitions.chunk_by_mut(|a, b| a.topic == b.topic) {
+        let brokers = plan.before.brokers.clone();
+        let mut part = Plan::new(Layout { brokers, partitions: topic.to_vec() });
+        part.spread_leaders(0.0, |it| it.on(id).is_some());
+        topic.swap_with_slice(&mut part.after.partitions);
+    }
+    plan.spread_leaders(0.0, |it| it.on(id).is_some());
+    plan
+}
+
 /// The reason why a partition needs broker `id`. With `replicas`, any replica there is one.
 pub fn blocker(
     layout: &Layout,

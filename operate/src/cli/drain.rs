@@ -9,7 +9,6 @@ use super::{Connection, Outcome, output};
 use crate::admin::Admin;
 use crate::balance::drain::{self, Blocker};
 use crate::balance::layout::Layout;
-use crate::balance::plan::Plan;
 use crate::balance::{BalanceError, execute, observe, throttle};
 use crate::units;
 
@@ -23,7 +22,7 @@ pub(super) struct Drain {
     /// Also move all its replicas away, to remove it for good; it may be down
     #[arg(long)]
     replicas: bool,
-    /// End the drain: wait until the broker is in sync, and give it its share of leaders
+    /// End the drain: wait until the broker is in sync, and give it a share of the leaders (not the previous ones)
     #[arg(long, conflicts_with = "replicas")]
     undo: bool,
     /// How long to wait for replicas and voters that are behind, before it fails
@@ -136,10 +135,7 @@ impl Drain {
                 Ok(Vec::from_iter((!now.is_open(id)).then(|| marked.clone())))
             })?;
         }
-        let mut layout = observe::layout(admin)?;
-        layout.brokers.entry(id).and_modify(|broker| broker.is_cordoned = false);
-        let mut plan = Plan::new(layout);
-        plan.spread_leaders(0.0, |it| it.on(id).is_some());
+        let plan = drain::plan_undo(observe::layout(admin)?, id);
         connection.show(&as_json(&plan), as_text(&plan))?;
         if self.pace.dry_run {
             return Ok(());
@@ -148,7 +144,8 @@ impl Drain {
         tell(
             connection,
             format!(
-                "Broker {id} is back in use. `ringbolt cluster balance` also evens out sizes and load."
+                "Broker {id} is back in use. It gets a share of the leaders, not the previous ones. \
+                 `ringbolt cluster balance` also evens out sizes and load."
             ),
         )
     }

@@ -28,6 +28,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
         let state = match told {
             _ if broker.fenced => "down",
             Some(Err(Error::Unreached(_))) => "unreachable",
+            _ if snapshot.is_drained(id) => "drained",
             _ => "up",
         };
         hidden = hidden.or(told.and_then(|it| it.as_ref().err()?.code()));
@@ -39,6 +40,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
             dirs.push(json!({
                 "path": dir.path, "state": state, "replicas": dir.replicas.len(), "bytes": dir.bytes(),
                 "usable_bytes": dir.usable_bytes, "total_bytes": dir.total_bytes,
+                "other_bytes": dir.other_bytes(),
             }));
             let used = or_dash(dir.used_percent().map(|it| format!("{it}%")));
             dir_rows.push([
@@ -47,6 +49,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
                 state.into(),
                 count(dir.replicas.len()),
                 bytes(dir.bytes()),
+                or_dash(dir.other_bytes().map(bytes)),
                 or_dash(dir.usable_bytes.map(bytes)),
                 used,
             ]);
@@ -66,8 +69,12 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
         ]);
     }
     let (topics, partitions) = (snapshot.topics.len(), partitions().count());
+    let internal = match snapshot.topics.iter().filter(|topic| topic.internal).count() {
+        0 => String::new(),
+        some => format!(" ({some} internal)"),
+    };
     let mut head = format!(
-        "Cluster {}: {}, {}, {}.",
+        "Cluster {}: {}, {}{internal}, {}.",
         cluster.id,
         plural(brokers.len(), "broker"),
         plural(topics, "topic"),
@@ -82,6 +89,9 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
     if !snapshot.reassignments.is_empty() {
         head += &format!(" Moving: {}.", plural(snapshot.reassignments.len(), "partition"));
     }
+    for id in cluster.brokers.iter().map(|it| it.id).filter(|id| snapshot.is_drained(*id)) {
+        head += &format!("\nBroker {id} is drained, until `ringbolt cluster drain {id} --undo`.");
+    }
     let text = [
         head,
         table(
@@ -91,7 +101,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
         match hidden {
             Some(code) => format!("The disks were not examined ({code})."),
             None => table(
-                [">BROKER", "DIRECTORY", "STATE", ">REPLICAS", ">LOGS", ">FREE", ">USED"],
+                [">BROKER", "DIRECTORY", "STATE", ">REPLICAS", ">LOGS", ">OTHER", ">FREE", ">USED"],
                 dir_rows,
             ),
         },

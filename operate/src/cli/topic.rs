@@ -264,8 +264,9 @@ impl Trim {
         let records = format!("{} of {}", plural(total, "record"), self.topic);
         let table = self.confirm.ask_below(table, format!("Delete {records}?"))?;
         progress("Trimming", |_| admin.retry(|admin| all(admin.delete_records(&below)?)))?;
-        connection
-            .show(&plan, format!("{table}Deleted {records}. Space returns in whole segments."))
+        let is_all = self.to_offset.is_none() && self.to_datetime.is_none();
+        let how = if is_all { "within seconds" } else { "in whole segments" };
+        connection.show(&plan, format!("{table}Deleted {records}. Space returns {how}."))
     }
 }
 

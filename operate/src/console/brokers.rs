@@ -88,7 +88,10 @@ pub fn summary(snapshot: &Snapshot) -> Markup {
                 td { @match dirs {
                     None => span.badge.bad { "down" },
                     Some(Err(Error::Unreached(_))) => span.badge.bad { "no answer" },
-                    _ => span.badge.ok { "up" },
+                    _ => {
+                        @if snapshot.is_drained(it.id) { span.badge.idle { "drained" } }
+                        @else { span.badge.ok { "up" } }
+                    },
                 } }
                 td.wide.dim { (it.address) @if let Some(rack) = &it.rack { " · " (rack) } }
                 td.n {
