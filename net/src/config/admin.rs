@@ -124,7 +124,7 @@ pub(super) const CLIENT: Setting = row(
     Values::Text,
     "",
     "",
-    "A client's properties file for the lag metrics and the balancer (default: this node's identity), and for a console without logins.",
+    "Client properties for lag metrics, the balancer and a console without logins; empty: as this node.",
     Apply::Text(|config, text| {
         config.admin.client = (!text.is_empty()).then(|| text.into());
         Ok(())

@@ -141,10 +141,12 @@ impl Admin {
             let timeout_ms = self.timeout_ms().min(PROBE_MS_MAX);
             let probe =
                 UpdateFeaturesRequest { timeout_ms, validate_only: true, ..Default::default() };
-            if self
-                .call_once(To::Any, &probe, |it| Ok(it.error_code))
-                .is_ok_and(ErrorCode::is_retriable)
-            {
+            // A broker may wait for the controller for longer than this client waits for the broker.
+            let is_lost = match self.call_once(To::Any, &probe, |it| Ok(it.error_code)) {
+                Ok(code) => code.is_retriable(),
+                Err(error) => matches!(error, Error::NoBroker(_)),
+            };
+            if is_lost {
                 quorum.leader = None;
             }
         }
