@@ -28,7 +28,8 @@ pub enum Decision<'a> {
 /// A set of rules.
 #[derive(Clone, Debug, Default)]
 pub struct Acls {
-    all: SharedMap<Arc<Acl>, ()>,
+    /// Each with its principal's name, of which there is one copy.
+    all: SharedMap<Arc<Acl>, Arc<str>>,
     /// By the code of the resource type.
     trees: [Option<Arc<Node>>; 8],
 }
@@ -44,10 +45,15 @@ struct Node {
     literal: Vec<Rule>,
 }
 
+/// All that a check needs of a rule. Reading the [`Acl`] would cost two more cache misses.
 #[derive(Clone, Debug)]
 struct Rule {
     /// See [`hash`].
     principal: u32,
+    name: Arc<str>,
+    /// A bit for each operation that it decides on, by the operation's code.
+    operations: u32,
+    permission: Permission,
     host: Host,
     acl: Arc<Acl>,
 }
@@ -156,7 +162,7 @@ impl Acls {
     /// The rules of one principal, or all rules.
     pub fn of(&self, principal: Option<&str>) -> impl Iterator<Item = &Acl> {
         let from = self.all.iter_after(move |acl| Some(&*acl.principal) < principal);
-        from.map(|(acl, ())| &**acl)
+        from.map(|(acl, _)| &**acl)
             .take_while(move |acl| principal.is_none_or(|principal| acl.principal == principal))
     }
 
@@ -167,9 +173,18 @@ impl Acls {
 
     /// Adds a rule, unless it is there.
     pub fn insert(&mut self, acl: &Acl) {
-        let (principal, host) = (hash(&acl.principal), Host::parse(&acl.host));
-        let rule = Rule { principal, host, acl: Arc::new(acl.clone()) };
-        if self.all.insert(rule.acl.clone(), ()).is_none() {
+        let same = self.all.iter_after(|it| it.principal < acl.principal).next();
+        let same = same.map(|(_, name)| name).filter(|name| ***name == *acl.principal);
+        let operations = (0..32).filter_map(Operation::of_code).filter(|it| acl.concerns(*it));
+        let rule = Rule {
+            principal: hash(&acl.principal),
+            name: same.cloned().unwrap_or_else(|| acl.principal.as_str().into()),
+            operations: operations.map(|it| 1 << it as u32).sum(),
+            permission: acl.permission,
+            host: Host::parse(&acl.host),
+            acl: Arc::new(acl.clone()),
+        };
+        if self.all.insert(rule.acl.clone(), rule.name.clone()).is_none() {
             self.change(acl, |rules, at| rules.insert(at, rule));
         }
     }
@@ -236,10 +251,10 @@ impl Acls {
                 for rule in rules.iter().take_while(|rule| rule.principal == hash) {
                     let acl = &*rule.acl;
                     if rule.host.contains(host)
-                        && acl.concerns(operation)
-                        && (hash == 0 || acl.principal == principal)
+                        && rule.operations & 1 << operation as u32 != 0
+                        && (hash == 0 || *rule.name == *principal)
                     {
-                        decision = match (acl.permission, decision) {
+                        decision = match (rule.permission, decision) {
                             (_, Decision::Denied(_)) => return,
                             (Permission::Deny, _) => Decision::Denied(acl),
                             (Permission::Allow, _) => Decision::Allowed(acl),
