@@ -122,6 +122,12 @@ pub fn broker_settings(broker: Option<BrokerId>) -> String {
 /// Settings that differ from the brokers', by name.
 pub type Overrides = BTreeMap<String, String>;
 
+/// The bytes of some overrides. `key` is the name under which they are stored, unless they are a topic's.
+pub(crate) fn settings_bytes(key: &str, overrides: &Overrides) -> usize {
+    let bytes: usize = overrides.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if overrides.is_empty() { 0 } else { key.len() + bytes }
+}
+
 /// All metadata of a cluster.
 #[derive(Clone, Default, Debug)]
 pub struct Cluster {
@@ -140,6 +146,8 @@ pub struct Cluster {
     groups: SharedMap<Arc<str>, Arc<Overrides>>,
     access: Arc<Access>,
     partitions: usize,
+    /// The sum of all [`settings_bytes`].
+    settings_bytes: usize,
     /// Every record that created, grew or deleted a topic is below this offset.
     topics_changed: Offset,
     last_broker_epoch: BrokerEpoch,
@@ -155,6 +163,7 @@ impl PartialEq for Cluster {
             && self.deleted.iter().eq(other.deleted.iter())
             && self.groups.iter().eq(other.groups.iter())
             && self.access.changes().eq(other.access.changes())
+            && self.settings_bytes == other.settings_bytes
             && self.last_broker_epoch == other.last_broker_epoch
             && self.next_producer_id == other.next_producer_id
     }
@@ -282,6 +291,11 @@ impl Cluster {
         self.groups.len()
     }
 
+    /// The bytes of the settings of all topics, groups and brokers.
+    pub fn settings_bytes(&self) -> usize {
+        self.settings_bytes
+    }
+
     /// Its ACLs, SCRAM credentials, delegation tokens and quotas.
     pub fn access(&self) -> &Access {
         &self.access
@@ -367,7 +381,13 @@ impl Cluster {
                 self.change_partitions(*topic, partitions);
             }
             Record::TopicOverridesChanged { topic, changes } => {
-                self.change_topic(*topic, |topic| topic.change_overrides(changes));
+                let mut bytes = self.settings_bytes;
+                self.change_topic(*topic, |topic| {
+                    bytes -= settings_bytes("", &topic.overrides);
+                    topic.change_overrides(changes);
+                    bytes += settings_bytes("", &topic.overrides);
+                });
+                self.settings_bytes = bytes;
             }
             Record::GroupOverridesChanged { group, changes } => self.change_group(group, changes),
             Record::AccessChanged(change) => Arc::make_mut(&mut self.access).apply(change),
@@ -468,6 +488,7 @@ impl Cluster {
             self.unified.insert(unified.into(), name);
         }
         self.partitions += topic.partitions.len();
+        self.settings_bytes += settings_bytes("", &topic.overrides);
     }
 
     fn change_topic(&mut self, id: TopicId, change: impl FnOnce(&mut Topic)) {
@@ -481,7 +502,9 @@ impl Cluster {
 
     fn change_group(&mut self, group: &str, changes: &[(String, Option<String>)]) {
         let mut overrides = self.group_overrides(group).cloned().unwrap_or_default();
+        self.settings_bytes -= settings_bytes(group, &overrides);
         change_overrides(&mut overrides, changes);
+        self.settings_bytes += settings_bytes(group, &overrides);
         match overrides.is_empty() {
             true => self.groups.remove(group),
             false => self.groups.insert(group.into(), Arc::new(overrides)),
@@ -495,6 +518,7 @@ impl Cluster {
             self.unified.remove(unified.as_str());
         }
         self.partitions -= topic.partitions.len();
+        self.settings_bytes -= settings_bytes("", &topic.overrides);
         let mut holders: Vec<BrokerId> =
             topic.partitions.iter().flat_map(|p| p.replicas.iter().copied()).collect();
         holders.sort_unstable();
@@ -534,6 +558,7 @@ impl Cluster {
             cluster.deleted.insert(id, Arc::new(topic));
         }
         for (name, overrides) in parts.groups {
+            cluster.settings_bytes += settings_bytes(&name, &overrides);
             cluster.groups.insert(name.into(), Arc::new(overrides));
         }
         let access = Arc::make_mut(&mut cluster.access);

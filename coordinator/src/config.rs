@@ -45,6 +45,9 @@ pub struct Config {
     pub brokers_max: usize,
     /// Longest name or value of one override, in bytes.
     pub override_bytes_max: usize,
+    /// Most bytes of the settings of all topics and groups, with the names of those groups. Every node
+    /// holds them, and every snapshot.
+    pub settings_bytes_max: usize,
     /// Most groups that have settings of their own.
     pub configured_groups_max: usize,
     /// The bounds of the time settings that groups may override.
@@ -89,6 +92,7 @@ impl Default for Config {
             deleted_topics_max: 100_000,
             brokers_max: 1_000,
             override_bytes_max: 1024,
+            settings_bytes_max: 32 << 20,
             configured_groups_max: 100_000,
             group_times: Bounds::default(),
             snapshot_bytes: 20 << 20,

@@ -13,7 +13,9 @@ use super::{
     Change, ConfigChange, Controller, Edit, Refusal, Rules, Why, check_topic_name, features,
 };
 use crate::cluster::features::GROUP_SETTINGS;
-use crate::cluster::{NO_GROUP, Overrides, Topic, broker_settings, change_overrides};
+use crate::cluster::{
+    NO_GROUP, Overrides, Topic, broker_settings, change_overrides, settings_bytes,
+};
 use crate::group::NAME_BYTES_MAX;
 use crate::machine::Observed;
 use crate::records::Record;
@@ -23,6 +25,35 @@ const LISTED_BYTES_MAX: usize = 64;
 
 /// Most bytes of present values in the topics that one request changes. Checking them takes some 100 ms.
 const STORED_BYTES_MAX: usize = 2 << 20;
+
+/// The bytes that one request may still add to the settings of topics and groups.
+pub(super) struct SettingsRoom {
+    left: usize,
+    max: usize,
+}
+
+impl SettingsRoom {
+    pub fn new(seen: Observed<'_, Controller>) -> SettingsRoom {
+        let max = seen.config.settings_bytes_max;
+        SettingsRoom { left: max.saturating_sub(seen.hard.settings_bytes()), max }
+    }
+
+    /// Takes the growth from `before` to `after`, for the [`settings_bytes`] under `key`.
+    pub fn take(
+        &mut self,
+        key: &str,
+        before: &Overrides,
+        after: &Overrides,
+    ) -> Result<(), Refusal> {
+        let growth = settings_bytes(key, after).saturating_sub(settings_bytes(key, before));
+        self.left = self.left.checked_sub(growth).ok_or_else(|| {
+            let message =
+                format!("The settings of all topics and groups may take {} bytes.", self.max);
+            Refusal::new(Why::LimitReached, message)
+        })?;
+        Ok(())
+    }
+}
 
 /// The overrides of a new topic. Refused if one has no value or is invalid.
 pub(super) fn of_new_topic(
@@ -49,13 +80,13 @@ pub(super) fn alter(
     validate_only: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
-    let mut room = STORED_BYTES_MAX;
+    let (mut room, mut bytes) = (STORED_BYTES_MAX, SettingsRoom::new(seen));
     each(changes, |change| {
         let stored = seen.hard.topic(&change.name).into_iter().flat_map(|it| it.overrides.values());
         room = room.checked_sub(stored.map(String::len).sum()).ok_or_else(|| {
             Refusal::new(Why::LimitReached, "These topics have too many settings for one request.")
         })?;
-        let record = alter_topic(seen, change)?;
+        let record = alter_topic(seen, change, &mut bytes)?;
         if !validate_only && let Some(record) = record {
             follow(seen, &record, records);
         }
@@ -70,9 +101,9 @@ pub(super) fn alter_groups(
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
     let (most, there) = (seen.config.configured_groups_max, seen.hard.configured_group_count());
-    let mut room = most.saturating_sub(there);
+    let (mut room, mut bytes) = (most.saturating_sub(there), SettingsRoom::new(seen));
     each(changes, |change| {
-        let record = alter_group(seen, change, &mut room)?;
+        let record = alter_group(seen, change, &mut room, &mut bytes)?;
         if !validate_only && let Some(record) = record {
             follow_brokers(seen, &record, records);
             records.push(record);
@@ -139,6 +170,7 @@ fn follow_brokers(seen: Observed<'_, Controller>, change: &Record, records: &mut
 fn alter_topic(
     seen: Observed<'_, Controller>,
     change: ConfigChange,
+    bytes: &mut SettingsRoom,
 ) -> Result<Option<Record>, Refusal> {
     if change.name.is_empty() {
         let message = "Default topic resources are not allowed.";
@@ -151,6 +183,7 @@ fn alter_topic(
     let after = changed(seen, &before, change.change, partitions)?;
     check(seen, &after, partitions)?;
     let topic = topic.ok_or_else(unknown_topic)?.id;
+    bytes.take("", &before, &after)?;
     let changes = difference(&before, &after);
     Ok(changes.map(|changes| Record::TopicOverridesChanged { topic, changes }))
 }
@@ -164,6 +197,7 @@ fn alter_group(
     seen: Observed<'_, Controller>,
     change: ConfigChange,
     room: &mut usize,
+    bytes: &mut SettingsRoom,
 ) -> Result<Option<Record>, Refusal> {
     let group = change.name;
     if group.is_empty() {
@@ -188,6 +222,11 @@ fn alter_group(
             let message = format!("{most} groups have settings of their own already.");
             Refusal::new(Why::LimitReached, message)
         })?;
+    }
+    // An operator can always drain or throttle a broker that has registered.
+    let mut brokers = seen.hard.brokers().map(|broker| Some(broker.id)).chain([None]);
+    if is_group || !brokers.any(|id| broker_settings(id) == group) {
+        bytes.take(&group, &before, &after)?;
     }
     let Some(changes) = difference(&before, &after) else { return Ok(None) };
     features::require(seen, "Settings of groups and brokers", GROUP_SETTINGS)?;

@@ -11,7 +11,7 @@ use super::{
     Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, TopicRef, Why,
     check_topic_name, configs, is_internal, placement,
 };
-use crate::cluster::{Cluster, Partition, Topic, unify};
+use crate::cluster::{Cluster, Overrides, Partition, Topic, unify};
 use crate::machine::Observed;
 use crate::records::Record;
 
@@ -23,13 +23,15 @@ struct Taking<'a> {
     seen: Observed<'a, Controller>,
     topics: usize,
     partitions: usize,
+    settings: configs::SettingsRoom,
     /// Unified names (see [`unify`]) of topics that this request creates.
     unified: BTreeMap<String, String>,
 }
 
 impl<'a> Taking<'a> {
     fn new(seen: Observed<'a, Controller>) -> Taking<'a> {
-        Taking { seen, topics: 0, partitions: 0, unified: BTreeMap::new() }
+        let settings = configs::SettingsRoom::new(seen);
+        Taking { seen, topics: 0, partitions: 0, settings, unified: BTreeMap::new() }
     }
 
     /// Whether `topics` more with `partitions` more fit under the limits.
@@ -126,6 +128,9 @@ fn create_one(
     }
     let overrides = configs::of_new_topic(seen, &new.overrides)?;
     let placed = place_new(taking, &new, random)?;
+    if !is_internal(&new.name) {
+        taking.settings.take("", &Overrides::new(), &overrides)?;
+    }
     taking.take(1, placed.len());
     if let Some(unified) = unified {
         taking.unified.insert(unified, new.name.clone());

@@ -464,3 +464,30 @@ fn what_all_brokers_are_given_holds_for_topics_that_say_nothing() {
     assert_eq!(c.alter_group(&all, set(None)), Ok(()));
     assert_eq!(minimum(&c), 1);
 }
+
+#[test]
+fn settings_of_topics_and_groups_share_one_limit_of_bytes() {
+    let mut c = Alone::with_brokers(1);
+    c.config.settings_bytes_max = 200;
+    let padded = |name: &str, bytes: usize| {
+        vec![(name.to_string(), Some(format!("{:0>1$}", 50_000, bytes - name.len())))]
+    };
+    let with =
+        |name, bytes| NewTopic { overrides: padded("retention.ms", bytes), ..topic(name, 1, 1) };
+    let made = c.create(vec![with("a", 100), with("b", 101), with("c", 50)]);
+    assert_eq!(Vec::from_iter(made.iter().map(|(_, made)| made.is_ok())), [true, false, true]);
+    // The name of a group counts, too.
+    let session = || Change::Replace(padded("consumer.session.timeout.ms", 40));
+    assert_eq!(c.alter_group("eleven-long", session()).unwrap_err().why, Why::LimitReached);
+    assert_eq!(c.alter_group("ten-is-all", session()), Ok(()));
+    let retention = |bytes| Change::Replace(padded("retention.ms", bytes));
+    assert_eq!(c.alter("c", retention(51)), Some(Why::LimitReached));
+    assert_eq!(c.create_one(topic("plain", 1, 1)), None);
+    assert_eq!(c.create_one(with("__consumer_offsets", 30)), None);
+    let of_broker = |id| coordinator::cluster::broker_settings(Some(BrokerId(id)));
+    assert!(c.alter_group(&of_broker(2), retention(30)).is_err(), "there is no such broker");
+    assert_eq!(c.alter_group(&of_broker(1), retention(30)), Ok(()));
+    assert_eq!(c.alter("c", retention(20)), None, "beyond the limit, settings may shrink");
+    c.delete(vec![by_name("a")]);
+    assert_eq!(c.cluster.settings_bytes(), 20 + 50 + 30 + 30 + of_broker(1).len());
+}
