@@ -359,6 +359,13 @@ impl Soft {
         self.live.get_key_value(group).map_or_else(|| group.into(), |(name, _)| name.clone())
     }
 
+    /// Drops a classic group's live state, with its timers.
+    fn dissolve(&mut self, seen: Observed<'_, Groups>, name: &str, out: &mut Outcome<Groups>) {
+        if let Some((name, mut live)) = self.live.remove_entry(name) {
+            live.dissolve(&mut context(seen, name, &mut self.timers, out));
+        }
+    }
+
     /// Drops a group's live state once it is no longer needed.
     fn tidy(&mut self, name: &str) {
         if self.live.get(name).is_some_and(Live::is_over) {
@@ -544,7 +551,7 @@ fn decide_delete(
     names.dedup();
     let mut room = seen.config.records_bytes_max;
     let delete = |name: String| {
-        let fault = describe::delete(seen.hard, soft, &name, &mut out.records, &mut room).err();
+        let fault = describe::delete(seen, soft, &name, out, &mut room).err();
         (name, fault)
     };
     names.into_iter().map(delete).collect()

@@ -335,7 +335,8 @@ fn replace<T>(map: &mut BTreeMap<Rc<str>, T>, key: &Rc<str>, value: Option<T>) {
 impl GroupValue {
     /// The record of `group` itself for its next epoch.
     fn next(group: &ConsumerGroup, topics_hash: i64, now: Timestamp) -> GroupValue {
-        let epoch = group.epoch.checked_add(1).expect("an epoch a second lasts 68 years");
+        // One client can reach the last epoch within a day. Heartbeats are refused from then on.
+        let epoch = group.epoch.saturating_add(1);
         GroupValue { epoch, topics_hash, created: group.created.or(Some(now)) }
     }
 }

@@ -242,9 +242,7 @@ fn begin(
     let sight = soft.sight(&name);
     let inputs = inputs(seen, &sight, &name);
     let replied = heartbeat(&name, None, &mut life, inputs, beat, &mut effects)?;
-    if let Some(mut live) = soft.live.remove(&name) {
-        live.dissolve(&mut context(seen, name.clone(), &mut soft.timers, out));
-    }
+    soft.dissolve(seen, &name, out);
     if classic.is_some() {
         out.record(Record::Classic(name.to_string(), None));
     }

@@ -8,7 +8,8 @@ use super::consumer;
 use super::offsets::sweep::TOMBSTONE_BYTES;
 use super::records::{OffsetKey, Record};
 use super::request::{Described, DescribedMember, GroupFault, List, Listed};
-use super::{Group, Hard, Soft};
+use super::{Group, Groups, Hard, Soft};
+use crate::machine::{Observed, Outcome};
 
 /// Kafka's name of a group that is not there.
 const DEAD: &str = "Dead";
@@ -83,12 +84,13 @@ pub(super) fn list(hard: &Hard, soft: &Soft, asked: &List) -> Vec<Listed> {
 /// Deletes an empty group and its offsets. If that takes more than `room` bytes of records, deletes
 /// as much as fits, and the client retries.
 pub(super) fn delete(
-    hard: &Hard,
+    seen: Observed<'_, Groups>,
     soft: &mut Soft,
     name: &str,
-    records: &mut Vec<Record>,
+    out: &mut Outcome<Groups>,
     room: &mut usize,
 ) -> Result<(), GroupFault> {
+    let hard = seen.hard;
     let group = hard.groups.get(name).ok_or(GroupFault::GroupIdNotFound)?;
     let is_used = match group {
         Group::Classic(_) => soft.live.get(name).is_some_and(|live| live.phase() != Phase::Empty),
@@ -98,7 +100,8 @@ pub(super) fn delete(
         return Err(GroupFault::NonEmptyGroup);
     }
     // A client that was given an id and has not come yet has to ask anew.
-    soft.live.remove(name);
+    soft.dissolve(seen, name, out);
+    let records = &mut out.records;
     let committed = hard.offsets.of_group(name).map(|(topic, partition, _)| (&**topic, partition));
     // Pending offsets of open transactions are deleted too.
     let mut offsets = hard.pending.of_group(name);

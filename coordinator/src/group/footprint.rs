@@ -2,6 +2,8 @@
 //!
 //! Both use the same weights. State that a request adds for free must be paid for by an earlier one.
 
+use std::collections::BTreeSet;
+
 use super::classic::Live;
 use super::classic::member::{self, Member};
 use super::classic::subscription::read_topics;
@@ -53,7 +55,8 @@ impl Footprint for Groups {
         match request {
             Request::Join(it) => new(&it.group) + join(hard, soft, it),
             Request::ConsumerHeartbeat(it) if it.beat.epoch >= 0 => {
-                new(&it.group) + heartbeat(hard, soft, it)
+                let classic = soft.live.get(&*it.group).map_or(0, conversion);
+                new(&it.group) + classic + heartbeat(hard, soft, it)
             }
             Request::CommitOffsets(it) => new(&it.group) + commit(hard, it),
             Request::Sync(it) => it.assignments.iter().map(|(_, one)| assignment(one)).sum(),
@@ -103,6 +106,12 @@ fn classic_group(live: &Live) -> usize {
     let members = live.members().values().map(|it| classic_member(it) + assignment(&it.assignment));
     let (pending, protocol_type) = live.pending_and_type();
     members.sum::<usize>() + pending * MEMBER_BYTES + LISTED_WEIGHT * protocol_type.len()
+}
+
+/// The growth of a classic group that becomes a consumer group: its assignments are read then, four
+/// bytes to a partition.
+fn conversion(live: &Live) -> usize {
+    live.members().values().map(|it| it.assignment.len() / 4 * ASSIGNED_BYTES).sum()
 }
 
 /// Without the topics, which members share.
@@ -161,9 +170,10 @@ fn heartbeat(
     let like = member.or_else(|| Some(group?.members().next()?.1));
     let assigned = |name: &String| topics.by_name(name).map_or(0, |(_, count)| count as usize);
     let is_new = |name: &&String| like.is_none_or(|it| !it.topics.contains(*name));
-    let list = beat.topics.as_ref().filter(|all| {
-        like.is_none_or(|it| it.topics.len() != all.len()) || all.iter().any(|name| is_new(&name))
-    });
+    let list = beat
+        .topics
+        .as_ref()
+        .filter(|all| like.is_none_or(|it| !it.topics.iter().eq(BTreeSet::from_iter(*all))));
     let pattern = beat
         .pattern
         .as_deref()

@@ -3,6 +3,7 @@
 use std::net::TcpListener;
 
 use net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use net::wire::delete_groups::DeleteGroupsRequest;
 use net::wire::find_coordinator::FindCoordinatorRequest;
 use net::wire::init_producer_id::InitProducerIdRequest;
 use net::wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -200,4 +201,47 @@ fn timers_and_stored_generations_hide_no_memory() {
         stored
     });
     assert!(rounds.iter().sum::<usize>() < 120 && rounds[3] * 3 < rounds[0] * 2, "{rounds:?}");
+}
+
+#[test]
+fn a_deleted_group_leaves_no_timers() {
+    let data = tempfile::tempdir().expect("a directory");
+    let variables = [("RINGBOLT_OFFSETS_TOPIC_NUM_PARTITIONS", "1")];
+    let broker = Broker::start_with(data.path(), &variables);
+    let mut hostile = broker.client();
+    find_groups(&mut hostile);
+    let (before, group) = (broker.resident_bytes(), "x".repeat(32_000));
+    for _ in 0..2_000 {
+        until("an id", || {
+            (join(&mut hostile, 4, (&group, ""), b"").0 == ErrorCode::MemberIdRequired)
+                .then_some(())
+        });
+        let request = DeleteGroupsRequest { groups_names: vec![&*group].into() };
+        assert!(hostile.call(&request).unwrap().results.first().unwrap().error_code.is_none());
+    }
+    assert!(broker.resident_bytes() < before + (48 << 20), "{before} {}", broker.resident_bytes());
+}
+
+#[test]
+fn a_subscription_that_is_padded_with_duplicates_is_charged() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_broker, mut hostile) = with_8_megabytes(data.path());
+    let names: Vec<_> = (0..30).map(|at| format!("{at:x<32000}")).collect();
+    let mut subscribe = |member: usize, member_epoch, left_out: Option<usize>| {
+        let name = |at| &*names[if Some(at) == left_out { at + 1 } else { at }];
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: "g",
+            member_id: &member.to_string(),
+            member_epoch,
+            rebalance_timeout_ms: 600_000,
+            subscribed_topic_names: Some((0..names.len()).map(name).collect()),
+            topic_partitions: Some(Vec::new().into()),
+            ..Default::default()
+        };
+        let response = hostile.call_in(&request, 1).unwrap();
+        response.error_code.is_none().then_some(response.member_epoch).ok_or(response.error_code)
+    };
+    let epochs: Vec<_> = (0..12).map(|member| subscribe(member, 0, None).unwrap()).collect();
+    let mut codes = (0..12).map(|member| subscribe(member, epochs[member], Some(member)));
+    assert_eq!(codes.find_map(Result::err), Some(ErrorCode::PolicyViolation));
 }

@@ -73,6 +73,9 @@ pub fn heartbeat(
         (Some(group), LEAVE_EPOCH | AWAY_EPOCH) => {
             return leave(name, group, soft, inputs, &beat, out);
         }
+        (Some(group), _) if group.epoch == i32::MAX => {
+            return Err(Fault::InvalidRequest("the group has used up its epochs; delete it"));
+        }
         (Some(_), _) => {}
     }
     if beat.member.is_empty() {

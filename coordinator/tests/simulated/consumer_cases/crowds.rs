@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use coordinator::group::consumer::names::GROUP_WISHES_MAX;
-use coordinator::group::consumer::{ConsumerGroup, DEPARTURE_BYTES_MAX};
+use coordinator::group::consumer::records::{Change, GroupValue};
+use coordinator::group::consumer::{self, ConsumerGroup, DEPARTURE_BYTES_MAX};
 
 use super::*;
 
@@ -123,4 +124,19 @@ fn subscriptions_that_differ_have_a_limit_together_also_when_a_pattern_grows() {
     assert_eq!(join(&mut unlike, MEMBERS, 0, MATCHED), Err(Fault::TooManyTopics));
     assert_eq!(join(&mut alike, MEMBERS, 0, MATCHED + 1), Ok(MATCHED + 1));
     assert_eq!(join(&mut alike, 0, 1, MATCHED + 1), Err(Fault::TooManyTopics));
+}
+
+#[test]
+fn a_group_that_has_used_up_its_epochs_is_refused_until_it_is_deleted() {
+    let mut f = Fixture::new();
+    let value = GroupValue { epoch: i32::MAX - 1, topics_hash: 0, created: None };
+    let record = consumer::Record { group: "g".into(), change: Change::Group(Some(value)) };
+    f.g.log.push(Record::Consumer(record).store());
+    f.g.fail_over();
+    assert_eq!(f.beat(joining("a")).unwrap().epoch, i32::MAX);
+    assert!(matches!(f.beat(joining("b")), Err(Fault::InvalidRequest(_))));
+    // The end of a session begins an epoch, too.
+    f.g.pass_ms(600_000);
+    f.g.now(Request::Delete(vec!["g".into()]));
+    assert!(f.beat(joining("b")).unwrap().epoch < 3);
 }
