@@ -2,17 +2,18 @@
 //! responds while shards are busy and costs them nothing.
 //!
 //! One thread reads all requests, so an idle socket costs no thread. A whole request gets a thread
-//! from the allowance of its path, so slow pages keep no probe or scrape waiting. A connection
-//! carries one request.
+//! from the allowance of its path and host, so slow pages and slow readers keep no probe or scrape
+//! waiting. The liveness probe needs no thread. A connection carries one request.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use net::broker::shares::host_of;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 mod message;
@@ -23,9 +24,13 @@ pub use message::{Request, Response};
 /// Most connections whose request is not whole yet. A new one pushes out the oldest.
 const WAITING_CLIENTS_MAX: usize = 128;
 /// Most requests in progress for each of [`OWN_ALLOWANCE`], and for all other paths together.
-const REQUESTS_MAX: usize = 8;
+const REQUESTS_MAX: usize = 12;
+/// Most of them from one host. A browser sends six.
+const HOST_REQUESTS_MAX: usize = 8;
+/// The path whose answer is short and waits for nothing.
+const LIVENESS: &str = "/healthz";
 /// The paths that do not compete with the console's pages.
-const OWN_ALLOWANCE: [&str; 4] = ["/metrics", "/healthz", "/readyz", "/assets/"];
+const OWN_ALLOWANCE: [&str; 3] = ["/metrics", "/readyz", "/assets/"];
 /// How long a client may take to send its request, and to read the response.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 10 });
 
@@ -58,8 +63,8 @@ struct Server {
     answer: Answer,
     /// The oldest comes first.
     waiting: VecDeque<Client>,
-    /// Each request in progress holds a clone of its allowance.
-    busy: [Arc<()>; OWN_ALLOWANCE.len() + 1],
+    /// The hosts of the requests in progress, by allowance. Each thread owns its entry.
+    busy: [Vec<Weak<IpAddr>>; OWN_ALLOWANCE.len() + 1],
 }
 
 struct Client {
@@ -96,7 +101,7 @@ impl Server {
     }
 
     /// Gives the client back if its request is not whole yet.
-    fn read(&self, mut client: Client) -> Option<Client> {
+    fn read(&mut self, mut client: Client) -> Option<Client> {
         let mut part = [0; 32 << 10];
         match client.stream.read(&mut part) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -105,30 +110,36 @@ impl Server {
         }
         match Request::parse(&client.received, client.peer) {
             Ok(None) => return Some(client),
-            Ok(Some(request)) => self.answer_aside(client.stream, request),
-            // A refusal fits into the socket's empty buffer.
+            // These responses fit into the socket's empty buffer.
+            Ok(Some(request)) if request.path == LIVENESS => {
+                _ = client.stream.write(&(self.answer)(&request).encode(request.method != "HEAD"));
+            }
             Err(refusal) => _ = client.stream.write(&refusal.encode(true)),
+            Ok(Some(request)) => self.answer_aside(client, request),
         }
         None
     }
 
-    fn answer_aside(&self, mut stream: TcpStream, request: Request) {
+    fn answer_aside(&mut self, Client { mut stream, peer, .. }: Client, request: Request) {
         let own = OWN_ALLOWANCE.iter().position(|path| request.path.starts_with(path));
-        let busy = &self.busy[own.unwrap_or(OWN_ALLOWANCE.len())];
-        // The server holds one clone itself.
-        if Arc::strong_count(busy) > REQUESTS_MAX {
+        let busy = &mut self.busy[own.unwrap_or(OWN_ALLOWANCE.len())];
+        busy.retain(|it| it.strong_count() > 0);
+        let host = Arc::new(host_of(peer.ip()));
+        let of_host = busy.iter().filter_map(Weak::upgrade).filter(|it| *it == host).count();
+        if busy.len() >= REQUESTS_MAX || of_host >= HOST_REQUESTS_MAX {
             let refusal = Response::text(503, "too many requests at once; try again");
             _ = stream.write(&refusal.with("Retry-After", "1").encode(true));
             return;
         }
-        let (answer, busy) = (self.answer.clone(), busy.clone());
+        busy.push(Arc::downgrade(&host));
+        let answer = self.answer.clone();
         // Without a thread the connection closes.
         _ = thread::Builder::new().name("admin-client".into()).spawn(move || {
             let response = answer(&request).encode(request.method != "HEAD");
             if let Err(error) = send(&mut stream, &response) {
                 tracing::debug!(%error, "a request to the admin listener was not answered");
             }
-            drop(busy);
+            drop(host);
         });
     }
 }
@@ -156,10 +167,19 @@ fn until(deadline: Instant) -> io::Result<Duration> {
 mod tests {
     use std::sync::Barrier;
 
+    use socket2::{Domain, Socket, Type};
+
     use super::*;
 
     fn ask(address: SocketAddr, path: &str) -> TcpStream {
-        let mut stream = TcpStream::connect(address).unwrap();
+        ask_from(1, address, path)
+    }
+
+    fn ask_from(host: u8, address: SocketAddr, path: &str) -> TcpStream {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into()).unwrap();
+        socket.connect(&address.into()).unwrap();
+        let mut stream = TcpStream::from(socket);
         stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).unwrap();
         stream
     }
@@ -170,7 +190,7 @@ mod tests {
 
     #[test]
     fn idle_sockets_and_slow_pages_keep_no_probe_waiting() {
-        let gate = Arc::new(Barrier::new(REQUESTS_MAX + 1));
+        let gate = Arc::new(Barrier::new(HOST_REQUESTS_MAX + 1));
         let inside = gate.clone();
         let answer = move |request: &Request| {
             if request.path == "/slow" {
@@ -180,11 +200,14 @@ mod tests {
             Response::text(200, "")
         };
         let address = serve(([127, 0, 0, 1], 0).into(), answer).unwrap();
-        let slow: Vec<_> = (0..REQUESTS_MAX).map(|_| ask(address, "/slow")).collect();
+        let slow: Vec<_> = (0..HOST_REQUESTS_MAX).map(|_| ask(address, "/slow")).collect();
         gate.wait();
         let mut idle: Vec<_> =
             (0..WAITING_CLIENTS_MAX).map(|_| TcpStream::connect(address).unwrap()).collect();
         assert_eq!(status(ask(address, "/topics")), "503");
+        assert_eq!(status(ask_from(2, address, "/topics")), "200");
+        let probes: Vec<_> = (0..100).map(|_| ask(address, LIVENESS)).collect();
+        assert!(probes.into_iter().all(|stream| status(stream) == "200"));
         assert!(OWN_ALLOWANCE.iter().all(|path| status(ask(address, path)) == "200"));
         idle[0].set_nonblocking(true).unwrap();
         assert!(matches!(idle[0].read(&mut [0]), Ok(0)), "the oldest makes room");

@@ -4,6 +4,7 @@
 //! answers, a voter reports the members that it knows, with -1 for the others' log ends.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
@@ -32,6 +33,8 @@ const VOTER_LISTENER: &str = "CONTROLLER";
 const PARTITIONS_MAX: usize = 10_000;
 /// How long a controller may take to accept a connection, and to answer.
 const FORWARD_MAX: Duration = Duration::from_millis(400);
+/// The pause after a search that found no leader.
+const SEARCH_PAUSE: Duration = Duration::from_millis(20);
 /// Stands for an unknown value.
 const UNKNOWN: i64 = -1;
 
@@ -65,9 +68,18 @@ pub async fn describe_quorum<E: NetEnv>(
     Ok(context.encode(&of_metadata(elsewhere(shard.image().controller()), Vec::new())))
 }
 
-/// A shard forwards one request at a time, so that clients cannot use up a controller's connections.
-#[derive(Default)]
-struct Forwarding(Turns);
+/// A shard forwards one request at a time, and keeps its link to the leader. So clients cannot use up a
+/// controller's connections, or this machine's ports.
+struct Forwarding<E: NetEnv> {
+    turns: Turns,
+    link: Cell<Option<(BrokerId, Link<E>)>>,
+}
+
+impl<E: NetEnv> Default for Forwarding<E> {
+    fn default() -> Forwarding<E> {
+        Forwarding { turns: Turns::default(), link: Cell::new(None) }
+    }
+}
 
 /// The leader's response, if the leader is another node and answers.
 async fn forward<E: NetEnv>(
@@ -86,17 +98,33 @@ async fn forward<E: NetEnv>(
         }
         None => options.quorum.as_ref()?.voters.clone(),
     };
-    let _turn = shard.state::<Forwarding>().0.take().await;
+    let forwarding = shard.state::<Forwarding<E>>();
+    let _turn = forwarding.turns.take().await;
+    let ask = async |id: BrokerId, mut link: Link<E>| {
+        let frame = link.call(request, context.version, FORWARD_MAX).await.ok()?;
+        let response = frame.decode::<DescribeQuorumResponse<'_>>(context.version).ok()?;
+        (response.topics.first()?.partitions.first()?.leader_id == id.0).then(|| {
+            forwarding.link.set(Some((id, link)));
+            context.encode(&response)
+        })
+    };
+    if let Some((id, link)) = forwarding.link.take()
+        && candidates.iter().any(|(candidate, _)| *candidate == id)
+        && link.is_quiet().await
+        && let Some(response) = ask(id, link).await
+    {
+        return Some(response);
+    }
     let connector = options.security.to_controllers();
     for (id, endpoint) in candidates {
-        if let Ok(mut link) = Link::connect(shard.env(), &connector, &endpoint, FORWARD_MAX).await
-            && let Ok(frame) = link.call(request, context.version, FORWARD_MAX).await
-            && let Ok(response) = frame.decode::<DescribeQuorumResponse<'_>>(context.version)
-            && response.topics.first()?.partitions.first()?.leader_id == id.0
+        if let Ok(link) = Link::connect(shard.env(), &connector, &endpoint, FORWARD_MAX).await
+            && let Some(response) = ask(id, link).await
         {
-            return Some(context.encode(&response));
+            return Some(response);
         }
     }
+    // Without a leader there is no link to keep, and each request makes new ones.
+    shard.env().sleep_until(shard.env().now().after(SEARCH_PAUSE)).await;
     None
 }
 

@@ -1,6 +1,5 @@
 //! Brokers, the controller quorum, and feature levels.
 
-use net::wire::ErrorCode;
 use net::wire::api_versions::ApiVersionsRequest;
 use net::wire::describe_cluster::DescribeClusterRequest;
 use net::wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};

@@ -11,6 +11,7 @@ use net::wire::ErrorCode;
 use net::wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
+use net::wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};
 use net::wire::find_coordinator::FindCoordinatorRequest;
 use net::wire::metadata::{MetadataRequest, MetadataResponse};
 use net::wire::offset_commit::{
@@ -347,4 +348,27 @@ fn a_node_that_waits_for_its_quorum_stops_on_sigterm() {
     kill(Pid::from_raw(nodes[0].child.as_ref().expect("it runs").id() as i32), Signal::SIGTERM)
         .expect("it runs");
     assert!(nodes[0].ends());
+}
+
+#[test]
+fn forwarded_requests_about_the_quorum_share_one_connection() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut nodes = [1, 2].map(|id| Node::new(dir.path(), id));
+    nodes[0].configure_as("controller", "one-link", &nodes[..1]);
+    nodes[1].configure_as("broker", "one-link", &nodes[..1]);
+    nodes.iter_mut().for_each(Node::start);
+    let mut client = nodes[1].client();
+    let partitions = vec![RequestPartition { partition_index: 0 }].into();
+    let topics = vec![RequestTopic { topic_name: "__cluster_metadata", partitions }].into();
+    let request = DescribeQuorumRequest { topics };
+    for _ in 0..300 {
+        until("the leader's answer", || {
+            let response = client.call(&request).unwrap();
+            response.topics.first()?.partitions.first()?.error_code.is_none().then_some(())
+        });
+    }
+    // Closed connections stay in this table for a minute.
+    let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let count = sockets.matches(&format!(":{:04X} ", nodes[0].control.port())).count();
+    assert!(count < 100, "{count}");
 }
