@@ -23,6 +23,8 @@ pub fn describe(dir: &Path) -> Vec<(&'static str, String)> {
     let cpu = first_line("/proc/cpuinfo", "model name").unwrap_or("unknown processor".into());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    // BBR paces on the loopback, too, and its timers can halve the rate of large fetches.
+    let tcp = fs::read_to_string("/proc/sys/net/ipv4/tcp_congestion_control").unwrap_or_default();
     let probe = match probe(dir) {
         Ok(latencies) => format!(
             "4 KiB overwrite + fdatasync p50 {}, p99 {} ({PROBE_WRITES} writes just now)",
@@ -34,7 +36,7 @@ pub fn describe(dir: &Path) -> Vec<(&'static str, String)> {
     let command: Vec<String> = std::env::args().skip(1).collect();
     vec![
         ("command", format!("perf {}", command.join(" "))),
-        ("machine", format!("{cpu}, {cores} cores, Linux {}", kernel.trim())),
+        ("machine", format!("{cpu}, {cores} cores, Linux {}, TCP {}", kernel.trim(), tcp.trim())),
         ("disk", format!("{} on {}; {probe}", file_system(dir), dir.display())),
         ("build", format!("{} ({})", revision(), profile())),
         ("load", format!("{} before the run", load_average())),
