@@ -20,6 +20,7 @@ ROOT = Path(__file__).resolve().parents[3]
 WORK = Path(tempfile.mkdtemp(prefix="ringbolt-trust."))
 PROCESSES = []
 PORTS = itertools.count(random.randrange(12_000, 18_000))
+CLAIMS = []
 MODULES = "org.apache.kafka.common.security"
 PLAIN_USERS = " ".join(f'user_{name}="{password}"' for name, password in PASSWORDS.items())
 PLAIN_JAAS = f'{MODULES}.plain.PlainLoginModule required username="admin" password="{PASSWORDS["admin"]}" {PLAIN_USERS};'
@@ -58,7 +59,17 @@ def listens(port):
 
 
 def free_port():
-    return next(port for port in PORTS if not listens(port))
+    """A UDP socket of the same number keeps other suites off it."""
+    for port in PORTS:
+        claim = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            claim.bind(("127.0.0.1", port))
+        except OSError:
+            claim.close()
+            continue
+        CLAIMS.append(claim)
+        if not listens(port):
+            return port
 
 
 def openssl(words, stdin=b""):
