@@ -33,8 +33,16 @@ pub(super) struct SettingsRoom {
 }
 
 impl SettingsRoom {
-    pub fn new(seen: Observed<'_, Controller>) -> SettingsRoom {
-        let max = seen.config.settings_bytes_max;
+    pub fn of_topics(seen: Observed<'_, Controller>) -> SettingsRoom {
+        SettingsRoom::up_to(seen, seen.config.settings_bytes_max)
+    }
+
+    /// Groups need not exist to have settings. So they leave the upper half to topics.
+    fn of_groups(seen: Observed<'_, Controller>) -> SettingsRoom {
+        SettingsRoom::up_to(seen, seen.config.settings_bytes_max / 2)
+    }
+
+    fn up_to(seen: Observed<'_, Controller>, max: usize) -> SettingsRoom {
         SettingsRoom { left: max.saturating_sub(seen.hard.settings_bytes()), max }
     }
 
@@ -48,7 +56,7 @@ impl SettingsRoom {
         let growth = settings_bytes(key, after).saturating_sub(settings_bytes(key, before));
         self.left = self.left.checked_sub(growth).ok_or_else(|| {
             let message =
-                format!("The settings of all topics and groups may take {} bytes.", self.max);
+                format!("The settings of all topics and groups would exceed {} bytes.", self.max);
             Refusal::new(Why::LimitReached, message)
         })?;
         Ok(())
@@ -80,7 +88,7 @@ pub(super) fn alter(
     validate_only: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
-    let (mut room, mut bytes) = (STORED_BYTES_MAX, SettingsRoom::new(seen));
+    let (mut room, mut bytes) = (STORED_BYTES_MAX, SettingsRoom::of_topics(seen));
     each(changes, |change| {
         let stored = seen.hard.topic(&change.name).into_iter().flat_map(|it| it.overrides.values());
         room = room.checked_sub(stored.map(String::len).sum()).ok_or_else(|| {
@@ -101,7 +109,7 @@ pub(super) fn alter_groups(
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
     let (most, there) = (seen.config.configured_groups_max, seen.hard.configured_group_count());
-    let (mut room, mut bytes) = (most.saturating_sub(there), SettingsRoom::new(seen));
+    let (mut room, mut bytes) = (most.saturating_sub(there), SettingsRoom::of_groups(seen));
     each(changes, |change| {
         let record = alter_group(seen, change, &mut room, &mut bytes)?;
         if !validate_only && let Some(record) = record {

@@ -30,7 +30,7 @@ struct Taking<'a> {
 
 impl<'a> Taking<'a> {
     fn new(seen: Observed<'a, Controller>) -> Taking<'a> {
-        let settings = configs::SettingsRoom::new(seen);
+        let settings = configs::SettingsRoom::of_topics(seen);
         Taking { seen, topics: 0, partitions: 0, settings, unified: BTreeMap::new() }
     }
 

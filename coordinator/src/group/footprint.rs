@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use super::classic::Live;
 use super::classic::member::{self, Member};
 use super::classic::subscription::read_topics;
+use super::config::RECORDS_BYTES_MAX;
 use super::consumer::ConsumerGroup;
 use super::consumer::names::GROUP_NAMES_MAX;
 use super::consumer::patterns::{Amount, MACHINE_MAX};
@@ -108,10 +109,11 @@ fn classic_group(live: &Live) -> usize {
     members.sum::<usize>() + pending * MEMBER_BYTES + LISTED_WEIGHT * protocol_type.len()
 }
 
-/// The growth of a classic group that becomes a consumer group: its assignments are read then, four
-/// bytes to a partition.
+/// The growth of a classic group that becomes a consumer group: its assignments and subscriptions are
+/// read then, four bytes to a partition.
 fn conversion(live: &Live) -> usize {
-    live.members().values().map(|it| it.assignment.len() / 4 * ASSIGNED_BYTES).sum()
+    let bytes: usize = live.members().values().map(|it| it.assignment.len() + it.bytes()).sum();
+    bytes.min(RECORDS_BYTES_MAX) / 4 * ASSIGNED_BYTES
 }
 
 /// Without the topics, which members share.
@@ -124,8 +126,11 @@ fn consumer_member(it: &MemberValue) -> usize {
 
 fn consumer_group(group: &ConsumerGroup) -> usize {
     let members = group.members().map(|(id, member)| {
-        let assigned = group.target(id).values().map(|all| all.len()).sum::<usize>();
-        id.len() + consumer_member(member) + assigned * ASSIGNED_BYTES
+        let target: usize = group.target(id).values().map(|all| all.len()).sum();
+        // A member keeps what it does not give up, whatever its target is.
+        let current = group.current(id);
+        let held = current.assigned.values().chain(current.revoking.values()).map(|all| all.len());
+        id.len() + consumer_member(member) + target.max(held.sum()) * ASSIGNED_BYTES
     });
     members.chain(group.lists().into_iter().map(|list| names(list.iter()))).sum()
 }

@@ -474,12 +474,13 @@ fn settings_of_topics_and_groups_share_one_limit_of_bytes() {
     };
     let with =
         |name, bytes| NewTopic { overrides: padded("retention.ms", bytes), ..topic(name, 1, 1) };
-    let made = c.create(vec![with("a", 100), with("b", 101), with("c", 50)]);
-    assert_eq!(Vec::from_iter(made.iter().map(|(_, made)| made.is_ok())), [true, false, true]);
-    // The name of a group counts, too.
+    assert_eq!(c.create_one(with("c", 50)), None);
+    // The name of a group counts, too. Groups stop at half of the limit.
     let session = || Change::Replace(padded("consumer.session.timeout.ms", 40));
     assert_eq!(c.alter_group("eleven-long", session()).unwrap_err().why, Why::LimitReached);
     assert_eq!(c.alter_group("ten-is-all", session()), Ok(()));
+    let made = c.create(vec![with("b", 101), with("a", 100), with("d", 20)]);
+    assert_eq!(Vec::from_iter(made.iter().map(|(_, made)| made.is_ok())), [false, true, false]);
     let retention = |bytes| Change::Replace(padded("retention.ms", bytes));
     assert_eq!(c.alter("c", retention(51)), Some(Why::LimitReached));
     assert_eq!(c.create_one(topic("plain", 1, 1)), None);

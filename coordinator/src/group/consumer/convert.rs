@@ -10,7 +10,7 @@ use engine::ids::{PartitionIndex, TopicId};
 use super::embedded::{self, Named, Subscription};
 use super::records::{Change, ClassicMember, Current, GroupValue, MemberValue};
 use super::topics::Topics;
-use super::{ConsumerContext, ConsumerGroup, Mutant, Record};
+use super::{ConsumerContext, ConsumerGroup, DEPARTURE_BYTES_MAX, Mutant, Record};
 use crate::group::assignor::Partitions;
 use crate::group::config::RECORDS_BYTES_MAX;
 
@@ -109,7 +109,8 @@ pub fn upgrade(
     {
         return Err(UpgradeError::TooLarge);
     }
-    let epoch = classic.generation;
+    // A generation wraps around, and an epoch must not.
+    let epoch = if classic.generation < 0 { i32::MAX } else { classic.generation };
     let (mut members, mut targets, mut currents) = (Vec::new(), Vec::new(), Vec::new());
     let mut people = Vec::new();
     for person in &classic.members {
@@ -234,7 +235,10 @@ pub(super) fn downgrade(
 ) -> Option<ClassicGroup> {
     let is_allowed = inputs.config.migration.may_downgrade()
         && (1..=inputs.config.classic_members_max).contains(&group.members().len());
-    if !is_allowed {
+    // Each departure asks again. So a group that is too large must cost nothing here.
+    let longest = |it: &ClassicMember| it.protocols.iter().map(|(_, said)| said.len()).max();
+    let said: Option<usize> = group.members().map(|(_, it)| longest(it.classic.as_ref()?)).sum();
+    if !is_allowed || said? > DEPARTURE_BYTES_MAX {
         return None;
     }
     let mut members = Vec::new();
@@ -263,8 +267,7 @@ pub(super) fn downgrade(
 
 /// The version of the embedded protocol that a member speaks.
 pub(super) fn version_of(classic: &ClassicMember) -> i16 {
-    let said = classic.protocols.first().map(|(_, said)| Subscription::read(said));
-    said.and_then(Result::ok).map_or(0, |said| said.version)
+    classic.protocols.first().map_or(0, |(_, said)| embedded::version(said))
 }
 
 /// The names that are in each of these lists of protocols. Every list is looked through once.

@@ -48,6 +48,11 @@ impl Subscription {
     }
 }
 
+/// The version of a subscription, without a look at the rest of it.
+pub fn version(subscription: &[u8]) -> i16 {
+    open(subscription).map_or(0, |(version, _)| version.min(VERSION_MAX))
+}
+
 /// Reads a consumer's assignment. Empty bytes are an empty assignment.
 pub fn read_assignment(bytes: &[u8]) -> Result<Named, BytesError> {
     if bytes.is_empty() { Ok(Named::new()) } else { named(&mut open(bytes)?.1) }

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use coordinator::group::Groups;
 use coordinator::group::consumer::names::GROUP_WISHES_MAX;
 use coordinator::group::consumer::records::{Change, GroupValue};
 use coordinator::group::consumer::{self, ConsumerGroup, DEPARTURE_BYTES_MAX};
+use coordinator::machine::Footprint;
 
 use super::*;
 
@@ -139,4 +141,33 @@ fn a_group_that_has_used_up_its_epochs_is_refused_until_it_is_deleted() {
     f.g.pass_ms(600_000);
     f.g.now(Request::Delete(vec!["g".into()]));
     assert!(f.beat(joining("b")).unwrap().epoch < 3);
+}
+
+#[test]
+fn partitions_that_a_member_does_not_give_up_stay_in_the_footprint() {
+    let mut f = Fixture::new();
+    f.topics = Table::new(&[("t", 1_000)]);
+    let epoch = f.beat(joining("a")).unwrap().epoch;
+    let before = Groups::bytes(&f.g.hard, &f.g.soft);
+    let unsubscribed = Beat { epoch, topics: Some(Vec::new()), owned: None, ..joining("a") };
+    assert_eq!(f.beat(unsubscribed).unwrap().assignment, Some(Partitions::new()));
+    assert!(Groups::bytes(&f.g.hard, &f.g.soft) > before * 9 / 10);
+}
+
+#[test]
+fn a_departure_reads_no_subscription_of_those_who_stay() {
+    let mut f = Fixture::new();
+    f.beat(joining("a")).unwrap();
+    let owned: Named = (0..70_000).map(|n| (format!("{n:x}"), Vec::new())).collect();
+    let begun = std::time::Instant::now();
+    for _ in 0..10 {
+        let id = f.classic_join(classic(&Named::new(), -1)).member;
+        assert!(f.classic_join(Join { member: id, ..classic(&owned, -1) }).generation.is_ok());
+    }
+    let (joins, begun) = (begun.elapsed(), std::time::Instant::now());
+    for _ in 0..10 {
+        f.beat(Beat { epoch: LEAVE_EPOCH, ..joining("a") }).unwrap();
+        f.beat(joining("a")).unwrap();
+    }
+    assert!(begun.elapsed() < joins, "{:?} against {joins:?}", begun.elapsed());
 }
