@@ -16,7 +16,7 @@ use crate::produce::{Acks, LoadArgs};
 use crate::recording::{Load, Point, PromiseFacts, Recording, SCHEMA, SystemFacts};
 use crate::report::{Report, progress};
 use crate::schedule::shuffled;
-use crate::summary::cells;
+use crate::summary::{STOLEN_MAX, cells};
 use crate::tables::sheets;
 use crate::template::marked_batch;
 use crate::units::{self, Rate};
@@ -182,7 +182,12 @@ fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
     let mut random = args.load.seed;
     let mut take = |bench: &mut Bench, points: Vec<Planned>| {
         for (system, promise, point, rate) in shuffled(points, &mut random) {
-            let said = bench.turn(system, promise, point, rate)?;
+            let mut said = bench.turn(system, promise, point, rate)?;
+            // The summary leaves such a turn out, and p99.9 needs the samples of all rounds.
+            let is_stolen = bench.recording.turns.last().is_some_and(|it| it.stolen > STOLEN_MAX);
+            if is_stolen && point == Point::Equal {
+                said = bench.turn(system, promise, point, rate)?;
+            }
             progress.set_message(said);
             progress.inc(1);
         }

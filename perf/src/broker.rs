@@ -98,7 +98,16 @@ pub fn binary(given: Option<&Path>) -> Result<PathBuf, PerfError> {
     let dir = beside()?;
     let release: &[&str] = if dir.ends_with("release") { &["--release"] } else { &[] };
     if let Some(cargo) = std::env::var_os("CARGO") {
-        let built = Command::new(cargo)
+        let mut command = Command::new(cargo);
+        // `cargo run` sets these for this program. ring's build script watches them, so with them
+        // ring and all above it would be built again, and once more at the next `cargo run`.
+        for (name, _) in std::env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+                command.env_remove(&name);
+            }
+        }
+        let built = command
             // With this package, too: `net` alone has other features, and would be built again.
             .args([
                 "build",

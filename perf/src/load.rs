@@ -336,7 +336,9 @@ fn receive(
         }
         if window.has(if place.scheduled { sent.due } else { over }) {
             part.timings.record(sent.due, sent.begun, over);
-            part.seconds.record(over - window.from, over.saturating_sub(sent.due));
+            // The few responses behind the end make no second of their own.
+            let at = over.min(window.to - 1) - window.from;
+            part.seconds.record(at, over.saturating_sub(sent.due));
             part.done += 1;
             part.bytes += bytes;
             part.last = over;

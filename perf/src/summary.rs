@@ -67,9 +67,9 @@ impl Cell<'_> {
         Spread::of(&values?)
     }
 
-    /// Whether it could not keep the rate in most of its turns.
+    /// Whether it could not keep the rate in half of its turns or more.
     pub fn saturated(&self) -> bool {
-        self.turns.iter().filter(|turn| turn.saturated()).count() * 2 > self.turns.len()
+        self.turns.iter().filter(|turn| turn.saturated()).count() * 2 >= self.turns.len()
     }
 }
 
