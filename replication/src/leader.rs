@@ -84,6 +84,8 @@ struct Peer {
     promise: Offset,
     /// When the replica last reached the log end, or the log end as of its previous fetch.
     caught_up_at: Instant,
+    /// The leader has proposed an ISR without it, and it has not caught up since.
+    is_late: bool,
     /// When it last fetched, and this log's end then.
     fetched: Option<(Instant, Offset)>,
     /// A position sent with an older partition epoch predates the (re-)adding of the replica and
@@ -98,6 +100,7 @@ impl Peer {
             fits: false,
             promise: Offset::ZERO,
             caught_up_at: now,
+            is_late: false,
             fetched: None,
             since,
         }
@@ -336,6 +339,7 @@ impl Leader {
             _ => None,
         };
         peer.caught_up_at = peer.caught_up_at.max(caught_up.unwrap_or(Instant::ZERO));
+        peer.is_late &= now >= peer.caught_up_at.after(config.lag_max);
         peer.fetched = Some((now, end));
         self.advance();
         Ok(LogMatch::Fits)

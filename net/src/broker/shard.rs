@@ -500,6 +500,12 @@ impl<E: NetEnv> Shard<E> {
                 && after.leader == Some(me)
             {
                 self.metrics().isr_changed(before.isr.len(), after.isr.len());
+                if before.isr != after.isr
+                    && let Some(topic) = image.topic_by_id(replica.id.topic)
+                {
+                    let (index, from, to) = (replica.id.partition.0, &before.isr, &after.isr);
+                    tracing::info!(?from, ?to, "the ISR of {}-{index} has changed", topic.name);
+                }
             }
             match (replica.before, replica.after) {
                 (None, Some(_)) => _ = self.0.unopened.borrow_mut().insert(replica.id),

@@ -51,12 +51,7 @@ impl Leader {
             return false;
         }
         self.partition_epoch = partition_epoch;
-        let new: BTreeSet<_> = isr.iter().copied().chain([self.me]).collect();
-        if new != self.isr {
-            tracing::info!(epoch = %self.leadership.epoch, ?partition_epoch, from = ?self.isr,
-                to = ?new, "in-sync replicas changed");
-        }
-        self.isr = new;
+        self.isr = isr.iter().copied().chain([self.me]).collect();
         // Any pending proposal names an older version and can no longer take effect.
         self.proposal = None;
         self.advance()
@@ -104,6 +99,9 @@ impl Leader {
                 let wanted = self.wanted(now);
                 if wanted == self.isr {
                     return None;
+                }
+                for id in self.isr.difference(&wanted) {
+                    self.peers.entry(*id).and_modify(|peer| peer.is_late = true);
                 }
                 let isr = self.named(&wanted);
                 let stage = Stage::Asked;
@@ -154,12 +152,15 @@ impl Leader {
     /// A replica is in sync when all committed records are durable on it. After an election the
     /// leader may not yet know the committed end, but that cannot exceed its log end at the
     /// election (KAFKA-7128).
+    ///
+    /// A late replica must also catch up. Below `min.insync.replicas` the high watermark stands still,
+    /// so a follower on a full disk would otherwise join and leave hundreds of times a second.
     fn may_join(&self, id: BrokerId) -> bool {
         let peer = &self.peers[&id];
         let begun =
             peer.promise >= self.leadership.start || self.config.has(Mutant::JoinBeforeEpochStart);
         let fits = peer.fits || self.config.has(Mutant::KeepOldPromise);
-        fits && begun && peer.promise >= self.high_watermark
+        fits && begun && peer.promise >= self.high_watermark && !peer.is_late
     }
 
     pub(super) fn isr_deadline(&self) -> Option<Instant> {

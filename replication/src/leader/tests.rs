@@ -1,5 +1,7 @@
 //! The leader alone; with followers it is tried in `tests/simulated`.
 
+use std::time::Duration;
+
 use engine::epochs::Epochs;
 use engine::ids::PartitionIndex;
 use engine::ids::{TopicId, TopicPartition};
@@ -134,4 +136,23 @@ fn a_replica_under_steady_load_is_not_late_while_it_keeps_up() {
     let asked = two.ask(due).expect("it fetches no more");
     assert_eq!(asked.isr, [(ME, None)]);
     assert_eq!(two.deadline(), None, "one at a time");
+}
+
+/// A follower on a full disk has all that is committed, and never the rest.
+#[test]
+fn a_late_replica_stays_out_until_it_has_caught_up() {
+    let mut two = leader(&[ME, OTHER], 5, 5, 2);
+    promise(&mut two, 5, Some(5), 0);
+    two.on_append(Offset::new(9), Instant::ZERO);
+    let late = two.deadline().expect("it lacks something");
+    assert_eq!(two.ask(late).expect("it is late").isr, [(ME, None)]);
+    two.on_isr(PartitionEpoch(2), &[ME]);
+    let (millis, later) = (late.nanos() / 1_000_000 + 1, late.after(Duration::from_secs(1)));
+    promise(&mut two, 5, None, millis);
+    assert_eq!(
+        (two.high_watermark(), two.ask(later), two.deadline()),
+        (Offset::new(5), None, None)
+    );
+    promise(&mut two, 9, None, millis);
+    assert_eq!(two.ask(later).expect("it has caught up").isr.len(), 2);
 }
