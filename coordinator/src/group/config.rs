@@ -70,3 +70,7 @@ pub const LOOKS_MAX: usize = 10_000;
 
 /// Pause between two such steps, so that requests get their turn.
 pub const STEP_PAUSE: Duration = Duration::from_millis(10);
+
+/// Most members that join a classic group, whatever `group.max.size` says. Each takes more than 64 bytes
+/// of the group's one record, so a larger group could never store its assignment.
+pub const MEMBERS_MAX: usize = RECORDS_BYTES_MAX / 64;

@@ -26,6 +26,7 @@ const OFFSET_BYTES: usize = 128 + METADATA_BYTES;
 const PENDING_BYTES: usize = 1 << 10;
 const ASSIGNED_BYTES: usize = 96;
 const NAME_BYTES: usize = 64;
+const PROTOCOL_BYTES: usize = 256;
 /// The part of [`MEMBER_BYTES`] that is for a classic member's assignment.
 const ASSIGNMENT_BYTES: usize = 256;
 /// A subscription takes several times its length once its names are read.
@@ -83,7 +84,9 @@ fn assignment(bytes: &[u8]) -> usize {
 }
 
 fn classic_member(it: &Member) -> usize {
-    MEMBER_BYTES + METADATA_WEIGHT * (it.bytes() + it.client_id.len() + len(&it.instance))
+    MEMBER_BYTES
+        + it.protocols().len() * PROTOCOL_BYTES
+        + METADATA_WEIGHT * (it.bytes() + it.client_id.len() + len(&it.instance))
 }
 
 /// The last assigned generation, which stays while members change.
@@ -119,8 +122,9 @@ fn conversion(live: &Live) -> usize {
 /// Without the topics, which members share.
 fn consumer_member(it: &MemberValue) -> usize {
     let protocols = it.classic.iter().flat_map(|classic| &classic.protocols);
-    let metadata: usize = protocols.map(|(name, bytes)| name.len() + bytes.len()).sum();
+    let metadata: usize = protocols.clone().map(|(name, bytes)| name.len() + bytes.len()).sum();
     MEMBER_BYTES
+        + protocols.count() * PROTOCOL_BYTES
         + METADATA_WEIGHT * (metadata + it.client_id.len() + len(&it.instance) + len(&it.rack))
 }
 
@@ -154,7 +158,7 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
         Some((due + counts.take(GROUP_NAMES_MAX).sum::<usize>()) * ASSIGNED_BYTES)
     };
     assigned().unwrap_or(0)
-        + (MEMBER_BYTES + METADATA_WEIGHT * strings)
+        + (MEMBER_BYTES + join.protocols.len() * PROTOCOL_BYTES + METADATA_WEIGHT * strings)
             .saturating_sub(classic.or_else(converted).unwrap_or(0))
         + LISTED_WEIGHT * join.protocol_type.len().saturating_sub(known_type)
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::context::ClassicContext;
 use super::member::{Member, session};
 use super::{Live, Phase};
-use crate::group::config::NEW_MEMBER_JOIN;
+use crate::group::config::{MEMBERS_MAX, NEW_MEMBER_JOIN};
 use crate::group::mutant::Mutant;
 use crate::group::records::{ClassicValue, MemberValue};
 use crate::group::request::{Generation, GroupFault, Join, JoinedMember};
@@ -51,7 +51,7 @@ impl Live {
     /// Whether the group has room for this member. While members join the next generation, the
     /// first to arrive get in. After that, existing members do.
     fn has_room(&self, context: &ClassicContext<'_>, id: &str) -> bool {
-        let max = context.config.members_max;
+        let max = context.config.members_max.min(MEMBERS_MAX);
         let member = self.members.get(id);
         match self.phase {
             Phase::Empty => true,

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use engine::ids::{PartitionIndex, TopicId};
 
 use super::embedded::{self, Named, Subscription};
-use super::records::{Change, ClassicMember, Current, GroupValue, MemberValue};
+use super::records::{Change, ClassicMember, Current, GroupValue, MemberValue, RECORD_OVERHEAD};
 use super::topics::Topics;
 use super::{ConsumerContext, ConsumerGroup, DEPARTURE_BYTES_MAX, Mutant, Record};
 use crate::group::assignor::Partitions;
@@ -101,11 +101,13 @@ pub fn upgrade(
     if !inputs.config.migration.may_upgrade() {
         return Err(UpgradeError::NotWanted);
     }
-    // The new group's records hold all this metadata. Parsing it first would cost seconds.
+    // The new group's records hold all this metadata, and three keys for each member. Building them
+    // first would cost seconds.
     let metadata =
         classic.members.iter().flat_map(|member| &member.protocols).map(|(_, bytes)| bytes.len());
+    let keys = classic.members.iter().map(|it| 3 * (name.len() + it.id.len() + RECORD_OVERHEAD));
     if classic.members.len() > inputs.config.members_max
-        || metadata.sum::<usize>() > RECORDS_BYTES_MAX
+        || metadata.chain(keys).sum::<usize>() > RECORDS_BYTES_MAX
     {
         return Err(UpgradeError::TooLarge);
     }

@@ -289,7 +289,7 @@ pub(super) fn replace(
         pending.put(Change::Target(old.clone(), None));
         pending.put(Change::Member(old.clone(), None));
     }
-    pending.put(Change::Member(new.clone(), Some(member)));
+    pending.put_member(new, Some(member));
     pending.put(Change::Target(new.clone(), Some(target)));
     pending.put(Change::Current(new.clone(), Some(Rc::new(current))));
 }

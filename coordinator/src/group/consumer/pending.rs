@@ -103,9 +103,15 @@ impl<'a> PendingGroup<'a> {
         let changed = before.as_deref().is_none_or(|before| {
             before.topics != member.topics || before.pattern != member.pattern
         });
-        self.put(Change::Member(id.clone(), Some(Rc::new(member))));
-        self.drop_pattern(before.and_then(|before| before.pattern.clone()));
+        self.put_member(id, Some(Rc::new(member)));
         changed
+    }
+
+    /// Stores or removes a member's value. A pattern that only its old value used goes with that.
+    pub(super) fn put_member(&mut self, id: &Rc<str>, member: Option<Rc<MemberValue>>) {
+        let pattern = self.group().member(id).and_then(|member| member.pattern.clone());
+        self.put(Change::Member(id.clone(), member));
+        self.drop_pattern(pattern);
     }
 
     /// Removes a member and all its stored state. Returns the size of the records for that, in
@@ -113,7 +119,6 @@ impl<'a> PendingGroup<'a> {
     pub(super) fn remove_member(&mut self, id: &Rc<str>, soft: &mut Soft) -> usize {
         let first = self.changes.len();
         soft.forget(id);
-        let pattern = self.group().member(id).and_then(|member| member.pattern.clone());
         if self.group().currents.contains_key(id) {
             self.put(Change::Current(id.clone(), None));
         }
@@ -121,8 +126,7 @@ impl<'a> PendingGroup<'a> {
         if self.group().targets.contains_key(id) && !keeps {
             self.put(Change::Target(id.clone(), None));
         }
-        self.put(Change::Member(id.clone(), None));
-        self.drop_pattern(pattern);
+        self.put_member(id, None);
         self.bytes(&self.changes[first..])
     }
 

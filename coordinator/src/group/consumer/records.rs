@@ -19,7 +19,7 @@ use super::names::Names;
 use crate::group::assignor::Partitions;
 
 /// Upper bound of a record's size in a batch beyond its key and value, in bytes.
-const RECORD_OVERHEAD: usize = 64;
+pub(super) const RECORD_OVERHEAD: usize = 64;
 
 /// One record; `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]

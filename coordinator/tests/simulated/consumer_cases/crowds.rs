@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use coordinator::group::Groups;
+use coordinator::group::config::MEMBERS_MAX;
 use coordinator::group::consumer::names::GROUP_WISHES_MAX;
 use coordinator::group::consumer::records::{Change, GroupValue};
 use coordinator::group::consumer::{self, ConsumerGroup, DEPARTURE_BYTES_MAX};
@@ -170,4 +171,40 @@ fn a_departure_reads_no_subscription_of_those_who_stay() {
         f.beat(joining("a")).unwrap();
     }
     assert!(begun.elapsed() < joins, "{:?} against {joins:?}", begun.elapsed());
+}
+
+#[test]
+fn a_member_that_takes_another_s_place_leaves_no_pattern_behind() {
+    let mut f = Fixture::new();
+    let fixed = |member| Beat { instance: Some("i".into()), ..joining(member) };
+    f.beat(fixed("a")).unwrap();
+    f.beat(Beat { epoch: consumer::AWAY_EPOCH, ..fixed("a") }).unwrap();
+    f.beat(Beat { pattern: Some("u.*".into()), ..joining("b") }).unwrap();
+    f.beat(fixed("b")).unwrap();
+    let Some(Group::Consumer(group)) = f.g.hard.groups.get("g") else { panic!("no such group") };
+    assert_eq!(group.pattern_texts().count(), 0);
+}
+
+#[test]
+fn a_crowd_stops_at_the_limit_and_is_not_converted() {
+    let mut f = Fixture::new();
+    let join = |n: usize| Join { takes_member_id: false, ..consumer_of(&[&n.to_string()]) };
+    for n in 0..MEMBERS_MAX {
+        let token = f.g.join(join(n));
+        assert!(f.g.joined(token).is_none(), "member {n} waits for the others");
+    }
+    let token = f.g.join(join(0));
+    assert_eq!(f.g.joined(token).unwrap().generation, Err(GroupFault::GroupMaxSizeReached));
+    // GroupTooLarge would say that the conversion was carried out first.
+    assert_eq!(f.beat(joining("a")), Err(Fault::GroupIdNotFound));
+}
+
+#[test]
+fn each_protocol_of_a_member_is_charged() {
+    let mut f = Fixture::new();
+    let protocols = (0..100).map(|n| Protocol { name: n.to_string(), metadata: Vec::new() });
+    let join = Join { protocols: protocols.collect(), takes_member_id: false, ..consumer() };
+    let charged = Groups::growth(&f.g.hard, &f.g.soft, &Request::Join(join.clone()));
+    f.g.join(join);
+    assert!(charged.min(Groups::bytes(&f.g.hard, &f.g.soft)) > 100 * 200);
 }
