@@ -106,7 +106,10 @@ impl Console {
             return Ok(if request.path != "/groups/reset" {
                 Response::wrong_method("GET, HEAD")
             } else if !access::is_same_origin(request) {
-                Response::text(403, "This form does not come from the console.")
+                Response::text(
+                    403,
+                    "This form does not come from the console: see its Origin header.",
+                )
             } else if !self.may_write {
                 Response::text(403, "This console only reads. Set admin.console=write.")
             } else {

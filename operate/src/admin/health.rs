@@ -200,7 +200,7 @@ fn of_broker(snapshot: &Snapshot, id: i32) -> Vec<Finding> {
             (Severity::Critical, "dir-offline", "dead-disk", "has failed".into())
         } else if dir.is_full() {
             let mut state =
-                format!("is full: records are refused, and the last {free} are reserved");
+                format!("is full: records are refused, and {free} of its reserve are left");
             // The snapshot of one topic lacks the sizes of the others.
             if let Some((bytes, name)) = largest_topic(dir).filter(|_| !snapshot.is_of_one_topic) {
                 state += &format!(". Its largest topic is {name} ({})", units::bytes(bytes));

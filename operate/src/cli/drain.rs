@@ -144,7 +144,7 @@ impl Drain {
         tell(
             connection,
             format!(
-                "Broker {id} is back in use. It gets a share of the leaders, not the previous ones. \
+                "Broker {id} is in use. It gets a share of the leaders, not the previous ones. \
                  `ringbolt cluster balance` also evens out sizes and load."
             ),
         )

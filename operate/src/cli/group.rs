@@ -136,6 +136,10 @@ fn total(lags: impl IntoIterator<Item = Option<i64>>) -> Option<i64> {
     lags.into_iter().reduce(|sum, lag| Some(sum?.saturating_add(lag?)))?
 }
 
+/// As in `kafka-consumer-groups`.
+const LAG_MEANS: &str =
+    "LAG is END − COMMITTED. It includes deleted records, and no partition without a commit.";
+
 fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
     let group = progress("Asking for members", |_| admin.group(name))?;
     let committed = admin.retry(|admin| only(admin.committed(&[name.into()])?))?;
@@ -174,6 +178,7 @@ fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
         )),
         table(["TOPIC", ">PARTITION", ">COMMITTED", ">END", ">LAG", "CONSUMER"], rows),
     ];
+    text.push(LAG_MEANS.into());
     if !group.members.is_empty() {
         let rows = group.members.iter().cloned().map(|it| {
             [it.client_id, it.host, count(it.assignment.len()), or_dash(it.instance_id), it.id]

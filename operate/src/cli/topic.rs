@@ -262,11 +262,12 @@ impl Trim {
             return connection.show(&plan, format!("{table}\n\n{DRY_RUN}"));
         }
         let records = format!("{} of {}", plural(total, "record"), self.topic);
-        let table = self.confirm.ask_below(table, format!("Delete {records}?"))?;
+        let table = self.confirm.ask_below(table, format!("Delete {records}, read or not?"))?;
         progress("Trimming", |_| admin.retry(|admin| all(admin.delete_records(&below)?)))?;
+        let space = "A segment's space returns when all its records are deleted";
         let is_all = self.to_offset.is_none() && self.to_datetime.is_none();
-        let how = if is_all { "within seconds" } else { "in whole segments" };
-        connection.show(&plan, format!("{table}Deleted {records}. Space returns {how}."))
+        let rest = if is_all { "; if some were not in sync yet, trim again" } else { "" };
+        connection.show(&plan, format!("{table}Deleted {records}. {space}{rest}."))
     }
 }
 
