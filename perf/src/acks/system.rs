@@ -24,8 +24,8 @@ const LOOK: Duration = Duration::from_millis(10);
 const WARM_SECONDS: usize = 3;
 /// … to within this share of the fastest …
 const WARM_SHARE: f64 = 0.07;
-/// … or after this many.
-const WARM_SECONDS_MAX: usize = 25;
+/// … or after this many. The figures of a debug build mean nothing, warm or not.
+const WARM_SECONDS_MAX: usize = if cfg!(debug_assertions) { WARM_SECONDS } else { 25 };
 
 /// A system to measure, as the user specified it.
 #[derive(Clone, Debug, PartialEq, Eq)]
