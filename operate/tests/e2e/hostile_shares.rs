@@ -182,6 +182,10 @@ fn timers_and_stored_generations_hide_no_memory() {
     // Each round leaves metadata that only the last assigned generation still has.
     let mut groups = (0..).map(|group| group.to_string());
     let rounds = [(); 4].map(|()| {
+        // This has the state counted, so that no estimate of earlier requests is left.
+        std::thread::sleep(Duration::from_millis(1_100));
+        join(&mut hostile, 4, ("counted", ""), b"");
+        std::thread::sleep(Duration::from_millis(100));
         let stored = groups.by_ref().map_while(|group_id| {
             let (code, generation_id, member_id) =
                 join(&mut hostile, 0, (&group_id, ""), &[0; 20_000]);
@@ -194,11 +198,7 @@ fn timers_and_stored_generations_hide_no_memory() {
                 .unwrap();
             Some(join(&mut hostile, 0, (group_id, member_id), b""))
         });
-        let stored = stored.take(200).count();
-        std::thread::sleep(Duration::from_millis(1_100));
-        // This has the state counted.
-        join(&mut hostile, 4, ("0", ""), b"");
-        stored
+        stored.take(200).count()
     });
     assert!(rounds.iter().sum::<usize>() < 120 && rounds[3] * 3 < rounds[0] * 2, "{rounds:?}");
 }
