@@ -13,7 +13,7 @@
 //!  request ── pwritev ──► segment, in the page cache ── sendfile, or a checked copy ──► readers
 //!     │                   (acks=1 is answered)    └── written back in steps, flushed later ──► device
 //!     └─ copy ──► the shard's journal: one O_DSYNC write for all partitions ──► device
-//!                                      (acks=all is answered; consumers may read)
+//!                                      (when all in-sync replicas are here: acks=all, consumers)
 //! ```
 //!
 //! ## Guarantees
@@ -26,7 +26,7 @@
 //! | a write or sync fails | nothing is acknowledged any more, in the whole directory |
 //! | the device is full | an append is refused and leaves nothing behind; the log stays readable, and appending goes on when there is room |
 //! | any of these, during a truncation | a prefix of the old log, at least as long as the new one; once that has ended, the new one |
-//! | stored bits flip | the damage is reported with its position, never served (checksums are verified when bytes come from the device: [`log::span`]) and never cut; checkpoints and indexes are rebuilt |
+//! | stored bits flip | the damage is reported with its position, never served (checksums are verified when bytes come from the device: [`log::span`]) and never cut off as a torn tail is; checkpoints and indexes are rebuilt |
 //!
 //! And always: what was deleted stays deleted, a retry of an idempotent producer is recognised, a
 //! torn tail is cut and reported. Two things the format leaves open: a batch's checksum does not

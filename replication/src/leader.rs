@@ -1,8 +1,9 @@
 //! The leader's side of a partition, pure: the in-sync replicas, their progress, and the resulting
 //! high watermark.
 //!
-//! Positions are *promises*: everything below them is durable, in the class that the topic asks
-//! for, on that replica. A leader counts itself like any other member, by its own durable end.
+//! Positions are *promises*: everything below them is durable on that replica. Durable means synced,
+//! or in the page cache if `flush.messages` is above 1. A leader counts itself like any other
+//! member, by its own durable end.
 //!
 //! # The replicas that the high watermark waits for
 //! The high watermark is the lowest promise in the *maximal* ISR: the committed ISR plus the
