@@ -333,6 +333,7 @@ class Suite:
             self.watcher.join(10)
         except Refused as problem:
             print(f"FAIL {self.title}: {problem}", flush=True)
+            self.positions()
             self.logs()
             return 1
         finally:
@@ -411,6 +412,16 @@ class Suite:
                         del behind[m.partition()]
                         out.write(json.dumps({"op": "end", **common, "offset": m.offset() + 1}) + "\n")
         consumer.close()
+
+    def positions(self):
+        """Shows who stands still: the producer, a member, or the commits. The lines say FAIL, so that scripts/test repeats them."""
+        _, answered, committed = self.watcher.answers[-1] if self.watcher.answers else (0, 0, {})
+        print(f"FAIL … the watcher had its last answer {(time.time_ns() - answered) / 1e9:.1f} s ago")
+        partitions = self.admin.list_topics(self.topic, timeout=10).topics[self.topic].partitions
+        for p, state in sorted(partitions.items()):
+            written = max((o + 1 for q, o in list(self.producer.written) if q == p), default=0)
+            read = {m.name: m.position[p] for m in self.members if p in m.position}
+            print(f"FAIL … partition {p}: leader {state.leader}, ISR {state.isrs}, written {written}, read {read}, committed {committed.get(p)}", flush=True)
 
     def logs(self):
         for m in self.members:
