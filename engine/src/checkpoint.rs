@@ -11,7 +11,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::env::{Env, Open, Paged};
+use crate::env::{Env, File, Open};
 use crate::ids::TopicPartition;
 use crate::producers::ProducersSnapshot;
 
@@ -95,9 +95,9 @@ impl Checkpoint {
     pub async fn write<E: Env>(&self, env: &E, dir: &Path) -> io::Result<()> {
         let bytes = self.encode();
         let path = dir.join(SLOTS[(self.sequence % 2) as usize]);
-        let file = match env.open_paged(&path, Open::Write) {
+        let file = match env.open(&path, Open::Write) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let file = env.open_paged(&path, Open::Create)?;
+                let file = env.open(&path, Open::Create)?;
                 if let Err(error) = env.sync_dir(dir).await {
                     // The next checkpoint must not assume that the name is durable.
                     env.remove(&path).await?;
@@ -185,8 +185,8 @@ async fn read_slot<E: Env>(
     env: &E,
     path: &Path,
     identity: TopicPartition,
-) -> io::Result<Option<Slot<E::Paged>>> {
-    let file = match env.open_paged(path, Open::Read) {
+) -> io::Result<Option<Slot<E::File>>> {
+    let file = match env.open(path, Open::Read) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };

@@ -1,10 +1,6 @@
 //! The seams: everything that the storage half can learn from outside enters through these traits.
-//! [`epoll`] and [`uring`] implement them for a real machine, [`sim`] deterministically on a seed; all
-//! are always compiled, and one contract suite (`tests/real/contract.rs`) runs against each.
-//!
-//! There are two kinds of files. A [`File`] is for data that must reach the device soon: whole
-//! blocks bypass the page cache, and a write can be durable by itself. A [`Paged`] file is for data
-//! that must only survive the process for now: bytes are in the page cache when the call returns.
+//! [`real`] implements them for a real machine, [`sim`] deterministically on a seed; both are always
+//! compiled, and one contract suite (`tests/real/contract.rs`) runs against each.
 //!
 //! Static dispatch, `impl Future` in traits, futures are `!Send`. One type parameter, on shells
 //! only (`Log<E>`, `Partition<E>`, `Shard<E>`); cores have none.
@@ -13,98 +9,45 @@ use std::future::Future;
 use std::io::{self, IoSlice};
 use std::ops::{Deref, Range};
 use std::path::Path;
-use std::rc::Rc;
 
 use crate::time::{Clock, Instant, Timestamp};
 
-mod calls;
-mod paged;
 mod piece;
-mod random;
-mod threads;
 mod trouble;
 
 pub mod activity;
-pub mod epoll;
+pub mod real;
 pub mod sim;
-pub mod uring;
 
-pub use paged::{DEVICES, Devices, PagedFile};
 pub use piece::{Gone, Piece, Region, Slice};
-pub use threads::{ShardOptions, Shards, StartError};
 pub use trouble::{Trouble, patiently};
 
-/// Alignment, in bytes, of every device write's position and length, and of block memory.
+/// Alignment, in bytes, of the position, the length and the memory of a write to an [`Open::Direct`] file.
 pub const BLOCK_ALIGN: usize = 4096;
 
-/// Memory that a device may write from: owned and mutable until it is frozen behind an `Rc`.
+/// One open file. Shared within its shard behind an `Rc`.
 ///
-/// Its length is a multiple of [`BLOCK_ALIGN`] when it is given to [`File::write_at`].
-pub trait Block: Deref<Target = [u8]> + 'static {
-    /// All of it, to fill.
-    fn bytes_mut(&mut self) -> &mut [u8];
-    /// Makes it shorter; `len` is at most the present length.
-    fn trim(&mut self, len: usize);
-}
-
-/// How durable a write must be before it counts as complete.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Persist {
-    /// The device has taken it (survives the process, not the power).
-    Written,
-    /// It is flushed too (`O_DSYNC`): *this* write survives power loss. Earlier writes that were
-    /// only `Written` are not covered; they need [`File::sync`].
-    Synced,
-}
-
-/// One open file on one device. Shared within its shard behind an `Rc`.
-///
-/// A future that was started and dropped may still take effect: never reuse its position.
-#[allow(clippy::len_without_is_empty)] // a length that must be awaited
-pub trait File: 'static {
-    /// Memory it writes from.
-    type Block: Block;
-    /// The bytes that a read returns: cheap to clone, never changed.
-    type Read: Deref<Target = [u8]> + Clone + 'static;
-
-    /// Writes the whole block at `pos` (a multiple of [`BLOCK_ALIGN`]), all or error. The future
-    /// borrows nothing that the caller may change: the block is frozen.
-    fn write_at(
-        &self,
-        block: Rc<Self::Block>,
-        pos: u64,
-        persist: Persist,
-    ) -> impl Future<Output = io::Result<()>>;
-    /// Reads `len` bytes at `pos`, no alignment needed. Shorter only at the end of the file; never
-    /// bytes from past it.
-    fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Self::Read>>;
-    /// Makes everything whose write has completed before this call survive power loss, the file's
-    /// length included (`fdatasync`). An error is final for the file's device (never retried).
-    fn sync(&self) -> impl Future<Output = io::Result<()>>;
-    /// Length in bytes, from the open descriptor (right after a rename, too).
-    fn len(&self) -> impl Future<Output = io::Result<u64>>;
-    /// Cuts or extends (with zeros) to exactly `len` bytes, aligned or not.
-    fn truncate(&self, len: u64) -> impl Future<Output = io::Result<()>>;
-    /// Reserves `pos..pos + len` on the device and extends the file to at least there; new bytes
-    /// read as zeros. `StorageFull` (ENOSPC) surfaces here, before anything depends on the room.
-    fn allocate(&self, pos: u64, len: u64) -> impl Future<Output = io::Result<()>>;
-}
-
-/// One open file in the page cache. Shared within its shard behind an `Rc`.
-///
-/// A call that changes it returns at once. It waits for a device only while the system holds more unwritten
-/// data than it may.
+/// A call that is no future only changes the page cache. It waits for a device only while the system holds
+/// more unwritten data than it may. A future that was started and dropped may still take effect.
 #[allow(clippy::len_without_is_empty)] // a length that can fail
-pub trait Paged: 'static {
+pub trait File: 'static {
     /// Puts `bytes` at `pos`, all or error: they survive the process, and the power after the next
-    /// [`Paged::sync`]. After an error some of them may be there.
+    /// [`File::sync`]. After an error some of them may be there.
     fn put(&self, bytes: &[u8], pos: u64) -> io::Result<()> {
         self.put_gathered(&mut [IoSlice::new(bytes)], pos)
     }
     /// The same for bytes in several buffers. Consumes `parts`.
     fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()>;
+    /// Writes `bytes` at `pos`, all or error, and gives them back. *These* bytes survive power loss
+    /// (`O_DSYNC`); bytes that were put need [`File::sync`]. An error is final for the file's device.
+    fn write_synced<B>(&self, bytes: B, pos: u64) -> impl Future<Output = io::Result<B>>
+    where
+        B: Deref<Target = [u8]> + Send + 'static;
+    /// Reserves `pos..pos + len` on the device and extends the file to at least there; new bytes
+    /// read as zeros. `StorageFull` (ENOSPC) surfaces here, before anything depends on the room.
+    fn allocate(&self, pos: u64, len: u64) -> impl Future<Output = io::Result<()>>;
     /// Starts writing the bytes that were put to the device, in whole steps of this size (not 0),
-    /// so that the next [`Paged::sync`] has little to do.
+    /// so that the next [`File::sync`] has little to do.
     fn begin_write_back(&self, _step_bytes: u64) {}
     /// Reads `len` bytes at `pos`; shorter only at the end of the file. Cached bytes are ready at
     /// the first poll.
@@ -145,6 +88,9 @@ pub enum Open {
     Write,
     /// It does not exist yet (`AlreadyExists` otherwise); reading and writing.
     Create,
+    /// It exists; only for [`File::write_synced`], aligned to [`BLOCK_ALIGN`]. The writes bypass the page
+    /// cache where the file system allows that.
+    Direct,
 }
 
 /// One name in a directory.
@@ -175,14 +121,12 @@ impl Space {
     }
 }
 
-/// The world of one shard: clock, tasks, memory for the device, and a directory tree.
+/// The world of one shard: clock, tasks, and a directory tree.
 ///
 /// Directory changes survive power loss only after [`Env::sync_dir`] of the parent.
 pub trait Env: Clone + 'static {
-    /// An open file that bypasses the page cache.
+    /// An open file.
     type File: File;
-    /// An open file in the page cache.
-    type Paged: Paged;
 
     /// The monotonic clock.
     fn now(&self) -> Instant;
@@ -215,7 +159,7 @@ pub trait Env: Clone + 'static {
     fn spawn(&self, queue: Queue, task: impl Future<Output = ()> + 'static);
     /// Gives the reactor (timers, sockets, disk) a turn if the shard has worked for its budget
     /// (500 µs) since the last one; otherwise returns at once. Every loop that can stay ready
-    /// calls it. Why it is needed: see [`uring`].
+    /// calls it. Why it is needed: see [`real::uring`].
     fn turn(&self) -> impl Future<Output = ()>;
     /// Runs work that would stall the shard for more than a turn on one of its blocking threads.
     /// Those threads also wait for devices: see [`crate::log::Shared::aside`]. Started work runs to
@@ -226,15 +170,9 @@ pub trait Env: Clone + 'static {
     ) -> impl Future<Output = T>;
     /// 64 random bits; all randomness of a shard comes from here.
     fn random(&self) -> u64;
-    /// Device memory of `len` bytes rounded up to [`BLOCK_ALIGN`], with whatever content: it may
-    /// have been used before. A writer to a device fills all of it ([`block_of`]).
-    fn block(&self, len: usize) -> <Self::File as File>::Block;
 
-    /// Opens a file.
-    fn open(&self, path: &Path, how: Open) -> impl Future<Output = io::Result<Self::File>>;
-    /// Opens a file in the page cache, at once. Writes to the same file may bypass the cache only
-    /// while it is not open here.
-    fn open_paged(&self, path: &Path, how: Open) -> io::Result<Self::Paged>;
+    /// Opens a file, at once.
+    fn open(&self, path: &Path, how: Open) -> io::Result<Self::File>;
     /// Creates a directory and its missing parents; it may exist already.
     fn create_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Entries of a directory, sorted by name.
@@ -254,26 +192,4 @@ pub trait Env: Clone + 'static {
     fn sync_volume(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Size of the volume that holds a directory.
     fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>>;
-}
-
-/// The block type of an environment's files.
-pub type BlockOf<E> = <<E as Env>::File as File>::Block;
-
-/// A block that holds `bytes`, and zeros to its end.
-pub fn block_of<E: Env>(env: &E, bytes: &[u8]) -> BlockOf<E> {
-    let mut block = env.block(bytes.len());
-    let (front, padding) = block.bytes_mut().split_at_mut(bytes.len());
-    front.copy_from_slice(bytes);
-    padding.fill(0);
-    block
-}
-
-/// Rounds up to the next multiple of [`BLOCK_ALIGN`].
-pub const fn align_up(len: usize) -> usize {
-    len.next_multiple_of(BLOCK_ALIGN)
-}
-
-/// Rounds a file position down to a multiple of [`BLOCK_ALIGN`].
-pub const fn align_down(pos: u64) -> u64 {
-    pos - pos % BLOCK_ALIGN as u64
 }

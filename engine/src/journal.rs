@@ -6,6 +6,9 @@
 //!                          part 0 │ part 1 │ part 2
 //!          a part that is full:   └ its logs' segments are flushed, then it is free again
 //! ```
+//! A *frame* is the entries of one write. A *part* is a third of the file. A *mark* is a log's end
+//! after one of its entries: the log is durable up to there once the frame is.
+//!
 //! While a write is in flight the next frame fills: that is the group commit, across partitions, and
 //! its cost does not grow with their number. The segments have the same bytes in the page cache. They
 //! are flushed later and many at a time.
@@ -26,9 +29,7 @@ use std::time::Duration;
 
 use futures_lite::future;
 
-use crate::env::{
-    BLOCK_ALIGN, Block, BlockOf, Env, File, Open, Persist, Queue, align_up, block_of, patiently,
-};
+use crate::env::{BLOCK_ALIGN, Env, File, Open, Queue, patiently};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::log::{self, Disk, Mark, Mutant};
@@ -37,15 +38,17 @@ use crate::wait::Watch;
 mod frame;
 mod recovery;
 
-use frame::{Entry, HEAD_BYTES, Head, Header, PARTS, begin_entry, entry_bytes};
+use frame::{Block, Entry, HEAD_BYTES, Head, Header, PARTS, begin_entry, entry_bytes};
 
 pub use recovery::{Replayed, recover};
 
 /// Directory of the journals, in the data directory. Each is named after its shard's number.
 pub const DIR: &str = "journal";
 
-/// Memory of a frame that begins while another one is written, in bytes.
-const FILLING_BYTES_MIN: usize = 32 << 10;
+/// Blocks that are kept for use again: one is filled while another one is written.
+const SPARE_BLOCKS_MAX: usize = 2;
+/// A new journal is zeroed in writes of this many bytes.
+const ZEROS_BYTES: u64 = 8 << 20;
 /// Largest frame, in bytes.
 const FRAME_BYTES_MAX: u64 = 1 << 20;
 /// A frame of this many bytes stops lingering.
@@ -124,34 +127,18 @@ struct State<E: Env> {
     /// The part being written, and the position in it.
     part: usize,
     at: u64,
-    /// Bytes of the last frame: under load the next one will be like it.
-    last_used: usize,
+    spare: Vec<Block>,
 }
 
 /// A frame in memory.
 struct Filling<E: Env> {
     serial: u64,
-    block: BlockOf<E>,
+    block: Block,
     used: usize,
     /// The log positions that become durable with this frame.
     marks: Vec<(Rc<Place<E>>, Mark)>,
     /// Logs that are only named in it.
     named: Vec<Rc<str>>,
-}
-
-/// The rest of a frame while its block is being written.
-struct Sent<E: Env> {
-    serial: u64,
-    used: usize,
-    marks: Vec<(Rc<Place<E>>, Mark)>,
-    named: Vec<Rc<str>>,
-}
-
-impl<E: Env> Filling<E> {
-    fn send(self) -> (Sent<E>, BlockOf<E>) {
-        let Filling { serial, block, used, marks, named } = self;
-        (Sent { serial, used, marks, named }, block)
-    }
 }
 
 /// A log, as the journal knows it.
@@ -202,7 +189,7 @@ impl<E: Env> Journal<E> {
         let file = open_file(env, data, index, limits.part_bytes).await?;
         let session = if limits.mutant == Some(Mutant::ReplayTwice) { 0 } else { env.random() };
         let header = Header { session, part_bytes: limits.part_bytes };
-        write_header(env, &file, header).await?;
+        file.write_synced(Block::of(&header.encode()), 0).await?;
         let state = State {
             filling: None,
             sealed: VecDeque::new(),
@@ -211,7 +198,7 @@ impl<E: Env> Journal<E> {
             parts: [Part::new(1, 0), Part::new(0, 1), Part::new(0, 1)],
             part: 0,
             at: 0,
-            last_used: 0,
+            spare: Vec::new(),
         };
         let journal = Rc::new(Inner {
             env: env.clone(),
@@ -300,7 +287,7 @@ impl<E: Env> Journal<E> {
         let total = entry_bytes(&place.name, len);
         let filling = journal.begin(&mut state, total);
         let put = Entry::Put { segment: at.segment, pos: at.pos, end: at.end, bytes: &[] };
-        let entry = &mut filling.block.bytes_mut()[filling.used..filling.used + total];
+        let entry = &mut filling.block[filling.used..filling.used + total];
         let mut filled = begin_entry(entry, &place.name, &put, len);
         for part in parts {
             entry[filled..][..part.len()].copy_from_slice(part);
@@ -331,7 +318,7 @@ impl<E: Env> Journal<E> {
             let mut state = journal.state.borrow_mut();
             let total = entry_bytes(name, 0);
             let filling = journal.begin(&mut state, total);
-            let entry = &mut filling.block.bytes_mut()[filling.used..filling.used + total];
+            let entry = &mut filling.block[filling.used..filling.used + total];
             begin_entry(entry, name, &Entry::Forget { below }, 0);
             filling.used += total;
             filling.named.push(name.clone());
@@ -363,26 +350,15 @@ impl<E: Env> Inner<E> {
             state.sealed.extend(state.filling.take());
             self.hurried.raise(state.serial);
             state.serial += 1;
-            // Batches that arrive during a write share the next frame.
-            let likely =
-                (state.last_used * 2).clamp(FILLING_BYTES_MIN, room.max(FILLING_BYTES_MIN));
-            let capacity = align_up((HEAD_BYTES + len).max(likely)).min(room);
             state.filling = Some(Filling {
                 serial: state.serial,
-                block: self.env.block(capacity),
+                block: state.spare.pop().unwrap_or_else(|| Block::zeros(room)),
                 used: HEAD_BYTES,
                 marks: Vec::new(),
                 named: Vec::new(),
             });
         }
-        let filling = state.filling.as_mut().expect("just made");
-        if filling.used + len > filling.block.len() {
-            // A second frame would cost a second flush.
-            let mut larger = self.env.block((4 * (filling.used + len)).min(room));
-            larger.bytes_mut()[..filling.used].copy_from_slice(&filling.block[..filling.used]);
-            filling.block = larger;
-        }
-        filling
+        state.filling.as_mut().expect("just made")
     }
 
     /// Whether a log is named on the device or on the way there.
@@ -413,8 +389,8 @@ impl<E: Env> Inner<E> {
         sealed.or_else(|| state.filling.take())
     }
 
-    async fn write(self: &Rc<Self>, frame: &Sent<E>, mut block: BlockOf<E>) -> io::Result<()> {
-        let len = align_up(frame.used);
+    async fn write(self: &Rc<Self>, frame: &mut Filling<E>) -> io::Result<()> {
+        let len = frame.used.next_multiple_of(BLOCK_ALIGN);
         if self.state.borrow().at + len as u64 > self.limits.part_bytes {
             self.turn_over().await?;
         }
@@ -432,18 +408,22 @@ impl<E: Env> Inner<E> {
             let live_from = live.map(|part| part.first).min().unwrap_or(number);
             let pos = BLOCK_ALIGN as u64 + part as u64 * self.limits.part_bytes + state.at;
             (state.at, state.number) = (state.at + len as u64, number + 1);
-            state.last_used = frame.used;
             let entries = (frame.used - HEAD_BYTES) as u32;
             (pos, Head { session: self.session, number, live_from, len: entries })
         };
-        block.trim(len);
-        block.bytes_mut()[frame.used..].fill(0);
-        head.seal(block.bytes_mut());
-        let persist = match self.limits.mutant {
-            Some(Mutant::SkipSync) => Persist::Written,
-            _ => Persist::Synced,
-        };
-        self.file.write_at(Rc::new(block), pos, persist).await
+        let mut block = std::mem::take(&mut frame.block);
+        let room = block.len();
+        block.resize(len);
+        block[frame.used..].fill(0);
+        head.seal(&mut block);
+        if self.limits.mutant == Some(Mutant::SkipSync) {
+            return self.file.put(&block, pos);
+        }
+        block = self.file.write_synced(block, pos).await?;
+        block.resize(room);
+        let spare = &mut self.state.borrow_mut().spare;
+        spare.extend((spare.len() < SPARE_BLOCKS_MAX).then_some(block));
+        Ok(())
     }
 
     /// Goes on in the next part, when that is free.
@@ -461,7 +441,7 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
-    fn on_durable(&self, frame: &Sent<E>) {
+    fn on_durable(&self, frame: &Filling<E>) {
         for (place, mark) in &frame.marks {
             if let Some(log) = place.log.upgrade() {
                 log.on_journaled(*mark);
@@ -473,7 +453,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Fails the journal: nothing more becomes durable.
-    fn fail(&self, frame: Sent<E>, error: &io::Error) {
+    fn fail(&self, frame: Filling<E>, error: &io::Error) {
         let path = self.data.join(DIR);
         tracing::error!(path = %path.display(), %error, "a journal failed; the directory is lost");
         self.disk.fail(&format!("writing a journal in {}: {error}", path.display()));
@@ -496,21 +476,20 @@ impl<E: Env> Inner<E> {
 async fn run<E: Env>(journal: Rc<Inner<E>>) {
     loop {
         journal.linger().await;
-        let Some(frame) = journal.next_frame() else {
+        let Some(mut frame) = journal.next_frame() else {
             let wanted = journal.wanted.value();
             match journal.wanted.reach(wanted + 1).await {
                 Ok(()) => continue,
                 Err(_) => return,
             }
         };
-        let (frame, block) = frame.send();
         if journal.limits.mutant == Some(Mutant::AnswerEarly) {
             for (place, mark) in &frame.marks {
                 place.log.upgrade().into_iter().for_each(|log| log.on_journaled(*mark));
             }
         }
         let begun = journal.env.now();
-        match journal.write(&frame, block).await {
+        match journal.write(&mut frame).await {
             Ok(()) => {
                 journal.writes.note(journal.env.now().since(begun));
                 journal.on_durable(&frame);
@@ -570,39 +549,30 @@ async fn open_file<E: Env>(
 ) -> io::Result<E::File> {
     let path = path_of(data, index);
     let len = BLOCK_ALIGN as u64 + PARTS as u64 * part_bytes;
-    match env.open(&path, Open::Write).await {
-        Ok(file) if file.len().await? == len => return Ok(file),
+    match env.open(&path, Open::Direct) {
+        Ok(file) if file.len()? == len => return Ok(file),
         Ok(_) => env.remove(&path).await?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
     let dir = data.join(DIR);
     env.create_dir(&dir).await?;
-    let file = env.open(&path, Open::Create).await?;
+    let created = env.open(&path, Open::Create)?;
     let made = async {
-        file.allocate(0, len).await?;
-        let mut pos = 0;
-        while pos < len {
-            let mut zeros = env.block((len - pos).min(FRAME_BYTES_MAX) as usize);
-            zeros.bytes_mut().fill(0);
-            let written = zeros.len() as u64;
-            file.write_at(Rc::new(zeros), pos, Persist::Written).await?;
-            pos += written;
-            env.turn().await;
+        created.allocate(0, len).await?;
+        let (file, mut zeros) =
+            (env.open(&path, Open::Direct)?, Block::zeros(len.min(ZEROS_BYTES) as usize));
+        for pos in (0..len).step_by(zeros.len()) {
+            zeros.resize((len - pos).min(ZEROS_BYTES) as usize);
+            zeros = file.write_synced(zeros, pos).await?;
         }
-        file.sync().await?;
         env.sync_dir(&dir).await?;
-        env.sync_dir(data).await
+        env.sync_dir(data).await.map(|()| file)
     };
-    if let Err(error) = made.await {
+    let made = made.await;
+    if made.is_err() {
         // A partial file would be mistaken for a complete one.
         env.remove(&path).await?;
-        return Err(error);
     }
-    Ok(file)
-}
-
-async fn write_header<E: Env>(env: &E, file: &E::File, header: Header) -> io::Result<()> {
-    let block = block_of(env, &header.encode());
-    file.write_at(Rc::new(block), 0, Persist::Synced).await
+    made
 }

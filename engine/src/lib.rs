@@ -50,7 +50,7 @@
 //! * [`compaction`]: keeps the newest record of each key; its decisions are pure.
 //! * [`config`]: settings with Kafka's names, from one table.
 //! * [`env`](mod@env): the seams. Everything that can be learnt from outside (clock, disk, chance)
-//!   comes through them. [`env::epoll`] and [`env::uring`] are real, with one set of promises;
+//!   comes through them. [`env::real`] runs on epoll or io_uring, with one set of promises;
 //!   [`env::sim`] runs on a seed, and its disks lose what was not synced.
 //! * [`ids`], [`time`], [`wait`]: the vocabulary. [`histogram`]: how long things take.
 //!

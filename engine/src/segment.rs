@@ -60,7 +60,7 @@ impl SectorStart {
 pub(crate) struct Segment<E: Env> {
     pub base: Offset,
     /// Opened on first use; `None` again when it was idle.
-    file: RefCell<Option<Rc<E::Paged>>>,
+    file: RefCell<Option<Rc<E::File>>>,
     /// Bytes of whole batches.
     pub size: Cell<u64>,
     /// The segment has bytes that no flush has started to cover.
@@ -120,18 +120,18 @@ impl<E: Env> Segment<E> {
     }
 
     /// Its open file, opened for reading and writing if it was not.
-    pub fn file(&self, env: &E, dir: &Path) -> io::Result<Rc<E::Paged>> {
+    pub fn file(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
         self.touched.set(true);
         if let Some(file) = &*self.file.borrow() {
             return Ok(file.clone());
         }
-        let file = Rc::new(env.open_paged(&log_path(dir, self.base), Open::Write)?);
+        let file = Rc::new(env.open(&log_path(dir, self.base), Open::Write)?);
         Ok(self.file.borrow_mut().insert(file).clone())
     }
 
     /// Creates the segment's file. The caller syncs the directory.
-    pub fn create(&self, env: &E, dir: &Path) -> io::Result<Rc<E::Paged>> {
-        let file = Rc::new(env.open_paged(&log_path(dir, self.base), Open::Create)?);
+    pub fn create(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
+        let file = Rc::new(env.open(&log_path(dir, self.base), Open::Create)?);
         *self.file.borrow_mut() = Some(file.clone());
         Ok(file)
     }

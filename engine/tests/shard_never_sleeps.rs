@@ -1,19 +1,18 @@
 //! A shard under an endless hog on a contended core goes on: its timers fire, its disk answers,
 //! other threads can wake its tasks, for as long as it runs.
 //!
-//! This is the trap described in `engine::env::uring`: the executor can park a thread whose tasks
+//! This is the trap described in `engine::env::real::uring`: the executor can park a thread whose tasks
 //! are runnable. It runs 10 s, or as many as `SHARD_NEVER_SLEEPS_SECONDS` says.
 
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
-use engine::env::uring::{ShardOptions, UringEnv, start_shards};
-use engine::env::{Block, Env, File, Open, Persist, Queue};
+use engine::env::real::{RealEnv, Runtime, ShardOptions, start_shards};
+use engine::env::{Env, File, Open, Queue};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
@@ -47,7 +46,7 @@ impl Rounds {
 }
 
 /// Always ready: works for 20 µs at a time and offers a turn after each.
-async fn hog(env: UringEnv, rounds: Arc<Rounds>) {
+async fn hog(env: RealEnv, rounds: Arc<Rounds>) {
     while !rounds.ended() {
         let began = Instant::now();
         while began.elapsed() < Duration::from_micros(20) {
@@ -59,7 +58,7 @@ async fn hog(env: UringEnv, rounds: Arc<Rounds>) {
 }
 
 /// Wakes up every millisecond; returns the latest that it ever was.
-async fn timer(env: UringEnv, rounds: Arc<Rounds>) -> Duration {
+async fn timer(env: RealEnv, rounds: Arc<Rounds>) -> Duration {
     let mut late_max = Duration::ZERO;
     while !rounds.ended() {
         let due = env.now().after(Duration::from_millis(1));
@@ -71,13 +70,11 @@ async fn timer(env: UringEnv, rounds: Arc<Rounds>) -> Duration {
 }
 
 /// Writes and reads one block, over and over.
-async fn disk(env: UringEnv, rounds: Arc<Rounds>, dir: PathBuf) {
-    let file = env.open(&dir.join("echo"), Open::Create).await.unwrap();
+async fn disk(env: RealEnv, rounds: Arc<Rounds>, dir: PathBuf) {
+    let file = env.open(&dir.join("echo"), Open::Create).unwrap();
     while !rounds.ended() {
         let round = rounds.disk.load(Ordering::Relaxed);
-        let mut block = env.block(4_096);
-        block.bytes_mut().fill(round as u8);
-        file.write_at(Rc::new(block), 0, Persist::Written).await.unwrap();
+        file.write_synced(vec![round as u8; 4_096], 0).await.unwrap();
         assert_eq!(file.read_at(17, 1).await.unwrap()[0], round as u8);
         rounds.disk.fetch_add(1, Ordering::Relaxed);
     }
@@ -141,7 +138,12 @@ fn a_shard_with_work_never_sleeps() {
         }
     });
 
-    let options = ShardOptions { pin: true, abort_on_panic: false, ..ShardOptions::default() };
+    let options = ShardOptions {
+        runtime: Runtime::Uring,
+        pin: true,
+        abort_on_panic: false,
+        ..ShardOptions::default()
+    };
     let (shared, path) = (rounds.clone(), dir.path().to_owned());
     let shards = start_shards(&options, vec![wakers], move |env, wakers| {
         let (rounds, path) = (shared.clone(), path.clone());

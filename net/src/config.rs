@@ -15,6 +15,7 @@ use coordinator::cluster::Endpoint;
 use coordinator::group::GroupConfig;
 use coordinator::group::consumer::times::BoundsError;
 use engine::config::{EngineLimits, Kind, LogOverrides};
+use engine::env::real::Runtime;
 use engine::ids::BrokerId;
 use replication::config::ReplicationConfig;
 use security::zeroize::Zeroizing;
@@ -36,16 +37,6 @@ use cluster::ClusterConfig;
 use listeners::Listener;
 
 use internal::{InternalTopic, TransactionOptions};
-
-/// The event loop of a broker's shards.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum IoRuntime {
-    /// tokio on epoll. Its turns cost less: measured, it needs a quarter less processor time.
-    #[default]
-    Epoll,
-    /// glommio on io_uring.
-    Uring,
-}
 
 /// A broker's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +68,7 @@ pub struct BrokerConfig {
     /// How many shards; `None`: one for every two cores.
     pub shards: Option<NonZeroUsize>,
     /// The event loop of the shards.
-    pub runtime: IoRuntime,
+    pub runtime: Runtime,
     /// Limits and defaults of the controller: topics, partitions, snapshots.
     pub topics: coordinator::config::Config,
     /// Settings of consumer groups.
@@ -137,7 +128,7 @@ impl Default for BrokerConfig {
             data_dir: PathBuf::from("./ringbolt-data"),
             more_dirs: Vec::new(),
             shards: None,
-            runtime: IoRuntime::default(),
+            runtime: Runtime::default(),
             topics: coordinator::config::Config::default(),
             groups: GroupConfig::default(),
             consumer_protocol: true,

@@ -1,5 +1,5 @@
 //! The seams of the network half: streams, listeners, and the lanes between the shards of a
-//! process. [`epoll`] and [`uring`] implement them for a real machine, [`sim`] on a seed. One suite
+//! process. [`real`] implements them for a real machine, [`sim`] on a seed. One suite
 //! (`tests/runtime/streams.rs`) runs against each.
 //!
 //! Addresses are numbers here: a name is resolved on a thread of its own
@@ -11,16 +11,10 @@ use std::net::{Shutdown, SocketAddr};
 
 use engine::env::{Env, Region};
 
-pub mod epoll;
 pub mod lane;
 pub mod port;
+pub mod real;
 pub mod sim;
-pub mod uring;
-
-mod socket;
-mod threads;
-
-pub use threads::Threads;
 
 /// How many values a lane holds at most unless said otherwise. Below 1,024 two busy shards spend
 /// their time waking each other (0.6 M values/s at 128, 17 M at 1,024).

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use coordinator::cluster::ClusterId;
 use engine::env::activity::Activity;
-use engine::env::{ShardOptions, Shards};
+use engine::env::real::{RealEnv, ShardOptions, Shards, start_shards};
 use nix::sys::statvfs::statvfs;
 use security::Security;
 
@@ -17,11 +17,10 @@ use crate::broker::calls::ShardEnds;
 use crate::broker::log_dirs::LogDirs;
 use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
-use crate::config::{BrokerConfig, IoRuntime, Resolved};
-use crate::env::epoll::EpollEnv;
+use crate::config::{BrokerConfig, Resolved};
+use crate::env::lane::{LaneRx, LaneTx, lane};
 use crate::env::port::{Binding, bind};
-use crate::env::uring::UringEnv;
-use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, Threads, mesh};
+use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, mesh};
 use crate::metrics::Metrics;
 use crate::metrics::survey::Survey;
 use crate::process::checks::{
@@ -105,13 +104,13 @@ struct Directory {
 }
 
 /// The resources that a shard starts with.
-struct Startup<E: Threads> {
-    ends: ShardEnds<E>,
+struct Startup {
+    ends: ShardEnds<RealEnv>,
     bindings: Vec<(String, Binding)>,
-    stop: E::LaneRx<()>,
+    stop: LaneRx<()>,
     /// Says that the data directory knows of the registration.
-    noted: E::LaneRx<()>,
-    surveys: E::LaneRx<mpsc::Sender<Survey>>,
+    noted: LaneRx<()>,
+    surveys: LaneRx<mpsc::Sender<Survey>>,
     news: mpsc::Sender<News>,
 }
 
@@ -120,11 +119,7 @@ pub fn run(resolved: Resolved, supervisor: &dyn Supervisor) -> ExitCode {
     for warning in &resolved.warnings {
         tracing::warn!("{warning}");
     }
-    let served = match resolved.config.runtime {
-        IoRuntime::Epoll => serve::<EpollEnv>(resolved, supervisor),
-        IoRuntime::Uring => serve::<UringEnv>(resolved, supervisor),
-    };
-    match served {
+    match serve(resolved, supervisor) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
             eprintln!("ringbolt: {why}");
@@ -136,10 +131,7 @@ pub fn run(resolved: Resolved, supervisor: &dyn Supervisor) -> ExitCode {
 /// The reason why a node did not start, or ended.
 pub type Stopped = Box<dyn std::error::Error>;
 
-fn serve<E: Threads>(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stopped>
-where
-    Startup<E>: Send,
-{
+fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stopped> {
     let began = Instant::now();
     let signals = StopSignals::block()?;
     let config = &mut resolved.config;
@@ -176,7 +168,7 @@ where
     }
     let (bindings, addresses) = bind_all(config, shards)?;
     let (news_tx, news) = mpsc::channel();
-    let (startups, to_shards) = startups::<E>(bindings, &news_tx);
+    let (startups, to_shards) = startups(bindings, &news_tx);
     let mut banner = Banner::new(config, &identity, addresses.clone(), shards, notes);
     let quorum = quorum_options(config, &session);
     let options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);
@@ -192,9 +184,10 @@ where
         news: news_tx.clone(),
     });
     banner.lines.extend(supervisor.starting(&node)?);
-    let body = move |env: E, startup: Startup<E>| run_shard(env, startup, options.clone());
-    let shard_options = ShardOptions { pin: true, ..ShardOptions::default() };
-    let running = E::start(&shard_options, startups, body)?;
+    let body = move |env: RealEnv, startup: Startup| run_shard(env, startup, options.clone());
+    let shard_options =
+        ShardOptions { pin: true, runtime: node.config.runtime, ..ShardOptions::default() };
+    let running = start_shards(&shard_options, startups, body)?;
     _ = node.shards.set(running.activities().to_vec());
     wait_for_signal(signals, news_tx)?;
     let directory = RefCell::new(Directory { session, others });
@@ -298,25 +291,22 @@ fn bind_patiently(address: SocketAddr, shards: usize) -> Result<Vec<Binding>, ch
 }
 
 /// Lanes from the main thread to a shard.
-struct ToShard<E: Threads> {
-    stop: E::LaneTx<()>,
-    noted: E::LaneTx<()>,
-    surveys: E::LaneTx<mpsc::Sender<Survey>>,
+struct ToShard {
+    stop: LaneTx<()>,
+    noted: LaneTx<()>,
+    surveys: LaneTx<mpsc::Sender<Survey>>,
 }
 
-fn startups<E: Threads>(
-    bindings: Bindings,
-    news: &mpsc::Sender<News>,
-) -> (Vec<Startup<E>>, Vec<ToShard<E>>) {
+fn startups(bindings: Bindings, news: &mpsc::Sender<News>) -> (Vec<Startup>, Vec<ToShard>) {
     let shards = bindings.len();
-    let calls: Vec<LaneEnds<E, _>> = mesh(shards, LANE_LEN_MAX);
-    let answers: Vec<LaneEnds<E, _>> = mesh(shards, LANE_LEN_MAX);
+    let calls: Vec<LaneEnds<RealEnv, _>> = mesh(shards, LANE_LEN_MAX);
+    let answers: Vec<LaneEnds<RealEnv, _>> = mesh(shards, LANE_LEN_MAX);
     let mut to_shards = Vec::with_capacity(shards);
     let startups =
         calls.into_iter().zip(answers).zip(bindings).map(|((calls, answers), bindings)| {
-            let (stop_tx, stop) = E::lane::<()>(1);
-            let (noted_tx, noted) = E::lane::<()>(1);
-            let (surveys_tx, surveys) = E::lane(SURVEYS_MAX);
+            let (stop_tx, stop) = lane::<()>(1);
+            let (noted_tx, noted) = lane::<()>(1);
+            let (surveys_tx, surveys) = lane(SURVEYS_MAX);
             to_shards.push(ToShard { stop: stop_tx, noted: noted_tx, surveys: surveys_tx });
             Startup {
                 ends: Ends { calls, answers },
@@ -331,13 +321,13 @@ fn startups<E: Threads>(
 }
 
 /// The main thread, as a shard sees it.
-struct MainThread<E: Threads> {
+struct MainThread {
     news: mpsc::Sender<News>,
-    noted: E::LaneRx<()>,
-    surveys: E::LaneRx<mpsc::Sender<Survey>>,
+    noted: LaneRx<()>,
+    surveys: LaneRx<mpsc::Sender<Survey>>,
 }
 
-impl<E: Threads> Process for MainThread<E> {
+impl Process for MainThread {
     fn ready(&self) {
         let _ = self.news.send(News::Ready);
     }
@@ -357,10 +347,10 @@ impl<E: Threads> Process for MainThread<E> {
     }
 }
 
-async fn run_shard<E: Threads>(env: E, startup: Startup<E>, options: Arc<Options>) {
+async fn run_shard(env: RealEnv, startup: Startup, options: Arc<Options>) {
     let Startup { ends, bindings, stop, noted, surveys, news } = startup;
-    let (index, count) = env.position();
-    let main = MainThread::<E> { news: news.clone(), noted, surveys };
+    let (index, count) = (env.shard(), env.shards());
+    let main = MainThread { news: news.clone(), noted, surveys };
     let stop = async move {
         stop.recv().await;
     };
@@ -376,11 +366,11 @@ async fn run_shard<E: Threads>(env: E, startup: Startup<E>, options: Arc<Options
 
 /// Follows the shards from ready to ended. `ready` is called when all of them serve; the session
 /// notes what becomes of them.
-fn watch<E: Threads>(
+fn watch(
     running: &Shards<()>,
     (news, supervisor): (&mpsc::Receiver<News>, &dyn Supervisor),
     ready: impl FnOnce() -> Result<(), Stopped>,
-    to_shards: Vec<ToShard<E>>,
+    to_shards: Vec<ToShard>,
     (directory, lock): (&RefCell<Directory>, &DataLock),
 ) -> Result<(), Stopped> {
     let _watchdog = Watchdog::start(running)?;

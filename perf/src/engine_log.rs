@@ -1,6 +1,6 @@
 //! `perf engine`: what the log adds to the device.
 //!
-//! Appends through the engine's own log on io_uring, synced before they count (`flush.messages` is
+//! Appends through the engine's own log, synced before they count (`flush.messages` is
 //! 1, as by default), against raw synced writes of the same size and depth ([`crate::raw`]), in
 //! turns of a fraction of a second in one run. "Depth" is how many appends wait at a time: the log
 //! has one write in flight and lets the others share the next one (group commit); the raw ring has
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use engine::batch::{Checked, check_trusted};
 use engine::config::LogConfig;
-use engine::env::uring::UringEnv;
-use engine::env::{Env, Queue, align_up};
+use engine::env::real::{self, RealEnv, Runtime};
+use engine::env::{BLOCK_ALIGN, Env, Queue};
 use engine::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use engine::journal::{self, Journal};
 use engine::log::{Bounds, Log, Shared};
@@ -90,7 +90,10 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         std::fs::create_dir(&dir).map_err(system("making a directory"))?;
         let (time, case) = (args.seconds, (size, depth));
         let sides =
-            engine::env::uring::run(|env| async move { measure(env, &dir, case, time).await });
+            real::run(
+                Runtime::default(),
+                |env| async move { measure(env, &dir, case, time).await },
+            );
         let sides = sides.map_err(|error| PerfError::Usage(error.to_string()))??;
         rows.push(describe(size, depth, &sides));
     }
@@ -148,7 +151,7 @@ fn describe(size: usize, depth: usize, sides: &[Side; 3]) -> Vec<String> {
 
 /// Lets the three take turns until `time` is over; the first round is thrown away.
 async fn measure(
-    env: UringEnv,
+    env: RealEnv,
     dir: &Path,
     (size, depth): (usize, usize),
     time: Duration,
@@ -156,7 +159,10 @@ async fn measure(
     let batch = template::batch_of(size)
         .ok_or_else(|| PerfError::Usage(format!("there is no batch of {size} bytes")))?;
     let log = open(&env, &dir.join("log")).await?;
-    let raw = |space| RawLog::new(dir, align_up(size), depth, space).map_err(system("a raw ring"));
+    let raw = |space| {
+        RawLog::new(dir, size.next_multiple_of(BLOCK_ALIGN), depth, space)
+            .map_err(system("a raw ring"))
+    };
     let (mut reserved, mut written) = (raw(Space::Reserved)?, raw(Space::Written)?);
     let mut sides: [Side; 3] = Default::default();
     let rounds = (time.as_secs_f64() / (3.0 * SLICE.as_secs_f64())).ceil().max(1.0) as usize;
@@ -188,7 +194,7 @@ async fn measure(
     Ok(sides)
 }
 
-async fn open(env: &UringEnv, dir: &Path) -> Result<Log<UringEnv>, PerfError> {
+async fn open(env: &RealEnv, dir: &Path) -> Result<Log<RealEnv>, PerfError> {
     let shared = Shared::new(Bounds::default());
     let failed = |why: String| PerfError::Log { dir: dir.to_owned(), why };
     let data = dir.parent().unwrap_or(dir);
@@ -204,8 +210,8 @@ async fn open(env: &UringEnv, dir: &Path) -> Result<Log<UringEnv>, PerfError> {
 
 /// `depth` tasks append and wait for the sync, each again as soon as it is through.
 async fn append(
-    env: &UringEnv,
-    log: &Log<UringEnv>,
+    env: &RealEnv,
+    log: &Log<RealEnv>,
     batch: &[u8],
     depth: usize,
     into: &mut Latencies,
@@ -248,7 +254,7 @@ struct Done {
     failed: RefCell<Option<String>>,
 }
 
-async fn append_one(log: &Log<UringEnv>, batch: &Checked<'_>) -> Result<(), String> {
+async fn append_one(log: &Log<RealEnv>, batch: &Checked<'_>) -> Result<(), String> {
     let appended = log.append(batch, LeaderEpoch(0)).map_err(|error| error.to_string())?;
     let synced = log.synced();
     synced.reach(appended.end.value()).await.map_err(|_| "it failed while it was written".into())

@@ -15,7 +15,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use engine::env::align_up;
+use engine::env::BLOCK_ALIGN;
 use io_uring::{IoUring, opcode, types};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc::{O_DIRECT, RWF_DSYNC};
@@ -65,7 +65,7 @@ struct Lane {
 impl RawLog {
     /// Writes of `bytes` (rounded up to whole blocks), `depth` in flight, to files in `dir`.
     pub fn new(dir: &Path, bytes: usize, depth: usize, space: Space) -> io::Result<RawLog> {
-        let bytes = align_up(bytes);
+        let bytes = bytes.next_multiple_of(BLOCK_ALIGN);
         let ring = IoUring::new(depth.next_power_of_two() as u32)?;
         let slots = (0..depth).map(|slot| Lane::new(bytes, slot as u8)).collect();
         let (file, reserved) = match space {
@@ -153,8 +153,8 @@ impl RawLog {
 
 impl Lane {
     fn new(bytes: usize, fill: u8) -> Lane {
-        let memory = vec![fill | 1; bytes + engine::env::BLOCK_ALIGN];
-        let from = memory.as_ptr().align_offset(engine::env::BLOCK_ALIGN);
+        let memory = vec![fill | 1; bytes + BLOCK_ALIGN];
+        let from = memory.as_ptr().align_offset(BLOCK_ALIGN);
         Lane { memory, from, begun: Instant::now() }
     }
 }

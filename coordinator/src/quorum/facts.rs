@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use engine::env::{Env, File, Open, Persist, block_of};
+use engine::env::{Env, File, Open};
 use engine::ids::BrokerId;
 use openraft::async_runtime::Mutex;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -104,7 +104,6 @@ impl<E: Env> Clone for Facts<E> {
 }
 
 struct Inner<E: Env> {
-    env: E,
     files: [E::File; 2],
     now: RefCell<FactsV2>,
     /// One write at a time.
@@ -225,13 +224,8 @@ impl<E: Env> Facts<E> {
         let files = [slot(env, &dir.join(SLOTS[0])).await?, slot(env, &dir.join(SLOTS[1])).await?];
         // Also when they were there: their names may not have been durable.
         env.sync_dir(dir).await?;
-        let facts = Facts(Rc::new(Inner {
-            env: env.clone(),
-            files,
-            now: now.into(),
-            writing: Lock::new(()),
-            mutant,
-        }));
+        let facts =
+            Facts(Rc::new(Inner { files, now: now.into(), writing: Lock::new(()), mutant }));
         if facts.has(Mutant::VoteForgotten) {
             facts.0.now.borrow_mut().vote = None;
         }
@@ -245,10 +239,10 @@ impl<E: Env> Facts<E> {
     /// Changes facts; they are durable when this returns. An error is final: what the device holds
     /// is not known then.
     async fn update(&self, change: impl FnOnce(&mut FactsV2)) -> io::Result<()> {
-        self.write(change, Persist::Synced).await
+        self.write(change, true).await
     }
 
-    async fn write(&self, change: impl FnOnce(&mut FactsV2), how: Persist) -> io::Result<()> {
+    async fn write(&self, change: impl FnOnce(&mut FactsV2), is_synced: bool) -> io::Result<()> {
         let inner = &self.0;
         let writing = inner.writing.lock().await;
         let (bytes, sequence) = {
@@ -260,9 +254,11 @@ impl<E: Env> Facts<E> {
         if bytes.len() as u64 > SLOT_BYTES {
             return Err(io::Error::other("the facts of this voter are too many"));
         }
-        let block = block_of(&inner.env, &bytes);
         let file = &inner.files[(sequence % 2) as usize];
-        file.write_at(Rc::new(block), 0, how).await?;
+        match is_synced {
+            true => drop(file.write_synced(bytes, 0).await?),
+            false => file.put(&bytes, 0)?,
+        }
         drop(writing);
         Ok(())
     }
@@ -275,11 +271,7 @@ impl<E: Env> Facts<E> {
     /// Saves this node's vote. The vote may be sent once this returns.
     pub async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
         let vote = VoteV1::from(vote);
-        let how = match self.has(Mutant::VoteUnsynced) {
-            true => Persist::Written,
-            false => Persist::Synced,
-        };
-        self.write(|facts| facts.vote = Some(vote), how).await
+        self.write(|facts| facts.vote = Some(vote), !self.has(Mutant::VoteUnsynced)).await
     }
 
     /// The last entry known to be committed when facts were last saved. More may be committed by
@@ -369,13 +361,11 @@ impl<E: Env> Facts<E> {
 
 /// One of the files, ready to be written.
 async fn slot<E: Env>(env: &E, path: &Path) -> io::Result<E::File> {
-    let file = match env.open(path, Open::Write).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            env.open(path, Open::Create).await?
-        }
+    let file = match env.open(path, Open::Write) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => env.open(path, Open::Create)?,
         file => file?,
     };
-    if file.len().await? < SLOT_BYTES {
+    if file.len()? < SLOT_BYTES {
         file.allocate(0, SLOT_BYTES).await?;
         file.sync().await?;
     }
@@ -386,7 +376,7 @@ async fn slot<E: Env>(env: &E, path: &Path) -> io::Result<E::File> {
 async fn newest<E: Env>(env: &E, dir: &Path) -> io::Result<Option<(FactsV2, u32)>> {
     let mut newest: Option<(FactsV2, u32, E::File)> = None;
     for name in SLOTS {
-        let file = match env.open(&dir.join(name), Open::Read).await {
+        let file = match env.open(&dir.join(name), Open::Read) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             file => file?,
         };

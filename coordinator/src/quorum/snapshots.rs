@@ -8,14 +8,14 @@
 //! 16  8  length of the head
 //! 24  8  length of the body
 //! 32  …  the head (rkyv, checked on read): the last entry and the membership as of it
-//!     …  the body: what the machine made of every entry up to that one; after it, padding
+//!     …  the body: what the machine made of every entry up to that one; anything after it is ignored
 //! ```
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use engine::env::{Env, File, Open, Persist, align_up, block_of, patiently};
+use engine::env::{Env, File, Open, patiently};
 use openraft::async_runtime::Mutex;
 
 use super::layout::{self, SealError, SnapshotMetaV1};
@@ -157,8 +157,8 @@ impl<E: Env> Snapshots<E> {
 
     async fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let env = &self.0.env;
-        let file = patiently(env, async || env.open(path, Open::Read).await).await?;
-        let len = file.len().await?;
+        let file = patiently(env, async || env.open(path, Open::Read)).await?;
+        let len = file.len()?;
         if len > SNAPSHOT_BYTES_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
@@ -180,12 +180,9 @@ impl<E: Env> Snapshots<E> {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let file = patiently(env, async || env.open(path, Open::Create).await).await?;
-        file.allocate(0, align_up(bytes.len()) as u64).await?;
+        let file = patiently(env, async || env.open(path, Open::Create)).await?;
         for (at, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
-            let block = block_of(env, piece);
-            let position = (at * PIECE_BYTES) as u64;
-            file.write_at(Rc::new(block), position, Persist::Written).await?;
+            file.put(piece, (at * PIECE_BYTES) as u64)?;
             env.turn().await;
         }
         if sync { file.sync().await } else { Ok(()) }

@@ -102,16 +102,16 @@ impl TaskWaker {
 ///
 /// The task and its waker hold each other until the task ends, so a task that can never be woken
 /// again stays in memory.
-pub struct Tracked<F> {
+pub(crate) struct Tracked<F: ?Sized> {
     task: Pin<Box<F>>,
     activity: Arc<Activity>,
     waker: Option<(Arc<TaskWaker>, Waker)>,
 }
 
-impl<F: Future> Tracked<F> {
-    pub(crate) fn new(activity: Arc<Activity>, task: F) -> Tracked<F> {
+impl<F: Future + ?Sized> Tracked<F> {
+    pub(crate) fn new(activity: Arc<Activity>, task: Pin<Box<F>>) -> Tracked<F> {
         activity.runnable.fetch_add(1, Ordering::Relaxed);
-        Tracked { task: Box::pin(task), activity, waker: None }
+        Tracked { task, activity, waker: None }
     }
 
     /// Whether it has anything to do since its last poll, which was with `inner`.
@@ -148,7 +148,7 @@ impl<F: Future> Tracked<F> {
     }
 }
 
-impl<F: Future> Future for Tracked<F> {
+impl<F: Future + ?Sized> Future for Tracked<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
@@ -163,7 +163,7 @@ impl<F: Future> Future for Tracked<F> {
     }
 }
 
-impl<F> Drop for Tracked<F> {
+impl<F: ?Sized> Drop for Tracked<F> {
     fn drop(&mut self) {
         match &self.waker {
             None => drop(self.activity.runnable.fetch_sub(1, Ordering::Relaxed)),
@@ -197,11 +197,11 @@ mod tests {
         let rounds = Rc::new(RefCell::new(0));
         let task = Tracked::new(activity.clone(), {
             let (seen, rounds) = (seen.clone(), rounds.clone());
-            poll_fn(move |cx| {
+            Box::pin(poll_fn(move |cx| {
                 *seen.borrow_mut() = Some(cx.waker().clone());
                 *rounds.borrow_mut() += 1;
                 if *rounds.borrow() == 3 { Poll::Ready(()) } else { Poll::Pending }
-            })
+            }))
         });
         assert_eq!(activity.runnable(), 1, "from the spawn on");
         let mut task = Box::pin(task);
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn a_task_dropped_before_its_first_poll_does_not_count() {
         let activity = Activity::new(false);
-        drop(Tracked::new(activity.clone(), async {}));
+        drop(Tracked::new(activity.clone(), Box::pin(async {})));
         assert_eq!(activity.runnable(), 0);
     }
 }

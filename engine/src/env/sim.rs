@@ -9,8 +9,8 @@
 //! let node = sim.node();
 //! let env = node.env();
 //! node.run(async {
-//!     let file = env.open(Path::new("/a"), Open::Create).await.unwrap();
-//!     file.truncate(10).await.unwrap();
+//!     let file = env.open(Path::new("/a"), Open::Create).unwrap();
+//!     file.truncate(10).unwrap();
 //! });
 //! node.end(End::PowerCut); // neither the name nor the length was synced: both may be gone
 //! let env = node.env(); // the next life of the same machine
@@ -49,7 +49,7 @@ pub mod seeds;
 
 pub use self::disk::{Cut, DiskCopy, End, Fault, OpKind, Side};
 pub use self::executor::Executor;
-pub use self::file::{SimBlock, SimFile, SimPaged};
+pub use self::file::SimFile;
 pub use self::node::{Node, SimDisk};
 pub use self::random::{Random, Stream};
 
@@ -183,7 +183,6 @@ impl SimEnv {
 
 impl Env for SimEnv {
     type File = SimFile;
-    type Paged = SimPaged;
 
     fn now(&self) -> Instant {
         self.0.executor.now()
@@ -230,23 +229,10 @@ impl Env for SimEnv {
         self.0.random.next()
     }
 
-    fn block(&self, len: usize) -> SimBlock {
-        SimBlock::new(len)
-    }
-
-    async fn open(&self, path: &Path, how: Open) -> io::Result<SimFile> {
-        let opening = self.start(Op::Open { path: path.to_owned(), how });
-        let slot = opening.slot();
-        opening.await?;
-        Ok(slot.take_opened().expect("an open that succeeded brings a file"))
-    }
-
-    fn open_paged(&self, path: &Path, how: Open) -> io::Result<SimPaged> {
+    fn open(&self, path: &Path, how: Open) -> io::Result<SimFile> {
         let (node, life) = (&self.0.node, self.0.life);
         match node.at_once(life, Op::Open { path: path.to_owned(), how })? {
-            Done::Opened(id, how) => {
-                Ok(SimPaged::new(SimFile::new(node.clone(), life, id, how != Open::Read)))
-            }
+            Done::Opened(id) => Ok(SimFile::new(node.clone(), life, id, how)),
             other => unreachable!("an opening ended as {other:?}"),
         }
     }

@@ -8,9 +8,12 @@
 //! it, its session is the header's, and its number is the next. So frames left by an earlier
 //! process, or by an earlier pass over the parts, end a part just as zeros do.
 
+use std::ops::{Deref, DerefMut};
+
 use zerocopy::byteorder::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::env::BLOCK_ALIGN;
 use crate::ids::Offset;
 
 /// "RBjh", the first word of the header.
@@ -22,6 +25,49 @@ const VERSION: u32 = 1;
 
 /// Parts of a journal: one is written, one is being settled, one is free.
 pub const PARTS: usize = 3;
+
+/// Memory that is aligned for a direct write.
+#[derive(Default)]
+pub struct Block {
+    memory: Vec<u8>,
+    start: usize,
+    len: usize,
+}
+
+impl Block {
+    /// So many zeros, rounded up to [`BLOCK_ALIGN`].
+    pub fn zeros(len: usize) -> Block {
+        let len = len.next_multiple_of(BLOCK_ALIGN);
+        let memory = vec![0; len + BLOCK_ALIGN];
+        Block { start: memory.as_ptr().align_offset(BLOCK_ALIGN), memory, len }
+    }
+
+    /// These bytes, and zeros behind them.
+    pub fn of(bytes: &[u8]) -> Block {
+        let mut block = Block::zeros(bytes.len());
+        block[..bytes.len()].copy_from_slice(bytes);
+        block
+    }
+
+    /// Sets the length, to the first one at most. The bytes stay.
+    pub fn resize(&mut self, len: usize) {
+        self.len = len;
+    }
+}
+
+impl Deref for Block {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.memory[self.start..][..self.len]
+    }
+}
+
+impl DerefMut for Block {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        &mut self.memory[self.start..][..self.len]
+    }
+}
 
 /// The first block of a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use super::DIR;
 use super::frame::{Entry, HEAD_BYTES, Head, Header, PARTS, entries};
-use super::{DIR, write_header};
-use crate::env::{BLOCK_ALIGN, Env, File, Open, Paged, align_up, patiently};
+use crate::env::{BLOCK_ALIGN, Env, File, Open, patiently};
 use crate::ids::Offset;
 use crate::log::Mutant;
 use crate::segment::log_path;
@@ -54,7 +54,7 @@ pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io
     let (mut replayed, mut open) = (Replayed::default(), Vec::new());
     for entry in found.into_iter().filter(|entry| !entry.is_dir) {
         let path = dir.join(&entry.name);
-        let file = env.open(&path, Open::Write).await?;
+        let file = env.open(&path, Open::Write)?;
         let head = file.read_at(0, BLOCK_ALIGN).await?;
         let header = match Header::decode(&head) {
             Some(header) if header.is_sane(entry.len) => header,
@@ -86,7 +86,7 @@ pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io
     }
     for (file, header) in open {
         // No frame is of this session.
-        write_header(env, &file, Header { session: !header.session, ..header }).await?;
+        file.write_synced(Header { session: !header.session, ..header }.encode(), 0).await?;
     }
     Ok(replayed)
 }
@@ -149,7 +149,7 @@ async fn frames_of<E: Env>(
         let first = file.read_at(pos, BLOCK_ALIGN).await?;
         let next = frames.last().map(|last| last.head.number + 1);
         let head = Head::peek(&first).filter(|head| {
-            let fits = pos + align_up(head.size()) as u64 <= end;
+            let fits = pos + head.size().next_multiple_of(BLOCK_ALIGN) as u64 <= end;
             fits && head.session == header.session && next.is_none_or(|next| next == head.number)
         });
         let Some(head) = head else { break };
@@ -161,7 +161,7 @@ async fn frames_of<E: Env>(
             break;
         }
         frames.push(Found { head, pos });
-        pos += align_up(head.size().max(HEAD_BYTES)) as u64;
+        pos += head.size().next_multiple_of(BLOCK_ALIGN) as u64;
     }
     Ok(frames)
 }
@@ -185,11 +185,11 @@ async fn replay<'a, E: Env>(
     let mut replayed = Replayed::default();
     for (name, pieces) in logs {
         let dir = data.join(name);
-        let mut open: Option<(Offset, E::Paged)> = None;
+        let mut open: Option<(Offset, E::File)> = None;
         for piece in pieces {
             if open.as_ref().is_none_or(|(base, _)| *base != piece.segment) {
                 let path = log_path(&dir, piece.segment);
-                open = match patiently(env, async || env.open_paged(&path, Open::Write)).await {
+                open = match patiently(env, async || env.open(&path, Open::Write)).await {
                     Ok(file) => Some((piece.segment, file)),
                     // The segment was deleted, or its name was not durable and its batches were
                     // never reported as synced.
@@ -211,11 +211,8 @@ async fn replay<'a, E: Env>(
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use super::*;
     use crate::env::sim::Sim;
-    use crate::env::{Persist, block_of};
     use crate::journal::{Journal, Limits};
     use crate::log::Disk;
 
@@ -230,20 +227,18 @@ mod tests {
             let journal = Journal::open(&env, data, 0, &Disk::default(), limits).await.unwrap();
             journal.close().await.unwrap();
             assert_eq!(recover(&env, data, None).await.unwrap(), Replayed::default());
-            let file = env.open(path, Open::Write).await.unwrap();
+            let file = env.open(path, Open::Write).unwrap();
             let mut header = file.read_at(0, BLOCK_ALIGN).await.unwrap().to_vec();
             header[4] += 1;
-            let newer = Rc::new(block_of(&env, &header));
-            file.write_at(newer, 0, Persist::Synced).await.unwrap();
+            file.put(&header, 0).unwrap();
             for _ in 0..2 {
                 let refused = recover(&env, data, None).await.unwrap_err();
                 assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{refused}");
             }
             // A journal that was being created when the process ended has no header.
-            let nothing = Rc::new(block_of(&env, &vec![0; BLOCK_ALIGN]));
-            file.write_at(nothing, 0, Persist::Synced).await.unwrap();
+            file.put(&[0; BLOCK_ALIGN], 0).unwrap();
             recover(&env, data, None).await.unwrap();
-            env.open(path, Open::Read).await.map(drop).expect_err("it is gone");
+            env.open(path, Open::Read).map(drop).expect_err("it is gone");
         })
         .expect("nobody ends the node");
     }

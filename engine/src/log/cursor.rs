@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use crate::batch::{Batch, HEADER_BYTES, Header, ShapeError};
-use crate::env::{Env, Paged, Slice};
+use crate::env::{Env, File, Slice};
 
 /// Largest piece that is read at once while walking, in bytes (one larger batch is read whole).
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -15,7 +15,7 @@ const FIRST_BYTES_MAX: usize = 4 << 20;
 
 /// A walk over one file.
 pub(crate) struct Cursor<E: Env> {
-    file: Rc<E::Paged>,
+    file: Rc<E::File>,
     pos: u64,
     end: u64,
     chunk: Option<(u64, Slice)>,
@@ -55,7 +55,7 @@ impl Found {
 
 impl<E: Env> Cursor<E> {
     /// Starts at `pos`; stops at `end`. The first read takes `first_bytes`, later ones grow.
-    pub fn new(file: Rc<E::Paged>, pos: u64, end: u64, first_bytes: usize) -> Cursor<E> {
+    pub fn new(file: Rc<E::File>, pos: u64, end: u64, first_bytes: usize) -> Cursor<E> {
         Cursor {
             file,
             pos,

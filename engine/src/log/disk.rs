@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 
-use crate::env::Paged;
+use crate::env::File;
 use crate::wait::Watch;
 
 /// Most bytes that are written between two looks at the free space.
@@ -27,7 +27,7 @@ struct DiskState {
 
 impl Disk {
     /// Whether `len` more bytes in a file of `dir` leave `percent` of the volume's reserve free.
-    pub(super) fn has_room(&self, file: &impl Paged, dir: &Path, len: u64, percent: u8) -> bool {
+    pub(super) fn has_room(&self, file: &impl File, dir: &Path, len: u64, percent: u8) -> bool {
         let left = self.0.unchecked.get().checked_sub(len).or_else(|| {
             let space = file.space().ok().filter(|space| space.total_bytes > 0);
             let Some(space) = space else { return Some(UNCHECKED_BYTES_MAX) };

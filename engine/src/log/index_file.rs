@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::read::Walk;
 use super::recovery::remove_if_there;
 use super::{Inner, Mutant, ReadError};
-use crate::env::{Env, Open, Paged};
+use crate::env::{Env, File, Open};
 use crate::segment::index::{INTERVAL_BYTES_MAX, Index};
 use crate::segment::markers::Ended;
 use crate::segment::{Segment, index_path};
@@ -23,14 +23,14 @@ impl<E: Env> Inner<E> {
         let Some(bytes) = index else { return Ok(()) };
         let path = index_path(&self.dir, segment.base);
         remove_if_there(&self.env, &path).await?;
-        self.env.open_paged(&path, Open::Create)?.put(&bytes, 0)
+        self.env.open(&path, Open::Create)?.put(&bytes, 0)
     }
 
     async fn load_index(&self, segment: &Segment<E>) -> Option<Index> {
         if segment.replaced.get() {
             return None;
         }
-        let file = self.env.open_paged(&index_path(&self.dir, segment.base), Open::Read).ok()?;
+        let file = self.env.open(&index_path(&self.dir, segment.base), Open::Read).ok()?;
         let len = usize::try_from(file.len().ok()?).ok()?;
         let bytes = file.read_at(0, len).await.ok()?;
         let trust = self.shared.bounds.has(Mutant::TrustIndex);

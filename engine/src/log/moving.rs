@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 use super::{Log, Shared};
 use crate::checkpoint::SLOTS;
-use crate::env::{Env, Open, Paged};
+use crate::env::{Env, File, Open};
 use crate::ids::Offset;
 use crate::segment::{Segment, log_path};
 
@@ -134,7 +134,7 @@ impl<E: Env> Moving<E> {
         }
         let from = segment.file(env, dir)?;
         let how = if known.is_some() { Open::Write } else { Open::Create };
-        let into = env.open_paged(&log_path(&self.to, segment.base), how)?;
+        let into = env.open(&log_path(&self.to, segment.base), how)?;
         // Record unfinished files too, so that they are removed if they become useless.
         self.copied.insert(segment.base, (segment.clone(), begun));
         let (mut at, mut flushed) = (begun, begun);
@@ -171,7 +171,7 @@ impl<E: Env> Moving<E> {
         for slot in SLOTS {
             copy_small(env, &dir.join(slot), &self.to.join(slot)).await?;
         }
-        env.open_paged(&self.to.join(MARK), Open::Create)?.sync().await?;
+        env.open(&self.to.join(MARK), Open::Create)?.sync().await?;
         env.sync_dir(&self.to).await?;
         if let Some(journal) = shared.journal()
             && let Some(name) = journal.name_of(to)
@@ -189,13 +189,13 @@ impl<E: Env> Moving<E> {
 
 /// Copies a file of a few blocks, if it is there.
 async fn copy_small<E: Env>(env: &E, from: &Path, to: &Path) -> io::Result<()> {
-    let from = match env.open_paged(from, Open::Read) {
+    let from = match env.open(from, Open::Read) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         from => from?,
     };
     let len = from.len()?;
     let bytes = from.read_at(0, len as usize).await?;
-    let into = env.open_paged(to, Open::Create)?;
+    let into = env.open(to, Open::Create)?;
     if !bytes.is_empty() {
         into.put(&bytes, 0)?;
     }

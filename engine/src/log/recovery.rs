@@ -30,7 +30,7 @@ use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State};
 use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, Slots};
 use crate::config::LogConfig;
-use crate::env::{Entry, Env, Paged, Trouble};
+use crate::env::{Entry, Env, File, Trouble};
 use crate::epochs::{EpochStart, Epochs};
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::Place;
@@ -504,7 +504,7 @@ impl<'a, E: Env> Scan<'a, E> {
     async fn on_fault(
         &mut self,
         segment: &Segment<E>,
-        file: &Rc<E::Paged>,
+        file: &Rc<E::File>,
         len: u64,
         fault: Fault,
     ) -> Result<(), OpenError> {
@@ -550,7 +550,7 @@ impl<'a, E: Env> Scan<'a, E> {
         Ok(())
     }
 
-    async fn cut(&mut self, segment: &Segment<E>, file: &Rc<E::Paged>) -> io::Result<()> {
+    async fn cut(&mut self, segment: &Segment<E>, file: &Rc<E::File>) -> io::Result<()> {
         if !self.bounds.has(Mutant::KeepCutBytes) {
             self.announce_cut().await?;
             file.truncate(self.pos)?;

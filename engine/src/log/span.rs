@@ -9,7 +9,7 @@ use futures_lite::future::poll_once;
 
 use super::{Limit, Log};
 use crate::batch::{HEADER_BYTES, Header};
-use crate::env::{Env, Paged, Piece};
+use crate::env::{Env, File, Piece};
 use crate::ids::Offset;
 
 /// Whole batches of one segment, in offset order. The first may begin before the offset that was asked for.

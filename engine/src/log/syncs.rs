@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::{AppendError, Inner, Mutant, State, checkpoints};
-use crate::env::{Env, Paged, Queue};
+use crate::env::{Env, File, Queue};
 use crate::ids::Offset;
 use crate::segment::Segment;
 use crate::wait::Watch;

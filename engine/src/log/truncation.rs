@@ -30,7 +30,7 @@ use super::holes::Holes;
 use super::syncs::Reached;
 use super::{Inner, Log, Mutant, ReadError, State, Status};
 use crate::checkpoint::Checkpoint;
-use crate::env::{Env, Paged, Queue};
+use crate::env::{Env, File, Queue};
 use crate::epochs::Epochs;
 use crate::ids::Offset;
 use crate::producers::{Producers, Truncated};

@@ -14,7 +14,7 @@ use zerocopy::IntoBytes;
 
 use super::{AppendError, Durability, Inner, Mutant, State, Status, checkpoints};
 use crate::batch::{Checked, Header, Stamp};
-use crate::env::{Env, Paged, Queue, Trouble, patiently};
+use crate::env::{Env, File, Queue, Trouble, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::journal::At;
 use crate::segment::Segment;
@@ -192,7 +192,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// The segment's file; waits while the process has no descriptor for it.
-    pub(super) async fn patient_file(&self, segment: &Segment<E>) -> io::Result<Rc<E::Paged>> {
+    pub(super) async fn patient_file(&self, segment: &Segment<E>) -> io::Result<Rc<E::File>> {
         self.patiently(async || segment.file(&self.env, &self.dir)).await
     }
 

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use engine::batch::{BatchBuilder, Codec, IN_TURN_RECORDS_MAX, NewRecord, batches, check_trusted};
 use engine::config::LogConfig;
+use engine::env::real::{self, RealEnv, Runtime};
 use engine::env::sim::{Random, Stream};
-use engine::env::uring::{self, UringEnv};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::log::{Bounds, Cleaner, Compacted, Limit, Log, Shared};
 use engine::time::Timestamp;
 
-async fn open(env: &UringEnv, dir: &Path, segment_bytes: u64) -> Log<UringEnv> {
+async fn open(env: &RealEnv, dir: &Path, segment_bytes: u64) -> Log<RealEnv> {
     let topic = TopicId::from_bytes([7; 16]);
     let identity = TopicPartition { topic, partition: PartitionIndex(0) };
     let config = LogConfig {
@@ -29,7 +29,7 @@ async fn open(env: &UringEnv, dir: &Path, segment_bytes: u64) -> Log<UringEnv> {
 }
 
 /// The same log, with every segment but the last one finished.
-async fn reopen(env: &UringEnv, log: Log<UringEnv>, segment_bytes: u64) -> Log<UringEnv> {
+async fn reopen(env: &RealEnv, log: Log<RealEnv>, segment_bytes: u64) -> Log<RealEnv> {
     log.close().await.expect("it closes");
     open(env, log.dir(), segment_bytes).await
 }
@@ -46,7 +46,7 @@ struct Load {
 
 impl Load {
     /// Appends the load; returns the offset of each key's newest record.
-    async fn append(self, log: &Log<UringEnv>) -> Vec<Option<u64>> {
+    async fn append(self, log: &Log<RealEnv>) -> Vec<Option<u64>> {
         let mut newest = vec![None; self.keys as usize];
         let random = Random::new(0, Stream::Workload, 0);
         let mut value = vec![0; self.value_bytes];
@@ -78,7 +78,7 @@ impl Load {
 }
 
 /// The records that are there: offset and key.
-async fn read(log: &Log<UringEnv>) -> Vec<(u64, u64)> {
+async fn read(log: &Log<RealEnv>) -> Vec<(u64, u64)> {
     let (mut at, mut all, mut scratch) = (log.start(), Vec::new(), Vec::new());
     while at < log.end() {
         let limit = Limit { bytes_max: 1 << 20, bound: log.end(), at_least_one: true };
@@ -99,7 +99,7 @@ async fn read(log: &Log<UringEnv>) -> Vec<(u64, u64)> {
     all
 }
 
-async fn compact_all(log: &Log<UringEnv>, dedupe_bytes: usize) -> (Compacted, Duration) {
+async fn compact_all(log: &Log<RealEnv>, dedupe_bytes: usize) -> (Compacted, Duration) {
     let (mut cleaner, mut sum) = (Cleaner::new(dedupe_bytes), Compacted::default());
     let begun = Instant::now();
     while let Some(done) = log.compact(&mut cleaner, log.end()).await.expect("it is compacted") {
@@ -111,7 +111,7 @@ async fn compact_all(log: &Log<UringEnv>, dedupe_bytes: usize) -> (Compacted, Du
     (sum, begun.elapsed())
 }
 
-async fn keeps_the_newest(env: UringEnv, dir: PathBuf, load: Load) {
+async fn keeps_the_newest(env: RealEnv, dir: PathBuf, load: Load) {
     let log = open(&env, &dir, 60_000).await;
     let newest = load.append(&log).await;
     let log = reopen(&env, log, 60_000).await;
@@ -143,11 +143,11 @@ async fn keeps_the_newest(env: UringEnv, dir: PathBuf, load: Load) {
 }
 
 /// Runs on a shard that has a directory.
-fn on_a_shard(run: impl AsyncFnOnce(UringEnv, PathBuf)) {
+fn on_a_shard(run: impl AsyncFnOnce(RealEnv, PathBuf)) {
     // Beside the test binary, because /tmp may be memory.
     let beside = std::env::current_exe().expect("it runs").parent().expect("a folder").to_owned();
     let dir = tempfile::tempdir_in(beside).expect("a folder");
-    uring::run(|env| run(env, dir.path().join("topic/0"))).expect("it runs");
+    real::run(Runtime::Uring, |env| run(env, dir.path().join("topic/0"))).expect("it runs");
 }
 
 #[test]

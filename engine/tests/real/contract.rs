@@ -9,21 +9,19 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use engine::env::epoll::EpollEnv;
+use engine::env::Env;
+use engine::env::real::{self, RealEnv, Runtime};
 use engine::env::sim::{Sim, SimEnv, seeds};
-use engine::env::uring::{self, UringEnv};
-use engine::env::{Block, BlockOf, Env};
 use futures_lite::future::or;
 
 mod files;
 mod names;
-mod paged;
 mod tasks;
 
 /// Seeds that every case sees on the simulator.
 const SEEDS: u64 = 60;
 
-/// How long a case may take on io_uring; in virtual time there is no need of a limit.
+/// How long a case may take on a real machine; in virtual time there is no need of a limit.
 const CASE_MAX: Duration = Duration::from_secs(120);
 
 fn on_sim<Fut: Future<Output = ()>>(case: impl Fn(SimEnv, PathBuf) -> Fut + Sync) {
@@ -41,9 +39,9 @@ fn on_sim<Fut: Future<Output = ()>>(case: impl Fn(SimEnv, PathBuf) -> Fut + Sync
     });
 }
 
-fn on_uring<Fut: Future<Output = ()>>(case: impl Fn(UringEnv, PathBuf) -> Fut) {
+fn on_real<Fut: Future<Output = ()>>(runtime: Runtime, case: impl Fn(RealEnv, PathBuf) -> Fut) {
     everywhere(|dir| {
-        uring::run(|env| in_time(env.clone(), case(env, dir.to_owned()))).unwrap();
+        real::run(runtime, |env| in_time(env.clone(), case(env, dir.to_owned()))).unwrap();
     });
 }
 
@@ -66,12 +64,6 @@ async fn in_time<E: Env>(env: E, case: impl Future<Output = ()>) {
     .await;
 }
 
-fn on_epoll<Fut: Future<Output = ()>>(case: impl Fn(EpollEnv, PathBuf) -> Fut) {
-    everywhere(|dir| {
-        engine::env::epoll::run(|env| in_time(env.clone(), case(env, dir.to_owned()))).unwrap();
-    });
-}
-
 macro_rules! cases {
     ($($file:ident: $($case:ident)*;)*) => {
         mod sim {
@@ -86,7 +78,7 @@ macro_rules! cases {
             $($(
                 #[test]
                 fn $case() {
-                    super::on_epoll(super::$file::$case);
+                    super::on_real(super::Runtime::Epoll, super::$file::$case);
                 }
             )*)*
         }
@@ -94,7 +86,7 @@ macro_rules! cases {
             $($(
                 #[test]
                 fn $case() {
-                    super::on_uring(super::$file::$case);
+                    super::on_real(super::Runtime::Uring, super::$file::$case);
                 }
             )*)*
         }
@@ -103,17 +95,17 @@ macro_rules! cases {
 
 cases! {
     files:
-        blocks_are_aligned_padded_and_trimmed
+        direct_writes_are_read_through_the_page_cache
         what_is_written_is_read_at_any_position
         reads_end_with_the_file
         truncation_cuts_and_extends_to_any_length
         allocation_extends_with_zeros
         what_does_not_fit_is_refused
-        both_persistences_are_read_back
         any_sequence_of_changes_reads_as_in_memory
         writes_in_flight_do_not_disturb_each_other
         long_reads_and_writes_are_whole
-        what_was_read_never_changes
+        what_is_cached_is_there_at_once
+        a_volume_is_synced
         a_dropped_read_harms_nobody
         a_dropped_write_lands_in_its_place_or_not
         two_openings_are_one_file
@@ -128,13 +120,6 @@ cases! {
         removal_refuses_what_it_is_not_for
         directories_are_synced
         the_volume_has_a_size;
-    paged:
-        what_is_put_is_read_at_any_position
-        any_sequence_of_puts_and_cuts_reads_as_in_memory
-        both_kinds_of_files_are_one
-        what_is_cached_is_there_at_once
-        a_paged_file_for_reading_refuses_changes
-        a_volume_is_synced;
     tasks:
         timers_fire_in_order_and_never_early
         a_dropped_timer_is_forgotten
@@ -145,13 +130,6 @@ cases! {
         work_apart_is_done
         a_watch_wakes_across_tasks
         a_gate_waits_across_tasks;
-}
-
-/// A block of `len` bytes (rounded up) that all are `fill`.
-fn filled<E: Env>(env: &E, len: usize, fill: u8) -> std::rc::Rc<BlockOf<E>> {
-    let mut block = env.block(len);
-    block.bytes_mut().fill(fill);
-    std::rc::Rc::new(block)
 }
 
 /// Waits.

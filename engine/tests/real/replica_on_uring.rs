@@ -6,15 +6,15 @@ use std::rc::Rc;
 
 use engine::batch::check_trusted;
 use engine::config::LogConfig;
+use engine::env::real::{self, RealEnv, Runtime};
 use engine::env::sim::Sim;
-use engine::env::uring::{self, UringEnv};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::log::{Bounds, Limit, Log, Shared};
 
 use crate::model::batches::{Sent, Shape, Stored, split};
 use crate::model::transactions::Part;
 
-async fn open(env: &UringEnv, dir: &Path) -> Log<UringEnv> {
+async fn open(env: &RealEnv, dir: &Path) -> Log<RealEnv> {
     let topic = TopicId::from_bytes([7; 16]);
     let identity = TopicPartition { topic, partition: PartitionIndex(0) };
     let config = LogConfig { segment_bytes: 40_000, ..LogConfig::default() };
@@ -45,7 +45,7 @@ fn of_leader(epoch: i32, base: u64, count: u64) -> Vec<Stored> {
     stored
 }
 
-async fn replicate(log: &Log<UringEnv>, stored: &[Stored]) {
+async fn replicate(log: &Log<RealEnv>, stored: &[Stored]) {
     for some in stored.chunks(5) {
         let batches: Vec<_> =
             some.iter().map(|stored| check_trusted(&stored.bytes).expect("whole")).collect();
@@ -53,7 +53,7 @@ async fn replicate(log: &Log<UringEnv>, stored: &[Stored]) {
     }
 }
 
-async fn holds(log: &Log<UringEnv>, all: &[Stored]) {
+async fn holds(log: &Log<RealEnv>, all: &[Stored]) {
     let (mut at, mut expected) = (log.start(), all.iter());
     while at < log.end() {
         let limit = Limit { bytes_max: 30_000, bound: log.end(), at_least_one: true };
@@ -75,7 +75,7 @@ async fn holds(log: &Log<UringEnv>, all: &[Stored]) {
     assert_eq!(known, all.iter().filter_map(|b| b.sent.producer).collect::<BTreeSet<_>>().len());
 }
 
-async fn live(env: UringEnv, dir: PathBuf) {
+async fn live(env: RealEnv, dir: PathBuf) {
     let mut log = open(&env, &dir).await;
     let mut stored = of_leader(1, 0, 60);
     replicate(&log, &stored).await;
@@ -116,7 +116,8 @@ fn a_follower_takes_and_takes_back() {
     for place in [beside.as_path(), Path::new("/dev/shm")] {
         if place.is_dir() {
             let dir = tempfile::tempdir_in(place).expect("a folder");
-            uring::run(|env| live(env, dir.path().join("topic/0"))).expect("it runs");
+            real::run(Runtime::Uring, |env| live(env, dir.path().join("topic/0")))
+                .expect("it runs");
         }
     }
 }

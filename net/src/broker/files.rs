@@ -56,7 +56,7 @@ mod tests {
             let made = node.run(async {
                 env.create_dir(dir).await?;
                 for name in ["0.log", "1.log", "2.log"] {
-                    env.open(&dir.join(name), Open::Create).await?;
+                    env.open(&dir.join(name), Open::Create)?;
                 }
                 for dir in ["/t/3", "/t", "/"] {
                     env.sync_dir(Path::new(dir)).await?;

@@ -372,7 +372,7 @@ mod tests {
                 env.create_dir(&partition_dir(Path::new(dir), id)).await.unwrap();
             }
             let marked = partition_dir(Path::new("/b"), id).join("moved");
-            env.open(&marked, Open::Create).await.unwrap();
+            env.open(&marked, Open::Create).unwrap();
             stores.look(&env, |_| true).await.unwrap()
         });
         let [twice] = &twice.expect("it runs")[..] else { panic!("it stands there twice") };

@@ -10,9 +10,10 @@ use std::time::Duration;
 use coordinator::group::assignor::Assignor;
 use coordinator::group::consumer::config::Migration;
 use engine::config::Kind;
+use engine::env::real::Runtime;
 use engine::ids::BrokerId;
 
-use super::{BrokerConfig, IoRuntime, admin};
+use super::{BrokerConfig, admin};
 
 /// One setting of the broker.
 pub struct Setting {
@@ -771,8 +772,8 @@ fn shards(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
 
 fn runtime(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
     config.runtime = match text {
-        "epoll" => IoRuntime::Epoll,
-        "uring" => IoRuntime::Uring,
+        "epoll" => Runtime::Epoll,
+        "uring" => Runtime::Uring,
         _ => return Err(format!("`{text}` is neither `epoll` nor `uring`")),
     };
     Ok(())

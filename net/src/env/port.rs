@@ -6,11 +6,11 @@
 //! one shard. Dealing costs one hop per connection, not per request, and a port without
 //! `SO_REUSEPORT` is refused to a second process by the kernel itself.
 
-use std::future::Future;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use engine::env::real::RealEnv;
 use engine::env::{Env, Queue};
 use engine::wait::Watch;
 use futures_lite::future::or;
@@ -18,19 +18,8 @@ use nix::errno::Errno;
 use nix::sys::socket::{Backlog, listen};
 
 use super::lane::{LaneRx, LaneTx, lane};
-use super::{LANE_LEN_MAX, LaneReceive, LaneSend, Listener, Refused, Stream};
-
-/// The part of a shard's environment that a port needs.
-pub trait Sockets: Env {
-    /// The stream type of this environment.
-    type Stream: Stream;
-
-    /// Waits until a connection can be accepted, or something is wrong with the port. The wait needs a
-    /// descriptor of its own.
-    fn acceptable(port: &TcpListener) -> impl Future<Output = io::Result<()>>;
-    /// A connection that was accepted, perhaps by another shard.
-    fn accepted(&self, socket: TcpStream, peer: SocketAddr) -> io::Result<Self::Stream>;
-}
+use super::real::{RealStream, acceptable};
+use super::{LANE_LEN_MAX, LaneReceive, LaneSend, Listener, NetEnv, Refused};
 
 /// Connections that the kernel completes before they are accepted. It also caps it itself
 /// (`net.core.somaxconn`).
@@ -74,16 +63,16 @@ impl Binding {
 }
 
 /// One shard's listener. When shard 0 drops its own, the port is closed.
-pub struct PortListener<E: Sockets> {
-    env: E,
+pub struct PortListener {
+    env: RealEnv,
     local: SocketAddr,
     dealt: LaneRx<Accepted>,
     /// Closed when this is dropped; the dealer waits for that.
     open: Watch,
 }
 
-impl<E: Sockets> PortListener<E> {
-    pub(super) fn new(env: E, binding: Binding) -> PortListener<E> {
+impl PortListener {
+    pub(super) fn new(env: RealEnv, binding: Binding) -> PortListener {
         let open = Watch::default();
         if let Some(dealer) = binding.dealer {
             let (env1, open) = (env.clone(), open.clone());
@@ -98,22 +87,22 @@ impl<E: Sockets> PortListener<E> {
     }
 }
 
-impl<E: Sockets> Drop for PortListener<E> {
+impl Drop for PortListener {
     fn drop(&mut self) {
         self.open.close();
     }
 }
 
-impl<E: Sockets> Listener for PortListener<E> {
-    type Stream = E::Stream;
+impl Listener for PortListener {
+    type Stream = RealStream;
 
     fn local(&self) -> SocketAddr {
         self.local
     }
 
-    async fn accept(&self) -> io::Result<E::Stream> {
+    async fn accept(&self) -> io::Result<RealStream> {
         while let Some((socket, peer)) = self.dealt.recv().await {
-            match self.env.accepted(socket, peer) {
+            match self.env.attach((socket, peer)) {
                 Ok(stream) => return Ok(stream),
                 Err(error) => tracing::debug!(%peer, %error, "connection gone before it began"),
             }
@@ -135,7 +124,7 @@ struct Dealer {
 
 impl Dealer {
     /// Runs until the port fails; then every shard's `accept` fails.
-    async fn run<E: Sockets>(mut self, env: E) {
+    async fn run(mut self, env: RealEnv) {
         loop {
             env.turn().await;
             let outcome = match self.port.accept() {
@@ -170,9 +159,9 @@ impl Dealer {
     }
 
     /// Waits until `accept` can be retried. Returns the error if it is permanent.
-    async fn recover<E: Sockets>(&mut self, env: &E, error: io::Error) -> io::Result<()> {
+    async fn recover(&mut self, env: &RealEnv, error: io::Error) -> io::Result<()> {
         match error.raw_os_error().map(Errno::from_raw) {
-            Some(Errno::EAGAIN) => match E::acceptable(&self.port).await {
+            Some(Errno::EAGAIN) => match acceptable(env, &self.port).await {
                 // The wait needs a descriptor of its own.
                 Err(error) if error.kind() != ErrorKind::WouldBlock => {
                     self.starve(env, error).await;
@@ -190,7 +179,7 @@ impl Dealer {
         }
     }
 
-    async fn starve<E: Sockets>(&mut self, env: &E, error: io::Error) {
+    async fn starve(&mut self, env: &RealEnv, error: io::Error) {
         if !std::mem::replace(&mut self.starved, true) {
             tracing::warn!(port = %self.local, %error, "cannot accept connections");
         }

@@ -1,47 +1,29 @@
-//! The network on tokio: how a shard listens, connects, and is linked with the others.
+//! The network of a real machine: how a shard listens, connects, and is linked with the others.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 
-pub use engine::env::epoll::{EpollEnv, run, start_shards};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use engine::env::Env;
+use engine::env::real::RealEnv;
 
 use super::NetEnv;
 use super::lane::{LaneRx, LaneTx, lane};
-use super::port::{Accepted, Binding, PortListener, Sockets};
+use super::port::{Accepted, Binding, PortListener};
 
+mod socket;
 mod stream;
 
-pub use stream::EpollStream;
+pub use stream::RealStream;
+pub(super) use stream::acceptable;
 
-/// A port of this environment.
-pub type EpollListener = PortListener<EpollEnv>;
-
-impl Sockets for EpollEnv {
-    type Stream = EpollStream;
-
-    #[allow(unsafe_code)]
-    async fn acceptable(port: &TcpListener) -> io::Result<()> {
-        let port = port.try_clone()?;
-        // SAFETY: the waiter owns the descriptor, which is open until it is dropped and is no other.
-        let waiter = unsafe { AsyncFd::register_with_interest(port, Interest::READABLE) }?;
-        waiter.readable().await.map(drop)
-    }
-
-    fn accepted(&self, socket: TcpStream, peer: SocketAddr) -> io::Result<EpollStream> {
-        EpollStream::accepted(self, socket, peer)
-    }
-}
-
-impl NetEnv for EpollEnv {
-    type Stream = EpollStream;
-    type Listener = EpollListener;
+impl NetEnv for RealEnv {
+    type Stream = RealStream;
+    type Listener = PortListener;
     type Binding = Binding;
     type LaneTx<T: Send + 'static> = LaneTx<T>;
     type LaneRx<T: Send + 'static> = LaneRx<T>;
 
-    async fn listen(&self, binding: Binding) -> io::Result<EpollListener> {
+    async fn listen(&self, binding: Binding) -> io::Result<PortListener> {
         Ok(PortListener::new(self.clone(), binding))
     }
 
@@ -50,18 +32,17 @@ impl NetEnv for EpollEnv {
             return Ok(address);
         }
         let name = address.to_owned();
-        let looking = tokio::task::spawn_blocking(move || name.to_socket_addrs());
-        let found = looking.await.map_err(io::Error::other)??;
+        let mut found = self.apart(move || name.to_socket_addrs()).await?;
         let nothing = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-        found.into_iter().next().ok_or_else(nothing)
+        found.next().ok_or_else(nothing)
     }
 
-    async fn connect(&self, to: SocketAddr) -> io::Result<EpollStream> {
-        EpollStream::connect(self, to).await
+    async fn connect(&self, to: SocketAddr) -> io::Result<RealStream> {
+        RealStream::connect(self, to).await
     }
 
-    fn attach(&self, (socket, peer): Accepted) -> io::Result<EpollStream> {
-        self.accepted(socket, peer)
+    fn attach(&self, (socket, peer): Accepted) -> io::Result<RealStream> {
+        RealStream::accepted(self, socket, peer)
     }
 
     fn lane<T: Send + 'static>(len_max: usize) -> (LaneTx<T>, LaneRx<T>) {

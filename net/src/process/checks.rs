@@ -7,13 +7,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use engine::env::real::Runtime;
 use engine::ids::BrokerId;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::sys::utsname::uname;
-
-use crate::config::IoRuntime;
 
 mod data_dir;
 mod log_dirs;
@@ -221,11 +220,11 @@ pub enum Note {
 }
 
 /// Checks the kernel, io_uring where it is asked for, and the limits, raising soft limits as far as allowed.
-pub fn machine(shards: usize, runtime: IoRuntime) -> Result<Vec<Note>, Failed> {
+pub fn machine(shards: usize, runtime: Runtime) -> Result<Vec<Note>, Failed> {
     let release = uname().map(|name| name.release().to_string_lossy().into_owned());
     kernel(&release.unwrap_or_default())?;
     let mut notes = Vec::new();
-    if runtime == IoRuntime::Uring {
+    if runtime == Runtime::Uring {
         uring(setup_error(), &disabled_level())?;
         notes.extend(memlock(raise(Resource::RLIMIT_MEMLOCK), shards, exempt())?);
     }
@@ -319,8 +318,8 @@ mod tests {
 
     #[test]
     fn this_machine_passes_and_its_limits_are_raised() {
-        machine(1, IoRuntime::Epoll).unwrap();
-        machine(1, IoRuntime::Uring).unwrap();
+        machine(1, Runtime::Epoll).unwrap();
+        machine(1, Runtime::Uring).unwrap();
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
         assert_eq!(soft, hard);
     }

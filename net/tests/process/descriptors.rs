@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use engine::env::real::{Runtime, run};
 use engine::env::{Env, Queue};
-use net::env::uring::{bind, run};
+use net::env::port::bind;
 use net::env::{Listener, NetEnv, Stream};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
@@ -11,7 +12,7 @@ pub fn accepting_waits_for_descriptors() {
     let binding = bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, 100, hard).unwrap();
-    run(|env| async move {
+    run(Runtime::Uring, |env| async move {
         let listener = env.listen(binding).await.unwrap();
         let to = listener.local();
         // The first wait for the port opens a descriptor; let it.

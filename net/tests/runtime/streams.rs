@@ -385,14 +385,14 @@ mod sim {
 }
 
 mod epoll {
-    use net::env::epoll::{EpollEnv, EpollListener, run};
-    use net::env::port::bind;
+    use engine::env::real::{RealEnv, Runtime, run};
+    use net::env::port::{PortListener, bind};
 
     use super::*;
 
-    fn on_a_shard<Fut: Future<Output = ()>>(test: impl Fn(EpollEnv, EpollListener) -> Fut) {
+    fn on_a_shard<Fut: Future<Output = ()>>(test: impl Fn(RealEnv, PortListener) -> Fut) {
         let binding = bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
-        run(|env| async move {
+        run(Runtime::Epoll, |env| async move {
             let listener = env.listen(binding).await.unwrap();
             test(env, listener).await;
         })
@@ -406,15 +406,16 @@ mod epoll {
 }
 
 mod uring {
+    use engine::env::real::{RealEnv, Runtime, ShardOptions, run, start_shards};
     use engine::wait::Gate;
-    use net::env::uring::{ShardOptions, UringEnv, UringListener, bind, run, start_shards};
+    use net::env::port::{PortListener, bind};
     use net::env::{LaneEnds, mesh};
 
     use super::*;
 
-    fn on_a_shard<Fut: Future<Output = ()>>(test: impl Fn(UringEnv, UringListener) -> Fut) {
+    fn on_a_shard<Fut: Future<Output = ()>>(test: impl Fn(RealEnv, PortListener) -> Fut) {
         let binding = bind(([127, 0, 0, 1], 0).into(), 1).unwrap().remove(0);
-        run(|env| async move {
+        run(Runtime::Uring, |env| async move {
             let listener = env.listen(binding).await.unwrap();
             test(env, listener).await;
         })
@@ -428,7 +429,7 @@ mod uring {
 
     /// For several shards, where a panic should fail the test and not the process.
     fn options() -> ShardOptions {
-        ShardOptions { abort_on_panic: false, ..ShardOptions::default() }
+        ShardOptions { runtime: Runtime::Uring, abort_on_panic: false, ..ShardOptions::default() }
     }
 
     #[test]
@@ -472,7 +473,7 @@ mod uring {
     fn a_mesh_carries_everything_between_all_shards_in_order() {
         const SHARDS: usize = 3;
         const EACH: u64 = 30_000;
-        type Ends = LaneEnds<UringEnv, (usize, u64)>;
+        type Ends = LaneEnds<RealEnv, (usize, u64)>;
         let ends: Vec<Ends> = mesh(SHARDS, 64);
         let shards = start_shards(&options(), ends, |env, ends| async move {
             let sending = Gate::default();

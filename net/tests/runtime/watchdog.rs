@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use engine::env::real::{RealEnv, Runtime, ShardOptions, start_shards};
 use engine::env::{Env, Queue};
-use net::env::uring::{ShardOptions, UringEnv, start_shards};
 use net::process::watchdog::Watchdog;
 
 fn options() -> ShardOptions {
-    ShardOptions { abort_on_panic: false, ..ShardOptions::default() }
+    ShardOptions { runtime: Runtime::Uring, abort_on_panic: false, ..ShardOptions::default() }
 }
 
-async fn pause(env: &UringEnv, millis: u64) {
+async fn pause(env: &RealEnv, millis: u64) {
     env.sleep_until(env.now().after(Duration::from_millis(millis))).await;
 }
 

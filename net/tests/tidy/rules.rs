@@ -278,8 +278,8 @@ pub const RULES: &[Rule] = &[
             ("net/src/broker/shard.rs", "tokio::task::spawn_local(x)"),
         ],
         good: &[
-            ("engine/src/env/uring/file.rs", "use glommio::io::DmaFile;"),
-            ("engine/src/env/epoll.rs", "use tokio::runtime::Builder;"),
+            ("engine/src/env/real/uring.rs", "use glommio::Shares;"),
+            ("engine/src/env/real/epoll.rs", "use tokio::runtime::Builder;"),
             ("net/src/main.rs", "glommio::LocalExecutor"),
             ("engine/src/wait.rs", "//! Alike under glommio and the simulator."),
         ],

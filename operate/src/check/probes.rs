@@ -7,7 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use net::config::{BrokerConfig, IoRuntime};
+use engine::env::real::Runtime;
+use net::config::BrokerConfig;
 use net::process::{checks, resolve};
 use nix::sys::statvfs::statvfs;
 
@@ -58,7 +59,7 @@ impl Probes {
                 .map(|it| dir(it))
                 .collect(),
             shards,
-            uring_error: checks::machine(shards, IoRuntime::Uring).err().map(|it| it.to_string()),
+            uring_error: checks::machine(shards, Runtime::Uring).err().map(|it| it.to_string()),
             is_synchronized: ntp.map(|output| output.stdout.starts_with(b"yes")),
         }
     }

@@ -1,6 +1,6 @@
 //! The checks of the kernel, the clock, the limits and swap.
 
-use net::config::IoRuntime;
+use engine::env::real::Runtime;
 
 use super::{Finding, Level, Machine, Probes};
 
@@ -12,7 +12,7 @@ const SWAPPINESS_MAX: u32 = 10;
 /// Runs them. `is_installed`: the limits of the package's unit count.
 pub(super) fn examine(
     machine: &Machine,
-    runtime: IoRuntime,
+    runtime: Runtime,
     probes: &Probes,
     is_installed: bool,
 ) -> Vec<Finding> {
@@ -42,13 +42,13 @@ fn kernel(machine: &Machine) -> Option<Finding> {
     })
 }
 
-fn uring(runtime: IoRuntime, error: Option<&str>) -> Finding {
+fn uring(runtime: Runtime, error: Option<&str>) -> Finding {
     let ok = |text| Finding::new("io_uring", Level::Ok, text);
     match (runtime, error) {
-        (IoRuntime::Uring, None) => ok("It is available, and io.runtime uses it."),
-        (IoRuntime::Epoll, None) => ok("It is available. io.runtime=epoll does not need it."),
-        (IoRuntime::Epoll, Some(_)) => ok("It is unavailable. io.runtime=epoll does not need it."),
-        (IoRuntime::Uring, Some(error)) => {
+        (Runtime::Uring, None) => ok("It is available, and io.runtime uses it."),
+        (Runtime::Epoll, None) => ok("It is available. io.runtime=epoll does not need it."),
+        (Runtime::Epoll, Some(_)) => ok("It is unavailable. io.runtime=epoll does not need it."),
+        (Runtime::Uring, Some(error)) => {
             Finding::new("io_uring", Level::Danger, format!("The node cannot start: {error}."))
                 .remedy("Set io.runtime=epoll.")
         }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use net::config::IoRuntime;
+use engine::env::real::Runtime;
 
 use super::flush::{FLUSHES_MAX, Flushes, Medium};
 use super::probes::Dir;
@@ -173,7 +173,7 @@ fn other_faults_are_left_to_the_operator() {
 fn measurements_become_findings() {
     let after = |change: fn(&mut Probes), level, words| {
         let mut server = Server::with("");
-        server.config.runtime = IoRuntime::Uring;
+        server.config.runtime = Runtime::Uring;
         change(&mut server.probes);
         server.only(level, words);
     };

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use coordinator::image::Image;
 use coordinator::quorum::Status;
-use engine::env::DEVICES;
+use engine::env::real::DEVICES;
 use engine::histogram::Counted;
 use engine::ids::BrokerId;
 use net::metrics::survey::Survey;

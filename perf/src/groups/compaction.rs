@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use engine::batch::{BatchBuilder, Codec, NewRecord, check_trusted};
 use engine::config::LogConfig;
 use engine::env::Env;
-use engine::env::uring::{self, UringEnv};
+use engine::env::real::{self, RealEnv, Runtime};
 use engine::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use engine::log::{Bounds, Cleaner, Compacted, Log, Shared};
 
@@ -39,7 +39,8 @@ pub fn run(data: &Path, report: &Report) -> Result<(), PerfError> {
     let mut rows = Vec::new();
     for (name, codec) in [("uncompressed", Codec::None), ("lz4", Codec::Lz4)] {
         let dir = data.join(format!("compaction-{name}"));
-        let ran = uring::run(|env| async move { compact(&env, &dir, codec).await });
+        let ran =
+            real::run(Runtime::default(), |env| async move { compact(&env, &dir, codec).await });
         let done = ran.map_err(|error| PerfError::Usage(error.to_string()))??;
         rows.push(done.row(name));
     }
@@ -78,7 +79,7 @@ impl Done {
     }
 }
 
-async fn compact(env: &UringEnv, dir: &Path, codec: Codec) -> Result<Done, PerfError> {
+async fn compact(env: &RealEnv, dir: &Path, codec: Codec) -> Result<Done, PerfError> {
     let failed = |why: String| PerfError::Log { dir: dir.to_owned(), why };
     let topic = TopicId::random(env.random(), env.random());
     let identity = TopicPartition { topic, partition: PartitionIndex(0) };
@@ -112,7 +113,7 @@ async fn compact(env: &UringEnv, dir: &Path, codec: Codec) -> Result<Done, PerfE
 }
 
 /// Appends records of random keys; how many bytes, before compression.
-async fn fill(log: &Log<UringEnv>, codec: Codec) -> Result<u64, String> {
+async fn fill(log: &Log<RealEnv>, codec: Codec) -> Result<u64, String> {
     let (mut state, mut raw) = (1, 0);
     let mut value = vec![0; VALUE_BYTES];
     for batch in 0..LOG_BYTES / BATCH_BYTES {

@@ -82,13 +82,18 @@ impl<E: Env> Writer<E> {
             {
                 return Err(LogError::Damaged { path, index: end });
             }
+            // The remains of a torn write must not line up with the entries that replace it.
+            let rest = &bytes[position as usize..];
+            if let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
+                file.put(&vec![0; last + 1], position).map_err(|error| failed(&path, error))?;
+            }
             // A process that was killed may have left it written and not flushed.
             file.sync().await.map_err(|error| failed(&path, error))?;
             let len = bytes.len() as u64;
             let placed = frames.iter().map(|(frame, end)| Placed { end: *end, crc: frame.crc });
             let segment = Segment { first, path, file, len, placed: placed.collect() };
             entries.extend(frames.into_iter().map(|(frame, _)| frame.entry));
-            writer.push(segment, &bytes[..position as usize]);
+            writer.push(segment);
         }
         env.sync_dir(dir).await.map_err(|error| failed(dir, error))?;
         let kept = entries.into_iter().filter(|entry| entry.log_id.index >= start).collect();
@@ -116,8 +121,8 @@ async fn names<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<u64>> {
 
 /// Opens a file and reads all of it.
 async fn whole<E: Env>(env: &E, path: &Path) -> io::Result<(E::File, Vec<u8>)> {
-    let file = env.open(path, Open::Write).await?;
-    let len = file.len().await?;
+    let file = env.open(path, Open::Write)?;
+    let len = file.len()?;
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < len {
         let piece = file.read_at(bytes.len() as u64, PIECE_BYTES).await?;

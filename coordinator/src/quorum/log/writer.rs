@@ -3,11 +3,8 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
-use engine::env::{
-    BLOCK_ALIGN, Env, File, Open, Persist, Trouble, align_down, align_up, block_of, patiently,
-};
+use engine::env::{BLOCK_ALIGN, Env, File, Open, Trouble, patiently};
 
 use super::super::facts::Facts;
 use super::super::mutant::Mutant;
@@ -18,8 +15,6 @@ use super::frame::{self, Context};
 const SEGMENT_BYTES: u64 = 4 << 20;
 /// Room is made in steps of this, in bytes.
 const ROOM_BYTES: u64 = 256 << 10;
-/// Bytes of one device operation.
-const PIECE_BYTES: usize = 1 << 20;
 
 /// One file of entries.
 pub(super) struct Segment<E: Env> {
@@ -62,8 +57,6 @@ pub(super) struct Writer<E: Env> {
     segments: VecDeque<Segment<E>>,
     /// Index of the first entry that counts; earlier ones may still stand in the first segment.
     start: u64,
-    /// The contents of the last segment's last, unfinished block.
-    block: Vec<u8>,
     /// Below this index everything is synced.
     synced: u64,
     failed: Option<(io::ErrorKind, String)>,
@@ -85,15 +78,13 @@ impl<E: Env> Writer<E> {
             mutant,
             segments: VecDeque::new(),
             start,
-            block: Vec::new(),
             synced: start,
             failed: None,
         }
     }
 
-    /// Takes in the next segment that was found; `bytes` are its entries.
-    pub fn push(&mut self, segment: Segment<E>, bytes: &[u8]) {
-        self.block = bytes[align_down(bytes.len() as u64) as usize..].to_vec();
+    /// Takes in the next segment that was found.
+    pub fn push(&mut self, segment: Segment<E>) {
         self.synced = self.start.max(segment.end());
         self.segments.push_back(segment);
     }
@@ -119,29 +110,20 @@ impl<E: Env> Writer<E> {
         self.make_room(0).await?;
         let (synced, truncations) = (self.synced, self.facts.truncations());
         let segment = self.segments.back_mut().expect("room was made");
-        let from = align_down(segment.position());
+        let from = segment.position();
         let mut chain = segment.placed.last().map_or(0, |placed| placed.crc);
-        let mut bytes = std::mem::take(&mut self.block);
+        let mut bytes = Vec::new();
         let mut placed = Vec::with_capacity(entries.len());
         for entry in entries {
             chain = frame::encode(entry, Context { chain, synced, truncations }, &mut bytes);
             placed.push(Placed { end: from + bytes.len() as u64, crc: chain });
         }
-        let len = align_up(bytes.len()) as u64;
-        grow(segment, from + len).await?;
-        let early = self.mutant == Some(Mutant::AcknowledgeEarly);
-        let one = bytes.len() <= PIECE_BYTES;
-        let persist = if one && !early { Persist::Synced } else { Persist::Written };
-        for (at, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
-            let block = block_of(&self.env, piece);
-            let position = from + (at * PIECE_BYTES) as u64;
-            segment.file.write_at(Rc::new(block), position, persist).await?;
-        }
-        if !one && !early {
-            segment.file.sync().await?;
+        grow(segment, from + bytes.len() as u64).await?;
+        match self.mutant {
+            Some(Mutant::AcknowledgeEarly) => segment.file.put(&bytes, from)?,
+            _ => drop(segment.file.write_synced(bytes, from).await?),
         }
         segment.placed.extend(placed);
-        self.block = bytes.split_off(align_down(bytes.len() as u64) as usize);
         self.synced = segment.end();
         Ok(())
     }
@@ -177,13 +159,12 @@ impl<E: Env> Writer<E> {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let file = patiently(&self.env, async || self.env.open(&path, Open::Create).await).await?;
+        let file = patiently(&self.env, async || self.env.open(&path, Open::Create)).await?;
         let mut segment: Segment<E> = Segment { first, path, file, len: 0, placed: Vec::new() };
         grow(&mut segment, 1).await?;
         segment.file.sync().await?;
         self.sync_names().await?;
         self.segments.push_back(segment);
-        self.block.clear();
         Ok(())
     }
 
@@ -213,16 +194,9 @@ impl<E: Env> Writer<E> {
         }
         if let Some(last) = self.segments.back_mut() {
             last.placed.truncate((end - last.first) as usize);
-            let position = last.position();
-            let kept = align_up(position as usize) as u64;
-            last.file.truncate(kept).await?;
-            last.len = kept;
+            last.len = last.position();
+            last.file.truncate(last.len)?;
             last.file.sync().await?;
-            let from = align_down(position);
-            let piece = last.file.read_at(from, (position - from) as usize).await?;
-            self.block = piece.to_vec();
-        } else {
-            self.block.clear();
         }
         self.synced = self.synced.min(end);
         Ok(())
@@ -253,9 +227,6 @@ impl<E: Env> Writer<E> {
         }
         if removed {
             self.sync_names().await?;
-        }
-        if self.segments.is_empty() {
-            self.block.clear();
         }
         self.synced = self.synced.max(self.start);
         Ok(())

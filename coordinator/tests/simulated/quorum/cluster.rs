@@ -13,7 +13,7 @@ use coordinator::quorum::types::Decided;
 use coordinator::quorum::{LazySnapshot, Memory, Mutant, OpenError, Options, ProposeError, Quorum};
 use engine::env::sim::random::Random;
 use engine::env::sim::{Cut, End, Node, Side, Sim, SimEnv};
-use engine::env::{Env, File, Open, Persist, Queue, block_of};
+use engine::env::{Env, File, Open, Queue};
 use engine::ids::{BrokerId, Offset};
 
 use super::checker::Truth;
@@ -403,8 +403,8 @@ async fn read_all(env: &SimEnv, dir: &Path) -> Files {
             files.push((path.clone(), None));
             files.extend(Box::pin(read_all(env, &path)).await);
         } else {
-            let file = env.open(&path, Open::Read).await.unwrap();
-            let len = file.len().await.unwrap();
+            let file = env.open(&path, Open::Read).unwrap();
+            let len = file.len().unwrap();
             files.push((path, Some(file.read_at(0, len as usize).await.unwrap().to_vec())));
         }
     }
@@ -417,11 +417,8 @@ async fn write_all(env: &SimEnv, files: Files) {
             env.create_dir(&path).await.unwrap();
             continue;
         };
-        let file = env.open(&path, Open::Create).await.unwrap();
-        if !bytes.is_empty() {
-            let block = Rc::new(block_of(env, &bytes));
-            file.write_at(block, 0, Persist::Synced).await.unwrap();
-        }
+        let file = env.open(&path, Open::Create).unwrap();
+        file.write_synced(bytes, 0).await.unwrap();
         env.sync_dir(path.parent().unwrap()).await.unwrap();
     }
 }

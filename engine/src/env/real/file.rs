@@ -5,8 +5,7 @@
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
-use std::marker::PhantomData;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -16,18 +15,18 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Instant;
 
 use nix::errno::Errno;
+use nix::fcntl::{
+    FallocateFlags, FcntlArg, OFlag, PosixFadviseAdvice, fallocate, fcntl, posix_fadvise,
+};
 use nix::libc;
 use nix::sys::uio::pwritev;
 use nix::unistd::{SysconfVar, sysconf};
 
-use super::calls::{Apart, space_of};
-use super::{Gone, Open, Paged, Piece, Region, Slice, Space};
+use super::write_back::Device;
+use super::{Runtime, space_of};
+use crate::env::{self, Gone, Open, Piece, Region, Slice, Space};
 use crate::histogram::Histogram;
 use crate::wait::Turns;
-
-mod write_back;
-
-use write_back::Device;
 
 /// A flush of so many bytes takes turns with the write-back. A part of the journal has fewer.
 const LONG_FLUSH_BYTES: u64 = 32 << 20;
@@ -36,7 +35,7 @@ const LONG_FLUSH_BYTES: u64 = 32 << 20;
 /// threads with them.
 const FLUSHES_MAX: usize = 2;
 
-/// The counters of all paged files of this process.
+/// The counters of all files of this process.
 pub static DEVICES: LazyLock<Devices> = LazyLock::new(Devices::default);
 
 /// The work that has reached a device.
@@ -68,8 +67,8 @@ thread_local! {
     static FLUSHES: Rc<Flushes> = Rc::default();
 }
 
-/// An open file in the page cache. One descriptor.
-pub struct PagedFile<A> {
+/// An open file. One descriptor.
+pub struct RealFile {
     file: Arc<File>,
     /// Start and end of the newest bytes that are not on their way to the device yet.
     waiting: Cell<(u64, u64)>,
@@ -77,27 +76,33 @@ pub struct PagedFile<A> {
     unflushed: Cell<u64>,
     device: Arc<Device>,
     inode: u64,
-    apart: PhantomData<A>,
+    runtime: Runtime,
 }
 
-impl<A: Apart> PagedFile<A> {
-    pub(super) fn open(path: &Path, how: Open) -> io::Result<PagedFile<A>> {
+impl RealFile {
+    pub(super) fn open(runtime: Runtime, path: &Path, how: Open) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(how != Open::Read).create_new(how == Open::Create);
         let file = Arc::new(options.open(path)?);
+        if how == Open::Direct {
+            // Each direct write would have to drop its cached pages first.
+            evict(&file);
+            // If the file system refuses, the page cache keeps the same promises.
+            let _ = fcntl(&file, FcntlArg::F_SETFL(OFlag::O_DIRECT));
+        }
         let (facts, (waiting, unflushed)) = (file.metadata()?, Default::default());
         let (device, inode) = (Device::of(facts.dev()), facts.ino());
-        Ok(PagedFile { file, waiting, unflushed, device, inode, apart: PhantomData })
+        Ok(RealFile { file, waiting, unflushed, device, inode, runtime })
     }
 
     /// Runs a call that may wait for the device on a blocking thread.
     async fn apart<T: Send + 'static>(&self, call: impl FnOnce(&File) -> T + Send + 'static) -> T {
         let file = self.file.clone();
-        A::apart(move || call(&file)).await
+        self.runtime.apart(move || call(&file)).await
     }
 }
 
-impl<A: Apart> Paged for PagedFile<A> {
+impl env::File for RealFile {
     fn put_gathered(&self, mut parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()> {
         let mut end = pos;
         IoSlice::advance_slices(&mut parts, 0);
@@ -119,6 +124,21 @@ impl<A: Apart> Paged for PagedFile<A> {
         Ok(())
     }
 
+    async fn write_synced<B>(&self, bytes: B, pos: u64) -> io::Result<B>
+    where
+        B: Deref<Target = [u8]> + Send + 'static,
+    {
+        let write = move |file: &File| {
+            write_synced(file, &bytes, pos).inspect_err(|_| evict(file)).map_err(counted)?;
+            Ok(bytes)
+        };
+        self.apart(write).await
+    }
+
+    async fn allocate(&self, pos: u64, len: u64) -> io::Result<()> {
+        self.apart(move |file| allocate(file, pos, len)).await
+    }
+
     fn cached(&self, range: Range<u64>, gone: &Gone) -> Option<Piece> {
         is_cached(&self.file, &range)
             .then(|| Piece::File(Region { file: self.file.clone(), gone: gone.clone(), range }))
@@ -130,7 +150,7 @@ impl<A: Apart> Paged for PagedFile<A> {
         let to = end - end % step_bytes;
         if to > from {
             self.waiting.set((to, end));
-            self.device.queue::<A>(&self.file, self.inode, from..to);
+            self.device.queue(self.runtime, &self.file, self.inode, from..to);
         }
     }
 
@@ -165,7 +185,7 @@ impl<A: Apart> Paged for PagedFile<A> {
         let is_long = self.unflushed.take() >= LONG_FLUSH_BYTES;
         let flush = move |file: &File| {
             let begun = Instant::now();
-            device.flush(file, inode, is_long).map_err(counted)?;
+            device.flush(file, inode, is_long).inspect_err(|_| evict(file)).map_err(counted)?;
             DEVICES.flushes.lock().unwrap_or_else(PoisonError::into_inner).note(begun.elapsed());
             Ok(())
         };
@@ -178,6 +198,42 @@ impl<A: Apart> Paged for PagedFile<A> {
 
     fn truncate(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
+    }
+}
+
+/// Drops the clean pages of a file. Linux marks a page as clean when its write has failed, and the next
+/// process would take it for durable (Rebello et al., "Can Applications Recover from fsync Failures?").
+fn evict(file: &File) {
+    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+}
+
+/// Writes and flushes with one call (`RWF_DSYNC`). A short write goes on, so that its reason comes out.
+#[allow(unsafe_code)]
+fn write_synced(file: &File, mut bytes: &[u8], mut pos: u64) -> io::Result<()> {
+    while !bytes.is_empty() {
+        let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
+        let at = libc::off_t::try_from(pos).map_err(|_| Errno::EFBIG)?;
+        // SAFETY: the one part is `bytes`, which the kernel only reads, and which outlives the call.
+        let written = unsafe { libc::pwritev2(file.as_raw_fd(), &part, 1, at, libc::RWF_DSYNC) };
+        match Errno::result(written) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => (bytes, pos) = (&bytes[written as usize..], pos + written as u64),
+            Err(Errno::EINTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+fn allocate(file: &File, pos: u64, len: u64) -> io::Result<()> {
+    let offset = |number| libc::off_t::try_from(number).map_err(|_| Errno::EFBIG);
+    loop {
+        match fallocate(file, FallocateFlags::empty(), offset(pos)?, offset(len)?) {
+            Err(Errno::EINTR) => {}
+            // No reservations on this file system: the length at least.
+            Err(Errno::EOPNOTSUPP) => return file.set_len(file.metadata()?.len().max(pos + len)),
+            done => return Ok(done?),
+        }
     }
 }
 

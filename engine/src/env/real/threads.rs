@@ -11,22 +11,36 @@ use std::time::Duration;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::activity::Activity;
 use super::random::Random;
+use super::{RealEnv, Runtime, epoll, uring};
+use crate::env::activity::{Activity, Tracked};
 
 /// Runs the tasks of one shard; created on the shard's thread.
-pub(crate) trait Executor: Sized {
-    /// The environment of its tasks.
-    type Env;
+enum Executor {
+    Epoll(tokio::runtime::Runtime),
+    Uring(glommio::LocalExecutor),
+}
 
-    fn make(options: &ShardOptions) -> io::Result<Self>;
+impl Executor {
     /// Runs the future from `body` as a task of the shard, until it is ready.
     fn run<Fut: Future>(
         &self,
         random: Random,
         startup: Startup,
-        body: impl FnOnce(Self::Env) -> Fut,
-    ) -> Fut::Output;
+        body: impl FnOnce(RealEnv) -> Fut,
+    ) -> Fut::Output {
+        let activity = startup.activity.clone();
+        activity.begin();
+        // In the task, so that a panic here, too, is a panic of the shard.
+        let body = Box::pin(async move { body(RealEnv::new(startup, random)).await });
+        let body = Tracked::new(activity.clone(), body);
+        let outcome = match self {
+            Executor::Epoll(runtime) => epoll::run(runtime, body),
+            Executor::Uring(executor) => executor.run(body),
+        };
+        activity.end();
+        outcome
+    }
 }
 
 /// How the shards of a process are started.
@@ -35,14 +49,13 @@ pub struct ShardOptions {
     /// Whether each shard is bound to a processor of its own, as long as there are some that no
     /// other process has bound a shard to. The others go where the kernel sends them.
     pub pin: bool,
-    /// How long an idle shard looks for work before it sleeps. Zero (the default) costs nothing
-    /// when idle; 50 µs halves the latency between two busy shards and costs their cores.
-    pub spin_before_park: Duration,
+    /// Their event loop.
+    pub runtime: Runtime,
     /// Whether a panic in any task ends the process. Only tests turn it off.
     pub abort_on_panic: bool,
     /// How long tasks may run before the executor wants the core back: 10 s, which is never
-    /// reached, because its expiry is what sends a shard to sleep with work to do (see the parent
-    /// module). Only a test that provokes just that shortens it.
+    /// reached, because its expiry is what sends a shard to sleep with work to do (see
+    /// [`uring`]). Only a test that provokes just that shortens it.
     pub preempt_timer: Duration,
 }
 
@@ -50,7 +63,7 @@ impl Default for ShardOptions {
     fn default() -> Self {
         ShardOptions {
             pin: false,
-            spin_before_park: Duration::ZERO,
+            runtime: Runtime::default(),
             abort_on_panic: true,
             preempt_timer: Duration::from_secs(10),
         }
@@ -79,11 +92,13 @@ pub enum StartError {
 }
 
 /// The start-up parameters of a shard.
-pub(crate) struct Startup {
-    pub(crate) index: usize,
-    pub(crate) shards: usize,
-    pub(crate) origin: std::time::Instant,
-    pub(crate) activity: Arc<Activity>,
+pub(super) struct Startup {
+    pub runtime: Runtime,
+    pub index: usize,
+    pub shards: usize,
+    /// Zero of the monotonic clock, the same in every shard of a start.
+    pub origin: std::time::Instant,
+    pub activity: Arc<Activity>,
 }
 
 /// Running shards.
@@ -109,19 +124,18 @@ impl<T> Shards<T> {
 }
 
 /// Starts one shard for each item of `ends` and passes it that item (its ends of the lanes, say).
-/// Returns when all shards have their rings. If one fails to get them, none runs its body.
+/// Returns when all shards have their event loops. If one fails to get it, none runs its body.
 ///
 /// A shard lives until its body's future completes; tasks that are still waiting then are never
 /// polled again.
-pub(crate) fn start<X, S, F, Fut, T>(
+pub fn start_shards<S, F, Fut, T>(
     options: &ShardOptions,
     ends: Vec<S>,
     body: F,
 ) -> Result<Shards<T>, StartError>
 where
-    X: Executor,
     S: Send + 'static,
-    F: Fn(X::Env, S) -> Fut + Send + Sync + 'static,
+    F: Fn(RealEnv, S) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = T> + 'static,
     T: Send + 'static,
 {
@@ -132,11 +146,12 @@ where
     let mut gates = Vec::new();
     for (index, end) in ends.into_iter().enumerate() {
         let activity = Activity::new(options.abort_on_panic);
-        let startup = Startup { index, shards, origin, activity: activity.clone() };
+        let startup =
+            Startup { runtime: options.runtime, index, shards, origin, activity: activity.clone() };
         let (options, body, ready_tx) = (options.clone(), body.clone(), ready_tx.clone());
         let (gate_tx, gate_rx) = mpsc::channel::<()>();
         let shard = move || {
-            let (executor, outcome) = match make::<X>(&options, index) {
+            let (executor, outcome) = match make(&options, index) {
                 Ok(made) => (Some(made), Ok(())),
                 Err(error) => (None, Err(error)),
             };
@@ -165,22 +180,27 @@ where
 
 /// Runs `body` as a single shard on the calling thread; for tests and small tools. A panic
 /// propagates to the caller.
-pub(crate) fn run<X: Executor, Fut: Future>(
-    body: impl FnOnce(X::Env) -> Fut,
+pub fn run<Fut: Future>(
+    runtime: Runtime,
+    body: impl FnOnce(RealEnv) -> Fut,
 ) -> Result<Fut::Output, StartError> {
-    let options = ShardOptions { abort_on_panic: false, ..ShardOptions::default() };
-    let (executor, random, _) = make::<X>(&options, 0)?;
+    let options = ShardOptions { runtime, abort_on_panic: false, ..ShardOptions::default() };
+    let (executor, random, _) = make(&options, 0)?;
     let origin = std::time::Instant::now();
-    let startup = Startup { index: 0, shards: 1, origin, activity: Activity::new(false) };
+    let startup = Startup { runtime, index: 0, shards: 1, origin, activity: Activity::new(false) };
     Ok(executor.run(random, startup, body))
 }
 
 /// An executor, its random numbers, and the processor that it has for itself.
-type Made<X> = (X, Random, Option<File>);
+type Made = (Executor, Random, Option<File>);
 
 /// Creates the executor of the shard that will run on this thread.
-fn make<X: Executor>(options: &ShardOptions, shard: usize) -> Result<Made<X>, StartError> {
-    let executor = X::make(options).map_err(|source| StartError::Executor { shard, source })?;
+fn make(options: &ShardOptions, shard: usize) -> Result<Made, StartError> {
+    let executor = match options.runtime {
+        Runtime::Epoll => epoll::make().map(Executor::Epoll),
+        Runtime::Uring => uring::make(options).map(Executor::Uring),
+    };
+    let executor = executor.map_err(|source| StartError::Executor { shard, source })?;
     let rest = || {
         let processor = if options.pin { pin(shard)? } else { None };
         Ok((Random::from_os()?, processor))

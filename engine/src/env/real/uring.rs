@@ -1,79 +1,86 @@
-//! The executor of a shard on io_uring.
+//! A shard's event loop on io_uring: glommio's executor.
+//!
+//! Two facts of glommio 0.9 shape this file; both were measured.
+//!
+//! **A shard can sleep with work to do.** The executor asks whether it must give way before it has
+//! run anything; when its latency ring holds an event at that moment (an expired preempt timer, a
+//! late wake-up from another thread) it reports "nothing ran", swallows the event, and parks
+//! although tasks are runnable. Hence: the preempt timer is so long that it never fires
+//! ([`ShardOptions`]), no queue is latency-sensitive (its completions would land in that ring),
+//! fairness comes from the tasks ([`crate::env::Env::turn`]), and every task is counted as runnable
+//! from wake-up to poll ([`crate::env::activity`]), so that a watchdog can see the one thing that must
+//! never be: a parked thread with runnable tasks.
+//!
+//! **Yielding does not poll IO.** Only a timer in the future does, so a turn is a timer of 1 µs.
+//! The turns cost 8 % of the work (40–60 µs each).
 
 use std::future::Future;
 use std::io;
+use std::time::Duration;
 
-use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement};
+use glommio::{
+    GlommioError, Latency, LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
+    TaskQueueHandle,
+};
 
-use super::{UringEnv, os_error};
-use crate::env::activity::Tracked;
-use crate::env::random::Random;
-use crate::env::threads::{self, Executor, ShardOptions, Shards, StartError, Startup};
+use super::{BLOCKING_THREADS, ShardOptions};
+use crate::env::Queue;
 
-/// Bytes that glommio registers with each of a shard's three rings, for reads. Three times this
-/// per shard counts against the memlock limit, 8 MiB by default; where that is used up glommio
-/// goes on without registering.
+/// The timer that makes a turn. Not zero: a timer that has already expired starves sockets.
+pub(super) const TURN_TIMER: Duration = Duration::from_micros(1);
+
+/// Bytes that glommio registers with each of a shard's three rings. They count against the memlock
+/// limit; where that is used up glommio goes on without registering.
 const IO_MEMORY_BYTES: usize = 256 << 10;
 
-/// Threads per shard for the calls that io_uring has no operation for (rename, unlink, fsync of a
-/// directory …), and for long work: as many as on epoll.
-const BLOCKING_THREADS: usize = 8;
+pub(super) fn make(options: &ShardOptions) -> io::Result<LocalExecutor> {
+    LocalExecutorBuilder::new(Placement::Unbound)
+        .name("shard")
+        .io_memory(IO_MEMORY_BYTES)
+        .preempt_timer(options.preempt_timer)
+        .blocking_thread_pool_placement(PoolPlacement::Unbound(BLOCKING_THREADS))
+        .make()
+        .map_err(os_error)
+}
 
-impl Executor for LocalExecutor {
-    type Env = UringEnv;
+/// The executor's queue for each [`Queue`].
+pub(super) struct Queues([TaskQueueHandle; 4]);
 
-    fn make(options: &ShardOptions) -> io::Result<LocalExecutor> {
-        LocalExecutorBuilder::new(Placement::Unbound)
-            .name("shard")
-            .io_memory(IO_MEMORY_BYTES)
-            .preempt_timer(options.preempt_timer)
-            .spin_before_park(options.spin_before_park)
-            .blocking_thread_pool_placement(PoolPlacement::Unbound(BLOCKING_THREADS))
-            .make()
-            .map_err(os_error)
+impl Queues {
+    /// Shares are out of 1,000: work for clients goes first, background work last.
+    pub fn new() -> Queues {
+        let all =
+            [(1_000, "request"), (800, "replication"), (1_000, "storage"), (100, "background")];
+        Queues(all.map(|(shares, name)| {
+            glommio::executor().create_task_queue(
+                Shares::Static(shares),
+                Latency::NotImportant,
+                name,
+            )
+        }))
     }
 
-    fn run<Fut: Future>(
-        &self,
-        random: Random,
-        startup: Startup,
-        body: impl FnOnce(UringEnv) -> Fut,
-    ) -> Fut::Output {
-        let activity = startup.activity.clone();
-        activity.begin();
-        let outcome = LocalExecutor::run(
-            self,
-            Tracked::new(activity.clone(), async move {
-                // In the task, so that a panic here, too, is a panic of the shard.
-                body(UringEnv::new(startup, random)).await
-            }),
-        );
-        activity.end();
-        outcome
+    pub fn spawn(&self, queue: Queue, task: impl Future<Output = ()> + 'static) {
+        let spawned = glommio::spawn_local_into(task, self.0[queue as usize]);
+        spawned.expect("the shard's queues live as long as its executor").detach();
     }
 }
 
-/// Starts one shard for each item of `ends` and passes it that item (its ends of the lanes, say).
-/// Returns when all shards have their rings. If one fails to get them, none runs its body.
-///
-/// A shard lives until its body's future completes; tasks that are still waiting then are never
-/// polled again.
-pub fn start_shards<S, F, Fut, T>(
-    options: &ShardOptions,
-    ends: Vec<S>,
-    body: F,
-) -> Result<Shards<T>, StartError>
-where
-    S: Send + 'static,
-    F: Fn(UringEnv, S) -> Fut + Send + Sync + 'static,
-    Fut: Future<Output = T> + 'static,
-    T: Send + 'static,
-{
-    threads::start::<LocalExecutor, S, F, Fut, T>(options, ends, body)
+/// The executor's run time in nanoseconds. It moves only between two turns.
+pub(super) fn run_time() -> u64 {
+    glommio::executor().executor_stats().total_runtime().as_nanos() as u64
 }
 
-/// Runs `body` as a single shard on the calling thread; for tests and small tools. A panic
-/// propagates to the caller.
-pub fn run<Fut: Future>(body: impl FnOnce(UringEnv) -> Fut) -> Result<Fut::Output, StartError> {
-    threads::run::<LocalExecutor, Fut>(body)
+pub(super) async fn sleep(wait: Duration) {
+    glommio::timer::Timer::new(wait).await;
+}
+
+/// The error of the kernel inside glommio's: its own conversion keeps the kind but loses the
+/// number.
+pub fn os_error<T>(error: GlommioError<T>) -> io::Error {
+    match error {
+        GlommioError::IoError(error) => error,
+        GlommioError::EnhancedIoError { source, .. } => source,
+        other => io::Error::from(other),
+    }
 }

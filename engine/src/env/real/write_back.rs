@@ -19,7 +19,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::libc;
 
-use super::Apart;
+use super::Runtime;
 
 /// Most bytes of one write.
 const STEP_BYTES_MAX: u64 = 1 << 20;
@@ -63,7 +63,13 @@ impl Device {
     }
 
     /// Queues a range of a file.
-    pub fn queue<A: Apart>(self: &Arc<Self>, file: &Arc<File>, inode: u64, range: Range<u64>) {
+    pub fn queue(
+        self: &Arc<Self>,
+        runtime: Runtime,
+        file: &Arc<File>,
+        inode: u64,
+        range: Range<u64>,
+    ) {
         let mut state = self.lock();
         if state.ranges.len() < RANGES_MAX {
             state.ranges.push_back((Arc::downgrade(file), inode, range));
@@ -75,7 +81,7 @@ impl Device {
         }
         let (device, running) = (self.clone(), self.clone());
         // A thread that the shard started itself would be pinned to the shard's processor.
-        A::begin(move || {
+        runtime.begin(move || {
             let thread = std::thread::Builder::new().name("write-back".into());
             if thread.spawn(move || running.run()).is_err() {
                 device.lock().has_thread = false;

@@ -8,7 +8,7 @@
 //! | in flight | wholly, by sector (512 bytes), or not | the same, then as below |
 //! | completed | stays | each sector, each length, each name: kept or lost |
 //! | completed, then synced | stays | stays |
-//! | written with [`Persist::Synced`] | stays | stays; what was written before it does not gain |
+//! | written with [`crate::env::File::write_synced`] | stays | stays; what was written before it does not gain |
 //!
 //! Operations on the page cache take no time: such an operation has completed when it is
 //! handed in, or the process has ended in it.
@@ -23,15 +23,13 @@ mod tree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
 use nix::errno::Errno;
 
-use self::content::{Content, Sectors};
+use self::content::{Content, SECTOR};
 use self::tree::Tree;
-use super::file::SimBlock;
 use super::random::Random;
-use crate::env::{Entry, Open, Persist};
+use crate::env::{Entry, Open};
 use crate::time::Timestamp;
 
 pub(super) use self::faults::Faults;
@@ -69,7 +67,7 @@ pub struct Cut {
 
 /// An operation, as it is on its way to the device.
 pub(super) enum Op {
-    Write { file: FileId, block: Rc<SimBlock>, pos: u64, persist: Persist },
+    Write { file: FileId, bytes: Vec<u8>, pos: u64 },
     Read { file: FileId, pos: u64, len: usize },
     Put { file: FileId, bytes: Vec<u8>, pos: u64 },
     Sync { file: FileId, upto: u64 },
@@ -107,9 +105,7 @@ impl Op {
             Op::SyncVolume { .. } => OpKind::SyncVolume,
         }
     }
-}
 
-impl Op {
     /// The open file that it is about.
     fn file(&self) -> Option<FileId> {
         match self {
@@ -129,9 +125,9 @@ impl Op {
 #[derive(Debug)]
 pub(super) enum Done {
     Nothing,
-    Bytes(Rc<[u8]>),
+    Bytes(Vec<u8>),
     Len(u64),
-    Opened(FileId, Open),
+    Opened(FileId),
     Entries(Vec<Entry>),
 }
 
@@ -328,7 +324,7 @@ impl Disk {
     /// A file's whole content, as the process sees it.
     pub(super) fn bytes(&self, path: &Path) -> Option<Vec<u8>> {
         let content = &self.inodes.get(&self.tree.find(path).ok()?)?.content;
-        Some(content.read(0, usize::MAX >> 1).to_vec())
+        Some(content.read(0, usize::MAX >> 1))
     }
 
     /// Flips a bit of a file; false if there is no such file or bit.
@@ -391,19 +387,25 @@ impl Disk {
             let len = self.room_for(*file, *pos, len) as usize;
             return self.inodes_mut(*file).put(&bytes[..len], *pos);
         }
-        if let Op::Write { file, block, pos, .. } = op
-            && pos + block.len() as u64 <= FILE_BYTES_MAX
-            && self.room_for(file, pos, block.len() as u64) == block.len() as u64
-        {
-            let keep = self.random.below(4);
-            let sectors = Sectors::some(block.len(), keep, &self.random);
-            self.inodes_mut(file).write(block, pos, sectors);
+        if let Op::Write { file, bytes, pos } = op {
+            // Sector by sector, in any selection.
+            let (keep, mut at) = (self.random.below(4), 0);
+            while at < bytes.len() {
+                let end = bytes.len().min(at + (SECTOR - (pos + at as u64) % SECTOR) as usize);
+                if self.random.chance(keep, 4) {
+                    let _ = self.put(file, &bytes[at..end], pos + at as u64);
+                }
+                at = end;
+            }
         }
     }
 
     fn perform(&mut self, op: Op) -> io::Result<Done> {
         match op {
-            Op::Write { file, block, pos, persist } => self.write(file, block, pos, persist)?,
+            Op::Write { file, bytes, pos } => {
+                self.put(file, &bytes, pos)?;
+                self.inodes_mut(file).flush(pos..pos + bytes.len() as u64);
+            }
             Op::Read { file, pos, len } => {
                 return Ok(Done::Bytes(self.inodes_mut(file).read(pos, len)));
             }
@@ -413,7 +415,7 @@ impl Disk {
             Op::Truncate { len, .. } if len > FILE_BYTES_MAX => return Err(Errno::EFBIG.into()),
             Op::Truncate { file, len } => self.inodes_mut(file).truncate(len),
             Op::Allocate { file, pos, len } => self.allocate(file, pos, len)?,
-            Op::Open { path, how } => return Ok(Done::Opened(self.open(&path, how)?, how)),
+            Op::Open { path, how } => return Ok(Done::Opened(self.open(&path, how)?)),
             Op::CreateDir { path } => drop(self.tree.create(&path, true)?),
             Op::List { path } => return self.list(&path).map(Done::Entries),
             Op::Rename { from, to } => self.rename(&from, &to)?,
@@ -441,34 +443,6 @@ impl Disk {
             }
         }
         Ok(Done::Nothing)
-    }
-
-    fn write(
-        &mut self,
-        file: FileId,
-        block: Rc<SimBlock>,
-        pos: u64,
-        persist: Persist,
-    ) -> io::Result<()> {
-        let len = block.len() as u64;
-        if pos + len > FILE_BYTES_MAX {
-            return Err(Errno::EFBIG.into());
-        }
-        let room = self.room_for(file, pos, len);
-        let content = self.inodes_mut(file);
-        if room < len {
-            let sectors = Sectors::first(block.len(), room / content::SECTOR);
-            content.write(block, pos, sectors);
-            return Err(Errno::ENOSPC.into());
-        }
-        match persist {
-            Persist::Written => {
-                let sectors = Sectors::all(block.len());
-                content.write(block, pos, sectors);
-            }
-            Persist::Synced => content.write_synced(&block, pos),
-        }
-        Ok(())
     }
 
     fn put(&mut self, file: FileId, bytes: &[u8], pos: u64) -> io::Result<()> {
@@ -513,7 +487,7 @@ impl Disk {
                 self.inodes.insert(id, inode);
                 id
             }
-            Open::Read | Open::Write => self.tree.find(path)?,
+            Open::Read | Open::Write | Open::Direct => self.tree.find(path)?,
         };
         let inode = self.inodes.get_mut(&id).ok_or(Errno::EISDIR)?;
         inode.path = rooted(path);

@@ -1,4 +1,4 @@
-//! Blocks and open files of the simulator.
+//! Open files of the simulator.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -12,47 +12,8 @@ use nix::errno::Errno;
 
 use super::disk::{Done, FileId, Op};
 use super::executor::Group;
-use super::node::Node;
-use crate::env::{BLOCK_ALIGN, Block, File, Gone, Paged, Persist, Piece, Slice, align_up};
-
-/// Memory that begins at a multiple of [`BLOCK_ALIGN`], as a device would want it.
-pub struct SimBlock {
-    memory: Vec<u8>,
-    start: usize,
-    len: usize,
-}
-
-/// The filler for reused memory. It exposes code that forgets to fill a block.
-const USED: u8 = 0xa7;
-
-impl SimBlock {
-    pub(super) fn new(len: usize) -> SimBlock {
-        let len = align_up(len);
-        let memory = vec![USED; len + BLOCK_ALIGN];
-        let start = memory.as_ptr().align_offset(BLOCK_ALIGN);
-        assert!(start < BLOCK_ALIGN, "a byte pointer can always be aligned");
-        SimBlock { memory, start, len }
-    }
-}
-
-impl Deref for SimBlock {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.memory[self.start..self.start + self.len]
-    }
-}
-
-impl Block for SimBlock {
-    fn bytes_mut(&mut self) -> &mut [u8] {
-        &mut self.memory[self.start..self.start + self.len]
-    }
-
-    fn trim(&mut self, len: usize) {
-        assert!(len <= self.len, "cannot trim {} bytes to {len}", self.len);
-        self.len = len;
-    }
-}
+use super::node::{Node, nothing};
+use crate::env::{BLOCK_ALIGN, File, Gone, Open, Piece, Slice, Space};
 
 /// An open file on a [`super::SimDisk`]. Belongs to one life of its node: after a kill its
 /// operations never complete.
@@ -60,22 +21,25 @@ pub struct SimFile {
     node: Node,
     life: Group,
     id: FileId,
-    writable: bool,
+    how: Open,
 }
 
 impl SimFile {
-    pub(super) fn new(node: Node, life: Group, id: FileId, writable: bool) -> SimFile {
-        SimFile { node, life, id, writable }
+    pub(super) fn new(node: Node, life: Group, id: FileId, how: Open) -> SimFile {
+        SimFile { node, life, id, how }
     }
 
     fn start(&self, op: Op) -> Doing {
         Doing::new(self.node.clone(), self.life, op)
     }
 
-    /// Like `start`, for operations that change the file.
-    fn start_change(&self, op: Op) -> Doing {
-        let change = self.start(op);
-        if self.writable { change } else { change.refused(Errno::EBADF.into()) }
+    fn at_once(&self, op: Op) -> io::Result<Done> {
+        self.node.at_once(self.life, op)
+    }
+
+    /// Passes a change on, if the file is open for writing.
+    fn change(&self, op: Op) -> io::Result<Op> {
+        if self.how == Open::Read { Err(Errno::EBADF.into()) } else { Ok(op) }
     }
 }
 
@@ -86,26 +50,42 @@ impl Drop for SimFile {
 }
 
 impl File for SimFile {
-    type Block = SimBlock;
-    type Read = Rc<[u8]>;
-
-    fn write_at(
-        &self,
-        block: Rc<SimBlock>,
-        pos: u64,
-        persist: Persist,
-    ) -> impl Future<Output = io::Result<()>> {
-        assert!(pos.is_multiple_of(BLOCK_ALIGN as u64), "write at {pos} is not aligned");
-        assert!(block.len().is_multiple_of(BLOCK_ALIGN), "write of {} bytes", block.len());
-        let write = self.start_change(Op::Write { file: self.id, block, pos, persist });
-        async move { write.await.map(|_| ()) }
+    fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()> {
+        let bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
+        nothing(self.at_once(self.change(Op::Put { file: self.id, bytes, pos })?))
     }
 
-    fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Rc<[u8]>>> {
-        let read = self.start(Op::Read { file: self.id, pos, len });
+    async fn write_synced<B>(&self, bytes: B, pos: u64) -> io::Result<B>
+    where
+        B: Deref<Target = [u8]> + Send + 'static,
+    {
+        let places = [pos as usize, bytes.len(), bytes.as_ptr().addr()];
+        let is_aligned = places.iter().all(|place| place.is_multiple_of(BLOCK_ALIGN));
+        assert!(is_aligned || self.how != Open::Direct, "{} bytes at {pos}", bytes.len());
+        let write = self.change(Op::Write { file: self.id, bytes: bytes.to_vec(), pos })?;
+        self.start(write).await.map(|_| bytes)
+    }
+
+    async fn allocate(&self, pos: u64, len: u64) -> io::Result<()> {
+        nothing(self.start(self.change(Op::Allocate { file: self.id, pos, len })?).await)
+    }
+
+    fn cached(&self, range: Range<u64>, _: &Gone) -> Option<Piece> {
+        let (pos, len) = (range.start, (range.end - range.start) as usize);
+        match self.node.is_cached().then(|| self.at_once(Op::Read { file: self.id, pos, len }))? {
+            Ok(Done::Bytes(bytes)) if bytes.len() == len => Some(Piece::Memory(bytes.into())),
+            _ => None,
+        }
+    }
+
+    fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
+        assert!(self.how != Open::Direct, "a direct file is not read");
+        // The bytes may or may not still be cached.
+        let cached = self.node.is_cached();
         async move {
-            match read.await? {
-                Done::Bytes(bytes) => Ok(bytes),
+            let read = Op::Read { file: self.id, pos, len };
+            match if cached { self.at_once(read)? } else { self.start(read).await? } {
+                Done::Bytes(bytes) => Ok(bytes.into()),
                 other => unreachable!("a read ended as {other:?}"),
             }
         }
@@ -115,96 +95,22 @@ impl File for SimFile {
         // The sync covers the changes made before this call.
         let upto = self.node.next_change(self.life, self.id);
         let sync = self.start(Op::Sync { file: self.id, upto });
-        async move { sync.await.map(|_| ()) }
+        async move { nothing(sync.await) }
     }
 
-    fn len(&self) -> impl Future<Output = io::Result<u64>> {
-        let len = self.start(Op::Len { file: self.id });
-        async move {
-            match len.await? {
-                Done::Len(len) => Ok(len),
-                other => unreachable!("a length ended as {other:?}"),
-            }
-        }
-    }
-
-    fn truncate(&self, len: u64) -> impl Future<Output = io::Result<()>> {
-        let truncate = self.start_change(Op::Truncate { file: self.id, len });
-        async move { truncate.await.map(|_| ()) }
-    }
-
-    fn allocate(&self, pos: u64, len: u64) -> impl Future<Output = io::Result<()>> {
-        let allocate = self.start_change(Op::Allocate { file: self.id, pos, len });
-        async move { allocate.await.map(|_| ()) }
-    }
-}
-
-/// An open file in the page cache of a [`super::Node`]; see [`SimFile`].
-pub struct SimPaged(SimFile);
-
-impl SimPaged {
-    pub(super) fn new(file: SimFile) -> SimPaged {
-        SimPaged(file)
-    }
-
-    fn change(&self, op: Op) -> io::Result<()> {
-        if !self.0.writable {
-            return Err(Errno::EBADF.into());
-        }
-        self.0.node.at_once(self.0.life, op).map(|_| ())
-    }
-}
-
-impl Paged for SimPaged {
-    fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()> {
-        let bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
-        self.change(Op::Put { file: self.0.id, bytes, pos })
-    }
-
-    fn cached(&self, range: Range<u64>, _: &Gone) -> Option<Piece> {
-        let (pos, len) = (range.start, (range.end - range.start) as usize);
-        let read = || self.0.node.at_once(self.0.life, Op::Read { file: self.0.id, pos, len });
-        match self.0.node.is_cached().then(read)? {
-            Ok(Done::Bytes(bytes)) if bytes.len() == len => {
-                Some(Piece::Memory(bytes.to_vec().into()))
-            }
-            _ => None,
-        }
-    }
-
-    fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
-        // The bytes may or may not still be cached.
-        let cached = self.0.node.is_cached();
-        async move {
-            let read = Op::Read { file: self.0.id, pos, len };
-            let read = match cached {
-                true => self.0.node.at_once(self.0.life, read),
-                false => self.0.start(read).await,
-            };
-            match read? {
-                Done::Bytes(bytes) => Ok(bytes.to_vec().into()),
-                other => unreachable!("a read ended as {other:?}"),
-            }
-        }
-    }
-
-    fn sync(&self) -> impl Future<Output = io::Result<()>> {
-        File::sync(&self.0)
-    }
-
-    fn space(&self) -> io::Result<crate::env::Space> {
-        Ok(self.0.node.disk().space())
+    fn space(&self) -> io::Result<Space> {
+        Ok(self.node.disk().space())
     }
 
     fn len(&self) -> io::Result<u64> {
-        match self.0.node.at_once(self.0.life, Op::Len { file: self.0.id })? {
+        match self.at_once(Op::Len { file: self.id })? {
             Done::Len(len) => Ok(len),
             other => unreachable!("a length ended as {other:?}"),
         }
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        self.change(Op::Truncate { file: self.0.id, len })
+        nothing(self.at_once(self.change(Op::Truncate { file: self.id, len })?))
     }
 }
 
@@ -212,22 +118,15 @@ impl Paged for SimPaged {
 #[derive(Default)]
 pub(super) struct Slot {
     done: RefCell<Option<io::Result<Done>>>,
-    /// Created with the result, so that an unclaimed result closes its file again.
-    opened: Cell<Option<SimFile>>,
     waker: Cell<Option<Waker>>,
 }
 
 impl Slot {
-    pub(super) fn fill(&self, done: io::Result<Done>, opened: Option<SimFile>) {
+    pub(super) fn fill(&self, done: io::Result<Done>) {
         *self.done.borrow_mut() = Some(done);
-        self.opened.set(opened);
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
-    }
-
-    pub(super) fn take_opened(&self) -> Option<SimFile> {
-        self.opened.take()
     }
 }
 
@@ -242,17 +141,6 @@ pub(super) struct Doing {
 impl Doing {
     pub(super) fn new(node: Node, life: Group, op: Op) -> Doing {
         Doing { node, life, op: Some(op), slot: Rc::default() }
-    }
-
-    /// Never gets as far as the device.
-    fn refused(mut self, error: io::Error) -> Doing {
-        self.op = None;
-        self.slot.fill(Err(error), None);
-        self
-    }
-
-    pub(super) fn slot(&self) -> Rc<Slot> {
-        self.slot.clone()
     }
 }
 

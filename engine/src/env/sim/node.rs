@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use super::disk::{Arrival, Cut, Disk, DiskCopy, Done, End, Fault, FileId, Op};
 use super::executor::{Executor, Group};
-use super::file::{SimFile, Slot};
+use super::file::Slot;
 use super::random::{Random, Stream};
 use super::{SimEnv, WALL_START};
-use crate::env::{Open, Space};
+use crate::env::Space;
 use crate::time::Timestamp;
 
 /// A machine; clones are the same machine.
@@ -172,7 +172,7 @@ impl Node {
         let (number, nanos) = self.0.disk.borrow_mut().start(op);
         let at = self.0.executor.now().after(Duration::from_nanos(nanos));
         let node = self.clone();
-        self.0.executor.call_at(life, at, move || node.arrive(life, number, slot));
+        self.0.executor.call_at(life, at, move || node.arrive(number, slot));
     }
 
     /// Runs a page cache operation. The process may end during it. For a process that has already
@@ -208,7 +208,7 @@ impl Node {
     }
 
     /// The operation's time has come, if the device does not hang.
-    fn arrive(&self, life: Group, number: u64, slot: Rc<Slot>) {
+    fn arrive(&self, number: u64, slot: Rc<Slot>) {
         let arrival = self.0.disk.borrow_mut().arrive(number, self.wall());
         match arrival {
             Arrival::Hangs => self.0.hung.borrow_mut().push((number, slot)),
@@ -218,13 +218,7 @@ impl Node {
                 if let Some(end) = end {
                     return self.end(end);
                 }
-                let opened = match &done {
-                    Ok(Done::Opened(id, how)) => {
-                        Some(SimFile::new(self.clone(), life, *id, *how != Open::Read))
-                    }
-                    _ => None,
-                };
-                slot.fill(done, opened);
+                slot.fill(done);
             }
         }
     }
@@ -301,7 +295,7 @@ impl SimDisk {
         for (number, slot) in machine.hung.take() {
             let node = self.0.clone();
             let now = machine.executor.now();
-            machine.executor.call_at(life, now, move || node.arrive(life, number, slot));
+            machine.executor.call_at(life, now, move || node.arrive(number, slot));
         }
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use futures_lite::future::zip;
 
 use super::*;
-use crate::env::{Block, File, Persist};
+use crate::env::File;
 
 const SEEDS: u64 = 100;
 const A: &str = "/data/a";
@@ -16,23 +16,17 @@ fn path(path: &str) -> &Path {
     Path::new(path)
 }
 
-fn filled(env: &SimEnv, len: usize, fill: u8) -> Rc<SimBlock> {
-    let mut block = env.block(len);
-    block.bytes_mut().fill(fill);
-    Rc::new(block)
-}
-
 /// Creates `/data/a` with a durable name.
 async fn create(env: &SimEnv) -> SimFile {
     env.create_dir(path("/data")).await.unwrap();
-    let file = env.open(path(A), Open::Create).await.unwrap();
+    let file = env.open(path(A), Open::Create).unwrap();
     env.sync_dir(path("/data")).await.unwrap();
     env.sync_dir(path("/")).await.unwrap();
     file
 }
 
 /// The bytes of `/data/a` after a workload and the end of its node, for each seed.
-fn left(end: End, work: impl AsyncFn(&SimEnv, &SimFile)) -> Vec<Vec<u8>> {
+fn left(end: End, work: impl AsyncFn(&SimFile)) -> Vec<Vec<u8>> {
     (0..SEEDS)
         .map(|seed| {
             let sim = Sim::new(seed);
@@ -40,7 +34,7 @@ fn left(end: End, work: impl AsyncFn(&SimEnv, &SimFile)) -> Vec<Vec<u8>> {
             let env = node.env();
             node.run(async {
                 let file = create(&env).await;
-                work(&env, &file).await;
+                work(&file).await;
             })
             .unwrap();
             node.end(end);
@@ -51,10 +45,10 @@ fn left(end: End, work: impl AsyncFn(&SimEnv, &SimFile)) -> Vec<Vec<u8>> {
 
 #[test]
 fn what_was_synced_survives_the_power_cut_of_every_seed() {
-    let synced = left(End::PowerCut, async |env, file| {
-        file.write_at(filled(env, 8192, 7), 0, Persist::Written).await.unwrap();
+    let synced = left(End::PowerCut, async |file| {
+        file.put(&[7; 8192], 0).unwrap();
         file.sync().await.unwrap();
-        file.write_at(filled(env, 4096, 8), 8192, Persist::Synced).await.unwrap();
+        file.write_synced(vec![8; 4096], 8192).await.unwrap();
     });
     for bytes in synced {
         assert_eq!(bytes, [vec![7; 8192], vec![8; 4096]].concat());
@@ -63,8 +57,8 @@ fn what_was_synced_survives_the_power_cut_of_every_seed() {
 
 #[test]
 fn what_was_only_written_survives_a_kill_but_not_every_power_cut() {
-    let work = async |env: &SimEnv, file: &SimFile| {
-        file.write_at(filled(env, 4096, 7), 0, Persist::Written).await.unwrap();
+    let work = async |file: &SimFile| {
+        file.put(&[7; 4096], 0).unwrap();
     };
     assert!(left(End::Kill, work).iter().all(|bytes| *bytes == [7; 4096]));
     let cut = left(End::PowerCut, work);
@@ -76,8 +70,8 @@ fn what_was_only_written_survives_a_kill_but_not_every_power_cut() {
 #[test]
 fn a_dropped_write_lands_wholly_partly_or_not() {
     let mut seen = BTreeSet::new();
-    for bytes in left(End::Kill, async |env, file| {
-        let write = file.write_at(filled(env, 4096, 7), 0, Persist::Written);
+    for bytes in left(End::Kill, async |file| {
+        let write = file.write_synced(vec![7; 4096], 0);
         assert!(futures_lite::future::poll_once(write).await.is_none());
     }) {
         let landed = bytes.iter().filter(|&&byte| byte == 7).count();
@@ -97,8 +91,8 @@ fn a_name_that_was_not_synced_may_vanish_with_its_synced_content() {
         let node = sim.node();
         let env = node.env();
         node.run(async {
-            let file = env.open(path("/new"), Open::Create).await.unwrap();
-            file.write_at(filled(&env, 4096, 7), 0, Persist::Synced).await.unwrap();
+            let file = env.open(path("/new"), Open::Create).unwrap();
+            file.write_synced(vec![7; 4096], 0).await.unwrap();
         });
         node.end(End::PowerCut);
         match node.disk().bytes(path("/new")) {
@@ -123,7 +117,7 @@ fn completions_of_two_writes_come_in_either_order() {
                 let file = create(&env).await;
                 let write = async |number: u8| {
                     let pos = u64::from(number) * 4096;
-                    file.write_at(filled(&env, 4096, 1), pos, Persist::Written).await.unwrap();
+                    file.write_synced(vec![1; 4096], pos).await.unwrap();
                     order.borrow_mut().push(number);
                 };
                 zip(write(0), write(1)).await;
@@ -144,16 +138,22 @@ fn a_sync_covers_nothing_that_completes_while_it_runs() {
         let env = node.env();
         let changed_first = node.run(async {
             let file = create(&env).await;
-            file.write_at(filled(&env, 4096, 1), 0, Persist::Synced).await.unwrap();
+            file.write_synced(vec![1; 4096], 0).await.unwrap();
             let (changed, before) = (Cell::new(false), Cell::new(false));
             if seed % 2 == 0 {
-                let change = file.write_at(filled(&env, 4096, 2), 0, Persist::Written);
+                let change = async {
+                    env.list(path("/")).await?;
+                    file.put(&[2; 4096], 0)
+                };
                 zip(async { (file.sync().await.unwrap(), before.set(changed.get())) }, async {
                     (change.await.unwrap(), changed.set(true))
                 })
                 .await;
             } else {
-                let change = env.open(path("/data/b"), Open::Create);
+                let change = async {
+                    env.list(path("/")).await?;
+                    env.open(path("/data/b"), Open::Create)
+                };
                 let sync = env.sync_dir(path("/data"));
                 zip(async { (sync.await.unwrap(), before.set(changed.get())) }, async {
                     (drop(change.await.unwrap()), changed.set(true))
@@ -188,10 +188,11 @@ fn journal(seed: u64, cut: Option<Cut>) -> (u64, Node, Sim) {
         let file = create(&env).await;
         file.allocate(0, 65_536).await.unwrap();
         for number in 0..6u64 {
-            let block = filled(&env, 8192, number as u8 + 1);
-            let persist = if number % 2 == 0 { Persist::Synced } else { Persist::Written };
-            file.write_at(block, number * 8192, persist).await.unwrap();
-            if persist == Persist::Written {
+            let bytes = vec![number as u8 + 1; 8192];
+            if number % 2 == 0 {
+                file.write_synced(bytes, number * 8192).await.unwrap();
+            } else {
+                file.put(&bytes, number * 8192).unwrap();
                 file.sync().await.unwrap();
             }
             promised.set(number + 1);
@@ -248,7 +249,7 @@ fn one_more_node_does_not_change_the_luck_of_the_first_one_s_disk() {
         let env = nodes[0].env();
         nodes[0].run(async {
             let file = create(&env).await;
-            file.write_at(filled(&env, 65_536, 7), 0, Persist::Written).await.unwrap();
+            file.put(&[7; 65_536], 0).unwrap();
         });
         nodes[0].end(End::PowerCut);
         nodes[0].disk().bytes(path(A))
@@ -265,7 +266,7 @@ fn after_a_failed_sync_the_next_says_ok_and_the_data_are_gone() {
         node.run(async {
             let file = create(&env).await;
             node.disk().fail(Fault::eio(OpKind::Sync).under("/data").times(1));
-            file.write_at(filled(&env, 4096, 7), 0, Persist::Written).await.unwrap();
+            file.put(&[7; 4096], 0).unwrap();
             let error = file.sync().await.unwrap_err();
             assert_eq!(error.raw_os_error(), Some(nix::libc::EIO));
             file.sync().await.unwrap();
@@ -287,8 +288,7 @@ fn faults_hit_the_operations_they_name() {
     node.run(async {
         let file = create(&env).await;
         let write = async || {
-            let block = filled(&env, 4096, 7);
-            file.write_at(block, 0, Persist::Written).await.map_err(|error| error.kind())
+            file.write_synced(vec![7; 4096], 0).await.map(drop).map_err(|error| error.kind())
         };
         disk.fail(Fault::eio(OpKind::Write).under("/other"));
         disk.fail(Fault::enospc(OpKind::Write).under(A).skip(1).times(2));
@@ -301,11 +301,11 @@ fn faults_hit_the_operations_they_name() {
         disk.heal();
         assert_eq!(*file.read_at(0, 1).await.unwrap(), [7]);
         disk.set_open_files_max(2);
-        let second = env.open(path(A), Open::Read).await.unwrap();
-        let third = env.open(path(A), Open::Read).await.map(|_| ());
+        let second = env.open(path(A), Open::Read).unwrap();
+        let third = env.open(path(A), Open::Read).map(|_| ());
         assert_eq!(third.unwrap_err().raw_os_error(), Some(nix::libc::EMFILE));
         drop(second);
-        env.open(path(A), Open::Read).await.unwrap();
+        env.open(path(A), Open::Read).unwrap();
     })
     .unwrap();
 }
@@ -320,16 +320,16 @@ fn a_full_device_refuses_and_takes_again_what_was_freed() {
         node.run(async {
             let file = create(&env).await;
             file.allocate(0, 12 * 4096).await.unwrap();
-            let other = env.open(path("/data/b"), Open::Create).await.unwrap();
+            let other = env.open(path("/data/b"), Open::Create).unwrap();
             let refused = other.allocate(0, 8 * 4096).await.unwrap_err();
             assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
-            assert!(other.len().await.unwrap() <= 4 * 4096, "at most what fitted");
-            file.write_at(filled(&env, 12 * 4096, 1), 0, Persist::Synced).await.unwrap();
-            let refused = file.write_at(filled(&env, 8 * 4096, 1), 12 * 4096, Persist::Written);
+            assert!(other.len().unwrap() <= 4 * 4096, "at most what fitted");
+            file.write_synced(vec![1; 12 * 4096], 0).await.unwrap();
+            let refused = file.write_synced(vec![1; 8 * 4096], 12 * 4096);
             assert_eq!(refused.await.unwrap_err().kind(), io::ErrorKind::StorageFull);
             drop(other);
             env.remove(path("/data/b")).await.unwrap();
-            file.truncate(4096).await.unwrap();
+            file.truncate(4096).unwrap();
             assert_eq!(node.disk().used(), 4096);
             file.allocate(4096, 15 * 4096).await.unwrap();
         })
@@ -370,7 +370,7 @@ fn rot_changes_one_bit_for_good() {
         let env = node.env();
         node.run(async {
             let file = create(&env).await;
-            file.write_at(filled(&env, 4096, 0), 0, Persist::Synced).await.unwrap();
+            file.write_synced(vec![0; 4096], 0).await.unwrap();
         });
         let (file, bit) = node.disk().rot_somewhere("/data").unwrap();
         assert_eq!(node.disk().rot_somewhere("/elsewhere"), None);
@@ -392,14 +392,14 @@ fn an_ended_life_asks_in_vain_and_the_next_one_works() {
     old.spawn(Queue::Request, async { panic!("it is dead") });
     let new = node.env();
     let ran = node.run(async {
-        let write = old_file.write_at(filled(&new, 4096, 1), 0, Persist::Written);
+        let write = old_file.write_synced(vec![1; 4096], 0);
         let late = async {
             new.sleep_until(new.now().after(Duration::from_secs(1))).await;
-            Ok(())
+            Ok(Vec::new())
         };
         futures_lite::future::or(write, late).await.unwrap();
         drop(old_file);
-        new.open(path(A), Open::Write).await.unwrap().len().await.unwrap()
+        new.open(path(A), Open::Write).unwrap().len().unwrap()
     });
     assert_eq!(ran, Some(0));
 }

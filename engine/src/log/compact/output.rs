@@ -8,7 +8,7 @@ use super::super::moving::FLUSH_BYTES;
 use super::super::recovery::remove_if_there;
 use super::super::writer::WRITE_BACK_SYNCED_BYTES;
 use crate::batch::Batch;
-use crate::env::{Env, Open, Paged};
+use crate::env::{Env, File, Open};
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
 use crate::segment::{Anew, Segment};
@@ -22,7 +22,7 @@ pub(super) struct Output<E: Env> {
     env: E,
     pub file: Anew,
     path: PathBuf,
-    open: E::Paged,
+    open: E::File,
     /// Batches that are not in the file yet.
     buffer: Vec<u8>,
     /// Length of the file.
@@ -42,7 +42,7 @@ impl<E: Env> Output<E> {
         let path = file.path(dir);
         // An abandoned file may still be there.
         remove_if_there(env, &path).await?;
-        let open = env.open_paged(&path, Open::Create)?;
+        let open = env.open(&path, Open::Create)?;
         let (env, buffer) = (env.clone(), Vec::new());
         let index = Index::new(interval);
         Ok(Output { env, file, path, open, buffer, pos: 0, index, first_timestamp: None })

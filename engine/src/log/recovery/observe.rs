@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use super::cases::{Flip, Missing, Rest};
 use crate::batch::{HEADER_BYTES, MAGIC};
-use crate::env::{Env, Paged};
+use crate::env::{Env, File};
 use crate::ids::Offset;
 use crate::log::holes::Holes;
 use crate::segment::SECTOR;
@@ -28,7 +28,7 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// A segment that has no whole batch at `pos`.
 pub(super) struct Suspect<'a, E: Env> {
     pub env: &'a E,
-    pub file: Rc<E::Paged>,
+    pub file: Rc<E::File>,
     pub pos: u64,
     /// Length of the file.
     pub len: u64,

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::env::{Env, File, Open, Persist, Queue};
+use engine::env::{Env, File, Open, Queue};
 use engine::wait::{Closed, Gate, Watch};
 use futures_lite::future::{or, poll_once, zip};
 
-use super::{filled, sleep};
+use super::sleep;
 
 const QUEUES: [Queue; 4] = [Queue::Request, Queue::Replication, Queue::Storage, Queue::Background];
 
@@ -115,10 +115,9 @@ pub async fn a_turn_lets_timers_tasks_and_the_disk_through<E: Env>(env: E, dir: 
         }
     };
     let writes = async {
-        let file = env.open(&dir.join("a"), Open::Create).await.unwrap();
+        let file = env.open(&dir.join("a"), Open::Create).unwrap();
         for pos in 0..10 {
-            let block = filled(&env, 4_096, pos as u8);
-            file.write_at(block, pos * 4_096, Persist::Written).await.unwrap();
+            file.write_synced(vec![pos as u8; 4_096], pos * 4_096).await.unwrap();
             assert_eq!(*file.read_at(pos * 4_096, 1).await.unwrap(), [pos as u8]);
         }
     };

@@ -5,7 +5,7 @@ use std::path::Path;
 use engine::batch::{BatchBuilder, NewRecord, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::{End, Sim};
-use engine::env::{Env, Open, Paged};
+use engine::env::{Env, File, Open};
 use engine::ids::LeaderEpoch;
 use engine::log::recovery::cases::Case;
 use engine::log::{Bounds, OpenError, Shared};
@@ -57,7 +57,7 @@ fn each_case_of_recovery_is_reached() {
 
         let mut segment = node.disk().bytes(&path).unwrap();
         spoil(&mut segment, start, case);
-        let file = node.env().open_paged(&path, Open::Write).unwrap();
+        let file = node.env().open(&path, Open::Write).unwrap();
         file.truncate(0).unwrap();
         file.put(&segment, 0).unwrap();
 

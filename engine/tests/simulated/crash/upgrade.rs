@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use engine::env::sim::{End, Random, Stream};
-use engine::env::{Env, Open, Paged};
+use engine::env::{Env, File, Open};
 
 use super::each_seed;
 use super::promise::{DIR, Kept};
@@ -22,7 +22,7 @@ pub fn upgrade(seed: u64, world: World) -> Kept {
     let env = world.node.env();
     let rewritten = world.node.run(async {
         for slot in ["checkpoint.a", "checkpoint.b"] {
-            let Ok(file) = env.open_paged(&Path::new(DIR).join(slot), Open::Write) else {
+            let Ok(file) = env.open(&Path::new(DIR).join(slot), Open::Write) else {
                 continue;
             };
             let mut bytes = file.read_at(0, VERSION_AT + 1).await.expect("it is there").to_vec();

@@ -1,4 +1,4 @@
-//! Operations on a socket's descriptor that both real environments share.
+//! Operations on a socket's descriptor.
 
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, TcpStream};
@@ -57,11 +57,11 @@ pub(super) fn cork(fd: RawFd, holds: bool) {
 }
 
 /// Sends as much of a region as the socket takes now, from position `pos` of its file on.
-pub(super) fn send_region(fd: RawFd, region: &Region, pos: u64) -> io::Result<u64> {
+pub(super) fn send_region(fd: RawFd, region: &Region, pos: u64) -> io::Result<usize> {
     let len = (region.range.end - pos).min(REGION_BYTES_PER_SEND) as usize;
     match sendfile64(borrow(&fd), region.file()?, Some(&mut (pos as i64)), len)? {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),
-        sent => Ok(sent as u64),
+        sent => Ok(sent),
     }
 }
 

@@ -10,17 +10,16 @@
 //! flushes the metadata that is needed to read the data back.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
-use super::super::file::SimBlock;
 use super::super::random::Random;
-use crate::env::{BLOCK_ALIGN, Block};
+use crate::env::BLOCK_ALIGN;
 
 /// The unit that a device writes atomically, in bytes.
 pub(in super::super) const SECTOR: u64 = 512;
 
 const CHUNK: u64 = BLOCK_ALIGN as u64;
-const SECTORS_PER_BLOCK: u64 = CHUNK / SECTOR;
 
 /// Bytes of a file; what was never written is zeros and takes no memory.
 #[derive(Clone, Default)]
@@ -70,49 +69,24 @@ impl Image {
     }
 }
 
-/// Which sectors of a write: all that landed, or all that are still to be decided.
-#[derive(Clone)]
-pub(in super::super) struct Sectors(Vec<bool>);
-
-impl Sectors {
-    /// All sectors of a block of `len` bytes.
-    pub fn all(len: usize) -> Sectors {
-        Sectors(vec![true; len / SECTOR as usize])
-    }
-
-    /// Each by itself with a chance of `keep` in 4.
-    pub fn some(len: usize, keep: u64, random: &Random) -> Sectors {
-        Sectors((0..len as u64 / SECTOR).map(|_| random.chance(keep, 4)).collect())
-    }
-
-    /// The sectors below `count`.
-    pub fn first(len: usize, count: u64) -> Sectors {
-        Sectors((0..len as u64 / SECTOR).map(|sector| sector < count).collect())
-    }
-
-    /// Position past the last of them, relative to the write.
-    fn end(&self) -> u64 {
-        self.0.iter().rposition(|&set| set).map_or(0, |last| (last as u64 + 1) * SECTOR)
-    }
-}
-
+/// Whole sectors on their way to the device.
 #[derive(Clone)]
 struct Write {
-    block: Rc<SimBlock>,
+    bytes: Rc<[u8]>,
     pos: u64,
-    /// Not yet durable, and not overwritten by something that is.
-    open: Sectors,
+    /// For each sector: it is not yet durable, and not overwritten by something that is.
+    open: Vec<bool>,
     /// Bytes at and after this file position were cut off by a durable truncation.
     end: u64,
 }
 
 impl Write {
     fn apply(&self, sectors: impl Fn(usize) -> bool, image: &mut Image) {
-        for (index, _) in self.open.0.iter().enumerate().filter(|&(i, &open)| open && sectors(i)) {
+        for (index, _) in self.open.iter().enumerate().filter(|&(i, &open)| open && sectors(i)) {
             let from = index as u64 * SECTOR;
             let to = (from + SECTOR).min(self.end.saturating_sub(self.pos));
             if from < to {
-                image.put(self.pos + from, &self.block[from as usize..to as usize]);
+                image.put(self.pos + from, &self.bytes[from as usize..to as usize]);
             }
         }
     }
@@ -152,11 +126,11 @@ impl Content {
     }
 
     /// Up to `len` bytes at `pos`, fewer at the end of the file.
-    pub fn read(&self, pos: u64, len: usize) -> Rc<[u8]> {
+    pub fn read(&self, pos: u64, len: usize) -> Vec<u8> {
         let len = (len as u64).min(self.live.len.saturating_sub(pos)) as usize;
         let mut bytes = vec![0; len];
         self.live.get(pos, &mut bytes);
-        bytes.into()
+        bytes
     }
 
     /// The bytes that the worst possible power cut would leave.
@@ -165,19 +139,6 @@ impl Content {
         let mut bytes = vec![0; self.durable.len as usize];
         self.durable.get(0, &mut bytes);
         bytes
-    }
-
-    /// Some sectors of a write land; they may still be lost.
-    pub fn write(&mut self, block: Rc<SimBlock>, pos: u64, sectors: Sectors) {
-        let end = pos + sectors.end();
-        if end > self.live.len {
-            self.live.set_len(end);
-            self.push(Change::Extend(end));
-        }
-        let write = Write { block, pos, open: sectors, end: u64::MAX };
-        write.apply(|_| true, &mut self.live);
-        self.push(Change::Write(write));
-        self.occupy(pos, end);
     }
 
     /// Puts bytes into the page cache. The device gets whole sectors with their current content, so
@@ -193,33 +154,34 @@ impl Content {
             self.live.len = end;
             self.push(Change::Extend(end));
         }
-        let mut block = SimBlock::new((to - from) as usize);
-        self.live.get(from, &mut block.bytes_mut()[..(to - from) as usize]);
-        let open = Sectors::all((to - from) as usize);
-        self.push(Change::Write(Write { block: Rc::new(block), pos: from, open, end: u64::MAX }));
+        let (bytes, open) =
+            (self.sectors(from..to).into(), vec![true; ((to - from) / SECTOR) as usize]);
+        self.push(Change::Write(Write { bytes, pos: from, open, end: u64::MAX }));
         self.occupy(pos, end);
     }
 
-    /// A whole write lands and is durable; what was written before it may still be lost.
-    pub fn write_synced(&mut self, block: &Rc<SimBlock>, pos: u64) {
-        let end = pos + block.len() as u64;
-        self.live.len = self.live.len.max(end);
-        self.live.put(pos, block);
-        self.occupy(pos, end);
+    fn sectors(&self, range: Range<u64>) -> Vec<u8> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.live.get(range.start, &mut bytes);
+        bytes
+    }
+
+    /// Makes the sectors of a range durable; what was put elsewhere may still be lost.
+    pub fn flush(&mut self, Range { start, end }: Range<u64>) {
         let cuts = |change: &(u64, Change)| matches!(change.1, Change::Truncate(to) if to < end);
         if self.durable.len < end || self.unsynced.iter().any(cuts) {
             self.settle_lengths();
         }
-        self.durable.put(pos, block);
+        let range = start / SECTOR * SECTOR..end.next_multiple_of(SECTOR);
+        self.durable.put(range.start, &self.sectors(range.clone()));
         self.durable.len = self.durable.len.max(end);
-        for (_, change) in &mut self.unsynced {
-            if let Change::Write(write) = change {
-                for (index, open) in write.open.0.iter_mut().enumerate() {
-                    let sector = write.pos + index as u64 * SECTOR;
-                    *open &= !(pos..end).contains(&sector);
-                }
+        self.unsynced.retain_mut(|(_, change)| {
+            let Change::Write(write) = change else { return true };
+            for (index, open) in write.open.iter_mut().enumerate() {
+                *open &= !range.contains(&(write.pos + index as u64 * SECTOR));
             }
-        }
+            write.open.contains(&true)
+        });
     }
 
     /// Makes every change of length durable, in order; the writes between them stay open.
@@ -350,21 +312,18 @@ impl Content {
     }
 }
 
-const _: () = assert!(SECTORS_PER_BLOCK * SECTOR == CHUNK);
-
 #[cfg(test)]
 mod tests {
     use super::super::super::random::Stream;
     use super::*;
 
-    fn block(fill: u8) -> Rc<SimBlock> {
-        let mut block = SimBlock::new(BLOCK_ALIGN);
-        block.bytes_mut().fill(fill);
-        Rc::new(block)
+    fn written(content: &mut Content, fill: u8, pos: u64) {
+        content.put(&[fill; 4096], pos);
     }
 
-    fn written(content: &mut Content, fill: u8, pos: u64) {
-        content.write(block(fill), pos, Sectors::all(BLOCK_ALIGN));
+    fn synced(content: &mut Content, fill: u8, pos: u64) {
+        written(content, fill, pos);
+        content.flush(pos..pos + 4096);
     }
 
     /// The content after a power cut, for each of many seeds.
@@ -377,7 +336,7 @@ mod tests {
             assert!(content.unsynced.is_empty());
             let live = content.read(0, usize::MAX >> 1);
             assert_eq!(*live, *content.durable());
-            live.to_vec()
+            live
         })
     }
 
@@ -405,7 +364,7 @@ mod tests {
     fn a_synced_write_covers_itself_only() {
         let left: Vec<Vec<u8>> = cuts(|content| {
             written(content, 1, 0);
-            content.write_synced(&block(2), 4096);
+            synced(content, 2, 4096);
         })
         .collect();
         assert!(left.iter().all(|bytes| bytes[4096..] == [2; 4096]));
@@ -418,7 +377,7 @@ mod tests {
     fn an_older_unsynced_write_never_comes_back_over_a_synced_one() {
         for bytes in cuts(|content| {
             written(content, 1, 0);
-            content.write_synced(&block(2), 0);
+            synced(content, 2, 0);
         }) {
             assert_eq!(bytes, [2; 4096]);
         }
@@ -432,7 +391,7 @@ mod tests {
             }
             content.sync(content.next_change());
             content.truncate(4096);
-            content.write_synced(&block(2), 4096);
+            synced(content, 2, 4096);
         }) {
             assert_eq!(bytes.len(), 8192);
             assert_eq!(bytes[..4096], [1; 4096]);

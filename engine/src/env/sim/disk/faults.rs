@@ -11,15 +11,15 @@ use super::super::random::Random;
 pub enum OpKind {
     /// [`crate::env::File::read_at`].
     Read,
-    /// [`crate::env::File::write_at`], either persistence.
+    /// [`crate::env::File::write_synced`].
     Write,
-    /// [`crate::env::Paged::put`].
+    /// [`crate::env::File::put`].
     Put,
-    /// [`crate::env::File::sync`] and [`crate::env::Paged::sync`].
+    /// [`crate::env::File::sync`].
     Sync,
     /// [`crate::env::File::len`].
     Len,
-    /// [`crate::env::File::truncate`] and [`crate::env::Paged::truncate`].
+    /// [`crate::env::File::truncate`].
     Truncate,
     /// [`crate::env::File::allocate`].
     Allocate,
