@@ -34,6 +34,7 @@ mod elections;
 mod features;
 mod isr;
 mod liveness;
+mod loads;
 mod mutant;
 mod names;
 mod past;
@@ -138,6 +139,12 @@ impl Machine for Controller {
             soft.plan_rebalance(seen);
         }
         out.reply(from, reply);
+    }
+
+    /// Only a broker's own requests concern its session.
+    fn changes_soft(request: &Request) -> bool {
+        use Request::{Heartbeat, RegisterBroker, UnregisterBroker};
+        matches!(request, RegisterBroker(_) | Heartbeat(_) | UnregisterBroker { .. })
     }
 
     fn expire(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {

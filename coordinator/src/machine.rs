@@ -77,6 +77,12 @@ pub trait Machine: Sized + 'static {
         None
     }
 
+    /// Whether this request may make the soft state depend on its records. If those are refused, the
+    /// driver drops the soft state.
+    fn changes_soft(_request: &Self::Request) -> bool {
+        true
+    }
+
     /// Decides one request. Neither waits nor changes hard state: changes go to `out.records`, and
     /// responses (to this or to earlier requests) go to `out.replies`.
     fn decide(

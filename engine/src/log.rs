@@ -114,7 +114,7 @@ impl Default for Bounds {
 }
 
 /// Work that runs off the shard's thread, by how long it may take. Each kind has its own queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Aside {
     /// Scanning a batch: some 100 ms.
     Look,

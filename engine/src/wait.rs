@@ -1,5 +1,5 @@
 //! Waiting without a runtime: [`Watch`] wakes tasks when a number reaches a value, [`Gate`] lets a
-//! shutdown wait for everyone who is still inside, [`Turns`] lets them in one by one. Only wakers are
+//! shutdown wait for everyone who is still inside, [`Turns`] lets them in a few at a time. Only wakers are
 //! used, so all behave alike under io_uring and under the simulator. Shard-local (`Rc`): never
 //! crosses a lane.
 
@@ -201,43 +201,52 @@ impl Drop for Pass {
     }
 }
 
-/// Lets one task at a time proceed, in the order in which they ask.
+/// Lets a few tasks at a time proceed, in the order in which they ask: one by default. Cloning shares it.
+#[derive(Clone, Default)]
+pub struct Turns(Rc<TurnsState>);
+
 #[derive(Default)]
-pub struct Turns {
+struct TurnsState {
     /// The next number that is given out.
     next: Cell<u64>,
-    /// The number whose turn it is.
+    /// The highest number that may proceed.
     now: Watch,
     /// Numbers of the tasks that left before their turn.
     left: RefCell<BTreeSet<u64>>,
 }
 
 /// One of the [`Turns`]; the next one begins when it is dropped.
-pub struct Turn<'a> {
-    of: &'a Turns,
+pub struct Turn {
+    of: Turns,
     number: u64,
 }
 
 impl Turns {
+    /// Turns for so many tasks at a time; at least 1.
+    pub fn new(at_once: u64) -> Turns {
+        let turns = Turns::default();
+        turns.0.now.raise(at_once - 1);
+        turns
+    }
+
     /// Waits for the next free turn.
-    pub async fn take(&self) -> Turn<'_> {
-        let number = self.next.get();
-        self.next.set(number + 1);
-        let turn = Turn { of: self, number };
+    pub async fn take(&self) -> Turn {
+        let number = self.0.next.replace(self.0.next.get() + 1);
+        let turn = Turn { of: self.clone(), number };
         // This watch is never closed.
-        let _ = self.now.reach(number).await;
+        let _ = self.0.now.reach(number).await;
         turn
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Turn {
     fn drop(&mut self) {
-        let Turns { now, left, .. } = self.of;
+        let TurnsState { now, left, .. } = &*self.of.0;
         if now.value() < self.number {
             left.borrow_mut().insert(self.number);
             return;
         }
-        let mut next = self.number + 1;
+        let mut next = now.value() + 1;
         while left.borrow_mut().remove(&next) {
             next += 1;
         }
@@ -249,6 +258,20 @@ impl Drop for Turn<'_> {
 mod tests {
     use super::*;
     use futures_lite::future::{block_on, poll_once, zip};
+
+    #[test]
+    fn a_task_that_leaves_the_queue_lets_nobody_in() {
+        let turns = Turns::new(2);
+        block_on(async {
+            let (_first, second) = (turns.take().await, turns.take().await);
+            assert!(poll_once(turns.take()).await.is_none());
+            let mut waiting = Box::pin(turns.take());
+            assert!(poll_once(&mut waiting).await.is_none());
+            drop(second);
+            let _third = poll_once(waiting).await.expect("there is room");
+            assert!(poll_once(turns.take()).await.is_none());
+        });
+    }
 
     #[test]
     fn a_wait_that_is_dropped_leaves_nothing_behind() {
@@ -323,6 +346,6 @@ mod tests {
             drop(poll_once(&mut others[1]).await.expect("its turn"));
             drop(turns.take().await);
         });
-        assert!(turns.left.borrow().is_empty());
+        assert!(turns.0.left.borrow().is_empty());
     }
 }

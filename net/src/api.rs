@@ -5,8 +5,6 @@
 //! [`produce`] and [`fetch`] have two halves, so that a connection can have many of them in flight.
 //! [`dispatch`] finds all other handlers.
 
-use engine::ids::TopicId;
-
 mod access;
 pub mod acls;
 pub mod admin;
@@ -44,8 +42,8 @@ pub mod topics;
 pub mod transactions;
 pub mod txn_offsets;
 
-/// The partitions that a request names more than once, sorted.
-pub(crate) fn named_twice(mut all: Vec<(TopicId, i32)>) -> Vec<(TopicId, i32)> {
+/// The items that a request names more than once, sorted.
+pub(crate) fn named_twice<T: Ord + Copy>(mut all: Vec<T>) -> Vec<T> {
     all.sort_unstable();
     let mut twice: Vec<_> =
         all.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
@@ -55,6 +53,8 @@ pub(crate) fn named_twice(mut all: Vec<(TopicId, i32)>) -> Vec<(TopicId, i32)> {
 
 #[cfg(test)]
 mod tests {
+    use engine::ids::TopicId;
+
     use super::*;
 
     #[test]

@@ -35,6 +35,7 @@ use futures_lite::{FutureExt, future};
 use crate::api::context::{Listener, Role};
 use crate::api::refusals::Refusals;
 use crate::broker::shard::Shard;
+use crate::broker::shares::host_of;
 use crate::broker::usage::Counted;
 use crate::env::{NetEnv, Stream};
 use crate::metrics::Stage;
@@ -139,8 +140,9 @@ struct Arrival {
 /// Serves a connection until it ends. `pass` keeps the shard from stopping before that.
 async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, pass: Pass) {
     let Arrival { authentication, counted, tls, unhandled } = arrival;
-    let channel = Channel::new(stream);
+    let channel = Channel::<E>::new(stream);
     channel.set_tls(tls);
+    let account = shard.0.budget.account(host_of(channel.socket.peer().ip()));
     let connection = Rc::new(Connection {
         number: shard.connections().number(),
         shard: shard.clone(),
@@ -154,7 +156,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         answered: Watch::new(0),
         last_other: Cell::new(0),
         follower: RefCell::new(None),
-        account: shard.0.budget.account(),
+        account,
         left: Watch::new(0),
         times: Times::new(shard.env().now()),
         goes_on: Cell::new(false),
@@ -270,7 +272,7 @@ impl<E: NetEnv> Connection<E> {
         let budget = &self.shard.0.budget;
         loop {
             let (started, answered) = (self.started.value(), self.answered.value());
-            let is_short = budget.left() == 0 && !self.may_follow();
+            let is_short = budget.left_for(&self.account) == 0 && !self.may_follow();
             let is_rich = self.account.held() > options.broker.connection_queued_bytes_max;
             let full = started - answered >= options.requests_in_flight_max as u64
                 || (started > answered && (is_rich || is_short));
@@ -321,7 +323,7 @@ impl<E: NetEnv> Connection<E> {
     /// acknowledgements.
     async fn room(&self, bytes: usize) {
         let budget = &self.shard.0.budget;
-        while budget.left() < bytes
+        while budget.left_for(&self.account) < bytes
             && budget.held() > self.account.held()
             && !self.goes_on.get()
             && !self.may_follow()
@@ -334,14 +336,16 @@ impl<E: NetEnv> Connection<E> {
     /// Whether a response of this size may stay in memory until the client reads it.
     fn takes(&self, bytes: usize) -> bool {
         let budget = &self.shard.0.budget;
-        budget.takes(bytes) || budget.held() <= self.account.held() || self.may_follow()
+        budget.takes(&self.account, bytes)
+            || budget.held() <= self.account.held()
+            || self.may_follow()
     }
 
     /// Reserves memory for a response of unknown length. Waits a short time if none is free.
     async fn set_aside(&self) -> Held {
         let (env, budget) = (self.shard.env(), &self.shard.0.budget);
         let until = env.now().after(budget::WAIT_MAX);
-        while budget.left() < ANSWER_BYTES
+        while budget.left_for(&self.account) < ANSWER_BYTES
             && budget.held() > self.account.held()
             && self.left.value() == 0
             && env.now() < until

@@ -28,6 +28,8 @@ mod hostile;
 mod hostile_answers;
 #[path = "e2e/hostile_batches.rs"]
 mod hostile_batches;
+#[path = "e2e/hostile_crowds.rs"]
+mod hostile_crowds;
 #[path = "e2e/hostile_lists.rs"]
 mod hostile_lists;
 #[path = "e2e/hostile_memory.rs"]

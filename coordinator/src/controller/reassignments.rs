@@ -7,11 +7,16 @@ use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
+use super::loads::Loads;
 use super::topics::check_assignment;
 use super::{Controller, Reassignment, Refusal, Rules, Why};
 use crate::cluster::Partition;
 use crate::machine::Observed;
 use crate::records::Record;
+
+/// Highest epoch of a partition that clients may reassign. The epochs above are left for elections and
+/// ISR changes.
+const EPOCH_MAX: i32 = i32::MAX / 2;
 
 pub(super) fn alter(
     seen: Observed<'_, Controller>,
@@ -19,11 +24,11 @@ pub(super) fn alter(
     keep_factor: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, PartitionIndex, Result<(), Refusal>)> {
-    let mut changes = Changes::new(seen);
+    let (mut changes, mut loads) = (Changes::new(seen), Loads::new(seen));
     let altered = wanted
         .into_iter()
         .map(|wanted| {
-            let altered = alter_one(&mut changes, seen, &wanted, keep_factor);
+            let altered = alter_one(&mut changes, &mut loads, seen, &wanted, keep_factor);
             (wanted.topic, wanted.partition, altered)
         })
         .collect();
@@ -33,6 +38,7 @@ pub(super) fn alter(
 
 fn alter_one(
     changes: &mut Changes<'_>,
+    loads: &mut Loads<'_>,
     seen: Observed<'_, Controller>,
     wanted: &Reassignment,
     keep_factor: bool,
@@ -47,6 +53,15 @@ fn alter_one(
         let message = format!("Unable to find partition {name}:{partition}.");
         return Err(Refusal::new(Why::UnknownTopic, message));
     };
+    // One decision raises an epoch by one.
+    if topic.partition(partition) != Some(before) {
+        let message = format!("The request changes {name}:{partition} more than once.");
+        return Err(Refusal::new(Why::RequestInvalid, message));
+    }
+    if before.epoch.0 >= EPOCH_MAX && wanted.replicas.is_some() {
+        let message = format!("{name}:{partition} has changed too often to be reassigned.");
+        return Err(Refusal::new(Why::LimitReached, message));
+    }
     let rules = Rules::of(topic, seen.hard, seen.config);
     let target = Target::of(before, Election::by(&rules), seen.config.mutant);
     let target = match &wanted.replicas {
@@ -65,6 +80,7 @@ fn alter_one(
         None => back(target, before, &rules, name, partition)?,
     };
     if let Some(after) = target.settle(before, &rules, &Candidates::of(seen.hard)) {
+        loads.take(std::iter::once((&*before.replicas, &*after.replicas)))?;
         changes.put(id, after);
     }
     Ok(())

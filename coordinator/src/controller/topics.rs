@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use engine::ids::{BrokerId, PartitionIndex, TopicId};
 
+use super::loads::Loads;
 use super::random::Random;
 use super::{
     Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, TopicRef, Why,
@@ -24,6 +25,7 @@ struct Taking<'a> {
     topics: usize,
     partitions: usize,
     settings: configs::SettingsRoom,
+    loads: Loads<'a>,
     /// Unified names (see [`unify`]) of topics that this request creates.
     unified: BTreeMap<String, String>,
 }
@@ -31,7 +33,14 @@ struct Taking<'a> {
 impl<'a> Taking<'a> {
     fn new(seen: Observed<'a, Controller>) -> Taking<'a> {
         let settings = configs::SettingsRoom::of_topics(seen);
-        Taking { seen, topics: 0, partitions: 0, settings, unified: BTreeMap::new() }
+        Taking {
+            seen,
+            topics: 0,
+            partitions: 0,
+            settings,
+            loads: Loads::new(seen),
+            unified: BTreeMap::new(),
+        }
     }
 
     /// Whether `topics` more with `partitions` more fit under the limits.
@@ -52,9 +61,11 @@ impl<'a> Taking<'a> {
         }
     }
 
-    fn take(&mut self, topics: usize, partitions: usize) {
+    fn take(&mut self, topics: usize, placed: &[Partition]) -> Result<(), Refusal> {
+        self.loads.take(placed.iter().map(|partition| (&[][..], &*partition.replicas)))?;
         self.topics += topics;
-        self.partitions += partitions;
+        self.partitions += placed.len();
+        Ok(())
     }
 }
 
@@ -131,7 +142,7 @@ fn create_one(
     if !is_internal(&new.name) {
         taking.settings.take("", &Overrides::new(), &overrides)?;
     }
-    taking.take(1, placed.len());
+    taking.take(1, &placed)?;
     if let Some(unified) = unified {
         taking.unified.insert(unified, new.name.clone());
     }
@@ -344,7 +355,7 @@ fn widen_one(
             placement::place(cluster, additional, width, random)?
         }
     };
-    taking.take(0, additional);
+    taking.take(0, &placed)?;
     Ok(Record::PartitionsAdded { topic: topic.id, first: index_of(present), partitions: placed })
 }
 

@@ -11,6 +11,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::ops::Deref;
 use std::rc::Rc;
+use std::time::Duration;
 
 use engine::env::{Env, Queue};
 use engine::ids::Offset;
@@ -33,6 +34,8 @@ use crate::runtime::{Answer, RequestError};
 
 /// Bytes of records after which an entry takes no more requests.
 const ENTRY_BYTES: usize = 1 << 20;
+/// The same for the time of deciding: refused requests cost time and make no records.
+const ENTRY_TIME: Duration = Duration::from_millis(5);
 
 /// Runs the controller while this node leads. Cloning shares it.
 pub(super) struct Control<E: Env>(Rc<Inner<E>>);
@@ -229,6 +232,8 @@ impl<E: Env> Inner<E> {
                 Err(ProposeError::NoSpace) => self.driver.reset(),
                 Err(_) => return,
             }
+            drop(turn);
+            self.env.turn().await;
         }
     }
 
@@ -251,7 +256,8 @@ impl<E: Env> Inner<E> {
             // A reset would renew the sessions of all brokers.
             tracing::error!(%error, "the records of the controller's timers were refused");
         }
-        while entry.bytes < ENTRY_BYTES && self.driver.has_queued() {
+        let until = self.env.now().after(ENTRY_TIME);
+        while entry.bytes < ENTRY_BYTES && self.driver.has_queued() && self.env.now() < until {
             self.driver.decide_next(&mut entry);
         }
         entry.records

@@ -142,6 +142,7 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     }
 
     fn decide_as(&self, log: &mut impl Log<M, C>, token: Token, request: M::Request) {
+        let changes_soft = M::changes_soft(&request);
         let decided = self.begin(log).and_then(|()| {
             self.act(log, |seen, soft, out| M::decide(seen, soft, token, request, out))
         });
@@ -149,8 +150,9 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
             if let Some(waiter) = self.state.borrow_mut().waiting.get_mut(&token) {
                 waiter.fail(&error.into());
             }
-            // The soft state may refer to the refused records.
-            self.reset();
+            if changes_soft {
+                self.reset();
+            }
         }
     }
 

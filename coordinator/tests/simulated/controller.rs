@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use alone::*;
 use coordinator::cluster::{ClusterId, broker_settings};
-use coordinator::config::Config;
+use coordinator::config::{BATCH_BYTES_MAX, Config};
 use coordinator::controller::{
-    Assignment, Change, ConfigChange, Edit, MorePartitions, NewTopic, Refusal, Reply, Request,
-    Rules, TopicRef, Why,
+    Assignment, Change, ConfigChange, Edit, MorePartitions, NewTopic, Reassignment, Refusal, Reply,
+    Request, Rules, TopicRef, Why,
 };
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
@@ -189,6 +189,40 @@ fn limits_count_what_the_same_request_makes() {
     assert_eq!(c.create_one(topic("e", 1, 1)), Some(Why::LimitReached), "3 topics, not 4");
     assert_eq!(c.widen(more("d", 4)), None);
     assert_eq!(c.widen(more("d", 5)), Some(Why::LimitReached));
+}
+
+#[test]
+fn a_broker_with_as_many_replicas_as_it_may_have_can_register_again() {
+    let mut c = Alone::with_brokers(3);
+    c.config.request_partitions_max = 100_000;
+    // Each topic has a record of its own, so small topics cost most.
+    let made = c.create((0..100_000).map(|n| topic(&format!("t{n}"), 1, 3)).collect());
+    let made = made.iter().filter(|(_, made)| made.is_ok()).count();
+    assert_eq!(made, 95_906);
+    assert_eq!(c.widen(more("t0", 2)), Some(Why::LimitReached));
+    c.join(registration(4));
+    let wider = |topic: &str| Reassignment {
+        topic: topic.into(),
+        partition: PartitionIndex(0),
+        replicas: Some(brokers(&[1, 2, 3, 4])),
+    };
+    let partitions = (0..10).map(|n| wider(&format!("t{n}"))).collect();
+    let altered = c.ask(Request::AlterReassignments { partitions, keep_factor: false });
+    assert!(matches!(altered, Reply::AlteredReassignments(all) if all[9].2.is_err()));
+    let before = c.log.len();
+    c.register(registration(1)).unwrap();
+    let bytes: usize = c.log[before..].iter().map(Vec::len).sum();
+    assert!(c.log.len() - before > made && bytes <= BATCH_BYTES_MAX as usize, "{bytes} bytes");
+}
+
+#[test]
+fn one_request_changes_a_partition_once() {
+    let mut c = Alone::with_brokers(2);
+    c.create(vec![assigned("t", &[(0, &[1])])]);
+    let to = |replicas| Reassignment { topic: "t".into(), partition: PartitionIndex(0), replicas };
+    let partitions = (0..100).flat_map(|_| [to(Some(brokers(&[1, 2]))), to(None)]).collect();
+    c.ask(Request::AlterReassignments { partitions, keep_factor: false });
+    assert_eq!(c.partition("t", 0).epoch.0, 1);
 }
 
 #[test]

@@ -6,9 +6,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 use coordinator::config::Config;
-use coordinator::controller::{CreatedTopic, Heartbeat, Refusal, Reply, Request};
+use coordinator::controller::{CreatedTopic, Heartbeat, NewTopic, Refusal, Reply, Request};
 use coordinator::image::Image;
 use coordinator::metadata::{Metadata, Opened};
 use coordinator::runtime::RequestError;
@@ -333,6 +334,39 @@ fn a_full_device_refuses_and_nothing_refused_is_remembered() {
         refusals
     });
     assert!(refusals.iter().any(|count| *count > 0), "the device was never full");
+}
+
+#[test]
+fn a_request_that_is_too_large_does_not_keep_a_dead_broker_alive() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    let config = Config { settings_bytes_max: usize::MAX, ..Config::default() };
+    let refused = node.run(async {
+        let (metadata, _) =
+            Metadata::open(&env, Path::new(DIR), BrokerId(1), config).await.unwrap();
+        register(&metadata, &Shown::default()).await.unwrap();
+        let overrides = vec![(
+            "leader.replication.throttled.replicas".into(),
+            Some("1:1,".repeat(255) + "1:1"),
+        )];
+        let new =
+            |n| NewTopic { overrides: overrides.clone(), ..topic(&format!("{n:0>249}"), 1, 1) };
+        let mut topics: Vec<_> = (0..10_000).map(new).collect();
+        for new in &mut topics {
+            new.overrides
+                .push(("follower.replication.throttled.replicas".into(), overrides[0].1.clone()));
+        }
+        // A session lasts 1.5 s.
+        env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        let refused =
+            metadata.request(Request::CreateTopics { topics, validate_only: false }).await;
+        metadata.request(Request::DeleteTopics { topics: Vec::new() }).await.unwrap();
+        env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        assert!(metadata.image().broker(BrokerId(1)).unwrap().fenced);
+        refused.map(drop)
+    });
+    assert!(matches!(refused, Some(Err(RequestError::Refused(_)))), "{refused:?}");
 }
 
 #[test]

@@ -207,11 +207,11 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// The records at fault, if any, and why (the record errors of a Produce response).
-    pub fn records(&self) -> Vec<(u32, String)> {
+    /// The first `most` records at fault, and why (the record errors of a Produce response).
+    pub fn records(&self, most: usize) -> Vec<(u32, String)> {
         match self {
             BatchError::Records { named, .. } => {
-                named.iter().map(|(record, why)| (*record, why.to_string())).collect()
+                named.iter().take(most).map(|(record, why)| (*record, why.to_string())).collect()
             }
             BatchError::Record { record, fault } => vec![(*record, fault.to_string())],
             _ => Vec::new(),

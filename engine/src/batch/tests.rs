@@ -166,7 +166,7 @@ fn a_record_that_lies_is_refused_with_its_index() {
         for (payload, fault) in &faults {
             let bad = with_payload(codec, 2, payload);
             assert_eq!(error(&bad), BatchError::Record { record: 1, fault: *fault }, "{codec:?}");
-            assert_eq!(error(&bad).records(), [(1, fault.to_string())]);
+            assert_eq!(error(&bad).records(1), [(1, fault.to_string())]);
         }
     }
 }

@@ -229,6 +229,13 @@ fn of_broker<E: NetEnv>(
     let change = match change {
         Change::Replace(values) => Change::Replace(values),
         Change::Edit(edits) => {
+            // Before any list is edited: that takes long.
+            if !super::named_twice(edits.iter().map(|(name, _)| &**name).collect()).is_empty() {
+                return Err((
+                    ErrorCode::InvalidRequest,
+                    "Error due to duplicate config keys".into(),
+                ));
+            }
             let each = edits.into_iter().map(|(name, edit)| {
                 let edit = whole(shard, broker, &name, edit)?;
                 Ok((name, edit))

@@ -251,7 +251,7 @@ pub async fn describe_configs<E: NetEnv>(
 ) -> Result<Encoded, DecodeError> {
     let request = DescribeConfigsRequest::decode(&mut body, context.version)?;
     let _turn = match request.resources.len() > RESOURCES_BESIDE_MAX {
-        true => Some(shard.0.describing.take().await),
+        true => Some(shard.describing(context.tenant()).await),
         false => None,
     };
     let mut left = ANSWER_BYTES_MAX;

@@ -52,6 +52,9 @@ const ROOM_BYTES_MIN: usize = 64 << 10;
 /// MiB first, so that a client that wants very much at once does not keep the shard reading.
 const LOOK_PAUSE_PER_MIB: Duration = Duration::from_millis(10);
 
+/// The memory of a Fetch for each of its partitions, in bytes.
+const PARTITION_BYTES: usize = size_of::<((Key, Want), Part)>();
+
 /// A Fetch in progress.
 pub struct Fetch {
     version: i16,
@@ -93,12 +96,18 @@ async fn find_session<E: NetEnv>(shard: &Shard<E>, request: &FetchRequest<'_>) {
 }
 
 /// Takes a Fetch in: applies it to its session, and authorizes all partitions of that session.
+/// `takes` says whether the connection may hold so many bytes more.
 pub async fn start<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     request: &FetchRequest<'_>,
+    takes: impl Fn(usize) -> bool,
 ) -> Fetch {
     find_session(shard, request).await;
+    // A request of a few bytes copies its whole session. Without memory, the client must name all anew.
+    if !takes(shard.0.sessions.borrow().partitions(request.session_id) * PARTITION_BYTES) {
+        shard.0.sessions.borrow_mut().take(request.session_id);
+    }
     let (mut plan, mut allowed) = (plan(shard, request, context.version), Vec::new());
     if let Ok(plan) = &mut plan
         && context.has_authorizer()
@@ -191,7 +200,7 @@ fn plan<E: NetEnv>(
 impl Fetch {
     /// About how many bytes it takes while it waits.
     pub fn size(&self) -> usize {
-        self.plan.as_ref().map_or(0, |plan| plan.wants.len() * size_of::<(Key, Want)>())
+        self.plan.as_ref().map_or(0, |plan| plan.wants.len() * PARTITION_BYTES)
     }
 
     /// Reads, waits if there is too little data, and responds. `account` counts the connection's
@@ -275,7 +284,7 @@ impl Fetch {
         let budget = &shard.0.budget;
         let until = shard.env().now().after(budget::WAIT_MAX);
         loop {
-            let room = budget.left() / SHARE_OF_ROOM;
+            let room = budget.left_for(account) / SHARE_OF_ROOM;
             let is_alone = budget.held() == account.held();
             let over = left.value() > 0 || shard.env().now() >= until;
             if room >= ROOM_BYTES_MIN || is_alone || over {

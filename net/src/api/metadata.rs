@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::{Partition, Topic};
@@ -17,6 +18,7 @@ use super::admin;
 use super::context::RequestContext;
 use crate::broker::deadline;
 use crate::broker::errors;
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::metadata::{
@@ -26,12 +28,26 @@ use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// How long the handler waits for topics to be created before it reports them as missing.
 const CREATION_WAIT_MS: i32 = 5_000;
+/// Responses with more partitions than this are built one at a time.
+const PARTITIONS_BESIDE_MAX: usize = 200;
 
 /// The topics that a client asks about, without duplicates.
 enum Wanted<'a> {
     All,
     Names(Vec<&'a str>),
     Ids(Vec<TopicId>),
+}
+
+impl Wanted<'_> {
+    /// How many partitions the response has. An unknown topic counts as one.
+    fn partitions(&self, image: &Image) -> usize {
+        let count = |topic: Option<&Arc<Topic>>| topic.map_or(1, |topic| topic.partitions.len());
+        match self {
+            Wanted::All => image.cluster().partition_count(),
+            Wanted::Names(names) => names.iter().map(|name| count(image.topic(name))).sum(),
+            Wanted::Ids(ids) => ids.iter().map(|id| count(image.topic_by_id(*id))).sum(),
+        }
+    }
 }
 
 /// Why topics could not be created, by name.
@@ -54,6 +70,10 @@ pub async fn metadata<E: NetEnv>(
     {
         failures = create_missing(shard, context, names).await;
     }
+    let _turn = match wanted.partitions(&shard.image()) > PARTITIONS_BESIDE_MAX {
+        true => Some(shard.describing(context.tenant()).await),
+        false => None,
+    };
     let image = shard.image();
     let describe = Describe {
         image: &image,
@@ -160,6 +180,13 @@ async fn create_missing<'a, E: NetEnv>(
     if missing.is_empty() {
         return failures;
     }
+    let (entered, until) = (
+        shard.0.queues.enter(context.tenant(), Work::Decide),
+        deadline::after(shard, CREATION_WAIT_MS),
+    );
+    let Some(_place) = deadline::in_time(shard, Some(until), entered).await else {
+        return failures;
+    };
     let topics = missing.iter().map(|name| NewTopic {
         name: (*name).to_owned(),
         partitions: -1,

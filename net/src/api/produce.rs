@@ -7,7 +7,8 @@
 //! the tickets, at most `timeout_ms`, and encodes the response.
 //!
 //! Before a transaction's first batch, the leader asks its coordinator whether the transaction is open
-//! (KIP-890, [`crate::hosted::verification`]).
+//! (KIP-890, [`crate::hosted::verification`]). Its yes is a *guard*, which the append shows to the log.
+//! A *tenant* is the client as shared limits see it ([`crate::broker::shares::Tenant`]).
 //!
 //! Deliberately absent: batches of the formats 0 and 1 (Kafka 4 has no down-conversion either).
 
@@ -183,6 +184,9 @@ pub async fn start<E: NetEnv>(
     produce
 }
 
+/// Most bad records that one response names. Beyond that, each batch names its first.
+const NAMED_MAX: usize = 70_000;
+
 const UNVERIFIED: &str = "the partition could not be added to the transaction";
 const DENIED: &str = "the client may not write to this topic, or not with this transactional id";
 
@@ -357,14 +361,14 @@ impl<E: NetEnv> Produce<E> {
                 None => Ok(None),
             };
         }
-        let mut leaders = Leaders::new(image, listener);
+        let (mut leaders, mut named) = (Leaders::new(image, listener), 0);
         let topics: Vec<_> = self
             .topics
             .iter()
             .map(|topic| {
                 let id = topic_of(image, &topic.name, topic.id).map(|found| found.id);
                 let partitions =
-                    topic.partitions.iter().map(|of| response_of(of, id, &mut leaders));
+                    topic.partitions.iter().map(|of| response_of(of, id, &mut leaders, &mut named));
                 ResponseTopic {
                     name: Cow::Borrowed(topic.name.as_str()),
                     topic_id: topic.id,
@@ -385,6 +389,7 @@ fn response_of(
     (index, outcome): &(i32, Option<Outcome>),
     topic: Option<TopicId>,
     leaders: &mut Leaders<'_>,
+    named: &mut usize,
 ) -> ResponsePartition<'static> {
     match outcome.as_ref().expect("every partition has its outcome") {
         Ok(done) => ResponsePartition {
@@ -397,9 +402,10 @@ fn response_of(
         Err(failure) => {
             let message = failure.to_string();
             let records = match failure {
-                Failure::Batch(error) => error.records(),
+                Failure::Batch(error) => error.records(NAMED_MAX.saturating_sub(*named).max(1)),
                 _ => Vec::new(),
             };
+            *named += records.len();
             let record_errors = records.into_iter().map(|(at, message)| RecordError {
                 batch_index: at as i32,
                 message: Some(Cow::Owned(message)),

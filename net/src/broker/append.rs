@@ -21,6 +21,7 @@ use replication::{Acks, Partition, Ticket};
 
 use crate::broker::calls::Reply;
 use crate::broker::partitions::Unavailable;
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
@@ -40,6 +41,9 @@ const RECOMPRESSED_IN_TURN_BYTES_MAX: u64 = 16 << 10;
 /// Most bytes of records to recompress without waiting for larger batches: twice the producers'
 /// default `max.request.size`.
 const RECOMPRESSED_SOON_BYTES_MAX: u64 = 2 << 20;
+
+/// Most batches of one call that are appended while the other calls of its shard wait.
+const IN_LANE_PARTS_MAX: usize = 8;
 
 /// First version that may carry zstd.
 const ZSTD_VERSION_MIN: i16 = 7;
@@ -258,17 +262,27 @@ async fn aside<E: NetEnv>(
     let Target { partition, rules, how } = target(shard, call, part)?;
     let (sent, mut left) = (Sent(call.frame.clone(), part.range.clone()), *inflatable);
     let look = move || (OwnedBatch::check(sent, &rules, &mut left), left);
-    let (env, shared) = (shard.env(), shard.0.stores.shared(0));
-    let (kept, left) = shared.aside(env, Aside::Look, look).await;
+    let (kept, left) = queued(shard, call.tenant, Aside::Look, look).await;
     let inflated = std::mem::replace(inflatable, left) - left;
     let mut kept = kept?;
     if let Some(how) = how {
         let bytes = inflated.max(part.range.len() as u64);
         let is_long = bytes > RECOMPRESSED_SOON_BYTES_MAX;
         let kind = if is_long { Aside::Long } else { Aside::Pack };
-        kept = shared.aside(env, kind, move || kept.recompress(how, &rules)).await?;
+        kept = queued(shard, call.tenant, kind, move || kept.recompress(how, &rules)).await?;
     }
     append(shard, &partition, &kept.batch(), call, part.guard)
+}
+
+/// Runs work on another thread, behind this client's earlier work of that kind.
+async fn queued<E: NetEnv, T: Send + 'static>(
+    shard: &Shard<E>,
+    tenant: Tenant,
+    kind: Aside,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let _place = shard.0.queues.enter(tenant, Work::Aside(kind)).await;
+    shard.0.stores.shared(0).aside(shard.env(), kind, work).await
 }
 
 /// A part of a request, on whichever thread.
@@ -374,9 +388,9 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
         return line.push_back((call, reply));
     }
     let is_open = |part: &Part| shard.0.partitions.opened(part.id).is_some();
-    let is_open = call.parts.iter().all(is_open);
+    let is_short = call.parts.len() <= IN_LANE_PARTS_MAX && call.parts.iter().all(is_open);
     let mut appending = Appending::new(shard, call);
-    if is_open && appending.begin(shard).await {
+    if is_short && appending.begin(shard).await {
         return answer(shard, Appended(appending.appended), reply);
     }
     shard.0.lines.0.borrow_mut().insert(connection, VecDeque::new());

@@ -57,9 +57,9 @@ pub enum NoReply {
     /// The client's timeout expired. The request may still take effect.
     #[error("the request timed out")]
     TimedOut,
-    /// The process is stopping.
-    #[error("the broker is stopping")]
-    Stopping,
+    /// No controller leads, the decision is too large, or the process is stopping.
+    #[error("the controller did not decide; the broker's log has the reason")]
+    Undecided,
 }
 
 /// Sends a request to the controller and waits for at most `timeout_ms`. When the reply returns,
@@ -70,9 +70,13 @@ pub(crate) async fn decide<E: NetEnv>(
     timeout_ms: i32,
 ) -> Result<Reply, NoReply> {
     let deadline = after(shard, timeout_ms);
-    match in_time(shard, Some(deadline), shard.control(request)).await {
+    let decided = async {
+        let _turn = shard.0.deciding.take().await;
+        shard.control(request).await
+    };
+    match in_time(shard, Some(deadline), decided).await {
         Some(Some(reply)) => Ok(reply),
-        Some(None) => Err(NoReply::Stopping),
+        Some(None) => Err(NoReply::Undecided),
         None => Err(NoReply::TimedOut),
     }
 }

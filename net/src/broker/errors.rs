@@ -141,7 +141,7 @@ pub fn of_no_reply(why: NoReply) -> ErrorCode {
     match why {
         NoReply::TimedOut => ErrorCode::RequestTimedOut,
         // Clients look for the controller again, and find it when it is back.
-        NoReply::Stopping => ErrorCode::NotController,
+        NoReply::Undecided => ErrorCode::NotController,
     }
 }
 

@@ -156,6 +156,11 @@ impl Sessions {
         self.sessions.contains_key(&id)
     }
 
+    /// How many partitions a session has; 0 if it is not here.
+    pub fn partitions(&self, id: i32) -> usize {
+        self.sessions.get(&id).map_or(0, |session| session.partitions.len())
+    }
+
     /// Takes a session away, for another shard or for good.
     pub fn take(&mut self, id: i32) -> Option<Session> {
         let session = self.sessions.remove(&id)?;

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::ids::BrokerId;
+use engine::wait::Turns;
 
+use crate::broker::deadline::in_time;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError, ResponseFrame};
@@ -14,13 +16,19 @@ use crate::wire::Request;
 
 /// Idle connections to one broker that are kept.
 const IDLE_MAX: usize = 4;
+/// Most requests of one shard to one broker at a time. Clients cause them, and each takes a descriptor
+/// on both brokers.
+const CALLS_MAX: u64 = 128;
 
 /// The idle connections of one shard to other brokers.
-pub struct Peers<E: NetEnv>(RefCell<BTreeMap<BrokerId, Vec<Link<E>>>>);
+pub struct Peers<E: NetEnv> {
+    idle: RefCell<BTreeMap<BrokerId, Vec<Link<E>>>>,
+    calls: RefCell<BTreeMap<BrokerId, Turns>>,
+}
 
 impl<E: NetEnv> Default for Peers<E> {
     fn default() -> Peers<E> {
-        Peers(RefCell::default())
+        Peers { idle: RefCell::default(), calls: RefCell::default() }
     }
 }
 
@@ -35,6 +43,10 @@ impl<E: NetEnv> Peers<E> {
         version: i16,
         within: Duration,
     ) -> Result<ResponseFrame, LinkError> {
+        let calls =
+            self.calls.borrow_mut().entry(to).or_insert_with(|| Turns::new(CALLS_MAX)).clone();
+        let until = shard.env().now().after(within);
+        let _turn = in_time(shard, Some(until), calls.take()).await.ok_or(LinkError::Closed)?;
         let mut link = match self.idle(to).await {
             Some(link) => link,
             None => {
@@ -44,7 +56,7 @@ impl<E: NetEnv> Peers<E> {
             }
         };
         let answer = link.call(request, version, within).await?;
-        let mut idle = self.0.borrow_mut();
+        let mut idle = self.idle.borrow_mut();
         let links = idle.entry(to).or_default();
         if links.len() < IDLE_MAX {
             links.push(link);
@@ -55,7 +67,7 @@ impl<E: NetEnv> Peers<E> {
     /// An idle connection that is still open.
     async fn idle(&self, to: BrokerId) -> Option<Link<E>> {
         loop {
-            let link = self.0.borrow_mut().get_mut(&to)?.pop()?;
+            let link = self.idle.borrow_mut().get_mut(&to)?.pop()?;
             if link.is_quiet().await {
                 return Some(link);
             }

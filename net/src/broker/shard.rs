@@ -25,7 +25,7 @@ use engine::ids::{BrokerId, TopicId, TopicPartition};
 use engine::journal;
 use engine::log::Bounds;
 use engine::time::{Clock, Instant};
-use engine::wait::{Gate, Turns, Watch};
+use engine::wait::{Gate, Turn, Turns, Watch};
 use nix::sys::resource::{Resource, getrlimit};
 use replication::config::ReplicationConfig;
 use replication::partition::Notices;
@@ -39,8 +39,9 @@ use crate::broker::moves::Moves;
 use crate::broker::partitions::Partitions;
 use crate::broker::peers::Peers;
 use crate::broker::query::{self, Query, QueryResult};
+use crate::broker::queues::{Place, Queues, Work};
 use crate::broker::roles;
-use crate::broker::shares::Shares;
+use crate::broker::shares::{Shares, Tenant};
 use crate::broker::throttle::{Throttle, Throttled};
 use crate::broker::usage::Usage;
 use crate::config::dynamic::Dynamic;
@@ -166,6 +167,9 @@ impl Options {
 /// Requests of one connection that may wait for their responses. Clients send at most a handful
 /// (librdkafka up to 1,000 with acks, which then wait in the socket).
 const REQUESTS_IN_FLIGHT_MAX: usize = 64;
+/// Most requests of one shard's clients at the controller. Each needs a connection there, and the
+/// controller must keep some for heartbeats.
+const DECIDING_MAX: u64 = 8;
 /// Most connections of one shard; each costs a descriptor and about 20 KiB.
 const CONNECTIONS_MAX: usize = 8_000;
 
@@ -248,9 +252,12 @@ pub(crate) struct Inner<E: NetEnv> {
     /// Where they are stored.
     pub stores: Stores<E>,
     pub sessions: RefCell<Sessions>,
-    /// Long DescribeConfigs responses are built one at a time: each takes much memory until it is
-    /// encoded.
-    pub describing: Turns,
+    /// Costly work, by client.
+    pub queues: Queues,
+    /// Long descriptions are built one at a time: each takes much memory until it is encoded.
+    describing: Turns,
+    /// Clients' requests on their way to the controller.
+    pub deciding: Turns,
     /// Batches that wait for others to be appended.
     pub lines: Lines<E>,
     /// Connections to other brokers, beside replication.
@@ -312,7 +319,9 @@ impl<E: NetEnv> Shard<E> {
             mesh: RefCell::new(None),
             stores,
             sessions: sessions.into(),
+            queues: Queues::default(),
             describing: Turns::default(),
+            deciding: Turns::new(DECIDING_MAX),
             lines: Lines::default(),
             peers: Peers::default(),
             notices: Notices::default(),
@@ -436,6 +445,11 @@ impl<E: NetEnv> Shard<E> {
             decided?.await
         };
         if self.0.index == 0 { ask(self).await } else { self.call(0, ask).answer().await }
+    }
+
+    /// Waits until a long description may be built for this client.
+    pub(crate) async fn describing(&self, tenant: Tenant) -> (Place<'_>, Turn) {
+        (self.0.queues.enter(tenant, Work::Describe).await, self.0.describing.take().await)
     }
 
     /// The quorum as this node sees it. `None`: it has no vote.

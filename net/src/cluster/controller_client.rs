@@ -57,6 +57,9 @@ pub enum Undecided {
     /// The controller did not respond. The request may have taken effect.
     #[error("the controller did not answer: {0}")]
     Unknown(String),
+    /// The request's records do not fit one entry of the metadata log. Nothing was done.
+    #[error("the request changes too much at once")]
+    TooLarge,
 }
 
 impl<E: NetEnv> Controllers<E> {
@@ -167,6 +170,7 @@ impl<E: NetEnv> Controllers<E> {
         match found {
             Some(Ok(answer)) => Ok(Some(answer)),
             Some(Err(error)) => Err(Undecided::Unknown(error.to_string())),
+            None if error_code == ErrorCode::MessageTooLarge => Err(Undecided::TooLarge),
             None => {
                 let known = self.position(leader);
                 match known.filter(|&known| known != at && error_code == ErrorCode::NotController) {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::features::FEATURES;
 use coordinator::controller::Request;
+use coordinator::journal;
 use coordinator::metadata::Metadata;
 use coordinator::quorum::outbox::Outbound;
 use coordinator::quorum::types::{self, Directory};
@@ -309,6 +310,9 @@ impl<E: NetEnv> Server<E> {
                 leader_id: leader.map_or(-1, |leader| leader.0),
                 ..failed(ErrorCode::NotController)
             },
+            Err(RequestError::Refused(journal::ProposeError::TooLarge { .. })) => {
+                failed(ErrorCode::MessageTooLarge)
+            }
             Err(error) => {
                 tracing::debug!(%error, "nothing was decided for a node");
                 failed(ErrorCode::CoordinatorNotAvailable)

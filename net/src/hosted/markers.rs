@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::group::Groups;
@@ -15,6 +16,7 @@ use coordinator::transaction::request::{Decision, Request, WriteMarkers};
 use engine::ids::{
     BrokerId, LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, TopicPartition,
 };
+use engine::wait::Turns;
 use futures_lite::future;
 use replication::Marker;
 
@@ -37,6 +39,8 @@ const WRITE_MAX: Duration = Duration::from_secs(5);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Markers that a shard writes at once.
 const AT_ONCE_MAX: usize = 128;
+/// Most decisions with more partitions than that which a shard sends at once.
+const WIDE_AT_ONCE_MAX: u64 = 16;
 /// Pause before partitions are tried again that did not take their marker; less where the cluster
 /// changes meanwhile. Twice as long after each try …
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -48,15 +52,20 @@ const VERSION: i16 = 2;
 pub const BUMPS_VERSION: i8 = 2;
 
 /// Partitions that have no marker yet, by topic and index.
-type Left = Vec<(String, i32)>;
+type Left = Vec<(Rc<str>, i32)>;
 
 /// The decisions of this shard's machines that are on their way.
 ///
 /// A machine may repeat a decision in the same leader epoch. Two senders of one decision would do
 /// harm: if the client keeps its epoch, the slower sender's marker could end the client's next
 /// transaction.
-#[derive(Default)]
-pub struct Sending(RefCell<BTreeSet<(LeaderEpoch, Decision)>>);
+pub struct Sending(RefCell<BTreeSet<(LeaderEpoch, Decision)>>, Turns);
+
+impl Default for Sending {
+    fn default() -> Sending {
+        Sending(RefCell::default(), Turns::new(WIDE_AT_ONCE_MAX))
+    }
+}
 
 /// Sends a decision to all partitions of its transaction, then notifies the machine of `location`,
 /// which runs in leader epoch `epoch`. Ends with that epoch.
@@ -88,12 +97,18 @@ async fn send_once<E: NetEnv>(
     };
     let partitions = effect.partitions.into_iter();
     let mut left: Left = partitions
+        .map(|(topic, all)| (Rc::<str>::from(topic), all))
         .flat_map(|(topic, all)| all.into_iter().map(move |index| (topic.clone(), index)))
         .collect();
     let mut pause = PAUSE_MIN;
     loop {
         let seen = shard.0.metadata.image_offset.value();
+        let turn = match left.len() > AT_ONCE_MAX {
+            true => Some(shard.state::<Sending>().1.take().await),
+            false => None,
+        };
         left = write_all(shard, &marker, left).await;
+        drop(turn);
         if left.is_empty() {
             let done = Request::MarkersWritten(effect.decision.clone());
             match ask_partition::<E, Transactions>(shard, location, done).await {

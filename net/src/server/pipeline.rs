@@ -34,6 +34,8 @@ use crate::api::dispatch::dispatch;
 use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
 use crate::api::quotas::Quotas;
+use crate::broker::queues::Work;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
 use crate::replica;
@@ -226,7 +228,7 @@ impl<E: NetEnv> Connection<E> {
                 replica::leader::start(&self.shard, &session, request, context.correlation_id);
             return Pending::Replica(started.await);
         }
-        let fetch = fetch::start(&self.shard, context, request).await;
+        let fetch = fetch::start(&self.shard, context, request, |bytes| self.takes(bytes)).await;
         let held = self.account.hold(fetch.size());
         Pending::Fetch(fetch, held)
     }
@@ -333,9 +335,19 @@ impl<E: NetEnv> Connection<E> {
     ) -> Result<Option<Outgoing>, End> {
         let mut body = Reader::of_request(&frame);
         let header = RequestHeader::decode(&mut body)?;
-        let held = match header.api.handling {
-            Handling::Gathers => Some(self.set_aside().await),
-            Handling::Plain | Handling::Waits => None,
+        let (queues, tenant) =
+            (&self.shard.0.queues, Tenant::of(&client.principal, client.peer.ip()));
+        let (_place, held) = match header.api.handling {
+            Handling::Gathers => {
+                let entered = async { Some(queues.enter(tenant, Work::Gather).await) };
+                let Some(place) = future::or(entered, self.hung_up()).await else {
+                    return Ok(None);
+                };
+                (Some(place), Some(self.set_aside().await))
+            }
+            // A change is carried out even if its client has left.
+            Handling::Decides => (Some(queues.enter(tenant, Work::Decide).await), None),
+            Handling::Plain | Handling::Waits => (None, None),
         };
         let policy = Policy::new(self.shard.options(), self.shard.image());
         let context = RequestContext::new(&header, client, &policy, received_at);
@@ -344,12 +356,17 @@ impl<E: NetEnv> Connection<E> {
             if header.api.handling != Handling::Waits {
                 future::pending::<()>().await;
             }
-            let _ = self.left.reach(1).await;
-            None
+            self.hung_up().await
         };
         let response = future::or(handled, left).await.transpose();
         drop(held);
         Ok(response.map_err(|error| End::Body { api: header.api.name, error })?.map(Outgoing::from))
+    }
+
+    /// Returns when the client has hung up.
+    async fn hung_up<T>(&self) -> Option<T> {
+        let _ = self.left.reach(1).await;
+        None
     }
 
     /// Charges the bytes of a Fetch response, and tells the client how long to pause.

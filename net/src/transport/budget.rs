@@ -3,12 +3,17 @@
 //! for the shard, from its first byte until it is freed. Small pieces never wait; large ones wait
 //! for memory.
 //!
+//! One host cannot take the memory from all others: however much it holds, they have a quarter of the
+//! limit together.
+//!
 //! A request may be freed on a different shard from the one that read it, so the counters are
 //! atomic. That shard wakes no waiter: `server::guard` makes the waiters check again.
 
-use std::cell::Cell;
-use std::sync::Arc;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use std::time::Duration;
 
@@ -29,6 +34,9 @@ const MEDIUM_BYTES: usize = 1 << 20;
 pub struct Budget {
     bytes_max: usize,
     held: Arc<AtomicUsize>,
+    /// The bytes of each host, and of the one that was last seen to hold most.
+    hosts: RefCell<BTreeMap<IpAddr, Weak<AtomicUsize>>>,
+    largest: RefCell<Arc<AtomicUsize>>,
     /// Rises when there may be room again.
     looks: Watch,
     /// Number of tasks that wait for memory.
@@ -39,6 +47,7 @@ pub struct Budget {
 #[derive(Debug)]
 pub struct Account {
     own: AtomicUsize,
+    host: Arc<AtomicUsize>,
     shard: Arc<AtomicUsize>,
 }
 
@@ -52,12 +61,22 @@ pub struct Held {
 impl Budget {
     /// An empty budget of `bytes_max`.
     pub fn new(bytes_max: usize) -> Budget {
-        Budget { bytes_max, held: Arc::default(), looks: Watch::new(0), waiting: Cell::new(0) }
+        let (held, hosts, largest, looks, waiting) = Default::default();
+        Budget { bytes_max, held, hosts, largest, looks, waiting }
     }
 
-    /// Creates the account of a new connection.
-    pub fn account(&self) -> Arc<Account> {
-        Arc::new(Account { own: AtomicUsize::new(0), shard: self.held.clone() })
+    /// Creates the account of a new connection from `host`.
+    pub fn account(&self, host: IpAddr) -> Arc<Account> {
+        let mut hosts = self.hosts.borrow_mut();
+        let known = hosts.entry(host).or_default();
+        let host = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&host);
+        Arc::new(Account { own: AtomicUsize::new(0), host, shard: self.held.clone() })
+    }
+
+    /// Forgets the hosts that have no connection any more.
+    pub fn forget_hosts(&self) {
+        self.hosts.borrow_mut().retain(|_, host| host.strong_count() > 0);
     }
 
     /// The limit, in bytes.
@@ -75,11 +94,23 @@ impl Budget {
         self.bytes_max.saturating_sub(self.held())
     }
 
+    /// Bytes that this connection may still take.
+    pub fn left_for(&self, account: &Account) -> usize {
+        let most = self.largest.borrow().load(Ordering::Relaxed);
+        if account.host.load(Ordering::Relaxed) > most {
+            self.largest.replace(account.host.clone());
+        }
+        if Arc::ptr_eq(&account.host, &self.largest.borrow()) {
+            return self.left();
+        }
+        self.left().max((self.bytes_max / 4).saturating_sub(self.held().saturating_sub(most)))
+    }
+
     /// Whether a response of this size may wait for its reader. If not, it is not sent, and its
     /// client retries when others have read theirs.
-    pub fn takes(&self, bytes: usize) -> bool {
+    pub fn takes(&self, account: &Account, bytes: usize) -> bool {
         bytes <= SMALL_BYTES
-            || bytes <= self.left()
+            || bytes <= self.left_for(account)
             || (bytes <= MEDIUM_BYTES && self.held() < 2 * self.bytes_max)
     }
 
@@ -137,7 +168,7 @@ impl Held {
     /// Changes the held amount to `bytes`.
     pub fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
-        for counter in [&self.account.own, &*self.account.shard] {
+        for counter in [&self.account.own, &*self.account.host, &*self.account.shard] {
             // Wraps on the way down; the sum is never negative.
             counter.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
@@ -156,10 +187,26 @@ mod tests {
 
     use super::*;
 
+    const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
+    #[test]
+    fn a_host_that_holds_everything_leaves_the_others_a_quarter() {
+        let budget = Budget::new(100);
+        let greedy = [(); 2].map(|()| budget.account(HOST));
+        let [one, other] = [1, 2].map(|n| budget.account([10, 0, 0, n].into()));
+        let all = greedy[0].hold(300);
+        assert_eq!([&greedy[1], &one].map(|account| budget.left_for(account)), [0, 25]);
+        let some = one.hold(20);
+        assert_eq!([&greedy[1], &other].map(|account| budget.left_for(account)), [0, 5]);
+        drop((all, some, one, other));
+        budget.forget_hosts();
+        assert_eq!(budget.hosts.borrow().len(), 1);
+    }
+
     #[test]
     fn what_is_held_counts_until_it_is_dropped_anywhere() {
         let budget = Budget::new(100);
-        let (one, other) = (budget.account(), budget.account());
+        let (one, other) = (budget.account(HOST), budget.account(HOST));
         let mut first = one.hold(30);
         let second = other.hold(50);
         assert_eq!((one.held(), other.held(), budget.held(), budget.left()), (30, 50, 80, 20));
@@ -176,11 +223,11 @@ mod tests {
     fn the_longer_an_answer_the_more_room_it_needs() {
         let max = 8 << 20;
         let budget = Budget::new(max);
-        let account = budget.account();
+        let account = budget.account(HOST);
         let longest = |budget: &Budget| {
             let lengths =
                 [max + 1, max, MEDIUM_BYTES + 1, MEDIUM_BYTES, SMALL_BYTES + 1, SMALL_BYTES];
-            lengths.into_iter().find(|&bytes| budget.takes(bytes))
+            lengths.into_iter().find(|&bytes| budget.takes(&account, bytes))
         };
         assert_eq!(longest(&budget), Some(max));
         let _full = account.hold(max);

@@ -33,8 +33,11 @@ pub struct Api {
 pub enum Handling {
     /// The handler needs nothing special.
     Plain,
-    /// The handler may gather much more than the request holds. The pipeline reserves memory first.
+    /// The handler may gather much more than the request holds. It waits in its client's queue, and the
+    /// pipeline reserves memory first.
     Gathers,
+    /// The handler asks the controller. It waits in its client's queue.
+    Decides,
     /// The response depends on other clients. The pipeline drops the handler when its client hangs up.
     Waits,
 }
@@ -118,9 +121,9 @@ apis! {
         "Chooses the SASL mechanism of a connection."
     18 ApiVersions 0..=5 flexible 3:
         "Lists supported APIs and versions; checks that the client reached the intended broker."
-    19 CreateTopics 2..=7 flexible 5:
+    19 CreateTopics 2..=7 flexible 5, Decides:
         "Creates topics."
-    20 DeleteTopics 1..=6 flexible 4:
+    20 DeleteTopics 1..=6 flexible 4, Decides:
         "Deletes topics, by name or id."
     21 DeleteRecords 0..=2 flexible 2:
         "Deletes the records of partitions below an offset."
@@ -140,13 +143,13 @@ apis! {
         "Commits the offsets of a group as part of a transaction."
     29 DescribeAcls 1..=3 flexible 2, Gathers:
         "Lists the ACLs that a filter selects."
-    30 CreateAcls 1..=3 flexible 2:
+    30 CreateAcls 1..=3 flexible 2, Decides:
         "Creates ACLs."
-    31 DeleteAcls 1..=3 flexible 2:
+    31 DeleteAcls 1..=3 flexible 2, Decides:
         "Deletes the ACLs that filters select."
     32 DescribeConfigs 1..=4 flexible 4, Gathers:
         "Returns the configuration of topics, groups and brokers, with source and documentation."
-    33 AlterConfigs 0..=2 flexible 2:
+    33 AlterConfigs 0..=2 flexible 2, Decides:
         "Replaces the whole configuration of topics, groups and brokers."
     34 AlterReplicaLogDirs 1..=2 flexible 2:
         "Moves replicas to other log directories of this broker."
@@ -154,23 +157,23 @@ apis! {
         "Lists log directories and the size of each partition in them."
     36 SaslAuthenticate 0..=2 flexible 2:
         "Authenticates a client, and again before its session expires (KIP-368)."
-    37 CreatePartitions 0..=3 flexible 2:
+    37 CreatePartitions 0..=3 flexible 2, Decides:
         "Adds partitions to topics."
-    38 CreateDelegationToken 1..=3 flexible 2:
+    38 CreateDelegationToken 1..=3 flexible 2, Decides:
         "Creates a token with which a client logs in as its owner (KIP-48)."
-    39 RenewDelegationToken 1..=2 flexible 2:
+    39 RenewDelegationToken 1..=2 flexible 2, Decides:
         "Extends the life of a delegation token."
-    40 ExpireDelegationToken 1..=2 flexible 2:
+    40 ExpireDelegationToken 1..=2 flexible 2, Decides:
         "Shortens or ends the life of a delegation token."
     41 DescribeDelegationToken 1..=3 flexible 2, Gathers:
         "Lists the delegation tokens that the client may see."
     42 DeleteGroups 0..=3 flexible 2:
         "Deletes groups without members, and their committed offsets."
-    43 ElectLeaders 0..=2 flexible 2:
+    43 ElectLeaders 0..=2 flexible 2, Decides:
         "Runs preferred or unclean leader elections."
-    44 IncrementalAlterConfigs 0..=1 flexible 1:
+    44 IncrementalAlterConfigs 0..=1 flexible 1, Decides:
         "Changes single entries of the configuration of topics, groups and brokers."
-    45 AlterPartitionReassignments 0..=1 flexible 0:
+    45 AlterPartitionReassignments 0..=1 flexible 0, Decides:
         "Moves partitions to other replicas, or stops such a move."
     46 ListPartitionReassignments 0..=0 flexible 0, Gathers:
         "Lists the reassignments in progress."
@@ -178,21 +181,21 @@ apis! {
         "Deletes a group's offsets for partitions that it does not consume."
     48 DescribeClientQuotas 0..=1 flexible 1, Gathers:
         "Lists the quotas of users, client ids and addresses."
-    49 AlterClientQuotas 0..=1 flexible 1:
+    49 AlterClientQuotas 0..=1 flexible 1, Decides:
         "Sets and removes quotas."
     50 DescribeUserScramCredentials 0..=0 flexible 0, Gathers:
         "Lists SCRAM users and their mechanisms."
-    51 AlterUserScramCredentials 0..=0 flexible 0:
+    51 AlterUserScramCredentials 0..=0 flexible 0, Decides:
         "Sets and deletes SCRAM credentials."
     55 DescribeQuorum 0..=2 flexible 0:
         "Describes the members of the metadata quorum and their progress."
-    57 UpdateFeatures 0..=2 flexible 0:
+    57 UpdateFeatures 0..=2 flexible 0, Decides:
         "Raises or lowers the cluster's feature levels."
     60 DescribeCluster 0..=2 flexible 0:
         "Returns the cluster's id, controller and brokers."
     61 DescribeProducers 0..=0 flexible 0, Gathers:
         "Lists the producers that are known to partitions."
-    64 UnregisterBroker 0..=0 flexible 0:
+    64 UnregisterBroker 0..=0 flexible 0, Decides:
         "Removes a permanently stopped broker from the cluster."
     65 DescribeTransactions 0..=0 flexible 0, Gathers:
         "Returns the state of transactions."

@@ -27,9 +27,18 @@ pub const MIB: usize = 1 << 20;
 impl Broker {
     /// Bytes of memory that the process really uses.
     pub fn resident_bytes(&self) -> usize {
+        self.bytes("VmRSS:")
+    }
+
+    /// The most that it has used so far.
+    pub fn peak_bytes(&self) -> usize {
+        self.bytes("VmHWM:")
+    }
+
+    fn bytes(&self, field: &str) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()));
         let status = status.expect("the process is there");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix(field));
         let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<usize>().ok());
         kib.expect("Linux says it in KiB") * 1024
     }

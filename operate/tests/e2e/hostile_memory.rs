@@ -151,6 +151,7 @@ fn requests_behind_long_polls_make_room_for_others() {
     let variables = [("RINGBOLT_SHARD_QUEUED_BYTES_MAX", "16777216"), ("RINGBOLT_SHARDS", "1")];
     let broker = Broker::start_with(data.path(), &variables);
     create(&mut broker.client(), "t");
+    create(&mut broker.client(), "other");
     let partitions = vec![fetch::RequestPartition::default()].into();
     let topics = vec![fetch::RequestTopic { topic: "t", partitions, ..Default::default() }].into();
     let poll = FetchRequest { max_wait_ms: 300_000, min_bytes: 1, topics, ..Default::default() };
@@ -158,17 +159,16 @@ fn requests_behind_long_polls_make_room_for_others() {
     behind.resize(4 + 900_000, 0);
     behind[..4].copy_from_slice(&900_000u32.to_be_bytes());
     let frames = [encode_request(&poll, 11, 1, None).into_bytes(), behind].concat();
-    let mut hostile = [(); 20].map(|()| connect(&broker));
+    // These fit into the budget: they arrive in full, and then only wait.
+    let mut hostile = [(); 18].map(|()| connect(&broker));
     for stream in &mut hostile {
-        stream.set_write_timeout(Some(Duration::from_secs(1))).expect("it can be set");
-        // Until the broker reads no more.
-        let _ = stream.write_all(&frames);
+        stream.write_all(&frames).expect("it reads");
         stream.set_nonblocking(true).expect("it can be set");
     }
-    // The first ones have arrived in full: they only wait.
+    std::thread::sleep(Duration::from_secs(1));
     let begun = Instant::now();
-    while !hostile[..15].iter_mut().any(|stream| stream.read(&mut [0]).is_ok()) {
+    while !hostile.iter_mut().any(|stream| stream.read(&mut [0]).is_ok()) {
         assert!(begun.elapsed() < PATIENCE, "they keep all the memory");
-        std::thread::sleep(Duration::from_millis(100));
+        produce_bytes(&mut broker.client(), "other", &vec![1; 900 << 10], 1);
     }
 }

@@ -1,0 +1,75 @@
+//! The limit on the replicas of one broker.
+//!
+//! When a broker registers or is fenced, one decision rewrites all of its partitions. A decision
+//! beyond [`BATCH_BYTES_MAX`] is refused, and that broker could neither start nor be replaced.
+
+use std::collections::BTreeMap;
+
+use engine::ids::BrokerId;
+
+use super::{Controller, Refusal, Why};
+use crate::config::BATCH_BYTES_MAX;
+use crate::machine::Observed;
+
+/// Most bytes of the records about all partitions of one broker. That is 112,000 partitions with one
+/// replica, or 95,000 with three. The rest of the decision has the broker's own record.
+const LOAD_BYTES_MAX: usize = BATCH_BYTES_MAX as usize - (1 << 20);
+
+/// Most bytes of the record about one partition, even if it is the only one of its topic.
+fn bytes_of(replicas: usize) -> usize {
+    128 + 12 * replicas
+}
+
+/// The load of each broker, with the replicas that one request has added so far.
+pub(super) struct Loads<'a> {
+    seen: Observed<'a, Controller>,
+    /// Counted when it is first needed.
+    bytes: Option<BTreeMap<BrokerId, usize>>,
+}
+
+impl<'a> Loads<'a> {
+    pub fn new(seen: Observed<'a, Controller>) -> Loads<'a> {
+        Loads { seen, bytes: None }
+    }
+
+    /// Admits all of these partitions or none. Each has its replicas before and after the request.
+    pub fn take<'r>(
+        &mut self,
+        partitions: impl Iterator<Item = (&'r [BrokerId], &'r [BrokerId])>,
+    ) -> Result<(), Refusal> {
+        let Observed { hard, config, .. } = self.seen;
+        let most = hard.partition_count() + config.request_partitions_max;
+        if most * bytes_of(hard.broker_count()) <= LOAD_BYTES_MAX {
+            return Ok(());
+        }
+        let loads = self.bytes.get_or_insert_with(|| {
+            let all = hard.topics().flat_map(|topic| &topic.partitions);
+            growth(all.map(|partition| (&[][..], &*partition.replicas)))
+        });
+        let added = growth(partitions);
+        let load = |broker| loads.get(broker).copied().unwrap_or(0);
+        if let Some((broker, _)) = added.iter().find(|(id, more)| load(id) + *more > LOAD_BYTES_MAX)
+        {
+            let message = format!("Broker {broker} has as many replicas as one broker may have.");
+            return Err(Refusal::new(Why::LimitReached, message));
+        }
+        added.into_iter().for_each(|(broker, more)| *loads.entry(broker).or_default() += more);
+        Ok(())
+    }
+}
+
+/// The bytes by which these changes raise the load of brokers.
+fn growth<'r>(
+    partitions: impl Iterator<Item = (&'r [BrokerId], &'r [BrokerId])>,
+) -> BTreeMap<BrokerId, usize> {
+    let mut added = BTreeMap::new();
+    for (before, after) in partitions {
+        for broker in after {
+            let had = if before.contains(broker) { bytes_of(before.len()) } else { 0 };
+            if bytes_of(after.len()) > had {
+                *added.entry(*broker).or_default() += bytes_of(after.len()) - had;
+            }
+        }
+    }
+    added
+}

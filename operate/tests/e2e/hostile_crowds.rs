@@ -1,0 +1,80 @@
+//! One client sends the same short request on many connections, and each request needs much memory.
+
+use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use net::wire::encode_request;
+
+use super::hostile::{MIB, connect, raise_descriptors};
+use super::hostile_answers::create_with;
+use super::*;
+
+/// The most that a crowd may add to the broker's memory. The shard's budget is a part of it.
+const GROWTH_MAX: usize = 150 * MIB;
+
+fn start(data: &Path) -> Broker {
+    raise_descriptors();
+    let variables = [("RINGBOLT_SHARD_QUEUED_BYTES_MAX", "16777216"), ("RINGBOLT_SHARDS", "1")];
+    Broker::start_with(data, &variables)
+}
+
+/// Sends a connection's frames on each of `count` connections, and waits until all are answered or closed.
+fn stays_small(broker: &Broker, count: usize, frames: impl Fn(usize) -> Vec<u8>) {
+    let mut crowd: Vec<_> = (0..count).map(|_| connect(broker)).collect();
+    let before = broker.peak_bytes();
+    for (at, stream) in crowd.iter_mut().enumerate() {
+        stream.write_all(&frames(at)).expect("it reads");
+    }
+    for stream in &mut crowd {
+        let _ = stream.read(&mut [0]);
+    }
+    let grown = broker.peak_bytes() - before;
+    assert!(grown < GROWTH_MAX, "{} MiB more", grown / MIB);
+}
+
+#[test]
+fn long_descriptions_are_built_one_at_a_time() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    let names: Vec<_> = (0..10_000).map(|n| format!("{n}")).collect();
+    let topic = |name| metadata::RequestTopic { name: Some(name), ..Default::default() };
+    let topics = Some(names.iter().map(|name| topic(&**name)).collect());
+    let request =
+        MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+    let frame = encode_request(&request, 9, 1, None).into_bytes();
+    stays_small(&broker, 200, |_| frame.clone());
+}
+
+#[test]
+fn requests_for_the_controller_are_expanded_one_at_a_time() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    let topic = "t".repeat(30_000);
+    let topics = vec![TopicPartitions { topic: &topic, partitions: (0..200).collect() }];
+    let request =
+        ElectLeadersRequest { topic_partitions: Some(topics.into()), ..Default::default() };
+    let frame = encode_request(&request, 2, 1, None).into_bytes();
+    stays_small(&broker, 40, |_| frame.clone());
+}
+
+#[test]
+fn a_fetch_session_is_not_copied_beyond_the_budget() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    let mut client = broker.client();
+    create_with(&mut client, "t", 1);
+    let fetch = |topic, count| {
+        let each =
+            (0..count).map(|partition| fetch::RequestPartition { partition, ..Default::default() });
+        let topics =
+            vec![fetch::RequestTopic { topic, partitions: each.collect(), ..Default::default() }];
+        FetchRequest { topics: topics.into(), ..Default::default() }
+    };
+    let answer = client.call_in(&FetchRequest { session_epoch: 0, ..fetch("none", 20_000) }, 11);
+    let session_id = answer.expect("an answer").session_id;
+    let poll = FetchRequest { max_wait_ms: 1_500, min_bytes: 1, ..fetch("t", 1) };
+    stays_small(&broker, 300, |at| {
+        let next = FetchRequest { session_id, session_epoch: at as i32 + 1, ..Default::default() };
+        // The epochs must arrive in their order.
+        std::thread::sleep(Duration::from_millis(2));
+        [&poll, &next].map(|request| encode_request(request, 11, 1, None).into_bytes()).concat()
+    });
+}
