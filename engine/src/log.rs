@@ -303,7 +303,9 @@ pub enum AppendError {
     Truncating,
     /// The partition is at its limit of idempotent producers, and each of them may still retry a
     /// batch. Later attempts of this producer may succeed.
-    #[error("the partition has reached its limit of active producers; try again later")]
+    #[error(
+        "the partition or its shard has reached its limit of active producers; try again later"
+    )]
     TooManyProducers,
     /// Idempotence refuses it.
     #[error(transparent)]

@@ -449,10 +449,15 @@ impl Producers {
     /// Forgets producers that have been idle for [`ProducerLimits::expiration_ms`], the idlest
     /// first, at most `count_max` of them. Returns how many.
     pub fn expire(&mut self, now: Timestamp, count_max: usize) -> usize {
+        self.forget_idle(now, self.limits.expiration_ms, count_max)
+    }
+
+    /// The same for producers that have been idle for `idle_ms`.
+    pub(crate) fn forget_idle(&mut self, now: Timestamp, idle_ms: u64, count_max: usize) -> usize {
         let mut count = 0;
         while let Some(&(active, id)) = self.idle.first()
             && count < count_max
-            && now.millis_since(active) >= self.limits.expiration_ms
+            && now.millis_since(active) >= idle_ms
         {
             self.idle.pop_first();
             self.entries.remove(&id);

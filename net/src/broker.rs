@@ -2,7 +2,7 @@
 //!
 //! * [`append`], [`read`] and [`query`] use a partition. [`errors`] gives each failure Kafka's code.
 //! * [`calls`] bring work to the shard that owns the partition, over the [`mesh`].
-//! * [`queues`] and [`shares`] keep one client from taking all of the work or of a limit.
+//! * [`queues`], [`shares`] and `producers` keep one client from taking all of the work or of a limit.
 //! * [`roles`] applies the metadata image to partitions, and sends their ISR changes to the controller.
 //! * [`maintenance`] makes the rounds of retention and compaction.
 //! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one.
@@ -24,6 +24,7 @@ pub mod mesh;
 pub mod moves;
 pub mod partitions;
 pub mod peers;
+pub(crate) mod producers;
 pub mod query;
 pub mod queues;
 pub mod read;

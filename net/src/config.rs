@@ -95,6 +95,8 @@ pub struct BrokerConfig {
     /// Limit on the request and response bytes of all connections of one shard. Beyond it, large
     /// requests and responses wait. After a while, the connections that hold most are closed.
     pub shard_queued_bytes_max: usize,
+    /// Most idempotent producers of one shard, over all its partitions. Each takes about 470 bytes.
+    pub shard_producers_max: usize,
     /// Most record bytes in one fetch response; its first batch is always whole.
     pub fetch_bytes_max: usize,
     /// Most incremental fetch sessions of the broker.
@@ -141,6 +143,7 @@ impl Default for BrokerConfig {
             connection_idle_max: Some(Duration::from_secs(600)),
             connection_queued_bytes_max: 16 << 20,
             shard_queued_bytes_max: 256 << 20,
+            shard_producers_max: 1_000_000,
             fetch_bytes_max: 55 << 20,
             fetch_sessions_max: 1000,
             describe_partitions_max: 2000,

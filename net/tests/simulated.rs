@@ -30,3 +30,7 @@ fn each_seed(count: u64, test: impl Fn(u64) + Sync) {
         Ok(())
     });
 }
+
+/// The system's allocator costs the simulations a tenth of their time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -37,8 +37,9 @@ fn run(seed: u64, voters: usize, mutant: Option<Mutant>) -> (u64, usize, usize) 
 fn one_alone_decides_at_once() {
     let cluster = Cluster::new(1, 1, None);
     cluster.heal();
+    // Before an election timeout. A simulated flush may take 36 ms.
     cluster
-        .within(Duration::from_millis(20), "a quorum of one leads", || cluster.leader().is_some());
+        .within(Duration::from_millis(100), "a quorum of one leads", || cluster.leader().is_some());
     cluster.settle();
 }
 

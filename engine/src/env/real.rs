@@ -99,7 +99,7 @@ struct Shard {
     volumes: RefCell<BTreeMap<PathBuf, Arc<fs::File>>>,
 }
 
-/// What each event loop needs for its tasks.
+/// The state that each event loop needs for its tasks.
 enum Tasks {
     Epoll(Rc<Timers>),
     Uring(uring::Queues),

@@ -114,6 +114,13 @@ impl<E: Env> Log<E> {
         Ok(())
     }
 
+    /// Forgets the producers that cannot retry a batch any more, because memory is short.
+    pub fn evict_idle_producers(&self) {
+        let (now, producers) =
+            (self.0.env.wall_for_ages(), &mut self.0.state.borrow_mut().producers);
+        producers.forget_idle(now, crate::producers::RETRY_MS, EXPIRED_PER_ROUND_MAX);
+    }
+
     /// Closes files that were not used since the last call. Never waits, because all other tasks
     /// may be waiting for a descriptor.
     pub fn rest(&self) {

@@ -17,10 +17,11 @@ use crate::wait::Watch;
 pub(crate) struct Reached {
     /// Durable in the segments.
     flushed: u64,
-    /// Durable in the journal, except for batches below `loose`.
+    /// Durable in the journal, except for the loose batches.
     journaled: u64,
-    /// The end of the last batch that the journal does not have.
-    pub loose: u64,
+    /// A *loose* batch is in neither. All of them lie between these two.
+    loose_from: u64,
+    loose: u64,
     /// Base offset of the newest segment whose name is durable.
     named: Offset,
 }
@@ -28,7 +29,15 @@ pub(crate) struct Reached {
 impl Reached {
     /// Everything up to `end`, in segments of which `active` is the last.
     pub fn all(end: Offset, active: Offset) -> Reached {
-        Reached { flushed: end.value(), journaled: 0, loose: 0, named: active }
+        Reached { flushed: end.value(), journaled: 0, loose_from: 0, loose: 0, named: active }
+    }
+
+    /// Batches were put that the journal does not take.
+    pub fn on_loose(&mut self, base: Offset, end: Offset) {
+        if !self.is_loose() {
+            self.loose_from = base.value();
+        }
+        self.loose = end.value();
     }
 
     /// Whether there is something that only a flush of the segments can make durable.
@@ -63,8 +72,9 @@ impl<E: Env> State<E> {
 
     /// The synced end.
     fn synced_end(&self) -> u64 {
-        let Reached { flushed, journaled, loose, named } = self.reached;
-        let reached = if flushed >= loose { flushed.max(journaled) } else { flushed };
+        let Reached { flushed, journaled, loose_from, loose, named } = self.reached;
+        let reached =
+            flushed.max(if loose > flushed { journaled.min(loose_from) } else { journaled });
         // A segment whose name may be lost counts for nothing.
         let unnamed = self.segments.iter().rev().take_while(|segment| segment.base > named).last();
         unnamed.map_or(reached, |segment| reached.min(segment.base.value()))

@@ -132,7 +132,7 @@ impl<E: Env> Inner<E> {
                 journal.put(place, at, state.mark_after(end, len), before.len() + len, parts);
             }
             _ => {
-                state.reached.loose = end.value();
+                state.reached.on_loose(state.end, end);
                 unjournaled.note(pos, parts());
                 segment.unjournaled.replace(unjournaled);
             }

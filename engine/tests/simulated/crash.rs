@@ -14,13 +14,14 @@ mod upgrade;
 mod workload;
 
 use std::ops::Range;
+use std::path::Path;
 
 use engine::env::Env;
 use engine::env::sim::{Cut, End, Random, Side, Stream, seeds};
 use engine::log::Mutant;
 use engine::log::recovery::cases::Case;
 
-use promise::{Invariant, Kept, broken};
+use promise::{Invariant, Kept, broken, ensure};
 use workload::World;
 
 /// Creates the world of a seed.
@@ -82,6 +83,7 @@ fn reopen(world: &World, random: &Random, mut end: End) -> Kept<End> {
         let kept = promise.check(&life.log, least_end, env.wall().0).await;
         *world.promise.borrow_mut() = promise;
         kept?;
+        check_segments(world)?;
         for _ in 0..random.below(3) {
             life.append()?;
             match random.below(3) {
@@ -95,6 +97,21 @@ fn reopen(world: &World, random: &Random, mut end: End) -> Kept<End> {
     checked.expect("nobody ends the node")?;
     world.note_durable();
     Ok(if random.chance(1, 2) { End::Kill } else { End::PowerCut })
+}
+
+/// No segment has batches that belong to the next one. Readers would rarely notice, but retention and
+/// lookups by time go by the segments' names.
+fn check_segments(world: &World) -> Kept {
+    let disk = world.node.disk();
+    let logs: Vec<_> = disk.files().into_iter().filter(|path| path.ends_with(".log")).collect();
+    for (path, next) in logs.iter().zip(logs.iter().skip(1)) {
+        let bytes = disk.bytes(Path::new(path)).expect("it was listed");
+        let last = engine::batch::batches(&bytes).map_while(Result::ok).last();
+        let end = last.map_or(0, |batch| batch.next_offset().value());
+        let overlaps = next.rsplit('/').next() < Some(&format!("{end:020}.log"));
+        ensure(!overlaps, Invariant::LogIsAPrefix, || format!("{path} ends at {end}, in {next}"))?;
+    }
+    Ok(())
 }
 
 /// All cuts of one seed.

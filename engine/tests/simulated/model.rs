@@ -399,6 +399,25 @@ fn a_compacted_log_is_a_list_of_what_is_newest() {
 }
 
 #[test]
+fn a_journaled_batch_becomes_synced_whatever_follows_it() {
+    seeds::all(seeds::chosen(20), |seed| {
+        let sim = Sim::new(seed);
+        let node = sim.node();
+        node.run(async {
+            let mut world = World::new(node.env(), sim.workload(0)).await;
+            let mut ends = Vec::new();
+            for flush_messages in [1, u64::MAX] {
+                world.log.configure(Rc::new(LogConfig { flush_messages, ..LogConfig::default() }));
+                world.append();
+                ends.push(world.end());
+            }
+            world.log.synced().reach(ends[0]).await.unwrap();
+        });
+        Ok(())
+    });
+}
+
+#[test]
 fn a_segment_is_rolled_when_it_is_old_and_goes_when_it_has_outlived_its_time() {
     let sim = Sim::new(1);
     let node = sim.node();

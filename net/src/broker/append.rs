@@ -21,6 +21,7 @@ use replication::{Acks, Partition, Ticket};
 
 use crate::broker::calls::Reply;
 use crate::broker::partitions::Unavailable;
+use crate::broker::producers;
 use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
@@ -296,30 +297,6 @@ impl Deref for Sent {
     }
 }
 
-/// Keeps one client from taking all places among a partition's producers.
-fn admit_producer<E: NetEnv>(
-    shard: &Shard<E>,
-    partition: &Partition<E>,
-    tenant: Tenant,
-    batch: &Header,
-) -> Result<(), Refused> {
-    let (log, Some(producer)) = (partition.log(), batch.producer()) else { return Ok(()) };
-    let max = log.config().producers_max;
-    let busy = log.with_producers(|all| {
-        (all.len() >= max / 2).then(|| all.busy_without(producer.id, shard.env().wall()))?
-    });
-    let Some(busy) = busy else { return Ok(()) };
-    let mut all = shard.0.producers.borrow_mut();
-    let shares = all.entry(log.identity()).or_default();
-    shares.count(busy, max);
-    if shares.take(tenant, 1, max) {
-        return Ok(());
-    }
-    // Its next batch must not overtake this one.
-    let _ = partition.greet(Some(producer));
-    Err(AppendError::TooManyProducers.into())
-}
-
 fn append<E: NetEnv>(
     shard: &Shard<E>,
     partition: &Partition<E>,
@@ -328,7 +305,7 @@ fn append<E: NetEnv>(
     guard: Option<Guard>,
 ) -> Result<Ticket, Failure> {
     let acks = call.acks;
-    admit_producer(shard, partition, call.tenant, batch)?;
+    producers::admit(shard, partition, call.tenant, batch)?;
     let ticket = match guard {
         Some(guard) => partition.append_verified(batch, acks, guard),
         None => partition.append(batch, acks),

@@ -18,6 +18,7 @@ use replication::Partition;
 use crate::broker::concurrency::bounded;
 use crate::broker::files::remove_files;
 use crate::broker::log_dirs::topic_dir;
+use crate::broker::producers;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
@@ -129,6 +130,8 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
             Ok(())
         });
     env.spawn(Queue::Background, rest);
+    let every = options.maintain_every.max(CHORES_EVERY_MIN);
+    env.spawn(Queue::Background, producers::count(shard.clone(), every));
     env.spawn(Queue::Background, compact(shard.clone()));
 }
 

@@ -38,6 +38,7 @@ use crate::broker::log_dirs::{LogDir, LogDirs, Stores};
 use crate::broker::moves::Moves;
 use crate::broker::partitions::Partitions;
 use crate::broker::peers::Peers;
+use crate::broker::producers::ProducerShares;
 use crate::broker::query::{self, Query, QueryResult};
 use crate::broker::queues::{Place, Queues, Work};
 use crate::broker::roles;
@@ -270,8 +271,8 @@ pub(crate) struct Inner<E: NetEnv> {
     pub budget: Budget,
     /// The bytes that this shard has appended, and has sent to consumers.
     pub traffic: RefCell<BTreeMap<TopicId, Traffic>>,
-    /// The producers of the partitions that have many.
-    pub producers: RefCell<BTreeMap<TopicPartition, Shares>>,
+    /// The clients' shares of the remembered producers.
+    pub producers: ProducerShares,
     /// Rises when retention should not wait for its next round.
     pub retention: Watch,
     /// The state of higher modules: [`Shard::state`].
@@ -328,7 +329,7 @@ impl<E: NetEnv> Shard<E> {
             throttled: Throttled::default(),
             budget,
             traffic: RefCell::default(),
-            producers: RefCell::default(),
+            producers: ProducerShares::default(),
             retention: Watch::default(),
             states: Default::default(),
             on_image,
@@ -541,7 +542,7 @@ impl<E: NetEnv> Shard<E> {
         }
         for topic in &delta.deleted {
             self.0.partitions.forget(topic.id);
-            self.0.producers.borrow_mut().retain(|id, _| id.topic != topic.id);
+            self.0.producers.forget(topic.id);
             self.0.traffic.borrow_mut().remove(&topic.id);
         }
         (self.0.on_image)(self, &delta);

@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -82,6 +83,8 @@ struct Server<E: NetEnv> {
     handshakes: Turns,
     /// The number of connections so far, by bucket.
     accepted: [Watch; BUCKETS],
+    /// Random, so that a stranger cannot choose an address in a node's bucket.
+    key: u64,
 }
 
 /// Accepts other nodes until `stopping` is raised to 1, then waits for pending responses.
@@ -93,6 +96,7 @@ pub async fn serve<E: NetEnv>(
     stopping: Watch,
 ) {
     let server = Rc::new(Server {
+        key: env.random(),
         env,
         metadata,
         stopping,
@@ -141,8 +145,9 @@ impl<E: NetEnv> Server<E> {
         let name = &listener.ok_or("this node has no controller listener")?.name;
         let mut authentication =
             Authentication::new(security, name, Role::Controller, channel.socket.peer());
-        let host = host_of(channel.socket.peer().ip()).to_string();
-        let accepted = &self.accepted[crc32c::crc32c(host.as_bytes()) as usize % BUCKETS];
+        let host = (self.key, host_of(channel.socket.peer().ip()));
+        let bucket = BuildHasherDefault::<DefaultHasher>::new().hash_one(host) as usize % BUCKETS;
+        let accepted = &self.accepted[bucket];
         accepted.raise(accepted.value() + 1);
         let stranger_until =
             (self.env.now().after(STRANGER_TIME_MAX), accepted, accepted.value() + STRANGERS_MAX);

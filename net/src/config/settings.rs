@@ -662,6 +662,14 @@ pub static SETTINGS: &[Setting] = &[
         Apply::Number(|config, n| config.shard_queued_bytes_max = n as usize),
     ),
     row(
+        "shard.producers.max",
+        Values::Number(100, 1 << 30),
+        "1000000",
+        "producers",
+        "Most idempotent producers that one shard remembers, counted once for each partition.",
+        Apply::Number(|config, n| config.shard_producers_max = n as usize),
+    ),
+    row(
         "fetch.max.bytes",
         Values::Number(1024, I32_MAX),
         "57671680",

@@ -85,23 +85,41 @@ fn numbered(id: i64, sequence: i32) -> Vec<u8> {
     builder.build().expect("uncompressed")
 }
 
+/// Writes a batch to a partition of the topic `t`.
+fn write_to(client: &mut Client, index: i32, batch: &[u8]) -> (ErrorCode, i64) {
+    let partitions = [produce::RequestPartition { index, records: Some(Records::Here(batch)) }];
+    let partitions = (&partitions).into();
+    let topics = [produce::RequestTopic { name: "t", partitions, ..Default::default() }];
+    let request = ProduceRequest { acks: 1, ..request(&topics) };
+    let response = client.call_in(&request, 9).expect("an answer");
+    let topic = response.topics.first().expect("one");
+    let partition = topic.partitions.first().expect("one");
+    (partition.error_code, partition.base_offset)
+}
+
+fn write(client: &mut Client, batch: &[u8]) -> (ErrorCode, i64) {
+    write_to(client, 0, batch)
+}
+
+#[test]
+fn producers_of_many_partitions_share_the_limit_of_their_shard() {
+    let data = tempfile::tempdir().expect("a directory");
+    let variables = [("RINGBOLT_SHARD_PRODUCERS_MAX", "900"), ("RINGBOLT_SHARDS", "1")];
+    let broker = Broker::start_with(data.path(), &variables);
+    let mut client = broker.client();
+    super::hostile_answers::create_with(&mut client, "t", 10);
+    let takes = |id: &i64| write_to(&mut client, (id % 10) as i32, &numbered(*id, 0)).0.is_none();
+    assert_eq!((0..1_000).take_while(takes).count(), 600, "two thirds");
+    assert_eq!(write(&mut client, &numbered(0, 1)).0, ErrorCode::None, "it is known");
+    assert_eq!(write(&mut broker.client_elsewhere(), &numbered(2_000, 0)).0, ErrorCode::None);
+}
+
 #[test]
 fn thousands_of_producers_push_out_nobody_who_may_try_again() {
     let data = tempfile::tempdir().expect("a directory");
     let broker = Broker::start(data.path());
     let mut good = broker.client();
     create(&mut good, "t");
-    let write = |client: &mut Client, batch: &[u8]| {
-        let records = Some(Records::Here(batch));
-        let partitions = [produce::RequestPartition { index: 0, records }];
-        let partitions = (&partitions).into();
-        let topics = [produce::RequestTopic { name: "t", partitions, ..Default::default() }];
-        let request = ProduceRequest { acks: 1, ..request(&topics) };
-        let response = client.call_in(&request, 9).expect("an answer");
-        let topic = response.topics.first().expect("one");
-        let partition = topic.partitions.first().expect("one");
-        (partition.error_code, partition.base_offset)
-    };
     let mine = numbered(1, 0);
     assert_eq!(write(&mut good, &mine), (ErrorCode::None, 0));
     let mut others = broker.client();

@@ -16,12 +16,12 @@ fn start(data: &Path) -> Broker {
     Broker::start_with(data, &variables)
 }
 
-/// Sends a connection's frames on each of `count` connections, and waits until all are answered or closed.
-fn stays_small(broker: &Broker, count: usize, frames: impl Fn(usize) -> Vec<u8>) {
+/// Sends `rounds` frames on each of `count` connections, and waits until all have an answer or are closed.
+fn stays_small(broker: &Broker, (rounds, count): (usize, usize), frame: impl Fn(usize) -> Vec<u8>) {
     let mut crowd: Vec<_> = (0..count).map(|_| connect(broker)).collect();
     let before = broker.peak_bytes();
-    for (at, stream) in crowd.iter_mut().enumerate() {
-        stream.write_all(&frames(at)).expect("it reads");
+    for at in 0..rounds * count {
+        crowd[at % count].write_all(&frame(at)).expect("it reads");
     }
     for stream in &mut crowd {
         let _ = stream.read(&mut [0]);
@@ -40,7 +40,7 @@ fn long_descriptions_are_built_one_at_a_time() {
     let request =
         MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
     let frame = encode_request(&request, 9, 1, None).into_bytes();
-    stays_small(&broker, 200, |_| frame.clone());
+    stays_small(&broker, (1, 200), |_| frame.clone());
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn requests_for_the_controller_are_expanded_one_at_a_time() {
     let request =
         ElectLeadersRequest { topic_partitions: Some(topics.into()), ..Default::default() };
     let frame = encode_request(&request, 2, 1, None).into_bytes();
-    stays_small(&broker, 40, |_| frame.clone());
+    stays_small(&broker, (1, 40), |_| frame.clone());
 }
 
 #[test]
@@ -70,11 +70,15 @@ fn a_fetch_session_is_not_copied_beyond_the_budget() {
     };
     let answer = client.call_in(&FetchRequest { session_epoch: 0, ..fetch("none", 20_000) }, 11);
     let session_id = answer.expect("an answer").session_id;
-    let poll = FetchRequest { max_wait_ms: 1_500, min_bytes: 1, ..fetch("t", 1) };
-    stays_small(&broker, 300, |at| {
-        let next = FetchRequest { session_id, session_epoch: at as i32 + 1, ..Default::default() };
+    let poll = FetchRequest { max_wait_ms: 3_000, min_bytes: 1, ..fetch("t", 1) };
+    // A long poll on each connection, and behind it the session's next request.
+    stays_small(&broker, (2, 300), |at| {
+        let Some(nth) = at.checked_sub(300) else {
+            return encode_request(&poll, 11, 1, None).into_bytes();
+        };
+        let next = FetchRequest { session_id, session_epoch: nth as i32 + 1, ..Default::default() };
         // The epochs must arrive in their order.
-        std::thread::sleep(Duration::from_millis(2));
-        [&poll, &next].map(|request| encode_request(request, 11, 1, None).into_bytes()).concat()
+        std::thread::sleep(Duration::from_millis(5));
+        encode_request(&next, 11, 1, None).into_bytes()
     });
 }

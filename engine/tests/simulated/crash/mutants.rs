@@ -57,7 +57,7 @@ fn mutants_are_caught() {
     for mutant in Mutant::ALL {
         let first = match mutant {
             Mutant::RemoveMarkersEarly => 554,
-            Mutant::CleanForAborted | Mutant::SwapForwards => 92,
+            Mutant::CleanForAborted => 92,
             Mutant::CutForwards => 130,
             Mutant::KeepCutEpochs => 41,
             Mutant::CutUnsynced => 22,

@@ -1,0 +1,98 @@
+//! Limits the idempotent producers that a partition and a shard remember, and each client's share of them.
+//!
+//! Producer ids are not authenticated, so a client can invent a new one for each batch. Up to half of
+//! `shard.producers.max` a shard remembers all producers until they expire. Beyond that it keeps only
+//! those that may still retry a batch.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use engine::batch::Header;
+use engine::ids::{TopicId, TopicPartition};
+use engine::log::AppendError;
+use engine::wait::Watch;
+use futures_lite::future;
+use replication::Partition;
+use replication::partition::Refused;
+
+use crate::broker::shard::Shard;
+use crate::broker::shares::{Shares, Tenant};
+use crate::env::NetEnv;
+
+/// The delay of a count after a refusal, which also limits the rate of counts.
+const RECOUNT: Duration = Duration::from_secs(1);
+
+/// The use of both limits on one shard.
+#[derive(Default)]
+pub(crate) struct ProducerShares {
+    shard: RefCell<Shares>,
+    /// Only for the partitions that have many producers.
+    partitions: RefCell<BTreeMap<TopicPartition, Shares>>,
+    /// Rises when the shard's limit refuses a producer.
+    refusals: Watch,
+}
+
+impl ProducerShares {
+    /// Forgets a deleted topic.
+    pub fn forget(&self, topic: TopicId) {
+        self.partitions.borrow_mut().retain(|id, _| id.topic != topic);
+    }
+}
+
+/// Refuses the first batch of a producer whose client has had its share.
+pub(super) fn admit<E: NetEnv>(
+    shard: &Shard<E>,
+    partition: &Partition<E>,
+    tenant: Tenant,
+    batch: &Header,
+) -> Result<(), Refused> {
+    let (log, Some(producer)) = (partition.log(), batch.producer()) else { return Ok(()) };
+    let (shares, max) = (&shard.0.producers, log.config().producers_max);
+    let fits_partition = |busy| {
+        let mut all = shares.partitions.borrow_mut();
+        let shares = all.entry(log.identity()).or_default();
+        shares.count(busy, max);
+        shares.take(tenant, 1, max)
+    };
+    let fits_shard = || {
+        let fits =
+            shares.shard.borrow_mut().take(tenant, 1, shard.options().broker.shard_producers_max);
+        shares.refusals.raise(shares.refusals.value() + u64::from(!fits));
+        fits
+    };
+    let fits = log.with_producers(|all| {
+        let busy =
+            (all.len() >= max / 2).then(|| all.busy_without(producer.id, shard.env().wall()));
+        busy.flatten().is_none_or(fits_partition) && (all.knows(producer.id) || fits_shard())
+    });
+    if fits {
+        return Ok(());
+    }
+    // Its next batch must not overtake this one.
+    let _ = partition.greet(Some(producer));
+    Err(AppendError::TooManyProducers.into())
+}
+
+/// Counts the producers of all partitions, followed ones too, and evicts idle ones where they are many.
+pub(super) async fn count<E: NetEnv>(shard: Shard<E>, every: Duration) {
+    let (env, shares) = (shard.env(), &shard.0.producers);
+    let max = shard.options().broker.shard_producers_max;
+    while shard.0.phase.stopping.value() == 0 {
+        let refused = async {
+            let _ = shares.refusals.reach(shares.refusals.value() + 1).await;
+            env.sleep_until(env.now().after(RECOUNT)).await;
+        };
+        let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+        future::or(stopping, future::or(refused, env.sleep_until(env.now().after(every)))).await;
+        let all = shard.0.partitions.all();
+        let total = || all.iter().map(|(_, it)| it.log().with_producers(|all| all.len())).sum();
+        if total() > max / 2 {
+            for (_, partition) in &all {
+                partition.log().evict_idle_producers();
+                env.turn().await;
+            }
+        }
+        shares.shard.borrow_mut().count(total(), max);
+    }
+}
