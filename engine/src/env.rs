@@ -58,6 +58,10 @@ pub trait File: 'static {
     /// Makes everything that was put before this call survive power loss, the file's length included
     /// (`fdatasync`). An error is final for the file's device (never retried).
     fn sync(&self) -> impl Future<Output = io::Result<()>>;
+    /// The same without waiting behind the shard's other flushes: for metadata, which is small.
+    fn sync_first(&self) -> impl Future<Output = io::Result<()>> {
+        self.sync()
+    }
     /// The size of its volume.
     fn space(&self) -> io::Result<Space>;
     /// Length in bytes.

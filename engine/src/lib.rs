@@ -28,8 +28,8 @@
 //! | any of these, during a truncation | a prefix of the old log, at least as long as the new one; once that has ended, the new one |
 //! | stored bits flip | the damage is reported with its position, never served (checksums are verified when bytes come from the device: [`log::span`]) and never cut off as a torn tail is; checkpoints and indexes are rebuilt |
 //!
-//! And always: what was deleted stays deleted, a retry of an idempotent producer is recognised, a
-//! torn tail is cut and reported. Two things the format leaves open: a batch's checksum does not
+//! And always: what was deleted stays deleted, a retry of an idempotent producer is recognised (for
+//! how long: [`producers`]), a torn tail is cut and reported. Two things the format leaves open: a batch's checksum does not
 //! cover its leader epoch, and whether a whole lost sector at the very end had been synced cannot
 //! always be told ([`log::recovery::cases`] says when it can). `tests/simulated` tries all of this at every
 //! write boundary, and [`log::mutant`] holds bugs that these tests have to catch.

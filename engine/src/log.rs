@@ -427,6 +427,10 @@ impl<E: Env> Log<E> {
         // If `flush.messages` was lowered, unsynced batches must be synced.
         self.0.maybe_sync();
         if self.required() != was {
+            // Journaled batches may stand between loose ones, and no later batch will ask for a flush.
+            if self.0.state.borrow().reached.is_loose() {
+                self.0.start_sync();
+            }
             // After a crash, recovery then scans only batches of the new class.
             self.0.start(Queue::Background, checkpoints::write_soon(self.0.strong()));
         }

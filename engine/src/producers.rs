@@ -259,6 +259,8 @@ pub struct Producers {
     transactions: Transactions,
     /// All batches below this offset have been passed to `update`.
     end: Offset,
+    /// The owner of this table has too many producers in all.
+    pub(crate) is_crowded: bool,
 }
 
 impl Producers {
@@ -266,7 +268,7 @@ impl Producers {
     pub fn new(limits: ProducerLimits, end: Offset) -> Producers {
         assert!(limits.producers_max > 0, "a partition remembers at least one producer");
         let (entries, idle, transactions) = Default::default();
-        Producers { limits, entries, idle, transactions, end }
+        Producers { limits, entries, idle, transactions, end, is_crowded: false }
     }
 
     /// The offset up to which the state is that of the log.
@@ -368,8 +370,8 @@ impl Producers {
         // Markers belong to no client's share, so those that end nothing get only half of the table.
         let half = self.limits.producers_max / 2;
         let is_crowded = batch.attributes().is_control()
-            && self.entries.len() > half
-            && self.busy_without(producer.id, now) > Some(half);
+            && (self.is_crowded
+                || self.entries.len() > half && self.busy_without(producer.id, now) > Some(half));
         let known = is_crowded.then(|| self.entries.get(&producer.id)).flatten();
         let now = known.map_or(now, |entry| entry.last_active);
         if is_crowded && known.is_none() {

@@ -17,7 +17,7 @@
 //! back-pressure is to stop reading the socket.
 //!
 //! When a client disconnects (`Connection::left`), its long polls and joins end at once. The broker
-//! still carries out its requests.
+//! still carries out its requests, unless they wait behind costly ones.
 //!
 //! [`pipeline`] has the stages that each request goes through.
 
@@ -29,6 +29,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::env::Queue;
+use engine::time::Instant;
 use engine::wait::{Pass, Watch};
 use futures_lite::{FutureExt, future};
 
@@ -106,6 +107,8 @@ enum End {
     Closed,
     #[error("the broker is stopping")]
     Stopping,
+    #[error("its request waited too long behind others of the same client")]
+    Queued,
     #[error("its authentication failed")]
     Unauthenticated,
     #[error(
@@ -342,9 +345,9 @@ impl<E: NetEnv> Connection<E> {
     }
 
     /// Reserves memory for a response of unknown length. Waits a short time if none is free.
-    async fn set_aside(&self) -> Held {
+    async fn set_aside(&self, received_at: Instant) -> Held {
         let (env, budget) = (self.shard.env(), &self.shard.0.budget);
-        let until = env.now().after(budget::WAIT_MAX);
+        let until = received_at.after(budget::WAIT_MAX);
         while budget.left_for(&self.account) < ANSWER_BYTES
             && budget.held() > self.account.held()
             && self.left.value() == 0

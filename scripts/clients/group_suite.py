@@ -88,14 +88,15 @@ class Watcher(threading.Thread):
 
     def __init__(self, suite):
         super().__init__(daemon=True)
-        self.suite, self.answers, self.done = suite, [], threading.Event()
+        self.suite, self.answers, self.done, self.asking = suite, [], threading.Event(), threading.Lock()
         self.history = open(f"{suite.out}/watcher.history", "w", encoding="utf-8")
         self.start()
 
     def ask(self):
-        asked = time.time_ns()
-        told = self.suite.committed()
-        self.answers.append((asked, time.time_ns(), told))
+        with self.asking:  # two threads ask, through one consumer
+            asked = time.time_ns()
+            told = self.suite.committed()
+            self.answers.append((asked, time.time_ns(), told))
         for p, offset in told.items():
             line = {"op": "committed", "group": self.suite.group, "topic": self.suite.topic, "partition": p}
             self.history.write(json.dumps({**line, "client": "watcher", "offset": offset, "time_ns": asked}) + "\n")

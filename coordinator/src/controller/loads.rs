@@ -12,8 +12,10 @@ use crate::config::BATCH_BYTES_MAX;
 use crate::machine::Observed;
 
 /// Most bytes of the records about all partitions of one broker. That is 112,000 partitions with one
-/// replica, or 95,000 with three. The rest of the decision has the broker's own record.
+/// replica, or 95,000 with three.
 const LOAD_BYTES_MAX: usize = BATCH_BYTES_MAX as usize - (1 << 20);
+/// The same for a broker that gets no new replica. A move away from it lengthens its records for a while.
+const MOVING_BYTES_MAX: usize = BATCH_BYTES_MAX as usize - (64 << 10);
 
 /// Most bytes of the record about one partition, even if it is the only one of its topic.
 fn bytes_of(replicas: usize) -> usize {
@@ -44,30 +46,32 @@ impl<'a> Loads<'a> {
         }
         let loads = self.bytes.get_or_insert_with(|| {
             let all = hard.topics().flat_map(|topic| &topic.partitions);
-            growth(all.map(|partition| (&[][..], &*partition.replicas)))
+            let all = growth(all.map(|partition| (&[][..], &*partition.replicas)));
+            all.into_iter().map(|(broker, (bytes, _))| (broker, bytes)).collect()
         });
         let added = growth(partitions);
         let load = |broker| loads.get(broker).copied().unwrap_or(0);
-        if let Some((broker, _)) = added.iter().find(|(id, more)| load(id) + *more > LOAD_BYTES_MAX)
-        {
+        if let Some((broker, _)) = added.iter().find(|(id, (more, max))| load(id) + more > *max) {
             let message = format!("Broker {broker} has as many replicas as one broker may have.");
             return Err(Refusal::new(Why::LimitReached, message));
         }
-        added.into_iter().for_each(|(broker, more)| *loads.entry(broker).or_default() += more);
+        added.into_iter().for_each(|(broker, (more, _))| *loads.entry(broker).or_default() += more);
         Ok(())
     }
 }
 
-/// The bytes by which these changes raise the load of brokers.
+/// The bytes by which these changes raise the load of brokers, and the limit for each.
 fn growth<'r>(
     partitions: impl Iterator<Item = (&'r [BrokerId], &'r [BrokerId])>,
-) -> BTreeMap<BrokerId, usize> {
+) -> BTreeMap<BrokerId, (usize, usize)> {
     let mut added = BTreeMap::new();
     for (before, after) in partitions {
         for broker in after {
             let had = if before.contains(broker) { bytes_of(before.len()) } else { 0 };
             if bytes_of(after.len()) > had {
-                *added.entry(*broker).or_default() += bytes_of(after.len()) - had;
+                let (bytes, max) = added.entry(*broker).or_insert((0, MOVING_BYTES_MAX));
+                *bytes += bytes_of(after.len()) - had;
+                *max = if had == 0 { LOAD_BYTES_MAX } else { *max };
             }
         }
     }

@@ -367,7 +367,7 @@ async fn slot<E: Env>(env: &E, path: &Path) -> io::Result<E::File> {
     };
     if file.len()? < SLOT_BYTES {
         file.allocate(0, SLOT_BYTES).await?;
-        file.sync().await?;
+        file.sync_first().await?;
     }
     Ok(file)
 }
@@ -403,6 +403,6 @@ async fn newest<E: Env>(env: &E, dir: &Path) -> io::Result<Option<(FactsV2, u32)
     }
     let Some((facts, version, file)) = newest else { return Ok(None) };
     // A process that was killed may have left it written and not flushed.
-    file.sync().await?;
+    file.sync_first().await?;
     Ok(Some((facts, version)))
 }

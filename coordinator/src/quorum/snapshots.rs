@@ -185,7 +185,7 @@ impl<E: Env> Snapshots<E> {
             file.put(piece, (at * PIECE_BYTES) as u64)?;
             env.turn().await;
         }
-        if sync { file.sync().await } else { Ok(()) }
+        if sync { file.sync_first().await } else { Ok(()) }
     }
 }
 

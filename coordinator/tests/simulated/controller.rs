@@ -206,9 +206,12 @@ fn a_broker_with_as_many_replicas_as_it_may_have_can_register_again() {
         partition: PartitionIndex(0),
         replicas: Some(brokers(&[1, 2, 3, 4])),
     };
-    let partitions = (0..10).map(|n| wider(&format!("t{n}"))).collect();
+    let partitions = (0..10_000).map(|n| wider(&format!("t{n}"))).collect();
     let altered = c.ask(Request::AlterReassignments { partitions, keep_factor: false });
-    assert!(matches!(altered, Reply::AlteredReassignments(all) if all[9].2.is_err()));
+    assert!(
+        matches!(altered, Reply::AlteredReassignments(all) if all[9].2.is_ok()),
+        "it can be drained"
+    );
     let before = c.log.len();
     c.register(registration(1)).unwrap();
     let bytes: usize = c.log[before..].iter().map(Vec::len).sum();

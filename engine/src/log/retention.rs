@@ -114,11 +114,16 @@ impl<E: Env> Log<E> {
         Ok(())
     }
 
-    /// Forgets the producers that cannot retry a batch any more, because memory is short.
-    pub fn evict_idle_producers(&self) {
+    /// Forgets the producers that cannot retry a batch any more, because memory is short. Returns how many.
+    pub fn evict_idle_producers(&self) -> usize {
         let (now, producers) =
             (self.0.env.wall_for_ages(), &mut self.0.state.borrow_mut().producers);
-        producers.forget_idle(now, crate::producers::RETRY_MS, EXPIRED_PER_ROUND_MAX);
+        producers.forget_idle(now, crate::producers::RETRY_MS, EXPIRED_PER_ROUND_MAX)
+    }
+
+    /// While memory is short, a marker of an unknown producer does not make the log remember it.
+    pub fn set_crowded(&self, is_crowded: bool) {
+        self.0.state.borrow_mut().producers.is_crowded = is_crowded;
     }
 
     /// Closes files that were not used since the last call. Never waits, because all other tasks

@@ -400,18 +400,19 @@ fn a_compacted_log_is_a_list_of_what_is_newest() {
 
 #[test]
 fn a_journaled_batch_becomes_synced_whatever_follows_it() {
-    seeds::all(seeds::chosen(20), |seed| {
+    seeds::all(seeds::chosen(100), |seed| {
         let sim = Sim::new(seed);
         let node = sim.node();
+        let env = node.env();
         node.run(async {
-            let mut world = World::new(node.env(), sim.workload(0)).await;
+            let mut world = World::new(env, sim.workload(0)).await;
             let mut ends = Vec::new();
-            for flush_messages in [1, u64::MAX] {
+            for flush_messages in [1, 1, u64::MAX] {
                 world.log.configure(Rc::new(LogConfig { flush_messages, ..LogConfig::default() }));
                 world.append();
                 ends.push(world.end());
             }
-            world.log.synced().reach(ends[0]).await.unwrap();
+            world.log.synced().reach(ends[1]).await.unwrap();
         });
         Ok(())
     });

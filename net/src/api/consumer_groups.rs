@@ -2,6 +2,7 @@
 //! This file decodes requests and encodes responses; `coordinator::group` makes the decisions.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::features::GROUP_VERSION;
@@ -16,7 +17,9 @@ use engine::ids::PartitionIndex;
 use super::context::RequestContext;
 use super::describe_groups::{ANSWER_BYTES_MAX, by_coordinator, named};
 use super::groups::{ENTRIES_MAX, host, view};
+use crate::broker::deadline::in_time;
 use crate::broker::errors::{of_consumer, of_group};
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition};
@@ -45,6 +48,8 @@ const TOPICS_MAX: usize = 10_000;
 /// Most attempts to resolve a member's regular expression before the member must retry. A result
 /// goes stale when topics are created or deleted.
 const SEARCHES_MAX: usize = 5;
+/// Longest wait behind the same client's other searches. After that the member has to retry.
+const SEARCH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Answers ConsumerGroupHeartbeat.
 pub async fn heartbeat<E: NetEnv>(
@@ -87,6 +92,11 @@ pub async fn heartbeat<E: NetEnv>(
             Ok(Reply::ConsumerHeartbeat(Err(Fault::PatternUnknown))) if searches < SEARCHES_MAX => {
                 let text = request.subscribed_topic_regex.expect("it was brought");
                 searches += 1;
+                let entered = shard.0.queues.enter(context.tenant(), Work::Search);
+                let until = Some(context.received_at.after(SEARCH_WAIT_MAX));
+                let Some(_place) = in_time(shard, until, entered).await else {
+                    break Err(ErrorCode::CoordinatorLoadInProgress);
+                };
                 let found = patterns::search(shard, text).await;
                 topics = view(shard, context).with(text.into(), found);
             }

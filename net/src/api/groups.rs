@@ -2,6 +2,7 @@
 //! file decodes requests and encodes responses; `coordinator::group` makes the decisions.
 
 use std::borrow::Cow;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::group::consumer::topics::View;
@@ -11,6 +12,7 @@ use coordinator::group::request::{
 
 use super::context::RequestContext;
 use crate::broker::errors::of_group;
+use crate::broker::queues::{Place, Work};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
@@ -33,6 +35,20 @@ async fn ask<E: NetEnv>(
 ) -> Result<Reply, ErrorCode> {
     context.authorize(Operation::Read, Resource::Group(group))?;
     hosted::groups::ask(shard, context.tenant(), group, request).await
+}
+
+/// Waits behind a member's earlier requests. A client without a member id has none.
+async fn enter<'s, E: NetEnv>(
+    shard: &'s Shard<E>,
+    context: RequestContext<'_>,
+    group: &str,
+    member: &str,
+) -> Option<Place<'s>> {
+    if member.is_empty() {
+        return None;
+    }
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((group, member));
+    Some(shard.0.queues.enter(context.tenant(), Work::Member(hash)).await)
 }
 
 /// Answers JoinGroup.
@@ -66,6 +82,13 @@ pub async fn join<E: NetEnv>(
         may_skip_assignment: context.version >= 9,
         topics: view(shard, context),
     };
+    let _place = enter(
+        shard,
+        context,
+        request.group_id,
+        request.group_instance_id.unwrap_or(request.member_id),
+    )
+    .await;
     let member = request.member_id.to_owned();
     let joined = match ask(shard, context, request.group_id, Request::Join(join)).await {
         Ok(Reply::Joined(joined)) => joined,
@@ -148,6 +171,7 @@ pub async fn sync<E: NetEnv>(
         assignments: given.map(|one| (one.member_id.to_owned(), one.assignment.to_vec())).collect(),
         topics: view(shard, context),
     };
+    let _place = enter(shard, context, request.group_id, request.member_id).await;
     let answer = match ask(shard, context, request.group_id, Request::Sync(sync)).await {
         Ok(Reply::Synced(Ok(synced))) => SyncGroupResponse {
             protocol_type: synced.protocol_type.map(Cow::Owned),

@@ -33,7 +33,8 @@ impl<E: NetEnv> Default for Peers<E> {
 }
 
 impl<E: NetEnv> Peers<E> {
-    /// Sends a request to the inter-broker listener of `to`, and waits for at most `within`. Also
+    /// Sends a request to the inter-broker listener of `to`, and waits for at most `within` each for
+    /// its turn, a connection and the response. Also
     /// returns [`LinkError::Closed`] if the broker is not known to be up.
     pub async fn call<'q, R: Request<'q>>(
         &self,

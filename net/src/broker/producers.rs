@@ -1,10 +1,11 @@
 //! Limits the idempotent producers that a partition and a shard remember, and each client's share of them.
 //!
 //! Producer ids are not authenticated, so a client can invent a new one for each batch. Up to half of
-//! `shard.producers.max` a shard remembers all producers until they expire. Beyond that it keeps only
-//! those that may still retry a batch.
+//! `shard.producers.max` a shard remembers all producers until they expire. Beyond that it forgets those
+//! that have been silent for [`engine::producers::RETRY_MS`], and markers add none.
 
 use std::cell::RefCell;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::broker::shard::Shard;
 use crate::broker::shares::{Shares, Tenant};
 use crate::env::NetEnv;
 
-/// The delay of a count after a refusal, which also limits the rate of counts.
+/// The delay of a count after a refusal or a marker, which also limits the rate of counts.
 const RECOUNT: Duration = Duration::from_secs(1);
 
 /// The use of both limits on one shard.
@@ -29,11 +30,16 @@ pub(crate) struct ProducerShares {
     shard: RefCell<Shares>,
     /// Only for the partitions that have many producers.
     partitions: RefCell<BTreeMap<TopicPartition, Shares>>,
-    /// Rises when the shard's limit refuses a producer.
-    refusals: Watch,
+    /// Rises when a count should come soon.
+    doubts: Watch,
 }
 
 impl ProducerShares {
+    /// A marker is about to add a producer. No client is charged for that.
+    pub fn on_marker(&self) {
+        self.doubts.raise(self.doubts.value() + 1);
+    }
+
     /// Forgets a deleted topic.
     pub fn forget(&self, topic: TopicId) {
         self.partitions.borrow_mut().retain(|id, _| id.topic != topic);
@@ -58,7 +64,7 @@ pub(super) fn admit<E: NetEnv>(
     let fits_shard = || {
         let fits =
             shares.shard.borrow_mut().take(tenant, 1, shard.options().broker.shard_producers_max);
-        shares.refusals.raise(shares.refusals.value() + u64::from(!fits));
+        shares.doubts.raise(shares.doubts.value() + u64::from(!fits));
         fits
     };
     let fits = log.with_producers(|all| {
@@ -79,20 +85,24 @@ pub(super) async fn count<E: NetEnv>(shard: Shard<E>, every: Duration) {
     let (env, shares) = (shard.env(), &shard.0.producers);
     let max = shard.options().broker.shard_producers_max;
     while shard.0.phase.stopping.value() == 0 {
-        let refused = async {
-            let _ = shares.refusals.reach(shares.refusals.value() + 1).await;
+        let soon = async {
+            let _ = shares.doubts.reach(shares.doubts.value() + 1).await;
             env.sleep_until(env.now().after(RECOUNT)).await;
         };
         let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
-        future::or(stopping, future::or(refused, env.sleep_until(env.now().after(every)))).await;
-        let all = shard.0.partitions.all();
-        let total = || all.iter().map(|(_, it)| it.log().with_producers(|all| all.len())).sum();
-        if total() > max / 2 {
-            for (_, partition) in &all {
-                partition.log().evict_idle_producers();
+        future::or(stopping, future::or(soon, env.sleep_until(env.now().after(every)))).await;
+        let len = |partition: &Partition<E>| partition.log().with_producers(|all| all.len());
+        let mut all = shard.0.partitions.all();
+        let mut total: usize = all.iter().map(|(_, partition)| len(partition)).sum();
+        // The fullest first, so that a flood of producers costs its own partitions their memory.
+        all.sort_by_key(|(_, partition)| Reverse(len(partition)));
+        for (_, partition) in &all {
+            if total > max / 2 {
+                total = total.saturating_sub(partition.log().evict_idle_producers());
                 env.turn().await;
             }
         }
-        shares.shard.borrow_mut().count(total(), max);
+        all.iter().for_each(|(_, partition)| partition.log().set_crowded(total > max / 2));
+        shares.shard.borrow_mut().count(total, max);
     }
 }

@@ -16,8 +16,16 @@ use crate::broker::shares::Tenant;
 pub enum Work {
     /// A request for the controller.
     Decide,
-    /// A response that is gathered from partitions or coordinators.
-    Gather,
+    /// A response that is gathered from partitions or coordinators, by the key of its API.
+    Gather(i16),
+    /// Any other long request, likewise. Handling it takes many times its bytes.
+    Long(i16),
+    /// A Fetch that has reserved less memory than its first batch may take.
+    ShortFetch,
+    /// A JoinGroup or SyncGroup, by a hash of its member. Each response copies the member's state.
+    Member(u64),
+    /// Matching a regular expression.
+    Search,
     /// A long response that is built from the metadata image.
     Describe,
     /// A batch on another thread.
@@ -27,7 +35,13 @@ pub enum Work {
 impl Work {
     /// How many requests of one client do it at once on a shard.
     fn at_once_max(self) -> u64 {
-        if self == Work::Gather { 4 } else { 1 }
+        match self {
+            Work::Decide | Work::Describe | Work::Search | Work::Aside(_) => 1,
+            // A member's second request ends its first one.
+            Work::Member(_) => 2,
+            Work::Gather(_) => 4,
+            Work::Long(_) | Work::ShortFetch => 16,
+        }
     }
 }
 
@@ -86,7 +100,7 @@ mod tests {
             let mut second = Box::pin(queues.enter(one, Work::Decide));
             assert!(poll_once(&mut second).await.is_none());
             assert!(poll_once(queues.enter(one, Work::Decide)).await.is_none());
-            assert!(poll_once(queues.enter(one, Work::Gather)).await.is_some());
+            assert!(poll_once(queues.enter(one, Work::Describe)).await.is_some());
             assert!(poll_once(queues.enter(other, Work::Decide)).await.is_some());
             drop(first);
             assert!(poll_once(second).await.is_some());

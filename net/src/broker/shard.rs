@@ -168,7 +168,7 @@ impl Options {
 /// Requests of one connection that may wait for their responses. Clients send at most a handful
 /// (librdkafka up to 1,000 with acks, which then wait in the socket).
 const REQUESTS_IN_FLIGHT_MAX: usize = 64;
-/// Most requests of one shard's clients at the controller. Each needs a connection there, and the
+/// Most requests of one shard's clients that wait for the controller. Each needs a connection there, and the
 /// controller must keep some for heartbeats.
 const DECIDING_MAX: u64 = 8;
 /// Most connections of one shard; each costs a descriptor and about 20 KiB.

@@ -295,6 +295,9 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
         Ok(partition) => partition,
         Err(error) => return errors::of_unavailable(&error),
     };
+    if !partition.log().with_producers(|all| all.knows(marker.producer)) {
+        shard.0.producers.on_marker();
+    }
     match partition.append_marker(marker) {
         Ok(ticket) => ticket
             .done()

@@ -15,6 +15,7 @@ use super::{Arrival, serve};
 use crate::api::context::Role;
 use crate::api::quotas::BURST;
 use crate::broker::shard::Shard;
+use crate::broker::shares::host_of;
 use crate::broker::usage::{Counted, Meter};
 use crate::env::{Listener, NetEnv, Stream};
 
@@ -69,6 +70,9 @@ async fn next<E: NetEnv>(shard: &Shard<E>, listener: &E::Listener, role: Role) -
     let stream = loop {
         env.turn().await;
         match listener.accept().await {
+            Ok(stream) if role == Role::Client && is_crowding(shard, stream.peer().ip()) => {
+                continue;
+            }
             Ok(stream) => break stream,
             Err(error) => tracing::warn!(%error, "a connection was not accepted"),
         }
@@ -83,13 +87,19 @@ async fn next<E: NetEnv>(shard: &Shard<E>, listener: &E::Listener, role: Role) -
             env.sleep_until(env.now().after(delay.min(DELAY_MAX))).await;
         }
     }
-    // Connections that have made way keep their descriptors until their requests end.
     while options.usage.connections() >= shard.dynamic().connections.max
-        || shard.connections().len() > options.connections_max + options.connections_max / 4
+        || shard.connections().len() > options.connections_max + options.connections_max / 2
     {
         env.sleep_until(env.now().after(PAUSE)).await;
     }
     stream
+}
+
+/// Whether the shard is well over its limit, mostly with this host's connections. Those that have made
+/// way keep their descriptors until their requests end.
+fn is_crowding<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> bool {
+    let max = shard.options().connections_max;
+    shard.connections().len() > max + max / 4 && shard.0.budget.accounts(host_of(from)) > max / 2
 }
 
 /// Counts a client's connection, and returns its delay. The error names the limit that it exceeds.

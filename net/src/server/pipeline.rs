@@ -5,6 +5,7 @@
 //! | authenticate | `authenticate` | answers SASL, and lets only known clients pass: [`super::authentication`] |
 //! | decode | `start` | reads the header, and builds the [`RequestContext`] |
 //! | quota | `throttle` | delays a client that is over a quota: [`crate::api::quotas`] |
+//! | queue | `enter` | lets few costly requests of one client run at once: [`crate::broker::queues`] |
 //! | authorize, handle | `start`, `write_all` | the handler checks each resource ([`crate::api::authorizer`]) and does the work |
 //! | encode | `seal` | charges the response, and sets its throttle time |
 //! | measure | `send` | writes the response, and records its times and bytes |
@@ -12,7 +13,8 @@
 //! The quota comes before the authorizer, so that denied requests count, too.
 //!
 //! When a client hangs up, its reader raises `Connection::left`. A parked Fetch then cancels its calls
-//! to other shards, reads once more and answers. A waiting JoinGroup is dropped without a response.
+//! to other shards, reads once more and answers. A waiting JoinGroup is dropped without a response,
+//! and so is a request that still waits in its queue.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -34,7 +36,8 @@ use crate::api::dispatch::dispatch;
 use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
 use crate::api::quotas::Quotas;
-use crate::broker::queues::Work;
+use crate::broker::deadline::in_time;
+use crate::broker::queues::{Place, Work};
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
@@ -51,6 +54,10 @@ use crate::wire::{DecodeErrorKind, Message, Outgoing, Reader, RequestHeader};
 
 /// Responses that are ready together leave in one write, up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
+/// Longest request that needs no place in its client's queue, in bytes.
+const SHORT_BYTES_MAX: usize = 2 << 10;
+/// Longest wait in that queue: half of the clients' default `request.timeout.ms`.
+const QUEUED_MAX: Duration = Duration::from_secs(15);
 /// How often a delayed request checks whether its quota has changed.
 const THROTTLE_STEP: Duration = Duration::from_secs(1);
 /// Longest delay that a request waits out after its client has hung up, as one with acks=0 may.
@@ -335,38 +342,48 @@ impl<E: NetEnv> Connection<E> {
     ) -> Result<Option<Outgoing>, End> {
         let mut body = Reader::of_request(&frame);
         let header = RequestHeader::decode(&mut body)?;
-        let (queues, tenant) =
-            (&self.shard.0.queues, Tenant::of(&client.principal, client.peer.ip()));
-        let (_place, held) = match header.api.handling {
-            Handling::Gathers => {
-                let entered = async { Some(queues.enter(tenant, Work::Gather).await) };
-                let Some(place) = future::or(entered, self.hung_up()).await else {
-                    return Ok(None);
-                };
-                (Some(place), Some(self.set_aside().await))
-            }
-            // A change is carried out even if its client has left.
-            Handling::Decides => (Some(queues.enter(tenant, Work::Decide).await), None),
-            Handling::Plain | Handling::Waits => (None, None),
+        let (key, handling) = (header.api.key, header.api.handling);
+        let is_long = frame.len() > SHORT_BYTES_MAX && self.listener.role == Role::Client;
+        let work = match handling {
+            Handling::Gathers => Some(Work::Gather(key)),
+            Handling::Decides => Some(Work::Decide),
+            Handling::Plain if is_long => Some(Work::Long(key)),
+            Handling::Plain | Handling::Waits => None,
+        };
+        let _place = match work {
+            Some(work) => Some(self.enter(client, work).await?),
+            None => None,
+        };
+        let held = match handling {
+            Handling::Gathers => Some(self.set_aside(received_at).await),
+            _ => None,
         };
         let policy = Policy::new(self.shard.options(), self.shard.image());
         let context = RequestContext::new(&header, client, &policy, received_at);
         let handled = async { Some(dispatch(&self.shard, context, body).await) };
         let left = async {
-            if header.api.handling != Handling::Waits {
+            if handling != Handling::Waits {
                 future::pending::<()>().await;
             }
-            self.hung_up().await
+            let _ = self.left.reach(1).await;
+            None
         };
         let response = future::or(handled, left).await.transpose();
         drop(held);
         Ok(response.map_err(|error| End::Body { api: header.api.name, error })?.map(Outgoing::from))
     }
 
-    /// Returns when the client has hung up.
-    async fn hung_up<T>(&self) -> Option<T> {
-        let _ = self.left.reach(1).await;
-        None
+    /// Waits in the client's queue. A request that its client has given up must not run later: the client
+    /// may have sent a newer change elsewhere.
+    async fn enter(&self, client: &Client, work: Work) -> Result<Place<'_>, End> {
+        let tenant = Tenant::of(&client.principal, client.peer.ip());
+        let entered = async { Ok(self.shard.0.queues.enter(tenant, work).await) };
+        let left = async {
+            let _ = self.left.reach(1).await;
+            Err(End::Closed)
+        };
+        let until = Some(self.shard.env().now().after(QUEUED_MAX));
+        in_time(&self.shard, until, future::or(entered, left)).await.ok_or(End::Queued)?
     }
 
     /// Charges the bytes of a Fetch response, and tells the client how long to pause.

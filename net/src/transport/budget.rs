@@ -74,6 +74,11 @@ impl Budget {
         Arc::new(Account { own: AtomicUsize::new(0), host, shard: self.held.clone() })
     }
 
+    /// About how many accounts a host has.
+    pub fn accounts(&self, host: IpAddr) -> usize {
+        self.hosts.borrow().get(&host).map_or(0, Weak::strong_count)
+    }
+
     /// Forgets the hosts that have no connection any more.
     pub fn forget_hosts(&self) {
         self.hosts.borrow_mut().retain(|_, host| host.strong_count() > 0);

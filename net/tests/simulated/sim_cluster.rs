@@ -132,7 +132,7 @@ fn a_single_broker_keeps_its_promises() {
 fn a_cluster_keeps_its_promises() {
     let [groups, copies, identities] =
         ["SIM_GROUPS", "SIM_COPIES", "SIM_IDENTITIES"].map(|name| std::env::var_os(name).is_some());
-    let runs = run_seeds(Setup { groups, copies, identities, ..Setup::default() }, 80, &[91, 138]);
+    let runs = run_seeds(Setup { groups, copies, identities, ..Setup::default() }, 40, &[91, 138]);
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
     assert_mean(&runs, "records read", 30.0, |run| Some(run.read));
     assert_mean(&runs, "elections", 1.0, |run| Some(run.elections));

@@ -1,5 +1,6 @@
 //! One client sends the same short request on many connections, and each request needs much memory.
 
+use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
 use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::wire::encode_request;
 
@@ -53,6 +54,41 @@ fn requests_for_the_controller_are_expanded_one_at_a_time() {
         ElectLeadersRequest { topic_partitions: Some(topics.into()), ..Default::default() };
     let frame = encode_request(&request, 2, 1, None).into_bytes();
     stays_small(&broker, (1, 40), |_| frame.clone());
+}
+
+#[test]
+fn long_requests_are_handled_a_few_at_a_time() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    create(&mut broker.client(), "t");
+    let topics = vec![RequestTopic { name: "t", partitions: vec![0; 5_000].into() }].into();
+    let dirs = vec![RequestDir { path: data.path().to_str().expect("UTF-8"), topics }].into();
+    let frame = encode_request(&AlterReplicaLogDirsRequest { dirs }, 1, 1, None).into_bytes();
+    stays_small(&broker, (1, 500), |_| frame.clone());
+}
+
+#[test]
+fn a_fetch_of_one_byte_does_not_take_a_batch_beyond_the_budget() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    create(&mut broker.client(), "t");
+    let partitions = vec![fetch::RequestPartition::default()].into();
+    let topics = vec![fetch::RequestTopic { topic: "t", partitions, ..Default::default() }].into();
+    let poll = FetchRequest {
+        max_wait_ms: 5_000,
+        min_bytes: 1,
+        max_bytes: 1,
+        topics,
+        ..Default::default()
+    };
+    let frame = encode_request(&poll, 11, 1, None).into_bytes();
+    // All of them wake up for the same batch.
+    stays_small(&broker, (1, 1_000), |at| {
+        if at == 999 {
+            produce_bytes(&mut broker.client(), "t", &vec![1; 900 << 10], -1);
+        }
+        frame.clone()
+    });
 }
 
 #[test]

@@ -88,7 +88,7 @@ impl<E: Env> Writer<E> {
                 file.put(&vec![0; last + 1], position).map_err(|error| failed(&path, error))?;
             }
             // A process that was killed may have left it written and not flushed.
-            file.sync().await.map_err(|error| failed(&path, error))?;
+            file.sync_first().await.map_err(|error| failed(&path, error))?;
             let len = bytes.len() as u64;
             let placed = frames.iter().map(|(frame, end)| Placed { end: *end, crc: frame.crc });
             let segment = Segment { first, path, file, len, placed: placed.collect() };

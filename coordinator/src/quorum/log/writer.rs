@@ -162,7 +162,7 @@ impl<E: Env> Writer<E> {
         let file = patiently(&self.env, async || self.env.open(&path, Open::Create)).await?;
         let mut segment: Segment<E> = Segment { first, path, file, len: 0, placed: Vec::new() };
         grow(&mut segment, 1).await?;
-        segment.file.sync().await?;
+        segment.file.sync_first().await?;
         self.sync_names().await?;
         self.segments.push_back(segment);
         Ok(())
@@ -196,7 +196,7 @@ impl<E: Env> Writer<E> {
             last.placed.truncate((end - last.first) as usize);
             last.len = last.position();
             last.file.truncate(last.len)?;
-            last.file.sync().await?;
+            last.file.sync_first().await?;
         }
         self.synced = self.synced.min(end);
         Ok(())

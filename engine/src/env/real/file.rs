@@ -181,6 +181,10 @@ impl env::File for RealFile {
         let lane = flushes.next.get();
         flushes.next.set((lane + 1) % FLUSHES_MAX);
         let _turn = flushes.lanes[lane].take().await;
+        self.sync_first().await
+    }
+
+    async fn sync_first(&self) -> io::Result<()> {
         let (device, inode) = (self.device.clone(), self.inode);
         let is_long = self.unflushed.take() >= LONG_FLUSH_BYTES;
         let flush = move |file: &File| {

@@ -220,3 +220,12 @@ fn markers_that_end_nothing_leave_room_for_producers() {
     (1..10).for_each(|id| table.end(id, 0, 0));
     assert!(table.0.has_room_for(ProducerId(10), Timestamp(0)));
 }
+
+#[test]
+fn a_marker_adds_no_producer_while_the_owner_is_crowded() {
+    let mut table = Table::new();
+    table.write(writer(1, 0, 0), true);
+    table.0.is_crowded = true;
+    (1..3).for_each(|id| table.end(id, 0, 0));
+    assert_eq!((table.0.len(), table.stable(3)), (1, 3));
+}

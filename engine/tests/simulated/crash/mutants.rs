@@ -57,9 +57,11 @@ fn mutants_are_caught() {
     for mutant in Mutant::ALL {
         let first = match mutant {
             Mutant::RemoveMarkersEarly => 554,
-            Mutant::CleanForAborted => 92,
+            Mutant::CleanForAborted => 129,
+            Mutant::SwapForwards => 82,
+            Mutant::ReplayTorn => 35,
             Mutant::CutForwards => 130,
-            Mutant::KeepCutEpochs => 41,
+            Mutant::KeepCutEpochs => 52,
             Mutant::CutUnsynced => 22,
             Mutant::SwapUnsynced
             | Mutant::RemoveMarksEarly
