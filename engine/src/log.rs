@@ -22,7 +22,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use crate::batch::{Checked, Stamp, TimestampType};
 use crate::config::LogConfig;
@@ -92,6 +92,8 @@ pub struct Bounds {
     pub unflushed_bytes_max: u64,
     /// Fewest bytes of a [`Span`]. Fewer cost less to copy than to send from the page cache.
     pub span_bytes_min: u64,
+    /// Most files of finished segments that all logs of a shard keep open for readers.
+    pub old_files_max: usize,
     /// A mutant, to test the crash test; `None` everywhere else.
     pub mutant: Option<Mutant>,
 }
@@ -108,6 +110,7 @@ impl Default for Bounds {
             checkpoint_bytes: 64 << 20,
             unflushed_bytes_max: 64 << 20,
             span_bytes_min: 48 << 10,
+            old_files_max: 512,
             mutant: None,
         }
     }
@@ -132,6 +135,8 @@ pub struct Shared<E: Env> {
     journal: Rc<OnceCell<Journal<E>>>,
     /// Work on other threads, by [`Aside`].
     aside: Rc<[Turns; 3]>,
+    /// The finished segments that readers have opened, oldest first.
+    opened: Rc<RefCell<VecDeque<Weak<Segment<E>>>>>,
     /// Limits.
     pub bounds: Bounds,
 }
@@ -139,7 +144,8 @@ pub struct Shared<E: Env> {
 impl<E: Env> Shared<E> {
     /// For logs that flush their own segments, until a journal is set.
     pub fn new(bounds: Bounds) -> Shared<E> {
-        Shared { disk: Disk::default(), journal: Rc::default(), aside: Rc::default(), bounds }
+        let (disk, journal, aside, opened) = Default::default();
+        Shared { disk, journal, aside, opened, bounds }
     }
 
     /// Runs work on another thread, such as scanning a batch that would stall the shard
@@ -194,7 +200,7 @@ pub(crate) struct Inner<E: Env> {
     /// Tracks the tasks that work for this log.
     pub gate: Gate,
     /// A handle for those tasks.
-    pub me: std::rc::Weak<Inner<E>>,
+    pub me: Weak<Inner<E>>,
 }
 
 pub(crate) struct State<E: Env> {

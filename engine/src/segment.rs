@@ -136,6 +136,17 @@ impl<E: Env> Segment<E> {
         Ok(file)
     }
 
+    pub fn is_open(&self) -> bool {
+        self.file.borrow().is_some()
+    }
+
+    /// Closes the file, unless that could lose a write's error or the file itself.
+    pub fn close(&self) {
+        if !self.replaced.get() && !self.dirty.get() {
+            self.file.take();
+        }
+    }
+
     /// Closes the file if it was not used since the last call (readers in flight keep theirs).
     pub fn rest(&self) {
         self.checked.forget();

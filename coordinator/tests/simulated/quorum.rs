@@ -141,9 +141,9 @@ fn the_same_seed_is_the_same_run() {
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
         let first = match mutant {
-            Mutant::VoteUnsynced => 65,
+            Mutant::VoteUnsynced => 84,
             Mutant::KeepTruncated => 60,
-            Mutant::ShowReplaced => 15,
+            Mutant::ShowReplaced => 18,
             _ => 0,
         };
         kit::catch(mutant, first, |seed, active| match mutant {

@@ -84,6 +84,9 @@ impl Survey {
     }
 }
 
+/// Most segments of one group. Its swap keeps all their files open.
+const GROUP_LEN_MAX: usize = 256;
+
 /// Groups the segments that begin below `to`, oldest first, by position. Each group is merged into
 /// one segment, and fits the size limit even if nothing is removed (`Cleaner.groupSegmentsBySize`).
 pub fn groups(segments: &[Extent], to: Offset, segment_bytes_max: u64) -> Vec<Range<usize>> {
@@ -93,7 +96,9 @@ pub fn groups(segments: &[Extent], to: Offset, segment_bytes_max: u64) -> Vec<Ra
     for (at, segment) in touched.enumerate() {
         let fits = |group: &&mut Range<usize>| {
             let span = segment.end.since(segments[group.start].base);
-            bytes + segment.bytes <= segment_bytes_max && span <= SPAN_MAX
+            bytes + segment.bytes <= segment_bytes_max
+                && span <= SPAN_MAX
+                && group.len() < GROUP_LEN_MAX
         };
         match groups.last_mut().filter(fits) {
             Some(group) => {

@@ -427,6 +427,10 @@ impl<E: Env> Round<'_, E> {
                     Err(RecordFault::Bomb) => self.decide_aside(filter, &batch, place).await?,
                     fate => fate?,
                 };
+                if output.bytes() > u64::from(u32::MAX) {
+                    // Batches can grow when they are compressed anew. Positions have 32 bits.
+                    return Err(RecordFault::Bomb.into());
+                }
                 changed |= !matches!(fate, Fate::Whole);
                 let written = write(output, &found, fate).await;
                 written.map_err(|error| self.log.why(error))?;

@@ -194,6 +194,7 @@ impl<E: Env> Inner<E> {
             let (last, len) = (found.batch().last_offset(), found.range.len());
             segment.checked.on_read(found.pos..found.pos + len as u64);
             if last < from {
+                self.env.turn().await;
                 continue;
             }
             let over = chunk.bytes + len > limit.bytes_max;
@@ -261,6 +262,19 @@ impl<E: Env> Inner<E> {
         self.walk_in_steps(segment, pos, at, 64 << 10).await
     }
 
+    /// A segment's file. A log may have more segments than the process has descriptors, so this closes
+    /// the old segment that was opened longest ago. Its readers keep the file.
+    pub(super) fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
+        if segment.finished.get() && !segment.is_open() {
+            let mut opened = self.shared.opened.borrow_mut();
+            opened.push_back(Rc::downgrade(segment));
+            if opened.len() > self.shared.bounds.old_files_max {
+                opened.pop_front().and_then(|oldest| oldest.upgrade()).inspect(|it| it.close());
+            }
+        }
+        segment.file(&self.env, &self.dir)
+    }
+
     async fn walk_in_steps(
         &self,
         segment: &Rc<Segment<E>>,
@@ -268,7 +282,7 @@ impl<E: Env> Inner<E> {
         at: Offset,
         first_bytes: usize,
     ) -> Result<Walk<E>, ReadError> {
-        let file = segment.file(&self.env, &self.dir)?;
+        let file = self.file_to_read(segment)?;
         let cursor = Cursor::new(file, pos, segment.size.get(), first_bytes);
         let holes = self.state.borrow().holes;
         Ok(Walk { segment: segment.clone(), cursor, at, holes, ahead: None })

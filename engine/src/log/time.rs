@@ -56,6 +56,7 @@ impl<E: Env> Log<E> {
                 Err(_) if self.is_deleted(&segment) => {}
                 found => return found,
             }
+            self.0.env.turn().await;
         }
         Ok(None)
     }
@@ -103,6 +104,7 @@ impl<E: Env> Log<E> {
                 Err(_) if self.is_deleted(&segment) => {}
                 Err(error) => return Err(error),
             }
+            self.0.env.turn().await;
         }
         Ok(max)
     }
@@ -160,8 +162,9 @@ impl<E: Env> Inner<E> {
     ) -> Result<Option<Timestamp>, ReadError> {
         let (start, next) = {
             let state = self.state.borrow();
-            let after = state.segments.iter().find(|s| s.base > segment.base).map(|s| s.base);
-            (state.start, after.unwrap_or(state.end))
+            let after =
+                state.segments.get(state.segments.partition_point(|s| s.base <= segment.base));
+            (state.start, after.map_or(state.end, |after| after.base))
         };
         self.ensure_index(segment).await?;
         let (mut max, mut from) = (None, (0, segment.base));

@@ -21,7 +21,7 @@ const MAGIC: u32 = 0x7869_4252;
 /// Version of the saved form.
 const VERSION: u32 = 3;
 
-/// Entries a segment can have at the most: 2 GiB of segment at the smallest interval, 4 KiB.
+/// Most entries of a segment.
 pub const ENTRIES_MAX: usize = 1 << 19;
 
 /// One indexed batch.
@@ -80,7 +80,9 @@ impl Index {
 
     /// Notes the batch that was appended at `pos`. Positions and offsets only rise.
     pub fn on_batch(&mut self, base: Offset, pos: u32, len: u32, max_timestamp: Timestamp) {
-        if self.since_entry >= self.interval && self.entries.len() < ENTRIES_MAX {
+        // The second half of the entries must reach the end of the largest segment.
+        let least = if self.entries.len() < ENTRIES_MAX / 2 { 0 } else { 8 << 10 };
+        if self.since_entry >= self.interval.max(least) && self.entries.len() < ENTRIES_MAX {
             let max_before = self.max.unwrap_or(Timestamp(i64::MIN));
             self.entries.push(Entry { offset: base, pos, max_before });
             self.since_entry = 0;
@@ -226,6 +228,14 @@ impl Index {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_smallest_interval_still_reaches_the_end_of_the_largest_segment() {
+        let (mut index, count) = (Index::new(0), 1 << 21);
+        (0..count)
+            .for_each(|n| index.on_batch(Offset::new(n), n as u32 * 1024, 1024, Timestamp(0)));
+        assert!(index.at_or_before(Offset::MAX).unwrap().1.value() > count - 16);
+    }
     use crate::batch::Marker;
     use crate::ids::ProducerId;
 

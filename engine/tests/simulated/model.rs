@@ -93,6 +93,7 @@ impl World {
             checkpoint_bytes: random.between(1_000, 50_000),
             unflushed_bytes_max: random.between(1_000, 50_000),
             span_bytes_min: 1,
+            old_files_max: 2,
             mutant: None,
         };
         let shared = Shared::new(bounds);
@@ -396,6 +397,28 @@ fn a_log_is_a_list_of_batches() {
 fn a_compacted_log_is_a_list_of_what_is_newest() {
     let shrunk: u64 = seeds::all(seeds::chosen(75), |seed| Ok(run(seed, 8))).iter().sum();
     assert!(!seeds::are_default() || shrunk > 75 * 10_000, "{shrunk} bytes were removed");
+}
+
+#[test]
+fn a_log_may_have_more_segments_than_there_are_descriptors() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let mut world = World::new(env, sim.workload(0)).await;
+        world.config = LogConfig { segment_bytes: 14, ..LogConfig::default() };
+        world.log.configure(Rc::new(world.config));
+        for _ in 0..30 {
+            world.append();
+            world.log.flush().await.unwrap();
+        }
+        world.reopen().await;
+        node.disk().set_open_files_max(10);
+        let found = world.log.find_time(engine::time::Timestamp(i64::MAX), Offset::MAX).await;
+        assert_eq!(found.unwrap(), None);
+        world.read_everything().await;
+    })
+    .expect("nobody ends the node");
 }
 
 #[test]

@@ -29,10 +29,8 @@ use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::fetch_session::{Key, Plan, Reported, TopicKey, Want};
 use crate::broker::partitions::Unavailable;
-use crate::broker::queues::Work;
 use crate::broker::read::{self, Fault, Found, Growth, ReadPart, ReadSpec};
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
 use crate::transport::budget::{self, Account, Held};
@@ -50,8 +48,6 @@ const LEADERS_VERSION_MIN: i16 = 16;
 const SHARE_OF_ROOM: usize = 4;
 /// A Fetch waits while its share is smaller than this, in bytes.
 const ROOM_BYTES_MIN: usize = 64 << 10;
-/// A Fetch gets its first batch whole (KIP-74). By default that has up to about this many bytes.
-const BATCH_BYTES: usize = 1 << 20;
 /// A Fetch that has read too little reads it all again when more arrives. It pauses this long per
 /// MiB first, so that a client that wants very much at once does not keep the shard reading.
 const LOOK_PAUSE_PER_MIB: Duration = Duration::from_millis(10);
@@ -63,7 +59,6 @@ const PARTITION_BYTES: usize = size_of::<((Key, Want), Part)>();
 pub struct Fetch {
     version: i16,
     correlation_id: i32,
-    tenant: Tenant,
     max_wait: Duration,
     min_bytes: usize,
     bytes_max: usize,
@@ -84,6 +79,7 @@ struct Part {
     bytes: usize,
     next: Option<Offset>,
     aborted: Vec<Aborted>,
+    _held: Option<Held>,
 }
 
 /// Brings the request's session to this shard, if any shard has it. The client may have created the
@@ -127,7 +123,6 @@ pub async fn start<E: NetEnv>(
     Fetch {
         version: context.version,
         correlation_id: context.correlation_id,
-        tenant: context.tenant(),
         max_wait: deadline::patience(request.max_wait_ms),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
@@ -227,13 +222,9 @@ impl Fetch {
         let deadline = shard.env().now().after(self.max_wait);
         loop {
             let (room, held) = self.room(shard, account, left).await;
-            let place = match room < BATCH_BYTES {
-                true => Some(shard.0.queues.enter(self.tenant, Work::ShortFetch).await),
-                false => None,
-            };
             let begun = shard.env().now();
             let (targets, parts) = self.read(shard, &plan, room).await;
-            drop((held, place));
+            drop(held);
             let bytes: usize = parts.iter().map(|part| part.bytes).sum();
             // When memory is short, the client may never get as much as it waits for. Batches are
             // whole, so they rarely fill the reserved memory exactly.
@@ -479,6 +470,7 @@ impl Part {
             bytes: 0,
             next: None,
             aborted: Vec::new(),
+            _held: None,
         }
     }
 
@@ -492,7 +484,7 @@ impl Part {
 
     fn found(part: ReadPart) -> Part {
         match part.read {
-            Ok(Found { pieces, bytes, next, diverging, aborted }) => Part {
+            Ok(Found { pieces, bytes, next, diverging, aborted, held }) => Part {
                 high_watermark: part.high_watermark.to_wire(),
                 last_stable: part.last_stable.to_wire(),
                 log_start: part.log_start.to_wire(),
@@ -502,6 +494,7 @@ impl Part {
                 bytes,
                 next,
                 aborted,
+                _held: held,
             },
             Err(fault) => {
                 if let Fault::Read(error) = &fault

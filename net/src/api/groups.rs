@@ -42,12 +42,13 @@ async fn enter<'s, E: NetEnv>(
     shard: &'s Shard<E>,
     context: RequestContext<'_>,
     group: &str,
-    member: &str,
+    (instance, member): (Option<&str>, &str),
 ) -> Option<Place<'s>> {
-    if member.is_empty() {
+    if instance.is_none() && member.is_empty() {
         return None;
     }
-    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((group, member));
+    let hash =
+        BuildHasherDefault::<DefaultHasher>::new().hash_one((group, instance.unwrap_or(member)));
     Some(shard.0.queues.enter(context.tenant(), Work::Member(hash)).await)
 }
 
@@ -82,13 +83,9 @@ pub async fn join<E: NetEnv>(
         may_skip_assignment: context.version >= 9,
         topics: view(shard, context),
     };
-    let _place = enter(
-        shard,
-        context,
-        request.group_id,
-        request.group_instance_id.unwrap_or(request.member_id),
-    )
-    .await;
+    let _place =
+        enter(shard, context, request.group_id, (request.group_instance_id, request.member_id))
+            .await;
     let member = request.member_id.to_owned();
     let joined = match ask(shard, context, request.group_id, Request::Join(join)).await {
         Ok(Reply::Joined(joined)) => joined,
@@ -171,7 +168,7 @@ pub async fn sync<E: NetEnv>(
         assignments: given.map(|one| (one.member_id.to_owned(), one.assignment.to_vec())).collect(),
         topics: view(shard, context),
     };
-    let _place = enter(shard, context, request.group_id, request.member_id).await;
+    let _place = enter(shard, context, request.group_id, (None, request.member_id)).await;
     let answer = match ask(shard, context, request.group_id, Request::Sync(sync)).await {
         Ok(Reply::Synced(Ok(synced))) => SyncGroupResponse {
             protocol_type: synced.protocol_type.map(Cow::Owned),

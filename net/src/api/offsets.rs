@@ -107,7 +107,13 @@ pub async fn list_offsets<E: NetEnv>(
                 (Wanted::Tiered, Ok(_)) => Some(Ok(None)),
                 (Wanted::Point(point), Ok(id)) => {
                     let leader_epoch = epoch_of(partition.current_leader_epoch);
-                    asks.push(Query::FindOffset { id, point, leader_epoch, isolation });
+                    asks.push(Query::FindOffset {
+                        id,
+                        tenant: context.tenant(),
+                        point,
+                        leader_epoch,
+                        isolation,
+                    });
                     None
                 }
             });

@@ -9,8 +9,10 @@ use replication::{Isolation, Partition};
 
 use crate::broker::moves::{self, Move};
 use crate::broker::partitions::Unavailable;
+use crate::broker::queues::Work;
 use crate::broker::read::Fault;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 
 /// A query about one partition, or a small operation on it.
@@ -22,6 +24,8 @@ pub enum Query {
     FindOffset {
         /// The partition.
         id: TopicPartition,
+        /// The client.
+        tenant: Tenant,
         /// Which point.
         point: Point,
         /// The client's current leader epoch.
@@ -150,7 +154,11 @@ pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Query) -> QueryResult {
             });
             Size { bytes: log.size(), start: log.start(), end: log.end(), dir, future }
         })),
-        Query::FindOffset { point, leader_epoch, isolation, .. } => {
+        Query::FindOffset { tenant, point, leader_epoch, isolation, .. } => {
+            let _place = match point {
+                Point::Earliest | Point::Latest => None,
+                _ => Some(shard.0.queues.enter(tenant, Work::Lookup).await),
+            };
             QueryResult::FoundOffset(match partition {
                 Ok(partition) => find(&partition, point, leader_epoch, isolation).await,
                 Err(error) => Err(error.into()),

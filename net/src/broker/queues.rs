@@ -20,8 +20,8 @@ pub enum Work {
     Gather(i16),
     /// Any other long request, likewise. Handling it takes many times its bytes.
     Long(i16),
-    /// A Fetch that has reserved less memory than its first batch may take.
-    ShortFetch,
+    /// A search by time in a partition of this shard.
+    Lookup,
     /// A JoinGroup or SyncGroup, by a hash of its member. Each response copies the member's state.
     Member(u64),
     /// Matching a regular expression.
@@ -36,11 +36,11 @@ impl Work {
     /// How many requests of one client do it at once on a shard.
     fn at_once_max(self) -> u64 {
         match self {
-            Work::Decide | Work::Describe | Work::Search | Work::Aside(_) => 1,
+            Work::Decide | Work::Describe | Work::Search | Work::Lookup | Work::Aside(_) => 1,
             // A member's second request ends its first one.
             Work::Member(_) => 2,
             Work::Gather(_) => 4,
-            Work::Long(_) | Work::ShortFetch => 16,
+            Work::Long(_) => 16,
         }
     }
 }

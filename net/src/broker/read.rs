@@ -14,6 +14,7 @@ use replication::leader::EpochMismatch;
 use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
+use crate::transport::budget::Held;
 
 /// The parameters for reading one partition.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +64,8 @@ pub struct Found {
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The aborted transactions among these batches, if the client skips aborted records.
     pub aborted: Vec<Aborted>,
+    /// The memory of a first batch that is larger than the client asked for.
+    pub held: Option<Held>,
 }
 
 /// Why nothing was read.
@@ -156,6 +159,11 @@ async fn read_one<E: NetEnv>(
             return answer(Err(error.into()));
         }
     };
+    // No Fetch has reserved memory for such a batch. Without memory its client has to ask again.
+    let held = (chunk.bytes > bytes_max).then(|| shard.0.oversized.hold(chunk.bytes));
+    if held.is_some() && shard.0.oversized.held() > shard.0.budget.bytes_max().max(chunk.bytes) {
+        return answer(Ok(Found::default()));
+    }
     let aborted = match spec.isolation {
         Isolation::Uncommitted => Vec::new(),
         Isolation::Committed => match partition.aborted(&chunk).await {
@@ -168,7 +176,7 @@ async fn read_one<E: NetEnv>(
     };
     let pieces = chunk.slices.into_iter().map(Piece::Memory).collect();
     let next = (chunk.bytes > 0).then_some(chunk.next);
-    answer(Ok(Found { next, pieces, bytes: chunk.bytes, diverging: None, aborted }))
+    answer(Ok(Found { next, pieces, bytes: chunk.bytes, diverging: None, aborted, held }))
 }
 
 impl ReadPart {

@@ -8,6 +8,7 @@ use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -51,7 +52,7 @@ use crate::config::{BrokerConfig, Resolved, Shown};
 use crate::env::NetEnv;
 use crate::metrics::survey::Traffic;
 use crate::metrics::{Metrics, ShardMetrics, Stage};
-use crate::transport::budget::Budget;
+use crate::transport::budget::{Account, Budget};
 
 /// The operator's settings, and the per-shard values derived from them. Constant for the life of
 /// the process.
@@ -269,6 +270,8 @@ pub(crate) struct Inner<E: NetEnv> {
     pub throttled: Throttled,
     /// The memory that connections hold on this shard.
     pub budget: Budget,
+    /// Its part for first batches that exceed their Fetch's limit (KIP-74), until their responses are built.
+    pub oversized: Arc<Account>,
     /// The bytes that this shard has appended, and has sent to consumers.
     pub traffic: RefCell<BTreeMap<TopicId, Traffic>>,
     /// The clients' shares of the remembered producers.
@@ -327,6 +330,7 @@ impl<E: NetEnv> Shard<E> {
             peers: Peers::default(),
             notices: Notices::default(),
             throttled: Throttled::default(),
+            oversized: budget.account(Ipv4Addr::UNSPECIFIED.into()),
             budget,
             traffic: RefCell::default(),
             producers: ProducerShares::default(),

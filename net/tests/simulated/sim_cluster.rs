@@ -164,7 +164,7 @@ fn catch<M: Copy + Debug>(setup: Setup, layer: fn(M) -> Mutant, known: &[(M, u64
 #[test]
 fn log_mutants_are_caught() {
     use engine::log::Mutant::*;
-    let known = [(SkipSync, 0), (AnswerEarly, 18), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
+    let known = [(SkipSync, 0), (AnswerEarly, 58), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
     catch(single(), Mutant::Log, &known);
 }
 
@@ -174,7 +174,7 @@ fn replication_mutants_are_caught() {
     let known = [
         (TruncateByWatermark, 5),
         (ReadToEnd, 0),
-        (AdvanceUnderMinIsr, 49),
+        (AdvanceUnderMinIsr, 116),
         (RefusalsForgotten, 0),
     ];
     catch(Setup::default(), Mutant::Replication, &known);
@@ -185,23 +185,23 @@ fn group_mutants_are_caught() {
     use coordinator::group::Mutant::*;
     use coordinator::group::consumer::Mutant::{RevocationNotAwaited, UnreleasedGivenEarly};
     let known = [
-        (CommitToldEarly, 15),
-        (StaleGenerationCommits, 4),
-        (AssignmentToldEarly, 6),
-        (PendingForever, 36),
+        (CommitToldEarly, 18),
+        (StaleGenerationCommits, 6),
+        (AssignmentToldEarly, 37),
+        (PendingForever, 87),
     ];
     catch(with_groups(), Mutant::Groups, &known);
     catch(
         with_groups(),
         Mutant::Consumers,
-        &[(UnreleasedGivenEarly, 0), (RevocationNotAwaited, 1)],
+        &[(UnreleasedGivenEarly, 2), (RevocationNotAwaited, 2)],
     );
 }
 
 #[test]
 fn runtime_mutants_are_caught() {
     use coordinator::runtime::Mutant::*;
-    let known = [(ReplyBeforeCommit, 5), (AnswersWhileLoading, 4), (LoadsToWatermark, 2)];
+    let known = [(ReplyBeforeCommit, 22), (AnswersWhileLoading, 6), (LoadsToWatermark, 3)];
     assert_eq!(known.len(), coordinator::runtime::Mutant::ALL.len());
     catch(with_groups(), Mutant::Runtime, &known);
 }
@@ -210,7 +210,7 @@ fn runtime_mutants_are_caught() {
 fn authorizer_mutants_are_caught() {
     use intruder::Mutant::*;
     let setup = Setup { identities: true, ..Setup::default() };
-    for how in catch(setup, Mutant::Authorizer, &[(AllowsAfterRestart, 0), (ControllerAllows, 0)]) {
+    for how in catch(setup, Mutant::Authorizer, &[(AllowsAfterRestart, 3), (ControllerAllows, 3)]) {
         assert!(how.starts_with("IntruderIsDenied"), "{how}");
     }
 }

@@ -18,7 +18,11 @@ fn start(data: &Path) -> Broker {
 }
 
 /// Sends `rounds` frames on each of `count` connections, and waits until all have an answer or are closed.
-fn stays_small(broker: &Broker, (rounds, count): (usize, usize), frame: impl Fn(usize) -> Vec<u8>) {
+fn stays_small(
+    broker: &Broker,
+    (rounds, count): (usize, usize),
+    mut frame: impl FnMut(usize) -> Vec<u8>,
+) {
     let mut crowd: Vec<_> = (0..count).map(|_| connect(broker)).collect();
     let before = broker.peak_bytes();
     for at in 0..rounds * count {
@@ -113,8 +117,10 @@ fn a_fetch_session_is_not_copied_beyond_the_budget() {
             return encode_request(&poll, 11, 1, None).into_bytes();
         };
         let next = FetchRequest { session_id, session_epoch: nth as i32 + 1, ..Default::default() };
-        // The epochs must arrive in their order.
-        std::thread::sleep(Duration::from_millis(5));
+        // The epochs must arrive in their order, so the broker has to read the last one first.
+        for _ in 0..3 {
+            client.call_in(&MetadataRequest::default(), 9).expect("an answer");
+        }
         encode_request(&next, 11, 1, None).into_bytes()
     });
 }
