@@ -35,11 +35,13 @@ pub trait Stream: 'static {
     /// Writes all `parts` in order, without copying them. A dropped write may have sent any prefix,
     /// so the stream can then only be closed.
     fn write_all(&self, parts: &[IoSlice<'_>]) -> impl Future<Output = io::Result<()>>;
-    /// Writes a region of a file straight from the page cache, like [`Stream::write_all`]. An error, too,
-    /// if the file was cut meanwhile.
-    fn write_region(&self, region: &Region) -> impl Future<Output = io::Result<()>>;
-    /// Holds half-filled packets back, or lets them go (`TCP_CORK`).
-    fn cork(&self, _holds: bool) {}
+    /// Writes `head`, and in the same packet the start of a region, which goes straight from the page
+    /// cache. Like [`Stream::write_all`]; an error, too, if the file was cut meanwhile.
+    fn write_region(
+        &self,
+        head: &[IoSlice<'_>],
+        region: &Region,
+    ) -> impl Future<Output = io::Result<()>>;
     /// Gives the connection away, for [`NetEnv::attach`]. This stream may then only be dropped,
     /// which closes nothing. After an error (no descriptor) the stream is unchanged.
     fn detach(&self) -> io::Result<Self::Detached>;

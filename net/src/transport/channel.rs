@@ -115,32 +115,24 @@ impl<E: NetEnv> Channel<E> {
 
     /// Writes frames from where their bytes lie.
     pub async fn write_frames(&self, frames: &[Outgoing]) -> io::Result<()> {
-        let (mut parts, mut is_corked) = (Vec::new(), false);
+        let mut parts = Vec::new();
         for run in frames.iter().flat_map(Outgoing::runs) {
             match run {
                 Run::Memory(bytes) => parts.push(IoSlice::new(bytes)),
                 Run::File(region) => {
-                    // Without the cork each header would be a packet, and would wake the client.
-                    if !std::mem::replace(&mut is_corked, true) {
-                        self.socket.cork(true);
-                    }
-                    self.write_all(&mut parts).await?;
+                    self.write_region(&mut parts, region).await?;
                     parts.clear();
-                    self.write_region(region).await?;
                 }
             }
         }
-        self.write_all(&mut parts).await?;
-        if is_corked {
-            self.socket.cork(false);
-        }
-        Ok(())
+        self.write_all(&mut parts).await
     }
 
-    async fn write_region(&self, region: &Region) -> io::Result<()> {
+    async fn write_region(&self, head: &mut [IoSlice<'_>], region: &Region) -> io::Result<()> {
         if self.tls.borrow().is_none() {
-            return self.socket.write_region(region).await;
+            return self.socket.write_region(head, region).await;
         }
+        self.write_all(head).await?;
         let mut bytes = vec![0; STEP_BYTES];
         for pos in region.range.clone().step_by(STEP_BYTES) {
             bytes.truncate((region.range.end - pos) as usize);

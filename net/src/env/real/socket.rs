@@ -14,8 +14,8 @@ use nix::sys::socket::{MsgFlags, sendmsg, setsockopt, shutdown, sockopt};
 /// How many parts one system call sends; the kernel takes 1,024, but the list is on the stack.
 const PARTS_PER_SEND: usize = 64;
 
-/// Most bytes of one `sendfile`: about one turn of a shard.
-const REGION_BYTES_PER_SEND: u64 = 1 << 20;
+/// Most bytes of one `sendfile`. With BBR, 1 MiB was a tenth slower.
+const REGION_BYTES_PER_SEND: u64 = 256 << 10;
 
 /// Sets the broker's socket options on an accepted connection.
 pub(super) fn prepare(socket: &TcpStream) -> io::Result<()> {
@@ -44,16 +44,6 @@ fn borrow(fd: &RawFd) -> BorrowedFd<'_> {
 /// Another descriptor of the same connection.
 pub(super) fn duplicate(fd: RawFd) -> io::Result<TcpStream> {
     Ok(borrow(&fd).try_clone_to_owned()?.into())
-}
-
-/// Sets `TCP_CORK`. It fails only if the connection has ended, which the next write finds.
-#[allow(unsafe_code)]
-pub(super) fn cork(fd: RawFd, holds: bool) {
-    let (value, len) = (libc::c_int::from(holds), size_of::<libc::c_int>() as libc::socklen_t);
-    // SAFETY: the kernel reads one `int`, which outlives the call.
-    unsafe {
-        libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_CORK, (&raw const value).cast(), len)
-    };
 }
 
 /// Sends as much of a region as the socket takes now, from position `pos` of its file on.
@@ -103,15 +93,23 @@ impl Cursor {
     }
 }
 
-/// Sends as much as the socket takes now, from the cursor on.
-pub(super) fn send_some(fd: RawFd, parts: &[IoSlice<'_>], at: &Cursor) -> io::Result<usize> {
+/// Sends as much as the socket takes now, from the cursor on. `has_more`: the caller sends more at once.
+///
+/// `TCP_CORK` around a whole response would do the same. But with BBR it cost 1.7 times the processor time
+/// per byte, which went into pacing timers.
+pub(super) fn send_some(
+    fd: RawFd,
+    parts: &[IoSlice<'_>],
+    at: &Cursor,
+    has_more: bool,
+) -> io::Result<usize> {
     let mut window = [IoSlice::new(&[]); PARTS_PER_SEND];
     let rest = &parts[at.part..];
     let count = rest.len().min(PARTS_PER_SEND);
     window[0] = IoSlice::new(&rest[0][at.byte..]);
     window[1..count].copy_from_slice(&rest[1..count]);
     let mut flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
-    if rest.len() > count {
+    if has_more || rest.len() > count {
         // More follows at once: no half-filled packet for the end of this window.
         flags |= MsgFlags::from_bits_retain(libc::MSG_MORE);
     }

@@ -76,6 +76,17 @@ impl RealStream {
         RealStream { env: env.clone(), socket, fd, peer, is_detached: Cell::new(false) }
     }
 
+    /// Sends all parts. With `has_more`, the last packet waits for the next bytes.
+    async fn send_all(&self, parts: &[IoSlice<'_>], has_more: bool) -> io::Result<()> {
+        let mut at = Cursor::new(parts);
+        while at.part < parts.len() {
+            let next = || Ok(&parts[at.part][at.byte..]);
+            let sent = self.send(|| send_some(self.fd, parts, &at, has_more), next).await?;
+            at.advance(parts, sent);
+        }
+        Ok(())
+    }
+
     /// Makes a call that sends, and returns its count. If the socket is full, this waits for room.
     /// glommio can do that only inside a write, so it gets the `next` bytes.
     async fn send<B: AsRef<[u8]>>(
@@ -166,17 +177,12 @@ impl Stream for RealStream {
     }
 
     async fn write_all(&self, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        let mut at = Cursor::new(parts);
-        while at.part < parts.len() {
-            let next = || Ok(&parts[at.part][at.byte..]);
-            let sent = self.send(|| send_some(self.fd, parts, &at), next).await?;
-            at.advance(parts, sent);
-        }
-        Ok(())
+        self.send_all(parts, false).await
     }
 
     /// Only for connections that were accepted: on io_uring the others would block.
-    async fn write_region(&self, region: &Region) -> io::Result<()> {
+    async fn write_region(&self, head: &[IoSlice<'_>], region: &Region) -> io::Result<()> {
+        self.send_all(head, !region.range.is_empty()).await?;
         let mut pos = region.range.start;
         while pos < region.range.end {
             let next = || {
@@ -186,10 +192,6 @@ impl Stream for RealStream {
             pos += self.send(|| socket::send_region(self.fd, region, pos), next).await? as u64;
         }
         Ok(())
-    }
-
-    fn cork(&self, holds: bool) {
-        socket::cork(self.fd, holds);
     }
 
     fn detach(&self) -> io::Result<Accepted> {

@@ -450,7 +450,7 @@ impl SimStream {
 impl Stream for SimStream {
     type Detached = SimDetached;
 
-    async fn write_region(&self, _: &Region) -> io::Result<()> {
+    async fn write_region(&self, _: &[IoSlice<'_>], _: &Region) -> io::Result<()> {
         unreachable!("simulated files give their bytes in memory")
     }
 
