@@ -158,10 +158,12 @@ impl RealEnv {
         turns == seen && now.since(since) >= TURN_BUDGET
     }
 
+    /// Waits until the loop has looked at sockets and timers. A task of its own does that, because both
+    /// kinds of yield end at their second poll, and the caller's task may be polled for another reason.
     async fn give_way(&self) {
         match self.0.tasks {
-            Tasks::Epoll(_) => tokio::task::yield_now().await,
-            Tasks::Uring(_) => uring::sleep(uring::TURN_TIMER).await,
+            Tasks::Epoll(_) => drop(tokio::task::spawn_local(tokio::task::yield_now()).await),
+            Tasks::Uring(_) => glommio::spawn_local(uring::sleep(uring::TURN_TIMER)).await,
         }
         self.0.turn.set((self.0.turn.get().0, self.now()));
     }

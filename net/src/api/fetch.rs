@@ -7,7 +7,7 @@
 //! listener, so a client that claims to be one is refused.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -309,10 +309,12 @@ impl Fetch {
             find(&image, shard, key, want, self.isolation)
         };
         let wanted: Vec<_> = plan.wants.iter().enumerate().map(find).collect();
+        let specs: Vec<_> = wanted.iter().flatten().copied().collect();
+        // The owners read at the same time, and the memory was reserved only once.
+        let share = bytes_max / owners(shard, &specs);
         let read = async move |shard: &Shard<E>, specs: Vec<ReadSpec>| {
-            read::read(shard, &specs, bytes_max).await
+            read::read(shard, &specs, share).await
         };
-        let specs = wanted.iter().flatten().copied().collect();
         let mut found = shard.scatter(specs, |spec| spec.id, read).await.into_iter();
         let part = |wanted: Result<ReadSpec, ErrorCode>| match wanted {
             Ok(spec) => (Some(spec.id), Part::found(found.next().expect("each was read"))),
@@ -418,7 +420,15 @@ fn find<E: NetEnv>(
     })
 }
 
-/// Each shard kept to the limit, but together they may exceed it. Keeps data in request order and
+/// How many shards own these partitions; at least 1.
+fn owners<E: NetEnv>(shard: &Shard<E>, specs: &[ReadSpec]) -> usize {
+    match shard.0.count {
+        1 => 1,
+        _ => BTreeSet::from_iter(specs.iter().map(|spec| shard.owner(spec.id))).len().max(1),
+    }
+}
+
+/// Each shard gives at least one batch, so together they may exceed the limit. Keeps data in request order and
 /// leaves the excess for the next request. The first batches always fit.
 fn keep_within(parts: &mut [Part], bytes_max: usize) {
     let mut total = 0;

@@ -463,7 +463,7 @@ pub async fn list<E: NetEnv>(
         let found = patterns::among(shard, pattern, all.clone(), |all| {
             Box::new(all.iter().map(|one| one.transactional_id.as_str()))
         });
-        let found = found.await;
+        let (found, _) = found.await;
         listed = Arc::unwrap_or_clone(all);
         match found {
             Ok(found) => listed.retain(|one| found.contains(&one.transactional_id)),

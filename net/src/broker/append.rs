@@ -212,7 +212,7 @@ fn target<E: NetEnv>(
     Ok(Target { partition, rules, how })
 }
 
-/// Validates and appends a batch; `None` if that takes longer than a turn.
+/// Validates and appends a batch; `None` if that takes longer than a turn, or its client has had its time.
 fn in_turn<E: NetEnv>(
     shard: &Shard<E>,
     call: &ProduceCall,
@@ -224,12 +224,14 @@ fn in_turn<E: NetEnv>(
         Err(failure) => return Some(Err(failure)),
     };
     let bytes = &call.frame[part.range.clone()];
-    if Header::peek(bytes).is_ok_and(|header| !header.may_fit_a_turn()) {
+    let (queues, begun) = (&shard.0.queues, shard.env().now());
+    if Header::peek(bytes).is_ok_and(|header| !header.may_fit_a_turn())
+        || !queues.may_check(call.tenant, begun)
+    {
         return None;
     }
     let most = IN_TURN_BYTES_MAX.min(*inflatable);
     let mut left = most;
-    let begun = shard.env().now();
     let checked = check_within(bytes, &rules, &mut left);
     let inflated = most - left;
     let is_long = match &checked {
@@ -238,6 +240,7 @@ fn in_turn<E: NetEnv>(
         Ok(_) => how.is_some() && inflated.max(bytes.len() as u64) > RECOMPRESSED_IN_TURN_BYTES_MAX,
     };
     if is_long {
+        queues.checked(call.tenant, shard.env().now().since(begun));
         return None;
     }
     *inflatable -= inflated;
@@ -248,6 +251,7 @@ fn in_turn<E: NetEnv>(
     });
     let stored = stored.map_err(Failure::from);
     let checked = shard.took(ProduceRequest::KEY, Stage::Check, begun);
+    queues.checked(call.tenant, checked.since(begun));
     let ticket = stored.and_then(|stored| append(shard, &partition, &stored, call, part.guard));
     shard.took(ProduceRequest::KEY, Stage::Write, checked);
     Some(ticket)

@@ -4,7 +4,7 @@
 //! `shard.producers.max` a shard remembers all producers until they expire. Beyond that it forgets those
 //! that have been silent for [`engine::producers::RETRY_MS`], and markers add none.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,6 +23,8 @@ use crate::env::NetEnv;
 
 /// The delay of a count after a refusal or a marker, which also limits the rate of counts.
 const RECOUNT: Duration = Duration::from_secs(1);
+/// Most verifications (KIP-890) that a count leaves to a shard. So many new ones cause a count.
+const VERIFICATIONS_MAX: usize = 100_000;
 
 /// The use of both limits on one shard.
 #[derive(Default)]
@@ -32,12 +34,22 @@ pub(crate) struct ProducerShares {
     partitions: RefCell<BTreeMap<TopicPartition, Shares>>,
     /// Rises when a count should come soon.
     doubts: Watch,
+    /// Verifications that were asked for since the last count.
+    verifications: Cell<usize>,
 }
 
 impl ProducerShares {
     /// A marker is about to add a producer. No client is charged for that.
     pub fn on_marker(&self) {
         self.doubts.raise(self.doubts.value() + 1);
+    }
+
+    /// So many verifications are about to begin. A partition keeps those that are refused, too.
+    pub fn on_verifications(&self, count: usize) {
+        self.verifications.set(self.verifications.get() + count);
+        if self.verifications.get() > VERIFICATIONS_MAX {
+            self.doubts.raise(self.doubts.value() + 1);
+        }
     }
 
     /// Forgets a deleted topic.
@@ -104,5 +116,15 @@ pub(super) async fn count<E: NetEnv>(shard: Shard<E>, every: Duration) {
         }
         all.iter().for_each(|(_, partition)| partition.log().set_crowded(total > max / 2));
         shares.shard.borrow_mut().count(total, max);
+        shares.verifications.set(0);
+        all.sort_by_key(|(_, partition)| partition.verifications());
+        let mut kept = 0;
+        for (_, partition) in &all {
+            kept += partition.verifications();
+            if kept > VERIFICATIONS_MAX {
+                partition.displace_verifications();
+                env.turn().await;
+            }
+        }
     }
 }

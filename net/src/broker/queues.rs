@@ -2,14 +2,29 @@
 //!
 //! A client may open thousands of connections and send a request on each. Only a few of them are at
 //! work, so the shard holds the memory of a few. Another client waits behind those few, not behind all.
+//!
+//! The shard's time is divided likewise. After a handler that has kept the shard for long, the next
+//! handler of the same client waits until the shard has looked at its sockets ([`Queues::pace`]).
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use engine::env::Env;
 use engine::log::Aside;
+use engine::time::Instant;
 use engine::wait::{Turn, Turns};
 
 use crate::broker::shares::Tenant;
+
+/// A handler that runs for longer without waiting is slow.
+const RUN_MAX: Duration = Duration::from_micros(200);
+/// Most clients that are remembered as slow.
+const SLOW_MAX: usize = 1_000;
+/// Checking one client's batches may take the shard half of each such period.
+const PERIOD: Duration = Duration::from_millis(40);
+/// A shorter check is free.
+const CHECK_MIN: Duration = Duration::from_micros(20);
 
 /// A kind of costly work. Each has its own queues, so that a wait for a device delays no other kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +45,8 @@ pub enum Work {
     Describe,
     /// A batch on another thread.
     Aside(Aside),
+    /// The start of any handler after a slow one.
+    Pace,
 }
 
 impl Work {
@@ -37,6 +54,7 @@ impl Work {
     fn at_once_max(self) -> u64 {
         match self {
             Work::Decide | Work::Describe | Work::Search | Work::Lookup | Work::Aside(_) => 1,
+            Work::Pace => 1,
             // A member's second request ends its first one.
             Work::Member(_) => 2,
             Work::Gather(_) => 4,
@@ -47,7 +65,15 @@ impl Work {
 
 /// The queues of one shard. A queue exists as long as somebody has a place in it.
 #[derive(Default)]
-pub struct Queues(RefCell<BTreeMap<(Tenant, Work), (Turns, usize)>>);
+pub struct Queues {
+    all: RefCell<BTreeMap<(Tenant, Work), (Turns, usize)>>,
+    /// The clients that have had a slow handler, and have not given way since.
+    slow: RefCell<BTreeSet<Tenant>>,
+    /// For each client, the time that checking its batches has taken in the period.
+    checks: RefCell<BTreeMap<Tenant, Duration>>,
+    /// The end of that period.
+    period_end: Cell<Option<Instant>>,
+}
 
 /// A place in a queue. The next request proceeds when it is dropped.
 pub struct Place<'q> {
@@ -61,7 +87,7 @@ impl Queues {
     pub async fn enter(&self, tenant: Tenant, work: Work) -> Place<'_> {
         let mut place = Place { of: self, key: (tenant, work), turn: None };
         let turns = {
-            let mut all = self.0.borrow_mut();
+            let mut all = self.all.borrow_mut();
             let new = || (Turns::new(work.at_once_max()), 0);
             let (turns, places) = all.entry(place.key).or_insert_with(new);
             *places += 1;
@@ -70,11 +96,50 @@ impl Queues {
         place.turn = Some(turns.take().await);
         place
     }
+
+    /// Notes that a handler of the client has run for so long without waiting.
+    pub fn ran(&self, tenant: Tenant, took: Duration) {
+        if took > RUN_MAX {
+            let mut slow = self.slow.borrow_mut();
+            if slow.len() >= SLOW_MAX {
+                slow.pop_first();
+            }
+            slow.insert(tenant);
+        }
+    }
+
+    /// Notes how long the shard has checked a batch of the client.
+    pub fn checked(&self, tenant: Tenant, took: Duration) {
+        if took >= CHECK_MIN {
+            *self.checks.borrow_mut().entry(tenant).or_default() += took;
+        }
+    }
+
+    /// Whether the shard itself may check the client's next batch. If not, another thread does.
+    pub fn may_check(&self, tenant: Tenant, now: Instant) -> bool {
+        if self.period_end.get().is_none_or(|end| now >= end) {
+            self.period_end.set(Some(now.after(PERIOD)));
+            self.checks.borrow_mut().clear();
+        }
+        self.checks.borrow().get(&tenant).is_none_or(|took| *took < PERIOD / 2)
+    }
+
+    /// Waits until the client's next handler may start. Without a slow handler that is at once.
+    pub async fn pace(&self, env: &impl Env, tenant: Tenant) {
+        let is_slow = || self.slow.borrow().contains(&tenant);
+        if is_slow() || self.all.borrow().contains_key(&(tenant, Work::Pace)) {
+            let _place = self.enter(tenant, Work::Pace).await;
+            if is_slow() {
+                env.turn().await;
+                self.slow.borrow_mut().remove(&tenant);
+            }
+        }
+    }
 }
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        let mut all = self.of.0.borrow_mut();
+        let mut all = self.of.all.borrow_mut();
         let (_, places) = all.get_mut(&self.key).expect("a queue outlives its places");
         *places -= 1;
         if *places == 0 {
@@ -91,6 +156,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_checks_of_one_client_take_half_of_a_period() {
+        let (queues, start) = (Queues::default(), Instant::ZERO);
+        let one = Tenant::of(&Principal::anonymous(), [10, 0, 0, 1].into());
+        for _ in 0..2 {
+            assert!(queues.may_check(one, start));
+            queues.checked(one, PERIOD / 4);
+        }
+        assert!(!queues.may_check(one, start) && queues.may_check(Tenant::BROKER, start));
+        assert!(queues.may_check(one, start.after(PERIOD)));
+    }
+
+    #[test]
     fn a_client_waits_only_for_its_own_work_of_the_same_kind() {
         let [one, other] =
             [1, 2].map(|n| Tenant::of(&Principal::anonymous(), [10, 0, 0, n].into()));
@@ -105,6 +182,6 @@ mod tests {
             drop(first);
             assert!(poll_once(second).await.is_some());
         });
-        assert!(queues.0.borrow().is_empty());
+        assert!(queues.all.borrow().is_empty());
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! Names are matched on another thread, a few at a time: the worst expression takes milliseconds
 //! per name. Only the member that brings a new expression waits. When topics are created, each
-//! expression that the shard's groups use is evaluated once.
+//! expression that the shard's groups use is evaluated once. The quick ones come first, so that one client's
+//! slow expressions do not keep new topics from other groups.
 
-use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,15 @@ impl<E: NetEnv> Shard<E> {
 
 /// How long it may take to compile one expression and compare the names of all topics with it.
 const SEARCH_MAX: Duration = Duration::from_secs(1);
+/// The assumed time of an expression that this shard has not evaluated yet.
+const ASSUMED: Duration = Duration::from_millis(10);
+/// How long the groups wait for the matches that are known already.
+const UNTOLD_MAX: Duration = Duration::from_secs(1);
+/// Bytes of matches that a look divides evenly among its expressions. As many again go to the first
+/// that need more.
+const MATCHES_BYTES_MAX: usize = 32 << 20;
+/// The memory of a matched name beside its text, in bytes.
+const NAME_BYTES: usize = 48;
 
 /// The state of a shard's searches.
 #[derive(Default)]
@@ -41,25 +51,53 @@ pub struct Searches {
     is_due: Cell<bool>,
     /// When it was done last.
     last: Cell<Option<Instant>>,
+    costs: RefCell<Costs>,
+}
+
+/// For each expression in use: how long it took, and how many looks have begun since.
+#[derive(Default)]
+struct Costs(BTreeMap<Arc<str>, (Duration, u32)>);
+
+impl Costs {
+    /// Orders the expressions for a look. A slow one moves forward with each look that ends before it
+    /// (Brinch Hansen's "highest response ratio next").
+    fn order(&mut self, used: BTreeSet<Arc<str>>) -> Vec<Arc<str>> {
+        let older = |text: Arc<str>| {
+            let (took, looks) = self.0.get(&text).copied().unwrap_or((ASSUMED, 0));
+            (text, (took, looks.saturating_add(1)))
+        };
+        self.0 = used.into_iter().map(older).collect();
+        let mut all = Vec::from_iter(&self.0);
+        all.sort_by_key(|(text, (took, looks))| (*took / *looks, text.len()));
+        all.into_iter().map(|(text, _)| text.clone()).collect()
+    }
 }
 
 /// Finds the topics that match an expression.
 pub async fn search<E: NetEnv>(shard: &Shard<E>, text: &str) -> Found {
-    let image = shard.image();
-    let version = image.version();
-    Found { version, topics: among(shard, text, image, |image| image.names()).await }
+    timed_search(shard, text).await.0
 }
 
-/// The names that match an expression, or a message that says why it is invalid.
+async fn timed_search<E: NetEnv>(shard: &Shard<E>, text: &str) -> (Found, Duration) {
+    let image = shard.image();
+    let version = image.version();
+    let (topics, took) = among(shard, text, image, |image| image.names()).await;
+    (Found { version, topics }, took)
+}
+
+/// The names that match an expression, or a message that says why it is invalid; and the time of the work.
 pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
     shard: &Shard<E>,
     text: &str,
     of: Arc<N>,
     names: impl Fn(&N) -> Box<dyn Iterator<Item = &str> + '_> + Copy + Send + 'static,
-) -> Result<Arc<BTreeSet<String>>, String> {
+) -> (Result<Arc<BTreeSet<String>>, String>, Duration) {
     let text = text.to_owned();
     let (search, mut spent) = apart(shard, move || Search::new(&text)).await;
-    let mut search = search?;
+    let mut search = match search {
+        Ok(search) => search,
+        Err(why) => return (Err(why), spent),
+    };
     loop {
         let of = of.clone();
         let step = move || {
@@ -68,11 +106,11 @@ pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
         };
         let ((stepped, is_done), took) = apart(shard, step).await;
         if is_done {
-            return Ok(stepped.into_names());
+            return (Ok(stepped.into_names()), spent + took);
         }
         (search, spent) = (stepped, spent + took);
         if spent > SEARCH_MAX {
-            return Err("it takes too long to compare it with all names".into());
+            return (Err("it takes too long to compare it with all names".into()), spent);
         }
     }
 }
@@ -118,16 +156,52 @@ async fn look<E: NetEnv>(shard: &Shard<E>) {
             used.extend(patterns);
         }
     }
-    if used.is_empty() {
-        return;
+    let (env, searches) = (shard.env(), shard.searches());
+    let mut order = searches.costs.borrow_mut().order(used).into_iter().peekable();
+    let (mut matches, begun, mut has_warned) = (Matches::new(), env.now(), false);
+    let (mut told, mut spare) = (begun, MATCHES_BYTES_MAX);
+    let share = MATCHES_BYTES_MAX / order.len().max(1);
+    while let Some(text) = order.next() {
+        let (found, took) = timed_search(shard, &text).await;
+        searches.costs.borrow_mut().0.insert(text.clone(), (took, 0));
+        let names = found.topics.iter().flat_map(|names| names.iter());
+        let beyond = names.map(|name| name.len() + NAME_BYTES).sum::<usize>().saturating_sub(share);
+        if beyond <= spare {
+            spare -= beyond;
+            matches.insert(text, found);
+        } else if !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(%text, "regular expressions match too many topics; some groups miss new ones");
+        }
+        if order.peek().is_some() && env.now().since(told) < UNTOLD_MAX {
+            continue;
+        }
+        let matches = Arc::new(matches.clone());
+        for (_, machine) in &machines {
+            let _ = machine.request(Request::Matches(matches.clone())).await;
+        }
+        told = env.now();
+        // The next look has newer topics, and takes over.
+        if searches.is_due.get() && told.since(begun) >= LOOK_PAUSE {
+            return;
+        }
     }
-    let mut matches = Matches::new();
-    for text in used {
-        let found = search(shard, &text).await;
-        matches.insert(text, found);
-    }
-    let matches = Arc::new(matches);
-    for (_, machine) in machines {
-        let _ = machine.request(Request::Matches(matches.clone())).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quick_expressions_come_first_and_slow_ones_in_the_end() {
+        let [quick, slow, new] = ["quick", "a slow one", "new"].map(Arc::<str>::from);
+        let mut costs = Costs([(slow.clone(), (ASSUMED * 3, 0))].into());
+        let mut look = || {
+            costs.0.insert(quick.clone(), (ASSUMED / 2, 0));
+            costs.0.remove(&new);
+            costs.order([&quick, &slow, &new].map(Arc::clone).into())
+        };
+        assert_eq!(look(), [&quick, &new, &slow].map(Arc::clone));
+        assert_eq!((0..6).map(|_| look()).last().expect("six")[0], slow);
+        assert!(costs.order(BTreeSet::new()).is_empty() && costs.0.is_empty());
     }
 }

@@ -358,9 +358,23 @@ impl<E: NetEnv> Connection<E> {
             Handling::Gathers => Some(self.set_aside(received_at).await),
             _ => None,
         };
+        let (env, queues) = (self.shard.env(), &self.shard.0.queues);
+        let tenant = Tenant::of(&client.principal, client.peer.ip());
+        if self.listener.role == Role::Client {
+            let (until, had_left) = (Some(env.now().after(QUEUED_MAX)), self.left.value() > 0);
+            in_time(&self.shard, until, queues.pace(env, tenant)).await.ok_or(End::Queued)?;
+            if work == Some(Work::Decide) && !had_left && self.left.value() > 0 {
+                return Err(End::Closed);
+            }
+        }
         let policy = Policy::new(self.shard.options(), self.shard.image());
         let context = RequestContext::new(&header, client, &policy, received_at);
-        let handled = async { Some(dispatch(&self.shard, context, body).await) };
+        let mut handler = pin!(dispatch(&self.shard, context, body));
+        let handled = poll_fn(|cx| {
+            let (begun, polled) = (env.now(), handler.as_mut().poll(cx));
+            queues.ran(tenant, env.now().since(begun));
+            polled.map(Some)
+        });
         let left = async {
             if handling != Handling::Waits {
                 future::pending::<()>().await;

@@ -205,7 +205,7 @@ apis! {
         "Keeps a consumer group member alive, takes its subscription and returns its assignment."
     69 ConsumerGroupDescribe 0..=1 flexible 0, Gathers:
         "Describes consumer groups, their members, and current and target assignments."
-    74 ListConfigResources 0..=1 flexible 0:
+    74 ListConfigResources 0..=1 flexible 0, Gathers:
         "Lists the resources that have a configuration."
     75 DescribeTopicPartitions 0..=0 flexible 0:
         "Describes topics and their partitions, page by page."

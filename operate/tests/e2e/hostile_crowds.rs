@@ -124,3 +124,33 @@ fn a_fetch_session_is_not_copied_beyond_the_budget() {
         encode_request(&next, 11, 1, None).into_bytes()
     });
 }
+
+#[test]
+fn refused_verifications_do_not_stay_in_memory() {
+    const PARTITIONS: i32 = 500;
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    let mut client = broker.client();
+    create_with(&mut client, "t", PARTITIONS);
+    let before = broker.peak_bytes();
+    for id in 0..7_000_i64 {
+        // Only a header: its format, that it is transactional, and its producer.
+        let mut batch = [0; 61];
+        (batch[11], batch[16], batch[22]) = (49, 2, 16);
+        batch[43..51].copy_from_slice(&id.to_be_bytes());
+        let records = Some(Records::Here(&batch));
+        let partitions =
+            (0..PARTITIONS).map(|index| produce::RequestPartition { index, records }).collect();
+        let topics =
+            vec![produce::RequestTopic { name: "t", partitions, ..Default::default() }].into();
+        let request = ProduceRequest {
+            transactional_id: Some("nobody"),
+            acks: 1,
+            topics,
+            ..Default::default()
+        };
+        client.call_in(&request, 9).expect("an answer");
+    }
+    let grown = broker.peak_bytes() - before;
+    assert!(grown < GROWTH_MAX, "{} MiB more", grown / MIB);
+}

@@ -3,12 +3,16 @@
 
 use engine::batch::Codec;
 use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
+use net::wire::client_quotas::{
+    AlterClientQuotasRequest, Alteration, DescribeClientQuotasRequest, EntityPart, QuotaOp,
+};
 use net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use net::wire::create_topics::{CreateTopicsRequest, RequestTopic};
 use net::wire::describe_configs::RESOURCE_TOPIC;
 use net::wire::encode_request;
 use net::wire::heartbeat::HeartbeatRequest;
 use net::wire::list_offsets::{self, ListOffsetsRequest};
+use net::wire::message::Float;
 
 use super::hostile::{MIB, connect};
 use super::hostile_answers::{create_with, find_groups};
@@ -206,4 +210,33 @@ fn expressions_that_are_hard_to_compare_keep_nobody_waiting() {
     });
     let wait = typical_wait(&mut good);
     assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+}
+
+#[test]
+fn a_crowd_of_short_requests_that_take_long_keeps_nobody_waiting() {
+    const CROWD: usize = 200;
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
+    let mut good = broker.client();
+    let names: Vec<_> = (0..10_000).map(|n| format!("{n}")).collect();
+    let quota = |name| Alteration {
+        entity: vec![EntityPart { entity_type: "user", entity_name: Some(name) }].into(),
+        ops: vec![QuotaOp { key: "producer_byte_rate", value: Float(1e6), remove: false }].into(),
+    };
+    let entries = names.iter().map(|name| quota(&**name)).collect();
+    good.call_in(&AlterClientQuotasRequest { entries, validate_only: false }, 1)
+        .expect("an answer");
+    let describe = encode_request(&DescribeClientQuotasRequest::default(), 1, 1, None).into_bytes();
+    let mut crowd: Vec<_> = (0..CROWD).map(|_| connect(&broker)).collect();
+    crowd.iter_mut().for_each(|stream| stream.write_all(&describe).expect("it reads"));
+    // The order of the answers tells, not their times. A Produce does not wait in the host's queue.
+    let mut between = 0;
+    while !crowd.is_empty() {
+        good.call_in(&ProduceRequest { acks: 1, ..Default::default() }, 9).expect("an answer");
+        crowd.retain(|stream| {
+            stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0])).is_err()
+        });
+        between += 1;
+    }
+    assert!(between >= 10, "only {between} answers came between those to the crowd");
 }

@@ -73,6 +73,16 @@ impl<E: Env> Partition<E> {
         Ok(Verification::Needed(guard))
     }
 
+    /// How many verifications the partition remembers.
+    pub fn verifications(&self) -> usize {
+        self.0.verifications.borrow().len()
+    }
+
+    /// Forgets them, to free their memory. A batch whose verification is in progress is retried.
+    pub fn displace_verifications(&self) {
+        self.0.verifications.borrow_mut().displace();
+    }
+
     /// Like [`Partition::append`], for a batch that may begin a transaction. The coordinator has
     /// confirmed the transaction that `guard` was issued for.
     pub fn append_verified(

@@ -82,6 +82,17 @@ impl Verifications {
         self.pending.extract_if(ended, |_, _| true).for_each(drop);
     }
 
+    /// How many are remembered.
+    pub fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Evicts all of them.
+    pub fn displace(&mut self) {
+        self.displaced = self.count;
+        self.pending.clear();
+    }
+
     /// The leader epoch has ended.
     pub fn clear(&mut self) {
         self.pending.clear();
@@ -124,5 +135,9 @@ mod tests {
             assert_eq!(all.holds(ProducerId(id as i64), ProducerEpoch(0), guard), stays);
             assert_eq!(all.is_displaced(guard), !stays);
         }
+        let last = begin(&mut all, -2, 0);
+        all.displace();
+        let next = begin(&mut all, -2, 0);
+        assert!(all.len() == 1 && all.is_displaced(last) && !all.is_displaced(next));
     }
 }

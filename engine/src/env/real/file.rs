@@ -2,7 +2,7 @@
 //! Calls that may wait for a device run on one of the shard's blocking threads. A ring would do the
 //! same with buffered files (ext4 hands each operation to a worker thread of the kernel).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::ops::{Deref, Range};
@@ -11,7 +11,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
 use nix::errno::Errno;
@@ -34,6 +34,9 @@ const LONG_FLUSH_BYTES: u64 = 32 << 20;
 /// Files that a shard flushes at the same time. The journal, for which producers wait, shares the blocking
 /// threads with them.
 const FLUSHES_MAX: usize = 2;
+
+/// Closed files of a shard whose descriptors responses still hold. At so many, reads are copied instead.
+const PINNED_MAX: usize = 128;
 
 /// The counters of all files of this process.
 pub static DEVICES: LazyLock<Devices> = LazyLock::new(Devices::default);
@@ -65,6 +68,13 @@ struct Flushes {
 
 thread_local! {
     static FLUSHES: Rc<Flushes> = Rc::default();
+    static PINNED: RefCell<Vec<Weak<File>>> = RefCell::default();
+}
+
+/// Forgets the descriptors that have been closed, and counts the others.
+fn count_open(pinned: &mut Vec<Weak<File>>) -> usize {
+    pinned.retain(|file| file.strong_count() > 0);
+    pinned.len()
 }
 
 /// An open file. One descriptor.
@@ -99,6 +109,18 @@ impl RealFile {
     async fn apart<T: Send + 'static>(&self, call: impl FnOnce(&File) -> T + Send + 'static) -> T {
         let file = self.file.clone();
         self.runtime.apart(move || call(&file)).await
+    }
+}
+
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        if Arc::strong_count(&self.file) > 1 {
+            // It fails only while the thread ends.
+            let _ = PINNED.try_with(|pinned| {
+                count_open(&mut pinned.borrow_mut());
+                pinned.borrow_mut().push(Arc::downgrade(&self.file));
+            });
+        }
     }
 }
 
@@ -140,7 +162,7 @@ impl env::File for RealFile {
     }
 
     fn cached(&self, range: Range<u64>, gone: &Gone) -> Option<Piece> {
-        is_cached(&self.file, &range)
+        (PINNED.with_borrow_mut(count_open) < PINNED_MAX && is_cached(&self.file, &range))
             .then(|| Piece::File(Region { file: self.file.clone(), gone: gone.clone(), range }))
     }
 
@@ -297,4 +319,20 @@ fn read_full(file: &File, into: &mut [u8], pos: u64) -> io::Result<usize> {
         }
     }
     Ok(done)
+}
+
+#[test]
+fn responses_keep_only_so_many_closed_files_open() {
+    use env::File;
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("file");
+    std::fs::write(&path, [1]).expect("it is written");
+    let open = || RealFile::open(Runtime::Epoll, &path, Open::Read).expect("it opens");
+    // An old kernel gives no regions at all.
+    let expected = if is_cached(&open().file, &(0..1)) { PINNED_MAX } else { 0 };
+    let some = || {
+        Vec::from_iter((0..2 * PINNED_MAX).filter_map(|_| open().cached(0..1, &Gone::default())))
+    };
+    assert_eq!(some().len(), expected);
+    assert_eq!(some().len(), expected, "responses that were sent hold nothing");
 }
