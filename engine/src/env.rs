@@ -172,7 +172,8 @@ pub trait Env: Clone + 'static {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T>;
-    /// 64 random bits; all randomness of a shard comes from here.
+    /// 64 random bits; all randomness of a shard comes from here. Clients see some of them in ids, and
+    /// must not be able to infer others: the journal's session and the keys of hashes rely on that.
     fn random(&self) -> u64;
 
     /// Opens a file, at once.
@@ -187,6 +188,16 @@ pub trait Env: Clone + 'static {
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
+    /// Removes a file unless it is gone already.
+    fn remove_if_there(&self, path: &Path) -> impl Future<Output = io::Result<()>> {
+        async move {
+            match self.remove(path).await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                removed => removed,
+            }
+        }
+    }
+
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Makes the directory's entries (not their contents) survive power loss.

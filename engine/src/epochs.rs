@@ -54,7 +54,18 @@ impl Epochs {
         Ok(epochs)
     }
 
-    /// All entries, oldest first, as a checkpoint stores them.
+    /// From the pairs that [`Epochs::stored`] gave.
+    pub(crate) fn restore(stored: &[(i32, u64)]) -> Result<Epochs, TooManyEpochs> {
+        let entry = |&(epoch, at)| EpochStart { epoch: LeaderEpoch(epoch), start: Offset::new(at) };
+        Epochs::from_entries(&Vec::from_iter(stored.iter().map(entry)))
+    }
+
+    /// Each epoch with its first offset, as a checkpoint stores them.
+    pub(crate) fn stored(&self) -> Vec<(i32, u64)> {
+        self.entries.iter().map(|entry| (entry.epoch.0, entry.start.value())).collect()
+    }
+
+    /// All entries, oldest first.
     pub fn entries(&self) -> &[EpochStart] {
         &self.entries
     }

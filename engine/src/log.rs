@@ -193,10 +193,10 @@ pub(crate) struct Inner<E: Env> {
     pub state: RefCell<State<E>>,
     /// How many of the bytes put since opening are durable in the segments.
     pub flushed: Watch,
-    /// One checkpoint at a time.
+    /// What the last checkpoint has stored.
     pub checkpoint: Cell<CheckpointState>,
-    /// How many checkpoints have ended, well or not.
-    pub checkpoints_ended: Watch,
+    /// One task at a time writes a checkpoint, or removes or replaces segments.
+    pub checkpoint_turns: Turns,
     /// Tracks the tasks that work for this log.
     pub gate: Gate,
     /// A handle for those tasks.
@@ -635,6 +635,26 @@ impl<E: Env> State<E> {
 impl<E: Env> Inner<E> {
     pub fn strong(&self) -> Rc<Inner<E>> {
         self.me.upgrade().expect("a log is reached through its Rc")
+    }
+
+    /// Works in a task of its own, so that a caller that stops waiting leaves nothing half done.
+    /// `None` if the log is closed.
+    pub async fn complete<T: 'static>(
+        &self,
+        queue: Queue,
+        work: impl Future<Output = T> + 'static,
+    ) -> Option<T> {
+        if self.gate.is_closed() {
+            return None;
+        }
+        let (outcome, ended) = (Rc::new(Cell::new(None)), Watch::new(0));
+        let (told, outcome_of) = (ended.clone(), outcome.clone());
+        self.start(queue, async move {
+            outcome_of.set(Some(work.await));
+            told.raise(1);
+        });
+        ended.reach(1).await.ok()?;
+        outcome.take()
     }
 
     /// Starts a task for this log. Closing the log waits for it.

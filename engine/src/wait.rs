@@ -229,6 +229,11 @@ impl Turns {
         turns
     }
 
+    /// Whether a task would get its turn at once.
+    pub fn is_free(&self) -> bool {
+        self.0.next.get() <= self.0.now.value()
+    }
+
     /// Waits for the next free turn.
     pub async fn take(&self) -> Turn {
         let number = self.0.next.replace(self.0.next.get() + 1);

@@ -176,10 +176,7 @@ impl<E: Env> Snapshots<E> {
 
     async fn write(&self, path: &Path, bytes: &[u8], sync: bool) -> io::Result<()> {
         let env = &self.0.env;
-        match env.remove(path).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        env.remove_if_there(path).await?;
         let file = patiently(env, async || env.open(path, Open::Create)).await?;
         for (at, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
             file.put(piece, (at * PIECE_BYTES) as u64)?;

@@ -23,7 +23,6 @@ use crate::time::{Clock, Instant, Timestamp};
 
 mod epoll;
 mod file;
-mod random;
 #[cfg(test)]
 mod tests;
 mod threads;
@@ -32,7 +31,6 @@ pub mod uring;
 mod write_back;
 
 pub use file::{DEVICES, Devices, RealFile};
-use random::Random;
 use threads::Startup;
 pub use threads::{ShardOptions, Shards, StartError, run, start_shards};
 use timers::Timers;
@@ -91,7 +89,6 @@ pub struct RealEnv(Rc<Shard>);
 struct Shard {
     startup: Startup,
     tasks: Tasks,
-    random: Random,
     clock: Cell<Clock>,
     /// The loop's count of its turns when [`Env::turn`] last saw it change, and when that was.
     turn: Cell<(u64, Instant)>,
@@ -107,14 +104,14 @@ enum Tasks {
 
 impl RealEnv {
     /// Creates the environment of the event loop that runs on this thread.
-    fn new(startup: Startup, random: Random) -> RealEnv {
+    fn new(startup: Startup) -> RealEnv {
         let tasks = match startup.runtime {
             Runtime::Epoll => Tasks::Epoll(Rc::default()),
             Runtime::Uring => Tasks::Uring(uring::Queues::new()),
         };
         let (clock, volumes, turn) =
             (Cell::default(), RefCell::default(), (0, Instant::ZERO).into());
-        RealEnv(Rc::new(Shard { startup, tasks, random, clock, turn, volumes }))
+        RealEnv(Rc::new(Shard { startup, tasks, clock, turn, volumes }))
     }
 
     /// Which shard this is, `0..shards`.
@@ -223,7 +220,7 @@ impl Env for RealEnv {
     }
 
     fn random(&self) -> u64 {
-        self.0.random.next()
+        rand::random()
     }
 
     fn open(&self, path: &Path, how: Open) -> io::Result<RealFile> {

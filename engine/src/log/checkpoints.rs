@@ -11,30 +11,18 @@ use crate::checkpoint::Checkpoint;
 use crate::env::{Env, Trouble};
 use crate::ids::Offset;
 use crate::producers::Producers;
+use crate::wait::Turn;
 
 /// The state of a log's checkpoints.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct CheckpointState {
     /// Number of the last one that was written.
     pub sequence: u64,
-    pub running: bool,
     /// Where the log began and ended at the last one.
     pub start: Offset,
     pub end: Offset,
     /// Bytes that had been put then; negative if opening the log scanned some.
     pub put_bytes: i64,
-}
-
-/// Ends a checkpoint writer's turn, even if its future is dropped.
-pub(super) struct Turn<'a, E: Env>(&'a Inner<E>);
-
-impl<E: Env> Drop for Turn<'_, E> {
-    fn drop(&mut self) {
-        let mut state = self.0.checkpoint.get();
-        state.running = false;
-        self.0.checkpoint.set(state);
-        self.0.checkpoints_ended.raise(self.0.checkpoints_ended.value() + 1);
-    }
 }
 
 /// Writes a checkpoint. A failure is only logged.
@@ -47,20 +35,19 @@ pub(super) async fn write_soon<E: Env>(log: Rc<Inner<E>>) {
 impl<E: Env> Inner<E> {
     /// Whether a checkpoint is due after this many bytes have been put.
     pub(super) fn checkpoint_due(&self, put_bytes: u64) -> bool {
-        let checkpoint = self.checkpoint.get();
-        let since = put_bytes as i64 - checkpoint.put_bytes;
-        since >= self.shared.bounds.checkpoint_bytes as i64 && !checkpoint.running
+        let since = put_bytes as i64 - self.checkpoint.get().put_bytes;
+        since >= self.shared.bounds.checkpoint_bytes as i64 && self.checkpoint_turns.is_free()
     }
 
     /// Writes a checkpoint of everything appended so far, for recovery to start from. Waits for its
     /// turn, and until that data is synced.
     pub(super) async fn write_checkpoint_next(&self) -> io::Result<()> {
-        let turn = self.checkpoint_turn().await;
+        let turn = self.checkpoint_turns.take().await;
         self.write_checkpoint(&turn).await
     }
 
     /// Moves the start and stores that in both slots, so that damage to one brings nothing back.
-    pub(super) async fn store_start(&self, turn: &Turn<'_, E>, to: Offset) -> io::Result<()> {
+    pub(super) async fn store_start(&self, turn: &Turn, to: Offset) -> io::Result<()> {
         {
             let mut state = self.state.borrow_mut();
             // The log may have been truncated since the caller chose the start.
@@ -73,7 +60,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Writes a checkpoint to both slots, so that damage to one brings nothing back.
-    pub(super) async fn write_both(&self, turn: &Turn<'_, E>) -> io::Result<()> {
+    pub(super) async fn write_both(&self, turn: &Turn) -> io::Result<()> {
         self.write_checkpoint(turn).await?;
         self.write_checkpoint(turn).await
     }
@@ -82,7 +69,7 @@ impl<E: Env> Inner<E> {
     /// nothing back.
     pub(super) async fn store_both(
         &self,
-        _turn: &Turn<'_, E>,
+        _turn: &Turn,
         mut checkpoint: Checkpoint,
     ) -> io::Result<()> {
         for _ in 0..2 {
@@ -93,19 +80,7 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
-    pub(super) async fn checkpoint_turn(&self) -> Turn<'_, E> {
-        while self.checkpoint.get().running {
-            let ended = self.checkpoints_ended.value();
-            // This watch is never closed.
-            let _ = self.checkpoints_ended.reach(ended + 1).await;
-        }
-        let mut state = self.checkpoint.get();
-        state.running = true;
-        self.checkpoint.set(state);
-        Turn(self)
-    }
-
-    async fn write_checkpoint(&self, _turn: &Turn<'_, E>) -> io::Result<()> {
+    async fn write_checkpoint(&self, _turn: &Turn) -> io::Result<()> {
         let before = self.checkpoint.get();
         let (checkpoint, synced, put_bytes) = {
             let state = self.state.borrow();
@@ -161,7 +136,6 @@ impl<E: Env> Inner<E> {
         if self.shared.bounds.has(Mutant::ForgetOpen) {
             producers.producers.iter_mut().for_each(|producer| producer.transaction = None);
         }
-        let entries = state.epochs.entries().iter();
         Checkpoint {
             sequence,
             topic: *self.identity.topic.bytes(),
@@ -171,7 +145,7 @@ impl<E: Env> Inner<E> {
             position: active.size.get(),
             offset: state.end.value(),
             first_timestamp: active.first_timestamp.get().map(|at| at.0),
-            epochs: entries.map(|entry| (entry.epoch.0, entry.start.value())).collect(),
+            epochs: state.epochs.stored(),
             cut: false,
             holes_below: state.holes.below.value(),
             cleaned: state.cleaned.value(),

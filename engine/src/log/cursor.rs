@@ -28,14 +28,8 @@ pub(crate) enum Step {
     Batch(Found),
     /// The end that was given, or of the file.
     End,
-    /// No batch: the bytes are not a header, are cut short, or have a wrong CRC.
-    Bad(Fault),
-}
-
-/// Why there is no batch at a position.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Fault {
-    pub why: &'static str,
+    /// No batch, and why: the bytes are not a header, are cut short, or have a wrong CRC.
+    Bad(&'static str),
 }
 
 /// A batch in the memory of a read.
@@ -92,29 +86,24 @@ impl<E: Env> Cursor<E> {
         if have.is_empty() {
             return Ok(Step::End);
         }
-        let (size, fault) = {
-            let (_, read) = self.chunk.as_ref().expect("just read");
-            match Header::peek(&read[have]) {
-                Ok(header) => (header.size(), None),
-                Err(ShapeError::Short { .. }) => (0, Some("cut inside a batch header")),
-                Err(_) => (0, Some("not a batch header")),
-            }
+        let (_, read) = self.chunk.as_ref().expect("just read");
+        let size = match Header::peek(&read[have]) {
+            Ok(header) => header.size(),
+            Err(ShapeError::Short { .. }) => return Ok(Step::Bad("cut inside a batch header")),
+            Err(_) => return Ok(Step::Bad("not a batch header")),
         };
-        if let Some(why) = fault {
-            return Ok(Step::Bad(Fault { why }));
-        }
         if size > left {
-            return Ok(Step::Bad(Fault { why: "longer than the data" }));
+            return Ok(Step::Bad("longer than the data"));
         }
         let range = self.need(size).await?;
         let (_, read) = self.chunk.as_ref().expect("just read");
         if range.len() < size {
-            return Ok(Step::Bad(Fault { why: "cut short" }));
+            return Ok(Step::Bad("cut short"));
         }
         let range = range.start..range.start + size;
         let batch = Batch::first(&read[range.clone()]).expect("peeked before");
         if !batch.verify_crc() {
-            return Ok(Step::Bad(Fault { why: "wrong checksum" }));
+            return Ok(Step::Bad("wrong checksum"));
         }
         let found = Found { pos: self.pos, read: read.clone(), range };
         self.pos += size as u64;

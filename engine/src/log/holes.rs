@@ -49,7 +49,7 @@ impl<E: Env> Inner<E> {
     /// Makes both checkpoints allow holes below `below`. They then name no segment that was closed
     /// before this call.
     pub(super) async fn admit_holes_below(&self, below: Offset) -> std::io::Result<()> {
-        let turn = self.checkpoint_turn().await;
+        let turn = self.checkpoint_turns.take().await;
         {
             let mut state = self.state.borrow_mut();
             if !self.shared.bounds.has(Mutant::ForgetHoles) {

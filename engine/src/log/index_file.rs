@@ -5,7 +5,6 @@ use std::io;
 use std::rc::Rc;
 
 use super::read::Walk;
-use super::recovery::remove_if_there;
 use super::{Inner, Mutant, ReadError};
 use crate::env::{Env, File, Open};
 use crate::segment::index::{INTERVAL_BYTES_MAX, Index};
@@ -22,7 +21,7 @@ impl<E: Env> Inner<E> {
         };
         let Some(bytes) = index else { return Ok(()) };
         let path = index_path(&self.dir, segment.base);
-        remove_if_there(&self.env, &path).await?;
+        self.env.remove_if_there(&path).await?;
         self.env.open(&path, Open::Create)?.put(&bytes, 0)
     }
 

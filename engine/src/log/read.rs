@@ -4,7 +4,7 @@
 use std::io;
 use std::rc::Rc;
 
-use super::cursor::{Cursor, Fault, Found, Step};
+use super::cursor::{Cursor, Found, Step};
 use super::holes::Holes;
 use super::{Inner, Log, Mutant};
 use crate::batch::RecordFault;
@@ -303,7 +303,7 @@ impl<E: Env> Inner<E> {
             Step::Batch(_) => "a batch of other offsets",
             Step::End if walk.cursor.is_at_end() => return Ok(None),
             Step::End => "the file is shorter than it was",
-            Step::Bad(Fault { why, .. }) => why,
+            Step::Bad(why) => why,
         };
         let segment = walk.segment.base;
         if !walk.segment.gone.get() {

@@ -23,7 +23,7 @@ use std::rc::{Rc, Weak};
 
 use self::cases::{Action, Case};
 use self::observe::Suspect;
-use super::cursor::{Cursor, Fault, Step};
+use super::cursor::{Cursor, Step};
 use super::holes::Holes;
 use super::swap::finish_swaps;
 use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State};
@@ -31,14 +31,14 @@ use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, Slots};
 use crate::config::LogConfig;
 use crate::env::{Entry, Env, File, Trouble};
-use crate::epochs::{EpochStart, Epochs};
+use crate::epochs::Epochs;
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::Place;
 use crate::producers::Producers;
 use crate::segment::index::Index;
 use crate::segment::{Segment, index_path, log_path, parse_log_name};
 use crate::time::Timestamp;
-use crate::wait::{Gate, Watch};
+use crate::wait::{Gate, Turns, Watch};
 
 pub mod cases;
 mod observe;
@@ -170,7 +170,6 @@ impl<E: Env> Log<E> {
             // Where nothing was scanned, nothing new is to be stored.
             end: checkpoint.as_ref().map_or(Offset::ZERO, |c| Offset::new(c.offset)),
             put_bytes: -(recovered.scanned_bytes as i64),
-            running: false,
         };
         let Scan { segments, epochs, producers, .. } = scan;
         segments.iter().rev().skip(1).for_each(|segment| segment.finished.set(true));
@@ -186,7 +185,7 @@ impl<E: Env> Log<E> {
             state: state.into(),
             flushed: Watch::new(0),
             checkpoint: checkpoint.into(),
-            checkpoints_ended: Watch::new(0),
+            checkpoint_turns: Turns::default(),
             gate: Gate::default(),
             me: me.clone(),
         }));
@@ -247,7 +246,7 @@ impl<'a, E: Env> Scan<'a, E> {
         while found.len() > 1 && found[1].0 <= self.start {
             let (base, _) = found.remove(0);
             self.env.remove(&log_path(self.dir, base)).await?;
-            remove_if_there(self.env, &index_path(self.dir, base)).await?;
+            self.env.remove_if_there(&index_path(self.dir, base)).await?;
         }
         self.segments = found.into_iter().map(|(base, len)| Segment::new(base, len)).collect();
         Ok(())
@@ -286,13 +285,9 @@ impl<'a, E: Env> Scan<'a, E> {
     /// Combines the known leader epochs with the later ones that the scan found. Compaction may
     /// have removed the batches that began an epoch.
     fn remember_epochs(&mut self, known: &[(i32, u64)]) {
-        let entries = known.iter().map(|&(epoch, start)| EpochStart {
-            epoch: LeaderEpoch(epoch),
-            start: Offset::new(start),
-        });
-        let entries: Vec<_> = entries.filter(|entry| entry.start < self.end).collect();
-        let Ok(mut epochs) = Epochs::from_entries(&entries) else { return };
-        let last = entries.last().map(|entry| entry.epoch);
+        let known = Vec::from_iter(known.iter().copied().filter(|(_, at)| *at < self.end.value()));
+        let Ok(mut epochs) = Epochs::restore(&known) else { return };
+        let last = known.last().map(|(epoch, _)| LeaderEpoch(*epoch));
         for found in self.epochs.entries().iter().filter(|found| Some(found.epoch) > last) {
             if let Err(error) = epochs.assign(found.epoch, found.start) {
                 tracing::warn!(dir = %self.dir.display(), %error, "an epoch is not remembered");
@@ -305,7 +300,7 @@ impl<'a, E: Env> Scan<'a, E> {
     /// Begins anew where the log starts.
     async fn restart(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), OpenError> {
         for segment in std::mem::take(&mut self.segments) {
-            remove_if_there(self.env, &index_path(self.dir, segment.base)).await?;
+            self.env.remove_if_there(&index_path(self.dir, segment.base)).await?;
             self.env.remove(&log_path(self.dir, segment.base)).await?;
         }
         // The new segment's name must never coexist with the old ones.
@@ -374,13 +369,8 @@ impl<'a, E: Env> Scan<'a, E> {
     /// Loads the checkpoint's state for everything below its offset.
     fn remember(&mut self, c: &Checkpoint) {
         self.end = Offset::new(c.offset);
-        let epochs = c.epochs.iter().map(|&(epoch, start)| EpochStart {
-            epoch: LeaderEpoch(epoch),
-            start: Offset::new(start),
-        });
         // Both were valid when they were written, and the checkpoint has a checksum.
-        let epochs = Epochs::from_entries(&epochs.collect::<Vec<_>>());
-        self.epochs = epochs.unwrap_or_default();
+        self.epochs = Epochs::restore(&c.epochs).unwrap_or_default();
         if !self.bounds.has(Mutant::ForgetProducers)
             && let Ok(producers) = Producers::restore(&c.producers, self.config.producer_limits())
         {
@@ -412,7 +402,7 @@ impl<'a, E: Env> Scan<'a, E> {
         for segment in self.segments.drain(at..).rev() {
             tracing::warn!(dir = %self.dir.display(), base = %segment.base, end = %self.end,
                 "a segment behind the torn tail of an interrupted write was removed");
-            remove_if_there(self.env, &index_path(self.dir, segment.base)).await?;
+            self.env.remove_if_there(&index_path(self.dir, segment.base)).await?;
             self.env.remove(&log_path(self.dir, segment.base)).await?;
         }
         self.pos = self.segments.back().map_or(0, |last| last.size.get());
@@ -458,7 +448,7 @@ impl<'a, E: Env> Scan<'a, E> {
                     self.recovered.scanned_bytes += found.range.len() as u64;
                     None
                 }
-                Step::Batch(_) => Some(Fault { why: "a batch of other offsets" }),
+                Step::Batch(_) => Some("a batch of other offsets"),
             };
             if fault.is_some() {
                 self.pos = pos;
@@ -506,7 +496,7 @@ impl<'a, E: Env> Scan<'a, E> {
         segment: &Segment<E>,
         file: &Rc<E::File>,
         len: u64,
-        fault: Fault,
+        why: &'static str,
     ) -> Result<(), OpenError> {
         let suspect = Suspect {
             env: self.env,
@@ -524,10 +514,10 @@ impl<'a, E: Env> Scan<'a, E> {
                 self.announce_cut().await?;
                 Ok(file.truncate(self.pos)?)
             }
-            Action::Refuse if !cuts => Err(self.damaged(segment, self.pos, fault.why, Some(case))),
+            Action::Refuse if !cuts => Err(self.damaged(segment, self.pos, why, Some(case))),
             Action::Cut | Action::Refuse => {
                 tracing::warn!(dir = %self.dir.display(), segment = %segment.base, pos = self.pos,
-                    end = %self.end, why = fault.why, ?case,
+                    end = %self.end, why, ?case,
                     "the torn tail of an interrupted write was cut");
                 self.cut(segment, file).await?;
                 Ok(())
@@ -558,12 +548,5 @@ impl<'a, E: Env> Scan<'a, E> {
         }
         self.recovered.cut = Some((segment.base, self.pos));
         Ok(())
-    }
-}
-
-pub(super) async fn remove_if_there<E: Env>(env: &E, path: &Path) -> io::Result<()> {
-    match env.remove(path).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
     }
 }

@@ -230,7 +230,7 @@ impl<E: Env> Inner<E> {
     /// Moves the start, durably, and removes what lies wholly below it.
     async fn move_start(&self, to: Offset) -> io::Result<()> {
         // All of it in one turn: a truncation must not meet a file that is half gone.
-        let turn = self.checkpoint_turn().await;
+        let turn = self.checkpoint_turns.take().await;
         if self.shared.bounds.has(Mutant::RemoveEarly) {
             self.remove_below(to).await?;
         }
@@ -250,10 +250,8 @@ impl<E: Env> Inner<E> {
             };
             let Some(gone) = gone else { return Ok(()) };
             self.env.remove(&log_path(&self.dir, gone.base)).await?;
-            match self.env.remove(&index_path(&self.dir, gone.base)).await {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => self.env.turn().await,
-            }
+            self.env.remove_if_there(&index_path(&self.dir, gone.base)).await?;
+            self.env.turn().await;
         }
     }
 }

@@ -16,17 +16,14 @@
 //! Source: Kafka's `LocalLog.replaceSegments`, whose names carry no end, so that recovery has to
 //! read the file.
 
-use std::cell::Cell;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use super::recovery::remove_if_there;
 use super::{Inner, Mutant, Status};
 use crate::env::{Entry, Env, Queue, patiently};
 use crate::ids::Offset;
 use crate::segment::{Anew, Segment, index_path, log_path, parse_log_name};
-use crate::wait::Watch;
 
 impl<E: Env> Inner<E> {
     /// Replaces the consecutive segments `old` with `new`, whose `file` is complete and synced.
@@ -38,17 +35,9 @@ impl<E: Env> Inner<E> {
         new: Rc<Segment<E>>,
         file: Anew,
     ) -> io::Result<bool> {
-        let Some(pass) = self.gate.enter() else { return Ok(false) };
-        let (outcome, ended) = (Rc::new(Cell::new(None)), Watch::new(0));
-        let (log, told, outcome_of) = (self.strong(), ended.clone(), outcome.clone());
-        self.env.spawn(Queue::Background, async move {
-            outcome_of.set(Some(log.swap_here(&old, new, file).await));
-            drop(pass);
-            told.raise(1);
-        });
-        // This watch is never closed.
-        let _ = ended.reach(1).await;
-        outcome.take().expect("it was set before")
+        let log = self.strong();
+        let swap = async move { log.swap_here(&old, new, file).await };
+        self.complete(Queue::Background, swap).await.unwrap_or(Ok(false))
     }
 
     async fn swap_here(
@@ -57,7 +46,7 @@ impl<E: Env> Inner<E> {
         new: Rc<Segment<E>>,
         file: Anew,
     ) -> io::Result<bool> {
-        let _turn = self.checkpoint_turn().await;
+        let _turn = self.checkpoint_turns.take().await;
         // The old segments are on the device, and the journal would restore their old content.
         self.forget(file.end).await?;
         if !self.holds(old) {
@@ -102,7 +91,7 @@ impl<E: Env> Inner<E> {
         }
         // A leftover index would describe another file.
         for segment in old {
-            remove_if_there(&self.env, &index_path(&self.dir, segment.base)).await?;
+            self.env.remove_if_there(&index_path(&self.dir, segment.base)).await?;
         }
         let whole = Anew { whole: true, ..file };
         self.env.rename(&file.path(&self.dir), &whole.path(&self.dir)).await?;
@@ -144,14 +133,14 @@ async fn take_place<E: Env>(
 ) -> io::Result<()> {
     let some = others.len() > 0;
     for base in others {
-        remove_if_there(env, &log_path(dir, base)).await?;
-        remove_if_there(env, &index_path(dir, base)).await?;
+        env.remove_if_there(&log_path(dir, base)).await?;
+        env.remove_if_there(&index_path(dir, base)).await?;
         env.turn().await;
     }
     if some {
         patiently(env, async || env.sync_dir(dir).await).await?;
     }
-    remove_if_there(env, &index_path(dir, file.base)).await?;
+    env.remove_if_there(&index_path(dir, file.base)).await?;
     env.rename(&file.path(dir), &log_path(dir, file.base)).await?;
     patiently(env, async || env.sync_dir(dir).await).await
 }

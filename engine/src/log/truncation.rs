@@ -21,11 +21,9 @@
 //! Source: Kafka's `UnifiedLog.truncateTo` and `truncateFullyAndStartAt`, KAFKA-10706 (epochs are
 //! truncated even where nothing else is), KAFKA-9838 (reads that race with it).
 
-use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 
-use super::checkpoints::Turn;
 use super::holes::Holes;
 use super::syncs::Reached;
 use super::{Inner, Log, Mutant, ReadError, State, Status};
@@ -37,7 +35,7 @@ use crate::producers::{Producers, Truncated};
 use crate::segment::index::Index;
 use crate::segment::{Segment, index_path, log_path};
 use crate::time::Timestamp;
-use crate::wait::Watch;
+use crate::wait::{Turn, Watch};
 
 /// Why a log was not truncated. Unless its device failed, it is as it was.
 #[derive(Debug, thiserror::Error)]
@@ -109,17 +107,11 @@ impl<E: Env> Log<E> {
         work: impl AsyncFnOnce(&Inner<E>) -> Result<T, TruncateError> + 'static,
     ) -> Result<T, TruncateError> {
         let claim = self.0.claim().await?;
-        let pass = self.0.gate.enter().ok_or(TruncateError::Ended)?;
-        let (outcome, ended) = (Rc::new(Cell::new(None)), Watch::new(0));
-        let (told, outcome_of) = (ended.clone(), outcome.clone());
-        self.0.env.spawn(Queue::Storage, async move {
-            outcome_of.set(Some(work(&claim.0).await));
-            drop((claim, pass));
-            told.raise(1);
-        });
-        // This watch is never closed.
-        let _ = ended.reach(1).await;
-        outcome.take().expect("it was set before")
+        let work = async move {
+            let claim = claim;
+            work(&claim.0).await
+        };
+        self.0.complete(Queue::Storage, work).await.unwrap_or(Err(TruncateError::Ended))
     }
 }
 
@@ -183,7 +175,7 @@ impl<E: Env> Inner<E> {
 
     async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
         self.come_to_rest().await?;
-        let turn = self.checkpoint_turn().await;
+        let turn = self.checkpoint_turns.take().await;
         let (start, end) = {
             let state = self.state.borrow();
             state.ensure_at_work()?;
@@ -214,7 +206,7 @@ impl<E: Env> Inner<E> {
 
     async fn restart_at(&self, offset: Offset) -> Result<(), TruncateError> {
         self.come_to_rest().await?;
-        let turn = self.checkpoint_turn().await;
+        let turn = self.checkpoint_turns.take().await;
         self.empty(&turn, offset).await
     }
 
@@ -281,7 +273,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Makes the log end at `cut`.
-    async fn cut(&self, turn: &Turn<'_, E>, cut: Cut<E>) -> Result<(), TruncateError> {
+    async fn cut(&self, turn: &Turn, cut: Cut<E>) -> Result<(), TruncateError> {
         let producers = self.producers_at(cut.end).await?;
         let mut epochs = self.state.borrow().epochs.clone();
         if !self.shared.bounds.has(Mutant::KeepCutEpochs) {
@@ -296,7 +288,7 @@ impl<E: Env> Inner<E> {
             position: pos,
             offset: end.value(),
             first_timestamp: cut.first_timestamp.map(|at| at.0),
-            epochs: pairs(&epochs),
+            epochs: epochs.stored(),
             cut: true,
             cleaned: now.cleaned.min(end.value()),
             producers: producers.snapshot(),
@@ -329,7 +321,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Makes the log empty, at `offset`.
-    async fn empty(&self, turn: &Turn<'_, E>, offset: Offset) -> Result<(), TruncateError> {
+    async fn empty(&self, turn: &Turn, offset: Offset) -> Result<(), TruncateError> {
         let limits = self.state.borrow().config.producer_limits();
         let now = self.snapshot(&self.state.borrow(), 0);
         let first = self.segment_of(Offset::new(now.log_start));
@@ -407,7 +399,7 @@ impl<E: Env> Inner<E> {
     /// Saved indexes are hints that are never compared with batches appended later.
     async fn remove_indexes(&self, gone: &[Rc<Segment<E>>]) -> io::Result<()> {
         for segment in gone {
-            self.remove_if_there(&index_path(&self.dir, segment.base)).await?;
+            self.env.remove_if_there(&index_path(&self.dir, segment.base)).await?;
         }
         self.sync_names().await
     }
@@ -418,18 +410,11 @@ impl<E: Env> Inner<E> {
         for at in 0..gone.len() {
             self.ensure_works()?;
             let segment = &gone[if forwards { at } else { gone.len() - 1 - at }];
-            self.remove_if_there(&log_path(&self.dir, segment.base)).await?;
+            self.env.remove_if_there(&log_path(&self.dir, segment.base)).await?;
             self.sync_names().await?;
             self.env.turn().await;
         }
         Ok(())
-    }
-
-    async fn remove_if_there(&self, path: &std::path::Path) -> io::Result<()> {
-        match self.env.remove(path).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
-        }
     }
 
     /// A truncation cannot be undone midway, so an error fails the log.
@@ -439,8 +424,4 @@ impl<E: Env> Inner<E> {
         }
         Ok(result?)
     }
-}
-
-fn pairs(epochs: &Epochs) -> Vec<(i32, u64)> {
-    epochs.entries().iter().map(|entry| (entry.epoch.0, entry.start.value())).collect()
 }

@@ -155,10 +155,7 @@ impl<E: Env> Writer<E> {
         if self.segments.back().is_some_and(|last| last.first == first) {
             return Ok(());
         }
-        match self.env.remove(&path).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        self.env.remove_if_there(&path).await?;
         let file = patiently(&self.env, async || self.env.open(&path, Open::Create)).await?;
         let mut segment: Segment<E> = Segment { first, path, file, len: 0, placed: Vec::new() };
         grow(&mut segment, 1).await?;

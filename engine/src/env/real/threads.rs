@@ -11,7 +11,6 @@ use std::time::Duration;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::random::Random;
 use super::{RealEnv, Runtime, epoll, uring};
 use crate::env::activity::{Activity, Tracked};
 
@@ -23,16 +22,11 @@ enum Executor {
 
 impl Executor {
     /// Runs the future from `body` as a task of the shard, until it is ready.
-    fn run<Fut: Future>(
-        &self,
-        random: Random,
-        startup: Startup,
-        body: impl FnOnce(RealEnv) -> Fut,
-    ) -> Fut::Output {
+    fn run<Fut: Future>(&self, startup: Startup, body: impl FnOnce(RealEnv) -> Fut) -> Fut::Output {
         let activity = startup.activity.clone();
         activity.begin();
         // In the task, so that a panic here, too, is a panic of the shard.
-        let body = Box::pin(async move { body(RealEnv::new(startup, random)).await });
+        let body = Box::pin(async move { body(RealEnv::new(startup)).await });
         let body = Tracked::new(activity.clone(), body);
         let outcome = match self {
             Executor::Epoll(runtime) => epoll::run(runtime, body),
@@ -157,9 +151,9 @@ where
             };
             // The receiver is gone only if another shard has already failed.
             drop(ready_tx.send(outcome));
-            let (executor, random, _processor) = executor?;
+            let (executor, _processor) = executor?;
             gate_rx.recv().ok()?;
-            Some(executor.run(random, startup, |env| body(env, end)))
+            Some(executor.run(startup, |env| body(env, end)))
         };
         let thread = std::thread::Builder::new()
             .name(format!("shard-{index}"))
@@ -185,28 +179,21 @@ pub fn run<Fut: Future>(
     body: impl FnOnce(RealEnv) -> Fut,
 ) -> Result<Fut::Output, StartError> {
     let options = ShardOptions { runtime, abort_on_panic: false, ..ShardOptions::default() };
-    let (executor, random, _) = make(&options, 0)?;
+    let (executor, _) = make(&options, 0)?;
     let origin = std::time::Instant::now();
     let startup = Startup { runtime, index: 0, shards: 1, origin, activity: Activity::new(false) };
-    Ok(executor.run(random, startup, body))
+    Ok(executor.run(startup, body))
 }
 
-/// An executor, its random numbers, and the processor that it has for itself.
-type Made = (Executor, Random, Option<File>);
-
-/// Creates the executor of the shard that will run on this thread.
-fn make(options: &ShardOptions, shard: usize) -> Result<Made, StartError> {
+/// Creates the executor of the shard that will run on this thread, and its claim on a processor.
+fn make(options: &ShardOptions, shard: usize) -> Result<(Executor, Option<File>), StartError> {
     let executor = match options.runtime {
         Runtime::Epoll => epoll::make().map(Executor::Epoll),
         Runtime::Uring => uring::make(options).map(Executor::Uring),
     };
     let executor = executor.map_err(|source| StartError::Executor { shard, source })?;
-    let rest = || {
-        let processor = if options.pin { pin(shard)? } else { None };
-        Ok((Random::from_os()?, processor))
-    };
-    let (random, processor) = rest().map_err(|source| StartError::Thread { shard, source })?;
-    Ok((executor, random, processor))
+    let processor = if options.pin { pin(shard) } else { Ok(None) };
+    Ok((executor, processor.map_err(|source| StartError::Thread { shard, source })?))
 }
 
 /// Pins this thread to an allowed processor that no other shard of the machine has: the first free

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use super::super::moving::FLUSH_BYTES;
-use super::super::recovery::remove_if_there;
 use super::super::writer::WRITE_BACK_SYNCED_BYTES;
 use crate::batch::Batch;
 use crate::env::{Env, File, Open};
@@ -41,7 +40,7 @@ impl<E: Env> Output<E> {
     ) -> io::Result<Output<E>> {
         let path = file.path(dir);
         // An abandoned file may still be there.
-        remove_if_there(env, &path).await?;
+        env.remove_if_there(&path).await?;
         let open = env.open(&path, Open::Create)?;
         let (env, buffer) = (env.clone(), Vec::new());
         let index = Index::new(interval);
