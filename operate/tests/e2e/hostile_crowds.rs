@@ -31,7 +31,7 @@ fn stays_small(
     for stream in &mut crowd {
         let _ = stream.read(&mut [0]);
     }
-    let grown = broker.peak_bytes() - before;
+    let grown = broker.peak_bytes().saturating_sub(before);
     assert!(grown < GROWTH_MAX, "{} MiB more", grown / MIB);
 }
 
@@ -151,6 +151,6 @@ fn refused_verifications_do_not_stay_in_memory() {
         };
         client.call_in(&request, 9).expect("an answer");
     }
-    let grown = broker.peak_bytes() - before;
+    let grown = broker.peak_bytes().saturating_sub(before);
     assert!(grown < GROWTH_MAX, "{} MiB more", grown / MIB);
 }
