@@ -29,7 +29,7 @@
 //! | stored bits flip | the damage is reported with its position, never served (checksums are verified when bytes come from the device: [`log::span`]) and never cut off as a torn tail is; checkpoints and indexes are rebuilt |
 //!
 //! And always: what was deleted stays deleted, a retry of an idempotent producer is recognised (for
-//! how long: [`producers`]), a torn tail is cut and reported. Two things the format leaves open: a batch's checksum does not
+//! how long: [`producers`]), a torn tail is cut and reported. The format leaves two things open: a batch's checksum does not
 //! cover its leader epoch, and whether a whole lost sector at the very end had been synced cannot
 //! always be told ([`log::recovery::cases`] says when it can). `tests/simulated` tries all of this at every
 //! write boundary, and [`log::mutant`] holds bugs that these tests have to catch.

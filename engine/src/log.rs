@@ -92,7 +92,7 @@ pub struct Bounds {
     pub unflushed_bytes_max: u64,
     /// Fewest bytes of a [`Span`]. Fewer cost less to copy than to send from the page cache.
     pub span_bytes_min: u64,
-    /// Most files of finished segments that all logs of a shard keep open for readers.
+    /// Most files that all logs of a shard keep open only for readers.
     pub old_files_max: usize,
     /// A mutant, to test the crash test; `None` everywhere else.
     pub mutant: Option<Mutant>,
@@ -135,7 +135,7 @@ pub struct Shared<E: Env> {
     journal: Rc<OnceCell<Journal<E>>>,
     /// Work on other threads, by [`Aside`].
     aside: Rc<[Turns; 3]>,
-    /// The finished segments that readers have opened, oldest first.
+    /// The segments that readers have opened, oldest first.
     opened: Rc<RefCell<VecDeque<Weak<Segment<E>>>>>,
     /// Limits.
     pub bounds: Bounds,
@@ -193,7 +193,7 @@ pub(crate) struct Inner<E: Env> {
     pub state: RefCell<State<E>>,
     /// How many of the bytes put since opening are durable in the segments.
     pub flushed: Watch,
-    /// What the last checkpoint has stored.
+    /// The state at the last checkpoint.
     pub checkpoint: Cell<CheckpointState>,
     /// One task at a time writes a checkpoint, or removes or replaces segments.
     pub checkpoint_turns: Turns,

@@ -12,7 +12,6 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::cursor::Found;
 use super::{Aside, Inner, Log, Mutant, ReadError, Status};
 use crate::batch::{Batch, IN_TURN_BYTES_MAX, RecordFault, Scratch};
 use crate::compaction::aborts::Aborts;
@@ -409,6 +408,7 @@ impl<E: Env> Round<'_, E> {
         scratch: &mut Scratch,
     ) -> Result<bool, CompactError> {
         let mut changed = false;
+        let old_bytes: u64 = self.extents[group.clone()].iter().map(|extent| extent.bytes).sum();
         for at in group.clone() {
             let segment = self.segments[at].clone();
             let walk = self.log.walk(&segment, 0, segment.base).await;
@@ -432,8 +432,23 @@ impl<E: Env> Round<'_, E> {
                     return Err(RecordFault::Bomb.into());
                 }
                 changed |= !matches!(fate, Fate::Whole);
-                let written = write(output, &found, fate).await;
-                written.map_err(|error| self.log.why(error))?;
+                let bytes: &[u8] = match &fate {
+                    Fate::Whole => batch.bytes(),
+                    Fate::Anew(bytes) => bytes,
+                    Fate::Empty(bytes) => bytes,
+                    Fate::Gone => &[],
+                };
+                // Only a copy that gives space back may use the reserve.
+                let (disk, percent) = (&self.log.shared.disk, self.config.reserve_percent);
+                if output.bytes() + bytes.len() as u64 > old_bytes
+                    && percent > 0
+                    && !disk.has_room(&output.open, &self.log.dir, bytes.len() as u64, percent)
+                {
+                    return Err(CompactError::NoSpace);
+                }
+                if !bytes.is_empty() {
+                    output.push(bytes).await.map_err(|error| self.log.why(error))?;
+                }
                 self.take_turn().await?;
             }
         }
@@ -456,14 +471,5 @@ impl<E: Env> Round<'_, E> {
             true => CompactError::Unreadable(error),
             false => CompactError::Interrupted,
         }
-    }
-}
-
-async fn write<E: Env>(output: &mut Output<E>, found: &Found, fate: Fate<'_>) -> io::Result<()> {
-    match fate {
-        Fate::Whole => output.push(found.batch().bytes()).await,
-        Fate::Anew(bytes) => output.push(&bytes).await,
-        Fate::Empty(bytes) => output.push(&bytes).await,
-        Fate::Gone => Ok(()),
     }
 }

@@ -172,6 +172,8 @@ impl<E: Env> Log<E> {
             put_bytes: -(recovered.scanned_bytes as i64),
         };
         let Scan { segments, epochs, producers, .. } = scan;
+        // A log takes a descriptor only when it is used.
+        segments.iter().for_each(|segment| segment.close());
         segments.iter().rev().skip(1).for_each(|segment| segment.finished.set(true));
         let known = (epochs, producers);
         let compaction = (holes, cleaned.min(end));
@@ -389,6 +391,7 @@ impl<'a, E: Env> Scan<'a, E> {
                 return Ok(self.drop_from(at).await?);
             }
             self.scan_segment(&segment).await?;
+            segment.close();
             if at + 1 < self.segments.len() {
                 self.pos = 0;
             }

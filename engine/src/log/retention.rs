@@ -100,7 +100,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Maintenance of an open log: expires producers, and writes a checkpoint if data came in since
-    /// the last one.
+    /// the last one. An idle log is flushed, because a dirty file cannot give its descriptor back.
     pub async fn maintain(&self) -> Result<(), ReadError> {
         let Some(_pass) = self.0.gate.enter().filter(|_| self.is_open()) else { return Ok(()) };
         let now = self.0.env.wall_for_ages();
@@ -108,10 +108,13 @@ impl<E: Env> Log<E> {
             self.0.state.borrow_mut().producers.forget_open();
         }
         self.0.state.borrow_mut().producers.expire(now, EXPIRED_PER_ROUND_MAX);
-        if self.0.checkpoint.get().end < self.end() {
-            self.0.write_checkpoint_next().await?;
+        let is_idle = self.0.checkpoint.get().end >= self.end();
+        let stored = if is_idle { Ok(()) } else { self.0.write_checkpoint_next().await };
+        if (is_idle || stored.is_err()) && self.0.state.borrow().active().dirty.get() {
+            // A flush that fails has failed the log already.
+            let _ = self.0.flush_files().await;
         }
-        Ok(())
+        Ok(stored?)
     }
 
     /// Forgets the producers that cannot retry a batch any more, because memory is short. Returns how many.

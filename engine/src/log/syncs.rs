@@ -176,6 +176,11 @@ impl<E: Env> Inner<E> {
             reached.flushed = reached.flushed.max(mark.end);
             reached.named = reached.named.max(mark.active);
         });
+        {
+            // A flush of the whole volume has not looked at the segment.
+            let state = self.state.borrow();
+            state.active().dirty.update(|dirty| dirty && mark.bytes < state.put_bytes);
+        }
         self.flushed.raise(mark.bytes);
     }
 

@@ -142,8 +142,11 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
-    /// Begins a new segment at the end of the log.
+    /// Begins a new segment at the end of the log, unless another task has just done that.
     pub(super) fn roll(&self, state: &mut State<E>) -> io::Result<()> {
+        if state.active().base == state.end {
+            return Ok(());
+        }
         let segment = Segment::new(state.end, 0);
         segment.create(&self.env, &self.dir)?;
         *segment.index.borrow_mut() = Some(Index::new(state.config.index_interval_bytes));

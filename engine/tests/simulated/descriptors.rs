@@ -6,13 +6,19 @@ use std::rc::Rc;
 
 use engine::batch::{BatchBuilder, NewRecord, check_trusted};
 use engine::config::LogConfig;
+use engine::env::Env;
 use engine::env::sim::{Fault, Node, OpKind, Sim, SimEnv};
 use engine::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use engine::journal::{Journal, Limits};
 use engine::log::{Bounds, Log, Shared};
 use engine::time::Timestamp;
 
-async fn open(env: &SimEnv, index: i32, config: LogConfig, shared: &Shared<SimEnv>) -> Log<SimEnv> {
+pub async fn open(
+    env: &SimEnv,
+    index: i32,
+    config: LogConfig,
+    shared: &Shared<SimEnv>,
+) -> Log<SimEnv> {
     let id = TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(index) };
     let dir = Path::new("/data").join(index.to_string());
     Log::open(env, &dir, id, Rc::new(config), shared).await.expect("it is new").0
@@ -68,6 +74,37 @@ fn a_journal_waits_until_there_is_a_descriptor_for_the_volume() {
             logs[0].flush().await.expect("the journal goes on");
         }
         assert!(!shared.disk.has_failed());
+    })
+    .expect("it runs");
+}
+
+#[test]
+fn logs_that_are_not_in_use_hold_no_descriptor() {
+    const LOGS: i32 = 40;
+    let sim = Sim::new(1);
+    let node = sim.node();
+    node.disk().set_open_files_max(LOGS as usize / 2);
+    let env = node.env();
+    node.run(async {
+        let shared = Shared::new(Bounds { old_files_max: 4, ..Bounds::default() });
+        let journal =
+            Journal::open(&env, Path::new("/data"), 0, &shared.disk, Limits::default()).await;
+        shared.set_journal(journal.expect("there is room"));
+        let mut logs = Vec::new();
+        for index in 0..LOGS {
+            logs.push(open(&env, index, LogConfig::default(), &shared).await);
+        }
+        // Each is written once. Only the journal has made that durable, and it is far from full.
+        for log in &logs {
+            append(log, env.wall().0);
+            for _ in 0..3 {
+                log.maintain().await.expect("there is a descriptor");
+                log.rest();
+            }
+        }
+        for log in &logs {
+            log.find_time(Timestamp(0), log.end()).await.expect("there is a descriptor");
+        }
     })
     .expect("it runs");
 }

@@ -4,3 +4,4 @@ mod crash;
 mod descriptors;
 mod kafka_bytes;
 mod model;
+mod races;

@@ -21,7 +21,7 @@ pub(super) struct Output<E: Env> {
     env: E,
     pub file: Anew,
     path: PathBuf,
-    open: E::File,
+    pub open: E::File,
     /// Batches that are not in the file yet.
     buffer: Vec<u8>,
     /// Length of the file.

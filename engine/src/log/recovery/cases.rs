@@ -8,6 +8,9 @@
 //!
 //! One fault looks like a torn tail and is none: the loss of a whole synced sector after the last
 //! checkpoint. The journal and the checkpoints limit that to the last seconds before a crash.
+//! So does a flipped bit that makes a batch of those seconds longer than its file, in the one file
+//! of 4,096 that ends with a page. The other way round, a client that chooses its checksums can make a
+//! lost sector look like a flipped bit: after a power cut its partition then needs another replica.
 
 /// The content of the file from the bad batch to its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

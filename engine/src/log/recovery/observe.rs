@@ -15,6 +15,8 @@ use crate::segment::SECTOR;
 
 /// Bytes that are read at once.
 const PIECE_BYTES: u64 = 1 << 20;
+/// Linux ends a write that it breaks off, and a file that it has partly written back, at a multiple of this.
+const PAGE_BYTES: u64 = 4096;
 /// Where a batch's length, magic and checksum stand, and where what it covers begins.
 const LENGTH_AT: usize = 8;
 const MAGIC_AT: usize = 16;
@@ -103,6 +105,11 @@ impl<E: Env> Suspect<'_, E> {
         let left = self.len - self.pos;
         let mut sizes: Vec<u64> = lengths.filter_map(Head::size).filter(|&s| s <= left).collect();
         let size = Head::size(length).filter(|&size| size <= left);
+        if size.is_none() && Head::size(length).is_some() && self.len.is_multiple_of(PAGE_BYTES) {
+            // This is how a write looks that was broken off. A shorter length with the same checksum
+            // proves nothing here: a client can build its batch that way.
+            return Ok(None);
+        }
         sizes.sort_unstable();
         let stored = head.word(CRC_AT);
         for (at, computed) in self.checksums(&sizes).await? {

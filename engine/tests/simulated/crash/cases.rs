@@ -76,3 +76,23 @@ fn each_case_of_recovery_is_reached() {
         assert_eq!(node.disk().bytes(&path), Some(segment), "{case:?}");
     }
 }
+
+/// A client can give its batch the checksum of that batch's own beginning. Torn, such a batch looks
+/// like a whole one with a flipped bit in its length.
+#[test]
+fn a_forged_checksum_does_not_turn_a_torn_tail_into_damage() {
+    let (path, config) = (Path::new(DIR).join(format!("{:020}.log", 0)), LogConfig::default());
+    for (len, is_torn) in [(4_096, true), (4_095, false)] {
+        let sim = Sim::new(0);
+        let node = sim.node();
+        let open =
+            || node.run(open(&node.env(), &config, &Shared::new(Bounds::default()))).unwrap();
+        open().unwrap();
+        node.end(End::Kill);
+        let [mut segment, _] = two_batches();
+        segment[10] |= 0x20;
+        segment.resize(len, 7);
+        node.env().open(&path, Open::Write).unwrap().put(&segment, 0).unwrap();
+        assert_eq!(open().is_ok(), is_torn);
+    }
+}
