@@ -1,6 +1,8 @@
 //! The names and dates of an X.509 certificate (RFC 5280 §4.1).
 
-use crate::der::{Der, EXPLICIT_0, INTEGER, MALFORMED, SEQUENCE, SET};
+use crate::der::{
+    BITS, BOOLEAN, Der, EXPLICIT_0, EXPLICIT_3, INTEGER, MALFORMED, OCTETS, SEQUENCE, SET,
+};
 
 /// The parts of a certificate that people read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +17,8 @@ pub struct Certificate {
     pub not_after: i64,
     /// Whether it has version 1, which rustls accepts only from an authority.
     pub(crate) is_v1: bool,
+    /// Whether it may sign certificates, as in Java: it has version 1, or its extensions say so.
+    pub is_authority: bool,
 }
 
 impl Certificate {
@@ -27,13 +31,39 @@ impl Certificate {
         let mut validity = fields.take(SEQUENCE)?;
         let (not_before, not_after) = (time(&mut validity)?, time(&mut validity)?);
         let subject = name(fields.take(SEQUENCE)?)?;
-        Ok(Certificate { subject, issuer, not_before, not_after, is_v1 })
+        let is_authority = is_v1 || may_sign(fields).unwrap_or(false);
+        Ok(Certificate { subject, issuer, not_before, not_after, is_v1, is_authority })
     }
 
     /// Whether `seconds` since 1970 lie within its validity.
     pub fn is_valid_at(&self, seconds: i64) -> bool {
         (self.not_before..=self.not_after).contains(&seconds)
     }
+}
+
+/// Whether the extensions among `fields` have `CA:TRUE`, and no key usage without `keyCertSign`.
+fn may_sign(mut fields: Der<'_>) -> Result<bool, &'static str> {
+    const BASIC_CONSTRAINTS: &str = "2.5.29.19";
+    const KEY_USAGE: &str = "2.5.29.15";
+    const KEY_CERT_SIGN: u8 = 0x04;
+    let mut extensions = loop {
+        if let (EXPLICIT_3, extensions) = fields.any()? {
+            break extensions;
+        }
+    };
+    let mut is_ca = false;
+    for mut extension in extensions.take(SEQUENCE)?.all(SEQUENCE)? {
+        let (oid, _critical) = (extension.oid()?, extension.take(BOOLEAN));
+        let mut value = extension.take(OCTETS)?;
+        if oid == BASIC_CONSTRAINTS {
+            is_ca = value.take(SEQUENCE)?.take(BOOLEAN).is_ok_and(|Der(ca)| ca != [0]);
+        } else if oid == KEY_USAGE
+            && value.take(BITS)?.0.get(1).is_none_or(|usage| usage & KEY_CERT_SIGN == 0)
+        {
+            return Ok(false);
+        }
+    }
+    Ok(is_ca)
 }
 
 fn time(der: &mut Der<'_>) -> Result<i64, &'static str> {

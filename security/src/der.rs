@@ -1,12 +1,15 @@
-//! A reader of DER (X.690), for key stores and for the names in certificates. It decides nothing about
-//! trust: rustls has checked a peer's certificate before it gets here.
+//! A reader of DER (X.690), for key stores and for the names in certificates. It verifies no signature:
+//! rustls has checked a peer's certificate before it gets here.
 
+pub const BOOLEAN: u8 = 0x01;
 pub const INTEGER: u8 = 0x02;
+pub const BITS: u8 = 0x03;
 pub const OCTETS: u8 = 0x04;
 pub const SEQUENCE: u8 = 0x30;
 pub const SET: u8 = 0x31;
 pub const IMPLICIT_0: u8 = 0x80;
 pub const EXPLICIT_0: u8 = 0xa0;
+pub const EXPLICIT_3: u8 = 0xa3;
 const OID: u8 = 0x06;
 
 pub const MALFORMED: &str = "it is damaged, or not in DER";

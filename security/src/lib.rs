@@ -29,6 +29,7 @@ pub mod scram;
 pub mod settings;
 pub mod tls;
 pub mod token;
+mod verifier;
 
 pub use endpoints::{Acceptor, Connector, Security};
 pub use settings::Settings;

@@ -6,21 +6,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::client::Resumption;
+use rustls::crypto::{self, CryptoProvider};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, ServerConfig,
-    SignatureScheme, SupportedCipherSuite, version,
-};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, SupportedCipherSuite, version};
 
 use crate::certificate::Certificate;
 use crate::keystore::{Store, read_file};
 use crate::mapping::Rules;
 use crate::settings::{Scope, Wrong, items};
+use crate::verifier::{Clients, Servers, Trusted};
 use crate::{Principal, Secret};
 
 /// The authorities of Debian, Red Hat, SUSE and Alpine.
@@ -150,7 +147,7 @@ impl TlsSettings {
 
     /// Reads the certificates of the trust store, if one is named.
     pub fn authorities(&self) -> Result<Vec<Certificate>, String> {
-        let all = if self.trust.is_some() { self.trusted()?.1 } else { Vec::new() };
+        let all = if self.trust.is_some() { self.trusted()? } else { Vec::new() };
         Ok(all.iter().flat_map(|der| Certificate::parse(der)).collect())
     }
 
@@ -165,7 +162,7 @@ impl TlsSettings {
         self.keys.as_ref().map(|keys| keys.open("key", identity)).transpose()
     }
 
-    fn trusted(&self) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
+    fn trusted(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         let origin = self.trust.clone().or_else(|| {
             let path = SYSTEM_TRUST.into_iter().map(PathBuf::from).find(|path| path.exists())?;
             Some(Origin::File { path, password: None })
@@ -173,11 +170,9 @@ impl TlsSettings {
         let origin =
             origin.ok_or("this system trusts no authority; set ssl.truststore.location")?;
         origin.open("trust", |store| {
-            let (mut roots, all) = (RootCertStore::empty(), store.trusted());
-            match roots.add_parsable_certificates(all.clone()) {
-                (0, _) => Err("it holds no usable certificate".into()),
-                _ => Ok((roots, all)),
-            }
+            let mut all = store.trusted();
+            all.retain(|der| Certificate::parse(der).is_ok());
+            if all.is_empty() { Err("it holds no usable certificate".into()) } else { Ok(all) }
         })
     }
 
@@ -192,12 +187,9 @@ impl TlsSettings {
         let (provider, versions) = self.provider();
         let mut verifier = WebPkiClientVerifier::no_client_auth();
         if self.client_auth != ClientAuth::None {
-            let roots = self.trusted()?.0.into();
-            let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
-            if self.client_auth == ClientAuth::Requested {
-                builder = builder.allow_unauthenticated();
-            }
-            verifier = builder.build().map_err(|why| why.to_string())?;
+            let trusted = Trusted::new(self.trusted()?, &provider);
+            let is_required = self.client_auth == ClientAuth::Required;
+            verifier = Arc::new(Clients::new(trusted, provider.clone(), is_required));
         }
         let identity = SingleCertAndKey::from(self.identity()?.ok_or("there is no key store")?);
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -212,9 +204,9 @@ impl TlsSettings {
     }
 
     pub(crate) fn client(&self) -> Result<ClientConfig, String> {
-        let ((provider, versions), (roots, trusted)) = (self.provider(), self.trusted()?);
-        let algorithms = provider.signature_verification_algorithms;
-        let verifier = Verifier { roots, trusted, algorithms, checks_host: self.checks_host };
+        let (provider, versions) = self.provider();
+        let trusted = Trusted::new(self.trusted()?, &provider);
+        let verifier = Servers { trusted, checks_host: self.checks_host };
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&versions)
             .map_err(|why| why.to_string())?
@@ -258,64 +250,4 @@ fn suites(scope: &Scope<'_>) -> Result<Vec<SupportedCipherSuite>, Wrong> {
 pub(crate) fn connect(config: Arc<ClientConfig>, host: &str) -> io::Result<ClientConnection> {
     let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
     ClientConnection::new(config, host.map_err(io::Error::other)?).map_err(io::Error::other)
-}
-
-/// The check of a server by rustls, with two habits of Java: the host's check can be switched off, and
-/// a certificate that is itself in the trust store needs no chain.
-#[derive(Debug)]
-struct Verifier {
-    roots: RootCertStore,
-    trusted: Vec<CertificateDer<'static>>,
-    algorithms: WebPkiSupportedAlgorithms,
-    checks_host: bool,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        host: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let (parsed, algorithms) = (ParsedCertificate::try_from(own)?, self.algorithms.all);
-        let is_trusted = self.trusted.contains(own)
-            && Certificate::parse(own).is_ok_and(|own| own.is_valid_at(now.as_secs() as i64));
-        if !is_trusted {
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &self.roots,
-                chain,
-                now,
-                algorithms,
-            )?;
-        }
-        if self.checks_host {
-            verify_server_name(&parsed, host)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }

@@ -146,7 +146,7 @@ impl Report {
             }
         }
         if inbound.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required) {
-            self.say("Every client shows a certificate from an authority of the trust store.");
+            self.say("Every client shows a certificate of the trust store, or from one of its authorities.");
         } else if !inbound.protocol.has_sasl() {
             let anybody = "Anybody who connects is User:ANONYMOUS, and may";
             if !settings.authorizer || settings.super_users.contains(&Principal::anonymous().name) {
@@ -202,7 +202,7 @@ impl Report {
             if authority.not_after < now + RENEW_DAYS * 86_400 {
                 let subject = authority.subject;
                 self.warn(&format!(
-                    "The authority {subject} has less than {RENEW_DAYS} days left."
+                    "The trusted certificate {subject} has less than {RENEW_DAYS} days left."
                 ));
             }
         }

@@ -93,6 +93,16 @@ fn a_trusted_certificate_is_a_principal_with_the_name_that_java_gives_it() {
 }
 
 #[test]
+fn a_trusted_certificate_that_is_no_authority_vouches_only_for_itself() {
+    let (pinned, forged) =
+        ("ssl.truststore.location=~node.pem", "ssl.keystore.location=~forged.pem");
+    let listener = server(&format!("ssl.client.auth=required | {pinned}")).unwrap();
+    assert_eq!(user(&listener, NODE).unwrap(), "CN=node");
+    refused(user(&listener, forged), "UnknownIssuer");
+    refused(user(&server(forged).unwrap(), pinned), "UnknownIssuer");
+}
+
+#[test]
 fn the_first_rule_that_matches_the_whole_name_maps_it() {
     let rules = r"RULE:^CN=(.*?),OU=S.*$/$1/L, RULE:CN=(\w+),O=a\/(b)/$1_$20\$$7/U,RULE:CN=x/y/";
     let map = |more, name| mapping::Rules::parse(&format!("{rules}{more}"))?.apply(name);
