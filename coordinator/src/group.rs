@@ -242,8 +242,10 @@ impl Machine for Groups {
     }
 
     fn expire(seen: Observed<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
+        /// Most alarms of one turn; the others stay due. Each may look at all members of its group.
+        const ALARMS_MAX: usize = 256;
         let (mut counted, mut bytes) = (0, 0);
-        loop {
+        for _ in 0..ALARMS_MAX {
             for (key, value) in out.records[counted..].iter().map(Stored::store) {
                 bytes += key.iter().chain(&value).map(Vec::len).sum::<usize>();
             }

@@ -24,6 +24,8 @@ struct Taking<'a> {
     seen: Observed<'a, Controller>,
     topics: usize,
     partitions: usize,
+    /// Partitions that were placed, even if their topic was refused afterwards. Placing is the work.
+    tried: usize,
     settings: configs::SettingsRoom,
     loads: Loads<'a>,
     /// Unified names (see [`unify`]) of topics that this request creates.
@@ -37,26 +39,28 @@ impl<'a> Taking<'a> {
             seen,
             topics: 0,
             partitions: 0,
+            tried: 0,
             settings,
             loads: Loads::new(seen),
             unified: BTreeMap::new(),
         }
     }
 
-    /// Whether `topics` more with `partitions` more fit under the limits.
-    fn check(&self, topics: usize, partitions: usize) -> Result<(), Refusal> {
+    /// Whether `topics` more with `partitions` more fit under the limits. If so, they count as tried.
+    fn check(&mut self, topics: usize, partitions: usize) -> Result<(), Refusal> {
         let (cluster, config) = (self.seen.hard, self.seen.config);
         let limit = |what: &str, max: usize| {
             let message = format!("This would exceed the limit of {max} {what}.");
             Err(Refusal::new(Why::LimitReached, message))
         };
-        if self.partitions + partitions > config.request_partitions_max {
+        if self.tried + partitions > config.request_partitions_max {
             limit("partitions created by one request", config.request_partitions_max)
         } else if cluster.topic_count() + self.topics + topics > config.topics_max {
             limit("topics in the cluster", config.topics_max)
         } else if cluster.partition_count() + self.partitions + partitions > config.partitions_max {
             limit("partitions in the cluster", config.partitions_max)
         } else {
+            self.tried += partitions;
             Ok(())
         }
     }
@@ -166,7 +170,7 @@ fn new_topic_id(cluster: &Cluster, random: &mut Random) -> TopicId {
 
 /// The partitions of a new topic.
 fn place_new(
-    taking: &Taking<'_>,
+    taking: &mut Taking<'_>,
     new: &NewTopic,
     random: &mut Random,
 ) -> Result<Vec<Partition>, Refusal> {
@@ -196,7 +200,7 @@ fn place_new(
     placement::place(seen.hard, partitions, replication_factor, random)
 }
 
-fn place_as_asked(taking: &Taking<'_>, new: &NewTopic) -> Result<Vec<Partition>, Refusal> {
+fn place_as_asked(taking: &mut Taking<'_>, new: &NewTopic) -> Result<Vec<Partition>, Refusal> {
     for (what, set) in [
         ("replication factor", new.replication_factor != -1),
         ("numPartitions", new.partitions != -1),

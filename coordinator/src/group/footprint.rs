@@ -89,10 +89,13 @@ fn classic_member(it: &Member) -> usize {
         + METADATA_WEIGHT * (it.bytes() + it.client_id.len() + len(&it.instance))
 }
 
-/// The last assigned generation, which stays while members change.
+/// The last assigned generation, which stays while members change. Its members count as the live ones
+/// that the next load makes of them.
 fn stored_group(value: &ClassicValue) -> usize {
     let members = value.members.iter().map(|it| {
-        it.subscription.len() + assignment(&it.assignment) + it.client_id.len() + len(&it.instance)
+        let strings =
+            len(&value.protocol) + it.subscription.len() + it.client_id.len() + len(&it.instance);
+        MEMBER_BYTES + PROTOCOL_BYTES + METADATA_WEIGHT * strings + assignment(&it.assignment)
     });
     LISTED_WEIGHT * value.protocol_type.len() + members.sum::<usize>()
 }

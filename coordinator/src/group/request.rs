@@ -528,7 +528,9 @@ impl Described {
             let texts = texts + one.instance.as_ref().map_or(0, String::len);
             size_of::<DescribedMember>() + texts + one.metadata.len() + one.assignment.len()
         };
-        size_of::<Described>() + self.group.len() + self.members.iter().map(member).sum::<usize>()
+        let Described { group, fault: _, state: _, protocol_type, protocol, members } = self;
+        let texts = group.len() + protocol_type.len() + protocol.len();
+        size_of::<Described>() + texts + members.iter().map(member).sum::<usize>()
     }
 }
 

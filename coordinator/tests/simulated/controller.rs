@@ -192,6 +192,14 @@ fn limits_count_what_the_same_request_makes() {
 }
 
 #[test]
+fn partitions_that_were_placed_in_vain_count_for_their_request() {
+    let mut c = Alone::with_brokers(1);
+    c.config.request_partitions_max = 6;
+    let made = c.create(vec![topic("too-wide", 6, 2), topic("next", 1, 1)]);
+    assert_eq!(made[1].1.as_ref().map_err(|refusal| refusal.why).err(), Some(Why::LimitReached));
+}
+
+#[test]
 fn a_broker_with_as_many_replicas_as_it_may_have_can_register_again() {
     let mut c = Alone::with_brokers(3);
     c.config.request_partitions_max = 100_000;

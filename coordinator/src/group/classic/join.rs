@@ -55,10 +55,13 @@ impl Live {
         let member = self.members.get(id);
         match self.phase {
             Phase::Empty => true,
+            _ if self.members.len() < max => true,
+            // Absent static members stay, so waiting ones alone would not bound the group.
+            _ if member.is_none() && self.members.len() >= MEMBERS_MAX => false,
             Phase::Preparing => {
                 member.is_some_and(|member| member.join.is_some()) || self.awaiting_join() < max
             }
-            Phase::Completing | Phase::Stable => member.is_some() || self.members.len() < max,
+            Phase::Completing | Phase::Stable => member.is_some(),
         }
     }
 

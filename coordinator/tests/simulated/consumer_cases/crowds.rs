@@ -212,3 +212,35 @@ fn each_protocol_of_a_member_is_charged() {
     f.g.join(join);
     assert!(charged.min(Groups::bytes(&f.g.hard, &f.g.soft)) > 100 * 200);
 }
+
+#[test]
+fn absent_static_members_count_towards_the_limit() {
+    let mut f = Fixture::new();
+    let lasting = |n: usize| Join { session_ms: 1_800_000, ..fixed(&n.to_string()) };
+    let first = f.g.join(lasting(0));
+    f.g.pass_ms(10_000);
+    assert!(f.g.joined(first).is_some());
+    for n in 1..MEMBERS_MAX {
+        f.g.join(lasting(n));
+    }
+    let token = f.g.join(lasting(MEMBERS_MAX));
+    let refused = f.g.joined(token).map(|it| it.generation);
+    assert_eq!(refused, Some(Err(GroupFault::GroupMaxSizeReached)));
+}
+
+#[test]
+fn a_long_protocol_name_counts_in_descriptions_and_in_a_stored_generation() {
+    let mut f = Fixture::new();
+    let protocols = vec![Protocol { name: "p".repeat(LONG), metadata: Vec::new() }];
+    let join = |n: usize| Join { protocols: protocols.clone(), ..fixed(&n.to_string()) };
+    let tokens = Vec::from_iter((0..20).map(|n| f.g.join(join(n))));
+    f.g.pass_ms(7_000);
+    let generation = f.g.joined(tokens[0]).unwrap().generation.unwrap();
+    f.g.sync(&generation.leader, generation.id, &[]);
+    assert!(f.g.describe("g").size() > LONG);
+    let leaver = |n: usize| Leaver { instance: Some(n.to_string()), ..Leaver::default() };
+    f.g.leave((1..20).map(leaver).collect());
+    let before = Groups::bytes(&f.g.hard, &f.g.soft);
+    f.g.fail_over();
+    assert!((20 * LONG..=before).contains(&Groups::bytes(&f.g.hard, &f.g.soft)));
+}
