@@ -39,6 +39,8 @@ pub use topics::{Partition, Topic, TopicPartition};
 pub const ROUNDS_MAX: usize = 3;
 /// Most partitions, groups or resources in one request.
 const KEYS_MAX: usize = 2_000;
+/// Most bytes of offsets that one call of an [`Admin::frugal`] client returns: 100,000 with short names.
+pub const OFFSETS_BYTES_MAX: usize = 8 << 20;
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -76,6 +78,8 @@ pub struct Admin {
     silent: BTreeMap<String, Instant>,
     /// See [`Admin::short_lived`].
     patience: Option<Duration>,
+    /// Most bytes of the committed offsets that one call returns, by estimate.
+    offsets_bytes_max: usize,
     /// The last response to Metadata.
     known: Cluster,
     leaders: BTreeMap<String, Result<Vec<Option<i32>>>>,
@@ -85,13 +89,28 @@ impl Admin {
     /// A client without connections.
     pub fn new(target: Target) -> Admin {
         let (clients, silent, known, leaders) = Default::default();
-        Admin { target, patience: None, clients, silent, known, leaders }
+        Admin {
+            target,
+            patience: None,
+            offsets_bytes_max: usize::MAX,
+            clients,
+            silent,
+            known,
+            leaders,
+        }
     }
 
     /// A client that tells a busy broker from a dead one. It waits for a silent broker only once.
     /// A broker that has greeted within the target's timeout gets `patience` for each response.
     pub fn short_lived(target: Target, patience: Duration) -> Admin {
         Admin { patience: Some(patience), ..Admin::new(target) }
+    }
+
+    /// For a client inside a node, whose memory the groups of others must not fill. A group whose
+    /// offsets do not fit into [`OFFSETS_BYTES_MAX`] beside those before it gets an error.
+    #[must_use]
+    pub fn frugal(self) -> Admin {
+        Admin { offsets_bytes_max: OFFSETS_BYTES_MAX, ..self }
     }
 
     /// Its cluster.

@@ -33,6 +33,7 @@ mod runbook;
 mod search;
 mod topics;
 mod traffic;
+mod turns;
 mod view;
 
 /// The time for a broker to greet, and for the retries of a call.
@@ -54,6 +55,7 @@ pub struct Console {
     hosts: Vec<String>,
     started: Instant,
     traffic: Mutex<traffic::Traffic>,
+    turns: turns::Turns,
 }
 
 /// One request that was let in.
@@ -63,6 +65,7 @@ struct Visit<'v> {
     admin: Admin,
     /// The visitor's name in the audit trail.
     principal: String,
+    _turn: turns::Turn<'v>,
 }
 
 impl Console {
@@ -80,6 +83,7 @@ impl Console {
             hosts,
             started,
             traffic: Mutex::default(),
+            turns: turns::Turns::default(),
         })
     }
 
@@ -149,12 +153,13 @@ impl Console {
         let visit = |target: Target, principal: &str| {
             let target =
                 Target { client_id: "ringbolt-console".into(), timeout: TIMEOUT, ..target };
-            let mut admin = Admin::short_lived(target, PATIENCE);
+            let mut admin = Admin::short_lived(target, PATIENCE).frugal();
             admin.cluster().map(|_| Visit {
                 console: self,
                 request,
                 admin,
                 principal: principal.into(),
+                _turn: self.turns.take(principal, request.peer.ip()),
             })
         };
         // This listener takes no identity from a certificate, so the node's own grants nothing.

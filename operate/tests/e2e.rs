@@ -24,6 +24,8 @@ mod full_disk;
 mod grow;
 #[path = "e2e/hostile.rs"]
 mod hostile;
+#[path = "e2e/hostile_admin.rs"]
+mod hostile_admin;
 #[path = "e2e/hostile_answers.rs"]
 mod hostile_answers;
 #[path = "e2e/hostile_batches.rs"]

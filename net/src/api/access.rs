@@ -37,7 +37,12 @@ pub(super) fn error_of<T>(result: &Result<T, Refused>) -> (ErrorCode, Option<Cow
 /// Authorizes an operation on the cluster.
 pub(super) fn on_cluster(context: RequestContext<'_>, operation: Operation) -> Result<(), Refused> {
     let allowed = context.authorize(operation, Resource::Cluster);
-    allowed.map_err(|code| (code, "Cluster authorization failed.".into()))
+    allowed.map_err(|code| match code {
+        ErrorCode::ThrottlingQuotaExceeded => {
+            (code, "The audit trail takes no more changes for now.".into())
+        }
+        _ => (code, "Cluster authorization failed.".into()),
+    })
 }
 
 /// Lets the controller decide on the edits that are not refused yet. Returns one result for each.

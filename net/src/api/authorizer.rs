@@ -10,6 +10,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator::cluster::acl::{Decision, Operation, Resource};
 use coordinator::group::consumer::topics::Visible;
@@ -19,16 +20,25 @@ use security::{Principal, Settings};
 use super::context::{Policy, RequestContext, Role};
 use crate::broker::errors;
 use crate::broker::shard::Options;
+use crate::broker::usage::Meter;
 use crate::wire::ErrorCode;
 use crate::wire::metadata::OPERATIONS_UNKNOWN;
 
 /// The log target of denied requests and failed logins. Its lines have a rate limit of their own, so
 /// that a flood of them cannot hide a change.
 pub const AUDIT_DENIED: &str = "audit::denied";
-/// The log target of administrative changes.
+/// The log target of administrative changes. None of its lines is left out: a client that has used up
+/// its part of the trail is refused further changes for a while.
 pub const AUDIT_CHANGE: &str = "audit::change";
-/// The log target of changes to ACLs, users and quotas. A flood of a tenant's changes cannot hide them.
-pub const AUDIT_ACCESS: &str = "audit::access";
+/// The log target of changes through the console. Its lines have a rate limit of their own.
+pub const AUDIT_CONSOLE: &str = "audit::console";
+
+/// Bytes that one client's changes may add to a node's audit trail in a second: about 300 lines.
+const TRAIL_BYTES_MAX: f64 = 48e3;
+/// How far a client may be ahead of that: about 30,000 lines.
+const TRAIL_AHEAD_MAX: Duration = Duration::from_secs(100);
+/// Bytes that the log adds to each line.
+const STAMP_BYTES: usize = 50;
 
 /// Whether a client may do the operation, and the rule that says so.
 fn decide<'i>(
@@ -79,13 +89,14 @@ impl RequestContext<'_> {
     /// and each administrative operation that is allowed.
     ///
     /// # Errors
-    /// The `…_AUTHORIZATION_FAILED` of the resource's type.
+    /// The `…_AUTHORIZATION_FAILED` of the resource's type. THROTTLING_QUOTA_EXCEEDED if the client
+    /// has used up its part of the audit trail.
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         use Operation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
         let (is_allowed, rule) = self.decide(operation, resource);
         if is_allowed {
             if matches!(operation, Create | Delete | Alter | AlterConfigs | CreateTokens) {
-                self.audit(format_args!("allowed {operation:?} on {resource:?} by {rule}"));
+                self.announce(format_args!("allowed {operation:?} on {resource:?} by {rule}"))?;
             }
             return Ok(());
         }
@@ -105,11 +116,10 @@ impl RequestContext<'_> {
         let topic = Resource::Topic(name);
         match self.decide(operation, Resource::Cluster) {
             (true, rule) => {
-                self.audit(format_args!("allowed {operation:?} on {topic:?} by {rule}"))
+                self.announce(format_args!("allowed {operation:?} on {topic:?} by {rule}"))
             }
-            (false, _) => self.authorize(operation, topic)?,
+            (false, _) => self.authorize(operation, topic),
         }
-        Ok(())
     }
 
     /// The test for topics that the client may describe, for use on another shard. `None`: all topics.
@@ -153,18 +163,33 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Writes an administrative change to the audit trail. A node keeps one if it has an authorizer or
-    /// an `audit.log.file`.
+    /// Writes an administrative change to the audit trail.
     pub fn audit(&self, change: fmt::Arguments<'_>) {
-        if self.has_authorizer() || self.policy.settings.audit_file.is_some() {
-            match (self.api.name, self.audit_line(change)) {
-                (
-                    "CreateAcls" | "DeleteAcls" | "AlterClientQuotas" | "AlterUserScramCredentials",
-                    line,
-                ) => tracing::info!(target: AUDIT_ACCESS, "{line}"),
-                (_, line) => tracing::info!(target: AUDIT_CHANGE, "{line}"),
-            }
+        if self.has_trail() {
+            let line = self.audit_line(change);
+            self.charge_trail(STAMP_BYTES + line.len());
+            tracing::info!(target: AUDIT_CHANGE, "{line}");
         }
+    }
+
+    /// The same before the change is made. It must not be made if the trail has no room for it.
+    fn announce(&self, change: fmt::Arguments<'_>) -> Result<(), ErrorCode> {
+        if self.has_trail() && !self.charge_trail(0).is_zero() {
+            return Err(ErrorCode::ThrottlingQuotaExceeded);
+        }
+        self.audit(change);
+        Ok(())
+    }
+
+    /// A node keeps an audit trail if it has an authorizer or an `audit.log.file`.
+    fn has_trail(&self) -> bool {
+        self.has_authorizer() || self.policy.settings.audit_file.is_some()
+    }
+
+    /// Returns how long the client then has to pause.
+    fn charge_trail(&self, bytes: usize) -> Duration {
+        let meter = Meter::new((AUDIT_CHANGE, self.tenant()), TRAIL_BYTES_MAX, TRAIL_AHEAD_MAX);
+        self.policy.usage.charge(meter, bytes as f64, self.received_at)
     }
 
     /// Names come from clients: they stand last, where a long one hides nothing, and cannot start a line.

@@ -164,6 +164,10 @@ async fn create_missing<'a, E: NetEnv>(
     let partitions = shard.options().broker.topics.num_partitions;
     let (mut missing, mut failures) = (Vec::new(), Refused::new());
     for &name in names {
+        if missing.len() == deadline::DECISION_ENTRIES_MAX {
+            // The others stay unknown, and the client asks again.
+            break;
+        }
         if image.topic(name).is_some() || !context.may(Operation::Describe, Resource::Topic(name)) {
             continue;
         }

@@ -73,8 +73,7 @@ fn check_deletion(
             }
             name
         }
-        // The controller refuses both, and neither.
-        (Some(_), _) | (None, TopicId::ZERO) => return Ok(()),
+        (Some(_), _) | (None, TopicId::ZERO) => return Err(ErrorCode::InvalidRequest),
         // The controller may know an id that this broker cannot check yet.
         (None, id) => match image.topic_by_id(id) {
             Some(topic) => &topic.name,
@@ -108,8 +107,12 @@ fn not_deleted(
     (name, topic_id): Named<'_>,
     error_code: ErrorCode,
 ) -> delete_topics::ResponseTopic<'_> {
+    let error_message = (error_code == ErrorCode::InvalidRequest).then_some(match name {
+        Some(_) => "You may not specify both topic name and topic id.".into(),
+        None => "Neither topic name nor id were specified.".into(),
+    });
     let name = name.map(Cow::Borrowed);
-    delete_topics::ResponseTopic { name, topic_id, error_code, ..Default::default() }
+    delete_topics::ResponseTopic { name, topic_id, error_code, error_message }
 }
 
 /// Answers CreatePartitions.

@@ -60,7 +60,14 @@ pub enum NoReply {
     /// No controller leads, the decision is too large, or the process is stopping.
     #[error("the controller did not decide; the broker's log has the reason")]
     Undecided,
+    /// The request was not sent.
+    #[error("one request may change at most {DECISION_ENTRIES_MAX} topics or groups")]
+    TooMany,
 }
+
+/// Most topics or groups of one request to the controller, which decides on them in one turn. As Kafka's
+/// `MAX_RECORDS_PER_USER_OP`.
+pub(crate) const DECISION_ENTRIES_MAX: usize = 10_000;
 
 /// Sends a request to the controller and waits for at most `timeout_ms`. When the reply returns,
 /// every shard knows the decision.
@@ -69,6 +76,17 @@ pub(crate) async fn decide<E: NetEnv>(
     request: Request,
     timeout_ms: i32,
 ) -> Result<Reply, NoReply> {
+    let entries = match &request {
+        Request::CreateTopics { topics, .. } => topics.len(),
+        Request::DeleteTopics { topics } => topics.len(),
+        Request::CreatePartitions { topics, .. } => topics.len(),
+        Request::AlterConfigs { topics: all, .. }
+        | Request::AlterGroupConfigs { groups: all, .. } => all.len(),
+        _ => 0,
+    };
+    if entries > DECISION_ENTRIES_MAX {
+        return Err(NoReply::TooMany);
+    }
     let deadline = after(shard, timeout_ms);
     let decided = async {
         let _turn = shard.0.deciding.take().await;

@@ -142,6 +142,7 @@ pub fn of_no_reply(why: NoReply) -> ErrorCode {
         NoReply::TimedOut => ErrorCode::RequestTimedOut,
         // Clients look for the controller again, and find it when it is back.
         NoReply::Undecided => ErrorCode::NotController,
+        NoReply::TooMany => ErrorCode::PolicyViolation,
     }
 }
 

@@ -47,6 +47,8 @@ pub enum Work {
     Aside(Aside),
     /// The start of any handler after a slow one.
     Pace,
+    /// A step of a TLS handshake.
+    Handshake,
 }
 
 impl Work {
@@ -54,7 +56,7 @@ impl Work {
     fn at_once_max(self) -> u64 {
         match self {
             Work::Decide | Work::Describe | Work::Search | Work::Lookup | Work::Aside(_) => 1,
-            Work::Pace => 1,
+            Work::Pace | Work::Handshake => 1,
             // A member's second request ends its first one.
             Work::Member(_) => 2,
             Work::Gather(_) => 4,
@@ -148,6 +150,20 @@ impl Drop for Place<'_> {
     }
 }
 
+/// TLS handshakes that share one blocking thread. Their hosts take turns.
+#[derive(Default)]
+pub struct Handshakes {
+    hosts: Queues,
+    thread: Turns,
+}
+
+impl Handshakes {
+    /// Waits for the thread, behind at most one step of each other host.
+    pub async fn turn(&self, host: Tenant) -> (Place<'_>, Turn) {
+        (self.hosts.enter(host, Work::Handshake).await, self.thread.take().await)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use futures_lite::future::{block_on, poll_once};
@@ -165,6 +181,23 @@ mod tests {
         }
         assert!(!queues.may_check(one, start) && queues.may_check(Tenant::BROKER, start));
         assert!(queues.may_check(one, start.after(PERIOD)));
+    }
+
+    #[test]
+    fn a_flood_of_handshakes_delays_another_host_by_one_step() {
+        let [one, other] =
+            [1, 2].map(|n| Tenant::of(&Principal::anonymous(), [10, 0, 0, n].into()));
+        let handshakes = Handshakes::default();
+        block_on(async {
+            let first = handshakes.turn(one).await;
+            let mut waiting = [one, one, other].map(|host| Box::pin(handshakes.turn(host)));
+            for turn in &mut waiting {
+                assert!(poll_once(turn).await.is_none());
+            }
+            drop(first);
+            assert!(poll_once(&mut waiting[0]).await.is_none());
+            assert!(poll_once(&mut waiting[2]).await.is_some());
+        });
     }
 
     #[test]

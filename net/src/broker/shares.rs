@@ -18,7 +18,7 @@ const TENANTS_MAX: usize = 10_000;
 const CORRECTION_MAX: i64 = 16;
 
 /// A client as limits see it: its principal, or its host if it has not logged in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tenant(u64);
 
 impl Tenant {

@@ -24,7 +24,7 @@ use coordinator::runtime::RequestError;
 use engine::env::Queue;
 use engine::ids::{BrokerId, Offset};
 use engine::time::Instant;
-use engine::wait::{Gate, Turns, Watch};
+use engine::wait::{Gate, Watch};
 use futures_lite::future;
 use security::Connector;
 
@@ -32,6 +32,7 @@ use crate::api::context::{Client, Policy, RequestContext, Role};
 use crate::api::credentials::Stored;
 use crate::api::quorum;
 use crate::broker::errors;
+use crate::broker::queues::Handshakes;
 use crate::broker::shard::Options;
 use crate::broker::shares::host_of;
 use crate::cluster::upgrade;
@@ -80,7 +81,7 @@ struct Server<E: NetEnv> {
     gate: Gate,
     options: Arc<Options>,
     /// The queue of TLS handshakes.
-    handshakes: Turns,
+    handshakes: Handshakes,
     /// The number of connections so far, by bucket.
     accepted: [Watch; BUCKETS],
     /// Random, so that a stranger cannot choose an address in a node's bucket.
@@ -102,7 +103,7 @@ pub async fn serve<E: NetEnv>(
         stopping,
         gate: Gate::default(),
         options,
-        handshakes: Turns::default(),
+        handshakes: Handshakes::default(),
         accepted: std::array::from_fn(|_| Watch::new(0)),
     });
     loop {

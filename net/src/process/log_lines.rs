@@ -1,6 +1,6 @@
 //! The lines that the process logs. Many report a client's actions, with names that the client
-//! chose, so their length and rate are bounded. No client can fill a disk with them, or keep a
-//! shard waiting for the program that reads them.
+//! chose, so their length and rate are bounded. Clients can make each kind of them grow by
+//! 50 KB a second at most, which a daily rotation can follow.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
@@ -15,7 +15,7 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{EnvFilter, Layer, fmt};
 
-use crate::api::authorizer::{AUDIT_ACCESS, AUDIT_CHANGE, AUDIT_DENIED};
+use crate::api::authorizer::{AUDIT_CHANGE, AUDIT_CONSOLE, AUDIT_DENIED};
 
 /// Longest line, in bytes. The rest is cut off.
 const LINE_BYTES_MAX: usize = 4 << 10;
@@ -23,6 +23,8 @@ const LINE_BYTES_MAX: usize = 4 << 10;
 const BURST_LINES_MAX: u64 = 10_000;
 /// Sustained rate, in lines per second.
 const STEADY_LINES_MAX: u64 = 200;
+/// A longer line counts once for each so many bytes.
+const COUNTED_BYTES: usize = 256;
 
 static AUDIT_FILE: OnceLock<File> = OnceLock::new();
 
@@ -30,7 +32,7 @@ static AUDIT_FILE: OnceLock<File> = OnceLock::new();
 const FILTER: &str = "info,openraft=error";
 
 /// Sends the log to standard error. `RINGBOLT_LOG_FILTER` chooses its lines, but not those of the audit
-/// trail. The log and each audit target have their own rate limit.
+/// trail. The log and each audit target have their own rate limit; that of changes is the authorizer's.
 pub fn init() {
     let wanted = std::env::var("RINGBOLT_LOG_FILTER").unwrap_or_else(|_| FILTER.into());
     // Colours are for people, not for a file, a pipe or the journal.
@@ -41,14 +43,17 @@ pub fn init() {
     let log = log.with_filter(EnvFilter::new(format!("{wanted},audit=off")));
     tracing_subscriber::registry()
         .with(log)
-        .with(audit(AUDIT_DENIED))
-        .with(audit(AUDIT_CHANGE))
-        .with(audit(AUDIT_ACCESS))
+        .with(audit(AUDIT_DENIED, Lines::new(AuditTrail)))
+        .with(audit(AUDIT_CHANGE, Lines::unlimited(AuditTrail)))
+        .with(audit(AUDIT_CONSOLE, Lines::new(AuditTrail)))
         .init();
 }
 
-fn audit<S: Subscriber + for<'s> LookupSpan<'s>>(target: &str) -> impl Layer<S> + use<S> {
-    let layer = fmt::layer().with_ansi(false).with_writer(Arc::new(Lines::new(AuditTrail)));
+fn audit<S: Subscriber + for<'s> LookupSpan<'s>>(
+    target: &str,
+    lines: Lines<AuditTrail>,
+) -> impl Layer<S> + use<S> {
+    let layer = fmt::layer().with_ansi(false).with_writer(Arc::new(lines));
     layer.with_filter(Targets::new().with_target(target, Level::INFO))
 }
 
@@ -77,7 +82,7 @@ pub struct Lines<W: Write>(Mutex<State<W>>);
 
 struct State<W> {
     to: W,
-    allowance: Allowance,
+    allowance: Option<Allowance>,
 }
 
 /// How many lines may come now.
@@ -94,14 +99,21 @@ impl<W: Write> Lines<W> {
     /// Nothing was written yet.
     pub fn new(to: W) -> Lines<W> {
         let allowance = Allowance { lines: BURST_LINES_MAX, counted: Instant::now(), left_out: 0 };
-        Lines(Mutex::new(State { to, allowance }))
+        Lines(Mutex::new(State { to, allowance: Some(allowance) }))
+    }
+
+    /// Cuts long lines, and leaves none out.
+    fn unlimited(to: W) -> Lines<W> {
+        Lines(Mutex::new(State { to, allowance: None }))
     }
 
     fn write_line(&self, line: &[u8], now: Instant) -> io::Result<()> {
         // A panic during an earlier write does not harm the next line.
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let State { to, allowance } = &mut *state;
-        let Some(left_out) = allowance.take(now) else { return Ok(()) };
+        let count = line.len().min(LINE_BYTES_MAX).div_ceil(COUNTED_BYTES) as u64;
+        let taken = allowance.as_mut().map_or(Some(0), |allowance| allowance.take(count, now));
+        let Some(left_out) = taken else { return Ok(()) };
         if left_out > 0 {
             writeln!(to, "({left_out} more lines were left out here)")?;
         }
@@ -115,14 +127,14 @@ impl<W: Write> Lines<W> {
 }
 
 impl Allowance {
-    /// Takes one line, if allowed. Returns how many were dropped before it.
-    fn take(&mut self, now: Instant) -> Option<u64> {
+    /// Takes one line that counts so often, if allowed. Returns how many were dropped before it.
+    fn take(&mut self, count: u64, now: Instant) -> Option<u64> {
         const PAUSE: Duration = Duration::from_nanos(1_000_000_000 / STEADY_LINES_MAX);
         let passed = now.saturating_duration_since(self.counted).as_nanos() / PAUSE.as_nanos();
         let passed = u32::try_from(passed).unwrap_or(u32::MAX);
         self.counted += PAUSE.saturating_mul(passed);
         self.lines = (self.lines + u64::from(passed)).min(BURST_LINES_MAX);
-        match self.lines.checked_sub(1) {
+        match self.lines.checked_sub(count) {
             Some(lines) => {
                 self.lines = lines;
                 Some(std::mem::take(&mut self.left_out))
@@ -175,6 +187,15 @@ mod tests {
         assert!(text.starts_with("(500 more lines were left out here)\ny\n"), "{text}");
         let count = text.lines().count() as u64 - 1;
         assert!((STEADY_LINES_MAX..=STEADY_LINES_MAX + 1).contains(&count), "{count}");
+    }
+
+    #[test]
+    fn a_flood_of_long_lines_gets_no_more_bytes() {
+        let (lines, now) = (Lines::new(Vec::new()), Instant::now());
+        for _ in 0..BURST_LINES_MAX {
+            lines.write_line(&[b'x'; LINE_BYTES_MAX], now).expect("memory");
+        }
+        assert_eq!(written(&lines).len(), BURST_LINES_MAX as usize * COUNTED_BYTES);
     }
 
     #[test]

@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::time::{Instant, Timestamp};
-use engine::wait::Turns;
 use security::sasl::{self, Failure, Step};
 use security::{Acceptor, Principal, Security};
 
 use crate::api::authorizer::AUDIT_DENIED;
 use crate::api::context::{Client, Listener, Role};
 use crate::api::credentials::Stored;
+use crate::broker::queues::Handshakes;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::transport::channel::Channel;
 use crate::wire::apis::API_VERSIONS;
@@ -111,7 +112,7 @@ impl Authentication {
         &mut self,
         env: &E,
         channel: &Channel<E>,
-        turns: &Turns,
+        handshakes: &Handshakes,
     ) -> io::Result<()> {
         if !matches!(self.state, State::Tls) {
             return Ok(());
@@ -120,11 +121,15 @@ impl Authentication {
             .acceptor
             .tls()?
             .ok_or_else(|| io::Error::other("the listener has no certificate"))?;
-        let tls = channel.handshake(env, tls.into(), turns).await.inspect_err(|error| {
-            if error.kind() == io::ErrorKind::InvalidData {
-                self.audit(&error.to_string());
-            }
-        })?;
+        let host = Tenant::of(&Principal::anonymous(), self.client.peer.ip());
+        let tls = channel
+            .handshake(env, tls.into(), async || handshakes.turn(host).await)
+            .await
+            .inspect_err(|error| {
+                if error.kind() == io::ErrorKind::InvalidData {
+                    self.audit(&error.to_string());
+                }
+            })?;
         self.state = State::Start;
         if !self.acceptor.protocol().has_sasl() {
             let principal = self.acceptor.principal_of(&tls).inspect_err(|why| self.audit(why));

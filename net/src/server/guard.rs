@@ -13,12 +13,12 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use engine::time::Instant;
-use engine::wait::Turns;
 use futures_lite::future;
 
 use super::Connection;
 use super::authentication::STRANGER_TIME_MAX;
 use crate::api::context::Role;
+use crate::broker::queues::Handshakes;
 use crate::broker::shard::Shard;
 use crate::broker::shares::host_of;
 use crate::env::{NetEnv, Stream};
@@ -49,7 +49,7 @@ pub(crate) struct Connections<E: NetEnv> {
     /// Complaints since the last check.
     complaints: Cell<u64>,
     /// The queues of TLS handshakes: for clients, and for other brokers.
-    handshakes: [Turns; 2],
+    handshakes: [Handshakes; 2],
 }
 
 impl<E: NetEnv> Default for Connections<E> {
@@ -86,7 +86,7 @@ impl<E: NetEnv> Connections<E> {
     }
 
     /// The queue of a listener's TLS handshakes. A flood of clients does not delay a follower's.
-    pub(super) fn handshakes(&self, role: Role) -> &Turns {
+    pub(super) fn handshakes(&self, role: Role) -> &Handshakes {
         &self.handshakes[usize::from(role != Role::Client)]
     }
 

@@ -6,7 +6,6 @@ use std::cell::RefCell;
 use std::io::{self, IoSlice, Read, Write};
 
 use engine::env::Region;
-use engine::wait::Turns;
 use security::rustls;
 
 use crate::env::{NetEnv, Stream};
@@ -41,8 +40,13 @@ impl<E: NetEnv> Channel<E> {
     }
 
     /// Runs a handshake to its end. Signatures take up to milliseconds, so a blocking thread computes
-    /// them. All handshakes that share `turns` use only one thread at a time.
-    pub async fn handshake(&self, env: &E, mut tls: Tls, turns: &Turns) -> io::Result<Tls> {
+    /// them. Each such step first waits for a `turn`, and holds it.
+    pub async fn handshake<T>(
+        &self,
+        env: &E,
+        mut tls: Tls,
+        turn: impl AsyncFn() -> T,
+    ) -> io::Result<Tls> {
         let (mut total, mut outcome) = (0, Ok(()));
         loop {
             // After a failure this is the alert, which tells the peer why.
@@ -60,7 +64,7 @@ impl<E: NetEnv> Channel<E> {
             if total > HANDSHAKE_BYTES_MAX {
                 return Err(invalid(format!("the handshake exceeds {HANDSHAKE_BYTES_MAX} bytes")));
             }
-            let _turn = turns.take().await;
+            let _turn = turn().await;
             let step = move || {
                 let (mut rest, mut outcome) = (&bytes[..read], Ok(()));
                 while !rest.is_empty() && outcome.is_ok() {

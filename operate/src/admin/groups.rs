@@ -16,12 +16,16 @@ use net::wire::offset_fetch::{
 use net::wire::{Array, ErrorCode, Reader};
 use serde::Serialize;
 
-use super::{Admin, Each, Result, To, TopicPartition, check, nest, only};
+use super::{Admin, Each, Error, Result, To, TopicPartition, check, nest, only};
 
 /// Longest name of a topic, in bytes. Members write their assignments themselves.
 const TOPIC_BYTES_MAX: usize = 249;
 /// Most partitions that are read from the assignments of one response.
 const ASSIGNED_MAX: usize = 200_000;
+/// Most groups whose offsets come in one response.
+const FETCHED_GROUPS_MAX: usize = 10;
+/// Bytes of an offset beyond the name of its topic.
+const OFFSET_BYTES: usize = 64;
 
 /// A group in its coordinator's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -141,14 +145,16 @@ impl Admin {
 
     /// The committed offsets of many groups. An unknown group has none.
     pub fn committed(&mut self, names: &[String]) -> Result<Each<String, Offsets>> {
+        let mut room = self.offsets_bytes_max;
         self.scatter(names.to_vec(), Admin::coordinators_of, |admin, to, share| {
             let mut each = Each::new();
-            // A broker before KIP-709 responds for `group_id` alone.
-            for group_id in share {
-                let groups = share.iter().map(|group_id| OffsetFetchRequestGroup {
-                    group_id,
-                    topics: None,
-                    ..Default::default()
+            for (at, group_id) in share.iter().enumerate() {
+                // A broker before KIP-709 responds for `group_id` alone.
+                if each.contains_key(group_id) {
+                    continue;
+                }
+                let groups = share[at..].iter().take(FETCHED_GROUPS_MAX).map(|group_id| {
+                    OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() }
                 });
                 let request = OffsetFetchRequest {
                     group_id,
@@ -156,18 +162,18 @@ impl Admin {
                     groups: groups.collect(),
                     require_stable: false,
                 };
-                let is_batched = admin.call_once(to, &request, |response| {
+                admin.call_once(to, &request, |response| {
                     let topics = response.topics.iter().map(|it| (it.name, it.partitions));
-                    each.insert(group_id.clone(), offsets(response.error_code, topics));
+                    each.insert(group_id.clone(), offsets(response.error_code, topics, &mut room));
                     for group in &response.groups {
                         let topics = group.topics.iter().map(|it| (it.name, it.partitions));
-                        each.insert(group.group_id.into(), offsets(group.error_code, topics));
+                        each.insert(
+                            group.group_id.into(),
+                            offsets(group.error_code, topics, &mut room),
+                        );
                     }
-                    Ok(!response.groups.is_empty())
+                    Ok(())
                 })?;
-                if is_batched {
-                    break;
-                }
             }
             Ok(each)
         })
@@ -246,8 +252,15 @@ fn offsets<'r>(
     topics: impl Iterator<
         Item = (std::borrow::Cow<'r, str>, Array<'r, OffsetFetchResponsePartition<'r>>),
     >,
+    room: &mut usize,
 ) -> Result<Offsets> {
     check(code, None)?;
+    let topics = Vec::from_iter(topics);
+    let bytes = topics.iter().map(|(name, all)| all.len() * (OFFSET_BYTES + name.len())).sum();
+    let too_many = || {
+        Error::Invalid("there are too many offsets; `ringbolt group describe` shows them".into())
+    };
+    *room = room.checked_sub(bytes).ok_or_else(too_many)?;
     let mut offsets = Offsets::new();
     for (name, partitions) in topics {
         for it in partitions.iter().filter(|it| it.committed_offset >= 0) {

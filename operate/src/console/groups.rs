@@ -25,9 +25,8 @@ fn listed(visit: &mut Visit<'_>) -> (Vec<GroupListing>, Markup) {
         html! { @for error in errors.take(1) { .foot { "Groups may be missing: " (error) "." } } };
     let all = each.unwrap_or_default().into_values().flatten().flatten();
     let mut all = Vec::from_iter(all.filter(|it| view::passes(visit.request, &it.name)));
-    all.sort_by_cached_key(|it| {
-        (Reverse(history(visit, &it.name).last().map(|it| it.1)), it.name.clone())
-    });
+    all.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+    all.sort_by_cached_key(|it| Reverse(history(visit, &it.name).last().map(|it| it.1)));
     (all, missing)
 }
 

@@ -133,9 +133,6 @@ fn read(
     let [key, value, format] = ["key", "value", "format"].map(|it| visit.request.field(it));
     let mut hits = Vec::new();
     while !window.is_empty() && (backwards || hits.len() <= RECORDS_MAX) {
-        // Decoded records may take much memory, so all visitors take turns.
-        static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
-        let _turn = TURN.lock();
         if deadline.is_some_and(|deadline| Instant::now() > deadline) {
             return Ok(None);
         }

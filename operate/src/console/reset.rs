@@ -1,7 +1,7 @@
 //! The reset of a group's offsets (KIP-122). The confirmation commits exactly the previewed offsets.
 
 use maud::{Markup, html};
-use net::api::authorizer::AUDIT_CHANGE;
+use net::api::authorizer::AUDIT_CONSOLE;
 
 use super::Visit;
 use super::view::{self, Page, count, known, note, number};
@@ -133,7 +133,7 @@ pub(super) fn confirm(visit: &mut Visit<'_>) -> Result<Response> {
         .take(AUDITED_PARTITIONS)
         .map(|(id, to)| format!("{id} {}->{to}", before[id]));
     tracing::info!(
-        target: AUDIT_CHANGE,
+        target: AUDIT_CONSOLE,
         "{} from {} on the console, reset of group {name:?}, {}: {} ({})",
         visit.principal,
         request.peer,

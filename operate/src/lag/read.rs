@@ -20,7 +20,7 @@ pub fn offsets(node: &Node, admin: &mut Option<Admin>, all: bool) -> (Sample, Op
     let mut read = || -> Result<()> {
         let admin = match &mut *admin {
             Some(admin) => admin,
-            none => none.insert(Admin::new(Target::of_node(node)?)),
+            none => none.insert(Admin::new(Target::of_node(node)?).frugal()),
         };
         let mut groups = Vec::new();
         for listed in if all { admin.list_groups()? } else { [(me, admin.groups_of(me))].into() } {
