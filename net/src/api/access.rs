@@ -37,12 +37,16 @@ pub(super) fn error_of<T>(result: &Result<T, Refused>) -> (ErrorCode, Option<Cow
 /// Authorizes an operation on the cluster.
 pub(super) fn on_cluster(context: RequestContext<'_>, operation: Operation) -> Result<(), Refused> {
     let allowed = context.authorize(operation, Resource::Cluster);
-    allowed.map_err(|code| match code {
+    allowed.map_err(denied)
+}
+
+fn denied(code: ErrorCode) -> Refused {
+    match code {
         ErrorCode::ThrottlingQuotaExceeded => {
             (code, "The audit trail takes no more changes for now.".into())
         }
         _ => (code, "Cluster authorization failed.".into()),
-    })
+    }
 }
 
 /// Lets the controller decide on the edits that are not refused yet. Returns one result for each.
@@ -55,7 +59,9 @@ pub(super) async fn alter<E: NetEnv>(
     validate_only: bool,
 ) -> Vec<Result<Edited, Refused>> {
     let admit = |()| admit_access(shard.image().cluster(), edits.len()).map_err(refused);
-    if let Err(refused) = allowed.and_then(admit) {
+    if let Err(refused) =
+        allowed.and_then(|()| context.may_change().map_err(denied)).and_then(admit)
+    {
         return vec![Err(refused); edits.len()];
     }
     let all: Vec<_> = edits.collect();

@@ -174,11 +174,15 @@ impl RequestContext<'_> {
 
     /// The same before the change is made. It must not be made if the trail has no room for it.
     fn announce(&self, change: fmt::Arguments<'_>) -> Result<(), ErrorCode> {
-        if self.has_trail() && !self.charge_trail(0).is_zero() {
-            return Err(ErrorCode::ThrottlingQuotaExceeded);
+        self.may_change().map(|()| self.audit(change))
+    }
+
+    /// Refuses with THROTTLING_QUOTA_EXCEEDED while the client has used up its part of the trail.
+    pub(super) fn may_change(&self) -> Result<(), ErrorCode> {
+        match self.has_trail() && !self.charge_trail(0).is_zero() {
+            true => Err(ErrorCode::ThrottlingQuotaExceeded),
+            false => Ok(()),
         }
-        self.audit(change);
-        Ok(())
     }
 
     /// A node keeps an audit trail if it has an authorizer or an `audit.log.file`.
