@@ -237,6 +237,8 @@ pub(crate) struct State<E: Env> {
     pub truncating: bool,
     /// A compaction is running.
     pub compacting: bool,
+    /// See [`Log::hold_tombstones`].
+    pub holds_tombstones: bool,
     /// Number of truncations. Data read while it changed may be gone.
     pub truncations: u64,
     /// Number of finished syncs and truncations.
@@ -383,6 +385,11 @@ impl<E: Env> Log<E> {
     /// First readable offset.
     pub fn start(&self) -> Offset {
         self.0.state.borrow().start
+    }
+
+    /// The start that the log would have after a crash.
+    pub fn stored_start(&self) -> Offset {
+        self.0.checkpoint.get().start
     }
 
     /// Log end offset: the offset of the next record.
@@ -576,6 +583,7 @@ impl<E: Env> State<E> {
             flush_timer: false,
             truncating: false,
             compacting: false,
+            holds_tombstones: false,
             truncations: 0,
             rests: Watch::new(0),
             counters: Counters::default(),

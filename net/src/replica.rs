@@ -83,6 +83,7 @@ fn request_part(ask: &FetchAsk, part: &FetchPart) -> RequestPartition {
         last_fetched_epoch: position.and_then(|p| p.last_epoch).map_or(-1, |epoch| epoch.0),
         partition_max_bytes: i32::try_from(ask.partition_bytes_max).unwrap_or(i32::MAX),
         durable_end: part.durable_end.to_wire(),
+        log_start_offset: part.log_start.to_wire(),
         partition_epoch: part.partition_epoch.0,
         ..Default::default()
     }
@@ -107,6 +108,7 @@ pub fn decode_ask(request: &FetchRequest<'_>) -> Option<FetchAsk> {
                 partition_epoch: PartitionEpoch(part.partition_epoch),
                 position: position.map(|offset| Position { offset, last_epoch }),
                 durable_end: Offset::from_wire(part.durable_end)?,
+                log_start: Offset::from_wire(part.log_start_offset).unwrap_or(Offset::MAX),
             });
         }
     }

@@ -200,6 +200,7 @@ fn isr_step((mut leader, epochs): (Leader, Epochs)) -> (Leader, Epochs) {
     for replica in [2, 3].map(BrokerId) {
         let position = Some(view(&epochs, 0).position());
         let part = FetchPart {
+            log_start: Offset::ZERO,
             id: id(),
             leader_epoch: LeaderEpoch(1),
             partition_epoch: PartitionEpoch::default(),

@@ -134,8 +134,9 @@ impl Fetcher {
         if part.standing.leader_epoch != standing.leader_epoch {
             return;
         }
+        let has_deleted = standing.log_start > part.standing.log_start;
         part.standing = standing;
-        let news = part.placed.is_none() || standing.durable_end > part.told;
+        let news = part.placed.is_none() || has_deleted || standing.durable_end > part.told;
         if news && part.rests_until.is_none() {
             self.eager.insert(standing.id);
         }

@@ -119,6 +119,7 @@ impl Follower {
             partition_epoch: self.partition_epoch,
             position: Some(Position { last_epoch, ..position }),
             durable_end: self.promise(view),
+            log_start: view.start,
         }
     }
 

@@ -83,6 +83,8 @@ struct Peer {
     /// The replica's log was compared in this leader epoch, and matches up to its fetch offset.
     fits: bool,
     promise: Offset,
+    /// Its durable start, as of its last fetch.
+    log_start: Offset,
     /// When the replica last reached the log end, or the log end as of its previous fetch.
     caught_up_at: Instant,
     /// The leader has proposed an ISR without it, and it has not caught up since.
@@ -100,6 +102,7 @@ impl Peer {
             broker_epoch: None,
             fits: false,
             promise: Offset::ZERO,
+            log_start: Offset::ZERO,
             caught_up_at: now,
             is_late: false,
             fetched: None,
@@ -233,6 +236,12 @@ impl Leader {
         &self.isr
     }
 
+    /// The lowest start of an in-sync replica, if this one's is `own` (Kafka's `lowWatermarkIfLeader`).
+    pub fn low_watermark(&self, own: Offset) -> Offset {
+        let followers = self.isr.iter().filter_map(|id| self.peers.get(id));
+        followers.map(|peer| peer.log_start).fold(own, Offset::min)
+    }
+
     /// For each follower whose log is known in this leader epoch, the records that it has not promised.
     pub fn lags(&self) -> impl Iterator<Item = (BrokerId, u64)> {
         let known = self.peers.iter().filter(|(_, peer)| peer.fits);
@@ -333,7 +342,7 @@ impl Leader {
             None if !peer.fits => return Err(FetchFault::Unpositioned),
             None => peer.promise = peer.promise.max(part.durable_end),
         }
-        peer.promise = peer.promise.min(end);
+        (peer.promise, peer.log_start) = (peer.promise.min(end), part.log_start);
         let caught_up = match peer.fetched {
             _ if peer.promise >= end => Some(now),
             Some((at, end)) if peer.promise >= end => Some(at),

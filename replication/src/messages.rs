@@ -89,6 +89,8 @@ pub struct FetchPart {
     pub position: Option<Position>,
     /// The promise: everything below is durable on the follower, in the class of the topic.
     pub durable_end: Offset,
+    /// The follower has durably deleted everything below. [`Offset::MAX`] from a release that does not say.
+    pub log_start: Offset,
 }
 
 /// A partition's entry together with its sender, as the leader receives it.

@@ -76,6 +76,9 @@ struct Inner<E: Env> {
     following: Cell<bool>,
     /// Raised at each change of the configuration.
     configured: Watch,
+    deletions: Watch,
+    /// The start to which a follower's log is to be moved. A task waits to do that.
+    wanted_start: Cell<Option<Offset>>,
     newcomers: RefCell<Newcomers>,
     verifications: RefCell<Verifications>,
     turn: Turn,
@@ -125,6 +128,8 @@ impl<E: Env> Partition<E> {
             is_damaged: Cell::new(false),
             following: Cell::new(false),
             configured: Watch::new(0),
+            deletions: Watch::new(0),
+            wanted_start: Cell::new(None),
             newcomers: RefCell::default(),
             verifications: RefCell::default(),
             turn: Turn::default(),
@@ -380,9 +385,23 @@ impl<E: Env> Partition<E> {
     }
 
     /// Deletes records below `to`, or below the high watermark if `None`; returns the new start.
+    /// The followers delete them later: see [`Partition::low_watermark`].
     pub async fn delete_before(&self, to: Option<Offset>) -> Result<Offset, DeleteError> {
         let bound = self.high_watermark();
-        self.0.log.delete_before(to.unwrap_or(bound), bound).await
+        let start = self.0.log.delete_before(to.unwrap_or(bound), bound).await;
+        self.0.deletions.raise(self.0.deletions.value() + 1);
+        start
+    }
+
+    /// Rises by one with each [`Partition::delete_before`].
+    pub fn deletions(&self) -> Watch {
+        self.0.deletions.clone()
+    }
+
+    /// The offset below which all in-sync replicas have deleted their records, durably. `None` if this
+    /// broker does not lead.
+    pub fn low_watermark(&self) -> Option<Offset> {
+        Some(self.0.replica.borrow().leader()?.low_watermark(self.0.log.stored_start()))
     }
 
     /// Puts a configuration in force.
@@ -422,8 +441,9 @@ impl<E: Env> Partition<E> {
     }
 
     /// Compacts the log below the last stable offset, if its settings ask for that and it is
-    /// worthwhile. Runs on leaders and followers.
+    /// worthwhile. Runs on leaders and followers. Tombstones and markers stay while a replica is out of sync.
     pub async fn compact(&self, cleaner: &mut Cleaner) -> Result<Option<Compacted>, CompactError> {
+        self.0.log.hold_tombstones(!self.0.replica.borrow().are_all_in_sync());
         self.0.log.compact(cleaner, self.last_stable_offset()).await
     }
 

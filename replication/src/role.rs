@@ -84,6 +84,11 @@ pub struct Replica {
 }
 
 impl Replica {
+    /// Whether each assigned replica is in the ISR, as far as the controller has told.
+    pub fn are_all_in_sync(&self) -> bool {
+        self.assignment.as_ref().is_some_and(|it| it.replicas.iter().all(|id| it.isr.contains(id)))
+    }
+
     /// The replica of a broker that has just opened its log, which starts at `log_start`.
     pub fn new(me: BrokerId, config: ReplicationConfig, log_start: Offset) -> Replica {
         Replica { me, config, assignment: None, role: Role::Standby, high_watermark: log_start }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::aborts::Aborts;
 use super::map::{KeyMap, MapFull};
 use crate::batch::{Batch, HEADER_BYTES, Pruned, Record, RecordFault, Scratch, empty_of};
-use crate::ids::{Offset, ProducerEpoch, ProducerId};
+use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
 
 /// The batch of a known producer that must stay, so that rebuilding the producer state finds its
@@ -68,6 +68,8 @@ pub struct Filter {
     producers: BTreeMap<ProducerId, LastWritten>,
     /// Producers whose current transaction has data that the filter saw.
     in_transaction: BTreeSet<ProducerId>,
+    /// The newest leader epoch after 0 that the filter saw, and the offset of its first batch.
+    epoch: Option<(LeaderEpoch, Offset)>,
     /// For a mutant: tombstones are removed without waiting.
     hasty: bool,
     /// For a mutant: transactional records are overlooked.
@@ -88,7 +90,23 @@ impl Filter {
         let retention = i64::try_from(delete_retention_ms).unwrap_or(i64::MAX);
         let horizon = Timestamp(now.0.saturating_add(retention));
         let in_transaction = BTreeSet::new();
-        Filter { map, aborts, now, horizon, producers, in_transaction, hasty: false, blind: false }
+        Filter {
+            map,
+            aborts,
+            now,
+            horizon,
+            producers,
+            in_transaction,
+            epoch: None,
+            hasty: false,
+            blind: false,
+        }
+    }
+
+    /// Removes no tombstone and no marker, if a replica may still lack them.
+    pub(crate) fn holding(mut self, holds: bool) -> Filter {
+        self.now = if holds { Timestamp(i64::MIN) } else { self.now };
+        self
     }
 
     /// Removes tombstones before their horizon ([`Mutant::RemoveMarksEarly`]).
@@ -114,7 +132,7 @@ impl Filter {
         place: Place,
         scratch: &'s mut Scratch,
     ) -> Result<Fate<'s>, RecordFault> {
-        let stays = place.is_last || self.is_needed(batch);
+        let stays = self.begins_epoch(batch) || place.is_last || self.is_needed(batch);
         let without = |stays| match stays {
             true => Fate::Empty(empty_of(batch)),
             false => Fate::Gone,
@@ -135,6 +153,16 @@ impl Filter {
             Pruned::Anew(bytes) => Ok(Fate::Anew(bytes.into())),
             Pruned::Nothing => Ok(without(stays)),
         }
+    }
+
+    /// Whether the batch is the first of its leader epoch. A new replica learns the epochs from the
+    /// batches. Without this one it could not tell where another replica's log diverges.
+    fn begins_epoch(&mut self, batch: &Batch<'_>) -> bool {
+        let own = (batch.leader_epoch(), batch.base_offset());
+        if own.0 > self.epoch.map_or(LeaderEpoch(0), |(epoch, _)| epoch) {
+            self.epoch = Some(own);
+        }
+        self.epoch == Some(own)
     }
 
     /// Whether the batch holds its producer's last sequence or epoch.

@@ -91,6 +91,8 @@ struct Round<'a, E: Env> {
     behind: usize,
     /// How often the log had been truncated when it was looked at.
     truncations: u64,
+    /// See [`Log::hold_tombstones`].
+    holds_tombstones: bool,
     done: Compacted,
 }
 
@@ -118,6 +120,12 @@ impl<E: Env> Log<E> {
         tracing::info!(dir = %self.0.dir.display(), cleaned = %done.cleaned, keys = done.keys,
             read = done.read_bytes, written = done.written_bytes, "the log was compacted");
         Ok(Some(done))
+    }
+
+    /// Makes the next rounds keep tombstones and markers beyond their horizon, or ends that. A replica
+    /// that is away may have their records. Without them it would serve those for good.
+    pub fn hold_tombstones(&self, holds: bool) {
+        self.0.state.borrow_mut().holds_tombstones = holds;
     }
 
     /// First offset that was not compacted yet; the log start at the least.
@@ -157,9 +165,20 @@ impl<E: Env> Inner<E> {
             let segments: Vec<_> = all.iter().take(count).cloned().collect();
             (segments, ends, state.config.clone(), state.cleaned)
         };
+        let holds_tombstones = self.state.borrow().holds_tombstones;
         let done = Compacted { cleaned, ..Compacted::default() };
         let (log, now, behind, extents) = (self, self.env.wall(), 0, Vec::new());
-        let mut round = Round { log, config, now, segments, extents, behind, truncations, done };
+        let mut round = Round {
+            log,
+            config,
+            now,
+            segments,
+            extents,
+            behind,
+            truncations,
+            holds_tombstones,
+            done,
+        };
         for (segment, end) in round.segments.clone().into_iter().zip(ends) {
             let extent =
                 round.extent(&segment, end).await.map_err(|error| round.read_failure(error))?;
@@ -238,6 +257,7 @@ impl<E: Env> Round<'_, E> {
         let retention = self.config.delete_retention_ms;
         let producers = self.producers(map.known_to(), &written);
         let mut filter = Filter::new(&map, &aborts, self.now, retention, producers)
+            .holding(self.holds_tombstones)
             .hasty(hasty)
             .blind(self.log.shared.bounds.has(Mutant::RemoveMarkersEarly));
         let segment_bytes = self.config.segment_bytes.min(SEGMENT_BYTES_MAX);

@@ -88,10 +88,16 @@ impl<E: Env> Log<E> {
         let Some(_pass) = self.0.gate.enter() else { return Ok(()) };
         let mut more = true;
         while more && self.is_open() {
-            let truncations = self.0.truncations();
+            let (truncations, start) = (self.0.truncations(), self.start());
             more = match self.0.retain(self.0.env.wall_for_ages(), bound).await {
                 // The round read data that has since been truncated; the next round retries.
                 Err(_) if self.0.truncations() != truncations => false,
+                // Or deleted.
+                Err(ReadError::Device(error))
+                    if error.kind() == io::ErrorKind::NotFound && self.start() > start =>
+                {
+                    false
+                }
                 more => more?,
             };
             self.0.env.turn().await;

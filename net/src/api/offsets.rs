@@ -6,6 +6,7 @@
 //! and tiered storage (no offset is ever tiered or pending upload).
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::image::Image;
@@ -14,6 +15,7 @@ use engine::time::Timestamp;
 
 use super::admin;
 use super::context::RequestContext;
+use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::query::{Found, Point, Query, QueryResult};
 use crate::broker::shard::Shard;
@@ -210,7 +212,7 @@ pub async fn offset_for_leader_epoch<E: NetEnv>(
 }
 
 /// Answers DeleteRecords (Kafka's `ReplicaManager.deleteRecords`). The client's timeout is for
-/// followers, but this broker does not wait for them. They delete when they learn the new offset.
+/// the followers.
 pub async fn delete_records<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -250,17 +252,11 @@ pub async fn delete_records<E: NetEnv>(
             });
         }
     }
-    let mut told = admin::carry_out(shard, asks).await.map(Vec::into_iter);
+    let mut told = delete_everywhere(shard, asks, request.timeout_ms).await.into_iter();
     let mut answers = answers.into_iter();
-    let mut answer = || match (answers.next().expect("one for each partition"), &mut told) {
-        (Some(error_code), _) => Err(error_code),
-        (None, None) => Err(ErrorCode::NotLeaderOrFollower),
-        (None, Some(told)) => match told.next().expect("each is told") {
-            QueryResult::DeletedBefore(deleted) => {
-                deleted.map_err(|error| errors::of_not_deleted(&error))
-            }
-            _ => unreachable!("what is told is of its question's kind"),
-        },
+    let mut answer = || match answers.next().expect("one for each partition") {
+        Some(error_code) => Err(error_code),
+        None => told.next().expect("each is told"),
     };
     let topics = request.topics.iter().map(|topic| delete_records::ResponseTopic {
         name: Cow::Borrowed(topic.name),
@@ -272,6 +268,49 @@ pub async fn delete_records<E: NetEnv>(
     });
     let topics = topics.collect();
     Ok(context.encode(&DeleteRecordsResponse { topics, ..Default::default() }))
+}
+
+/// Deletes on the leaders, and waits until all in-sync replicas have followed. Otherwise the next leader
+/// could serve the records again. Returns each partition's new start (Kafka's `DelayedDeleteRecords`).
+async fn delete_everywhere<E: NetEnv>(
+    shard: &Shard<E>,
+    asks: Vec<Query>,
+    timeout_ms: i32,
+) -> Vec<Result<Offset, ErrorCode>> {
+    /// Longest pause between two looks at the followers.
+    const PAUSE_MAX: Duration = Duration::from_millis(100);
+    let ids = Vec::from_iter(asks.iter().map(Query::partition));
+    let Some(told) = admin::carry_out(shard, asks).await else {
+        return vec![Err(ErrorCode::NotLeaderOrFollower); ids.len()];
+    };
+    let mut starts = Vec::from_iter(told.into_iter().map(|told| match told {
+        QueryResult::DeletedBefore(start) => start.map_err(|error| errors::of_not_deleted(&error)),
+        _ => unreachable!("what is told is of its question's kind"),
+    }));
+    let (env, until) = (shard.env(), deadline::after(shard, timeout_ms));
+    let mut open = Vec::from_iter((0..ids.len()).filter(|at| starts[*at].is_ok()));
+    let mut pause = Duration::from_millis(1);
+    loop {
+        let asks = open.iter().map(|at| Query::LowWatermark(ids[*at])).collect();
+        let (mut told, is_late) = (shard.ask(asks).await.into_iter(), env.now() >= until);
+        open.retain(|&at| {
+            let Some(QueryResult::LowWatermark(low)) = told.next() else {
+                unreachable!("what is told is of its question's kind")
+            };
+            match low {
+                Ok(low) if starts[at].is_ok_and(|start| low >= start) => {}
+                Ok(_) if !is_late => return true,
+                Ok(_) => starts[at] = Err(ErrorCode::RequestTimedOut),
+                Err(error) => starts[at] = Err(errors::of_unavailable(&error)),
+            }
+            false
+        });
+        if open.is_empty() {
+            return starts;
+        }
+        env.sleep_until(env.now().after(pause)).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
 }
 
 fn deleted(

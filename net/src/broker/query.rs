@@ -18,6 +18,8 @@ use crate::env::NetEnv;
 /// A query about one partition, or a small operation on it.
 #[derive(Clone, Debug)]
 pub enum Query {
+    /// The offset below which all in-sync replicas have deleted their records.
+    LowWatermark(TopicPartition),
     /// How large it is and what it holds.
     Size(TopicPartition),
     /// Where a point in time is.
@@ -82,6 +84,8 @@ pub enum QueryResult {
     FoundOffset(Result<Option<Found>, Fault>),
     /// For `DeleteBefore`: the first readable offset.
     DeletedBefore(Result<Offset, NotDeleted>),
+    /// For `LowWatermark`.
+    LowWatermark(Result<Offset, Unavailable>),
     /// For `EndOfEpoch`: the largest epoch not above the requested one, and its exclusive end.
     EndOfEpoch(Result<Option<(LeaderEpoch, Offset)>, Fault>),
     /// For `Producers`, by id.
@@ -132,6 +136,7 @@ impl Query {
     pub fn partition(&self) -> TopicPartition {
         match self {
             Query::Size(id)
+            | Query::LowWatermark(id)
             | Query::FindOffset { id, .. }
             | Query::DeleteBefore { id, .. }
             | Query::EndOfEpoch { id, .. }
@@ -168,6 +173,9 @@ pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Query) -> QueryResult {
             Ok(partition) => partition.delete_before(to).await.map_err(NotDeleted::from),
             Err(error) => Err(error.into()),
         }),
+        Query::LowWatermark(_) => QueryResult::LowWatermark(
+            partition.and_then(|partition| partition.low_watermark().ok_or(Unavailable::NotLeader)),
+        ),
         Query::EndOfEpoch { leader_epoch, epoch, .. } => QueryResult::EndOfEpoch(match partition {
             Ok(partition) => partition
                 .check_epoch(leader_epoch)

@@ -48,7 +48,7 @@ pub struct Session<E: NetEnv> {
     ready_set: RefCell<ReadySet>,
     /// Those of the other shards, by shard.
     parked: RefCell<BTreeMap<usize, Parked<E>>>,
-    /// When all partitions were last checked. A change of the log start offset wakes no task.
+    /// When all partitions were last checked. Retention wakes no task when it moves a start.
     looked_at_all: Cell<Instant>,
 }
 
@@ -460,15 +460,20 @@ async fn read_one<E: NetEnv>(
 }
 
 /// The watches that signal a partition's next change; `None` if it has already changed.
-fn watches<E: NetEnv>(shard: &Shard<E>, wait: &Wait) -> Option<[(Watch, u64); 2]> {
+fn watches<E: NetEnv>(shard: &Shard<E>, wait: &Wait) -> Option<[(Watch, u64); 3]> {
     let partition = shard.0.partitions.opened(wait.id)?;
     if let Some(refilled) = throttle::wait(shard, &partition, wait.id, wait.replica) {
         let next = refilled.value() + 1;
-        return Some([(refilled.clone(), next), (refilled, next)]);
+        return Some([(); 3].map(|()| (refilled.clone(), next)));
     }
     (partition.head() == wait.told).then(|| {
         let told = wait.told.high_watermark.value();
-        [(partition.growth(), wait.from.value() + 1), (partition.watch(), told + 1)]
+        let (deletions, next) = (partition.deletions(), partition.deletions().value() + 1);
+        [
+            (partition.growth(), wait.from.value() + 1),
+            (partition.watch(), told + 1),
+            (deletions, next),
+        ]
     })
 }
 

@@ -58,7 +58,7 @@ impl Wake for Bell {
 impl ReadySet {
     /// Watches a partition until one of `watches` has reached its value or is closed; `None`: it is
     /// ready already. Replaces the partition's earlier watches.
-    pub fn post(&mut self, id: TopicPartition, watches: Option<[(Watch, u64); 2]>) {
+    pub fn post<const N: usize>(&mut self, id: TopicPartition, watches: Option<[(Watch, u64); N]>) {
         let Some(watches) = watches else {
             self.watched.remove(&id);
             return self.rung.ring(id);
@@ -129,7 +129,7 @@ mod tests {
         assert!(!is_heard(&ready_set) && ready_set.take().is_empty());
         ready_set.post(id(2), watches(2));
         assert_eq!(ready_set.take(), [id(2)], "it has grown since");
-        ready_set.post(id(8), None);
+        ready_set.post::<2>(id(8), None);
         assert_eq!(ready_set.take(), [id(8)]);
     }
 

@@ -104,7 +104,7 @@ fn clients_that_are_gone_hold_nothing() {
     drop(waiting);
     let gone = Instant::now();
     while broker.descriptors() > descriptors + 2 {
-        let left = broker.descriptors() - descriptors;
+        let left = broker.descriptors().saturating_sub(descriptors);
         assert!(gone.elapsed() < NOTICE_MAX, "{left} descriptors of {GONE} are still held");
         std::thread::sleep(Duration::from_millis(50));
     }

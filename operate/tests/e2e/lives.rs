@@ -1,4 +1,4 @@
-//! Copies of a broker's directory: one that is put back, and one that is started beside the original.
+//! Brokers of a cluster that end and return, also with a copy of their directory.
 
 use std::fs;
 use std::path::Path;
@@ -6,6 +6,7 @@ use std::path::Path;
 use net::client::Client;
 use net::wire::ErrorCode;
 use net::wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
+use net::wire::delete_records::{self, DeleteRecordsRequest};
 
 use super::grow::{Node, metadata, until};
 use super::{fetch_all, produce};
@@ -132,4 +133,28 @@ fn a_copy_beside_the_original_is_refused() {
     assert!(!original.log().contains("taken the place"), "{}", original.log());
     let mut leader = cluster.leader(&mut client, 3);
     assert_eq!(produce(&mut leader, "kept", "two", -1), 1);
+}
+
+/// Deletes the records below `offset`, and returns the start of the log.
+fn delete_before(leader: &mut Client, offset: i64) -> Option<i64> {
+    let partitions = [delete_records::RequestPartition { partition_index: 0, offset }];
+    let topics = [delete_records::RequestTopic { name: "kept", partitions: (&partitions).into() }];
+    let request = DeleteRecordsRequest { topics: (&topics).into(), timeout_ms: 30_000 };
+    let answer = leader.call_in(&request, 2).expect("an answer");
+    let partition = answer.topics.first()?.partitions.first()?;
+    partition.error_code.is_none().then_some(partition.low_watermark)
+}
+
+#[test]
+fn deleted_records_stay_away_when_their_leader_ends() {
+    let place = tempfile::tempdir().expect("a directory");
+    let mut cluster = Cluster::start(place.path());
+    let mut leader = cluster.leader(&mut cluster.brokers[0].client(), 3);
+    (0..10).for_each(|at| assert_eq!(produce(&mut leader, "kept", "secret", -1), at));
+    let id = metadata(&mut leader, |it| Some(it.topics.first()?.partitions.first()?.leader_id));
+    let at = id.expect("it leads") as usize - 1;
+    assert_eq!(delete_before(&mut leader, 7), Some(7));
+    cluster.brokers[at].stop();
+    let mut leader = cluster.leader(&mut cluster.brokers[(at + 1) % 3].client(), 2);
+    assert_eq!(until("the new leader serves", || delete_before(&mut leader, 0)), 7);
 }

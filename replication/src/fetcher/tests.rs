@@ -17,6 +17,7 @@ fn at(millis: u64) -> Instant {
 
 fn standing(partition: i32, end: u64, durable: u64) -> FetchPart {
     FetchPart {
+        log_start: Offset::ZERO,
         id: id(partition),
         leader_epoch: LeaderEpoch(1),
         partition_epoch: PartitionEpoch(1),

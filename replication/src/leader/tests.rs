@@ -36,6 +36,7 @@ fn promise(leader: &mut Leader, durable: u64, position: Option<u64>, millis: u64
     let id = TopicPartition { topic: TopicId::ZERO, partition: PartitionIndex(0) };
     let position = position.map(|at| Position { offset: Offset::new(at), last_epoch: None });
     let part = FetchPart {
+        log_start: Offset::ZERO,
         id,
         leader_epoch: LeaderEpoch(4),
         partition_epoch: PartitionEpoch(1),

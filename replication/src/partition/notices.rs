@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use engine::ids::TopicPartition;
-use engine::wait::Watch;
+use engine::wait::{Turn, Turns, Watch};
+
+/// Most followers of a shard that move their log's start at a time.
+const DELETING_MAX: u64 = 8;
 
 /// The list, one per shard. Cloning shares it.
 #[derive(Clone)]
@@ -16,11 +19,13 @@ struct Inner {
     noted: RefCell<BTreeSet<TopicPartition>>,
     /// Raised with each notice.
     count: Watch,
+    deleting: Turns,
 }
 
 impl Default for Notices {
     fn default() -> Notices {
-        Notices(Rc::new(Inner { noted: RefCell::default(), count: Watch::new(0) }))
+        let deleting = Turns::new(DELETING_MAX);
+        Notices(Rc::new(Inner { noted: RefCell::default(), count: Watch::new(0), deleting }))
     }
 }
 
@@ -29,6 +34,11 @@ impl Notices {
         if self.0.noted.borrow_mut().insert(id) {
             self.0.count.raise(self.0.count.value() + 1);
         }
+    }
+
+    /// Waits until one more follower of the shard may move its start.
+    pub(super) async fn turn_to_delete(&self) -> Turn {
+        self.0.deleting.take().await
     }
 
     /// Rises with each notice; take its value, then the list, then wait for one more.

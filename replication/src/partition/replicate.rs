@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use engine::batch::{Checked, check_trusted};
-use engine::env::Env;
+use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError};
 
@@ -121,12 +121,8 @@ impl<E: Env> Partition<E> {
     /// while its log is being truncated. Call this when [`super::Notices`] name this partition. The
     /// need to send a position is reported only once.
     pub fn follow_news(&self) -> Option<FollowNews> {
-        let id = self.log().identity();
-        let news = self.0.view(|replica, view| {
-            let follower = replica.follower().filter(|follower| !follower.is_truncating())?;
-            Some((follower.leader(), follower.standing(id, view)))
-        });
-        let (leader, standing) = news?;
+        let leader = self.0.replica.borrow().follower().filter(|it| !it.is_truncating())?.leader();
+        let standing = self.standing()?;
         Some(FollowNews { leader, standing, place: self.0.misplaced.take() })
     }
 
@@ -150,19 +146,28 @@ impl<E: Env> Partition<E> {
         };
         partition.tell();
         if matches!(accepted, Accepted::Taken(_)) {
-            self.delete_with_leader(answer).await;
+            self.delete_with_leader(answer);
         }
         accepted
     }
 
-    /// Advances the log start to the leader's, but not past the known committed end.
-    async fn delete_with_leader<B>(&self, answer: &AnswerPart<B>) {
-        let bound = self.high_watermark();
-        let to = answer.log_start.min(bound);
-        if to > self.log().start()
-            && let Err(error) = self.log().delete_before(to, bound).await
-        {
-            tracing::warn!(id = %self.log().identity(), %error, "the log start was not moved");
+    /// Advances the log start to the leader's, but not past the known committed end. That takes several
+    /// writes, so a task does it: the other partitions of the stream must not wait.
+    fn delete_with_leader<B>(&self, answer: &AnswerPart<B>) {
+        let to = answer.log_start.min(self.high_watermark());
+        if to > self.log().stored_start() && self.0.wanted_start.replace(Some(to)).is_none() {
+            self.0.env.spawn(Queue::Replication, self.clone().move_start());
+        }
+    }
+
+    async fn move_start(self) {
+        let _shard = self.0.notices.turn_to_delete().await;
+        let _turn = self.0.turn.take().await;
+        let (id, bound) = (self.log().identity(), self.high_watermark());
+        let Some(to) = self.0.wanted_start.take().filter(|_| self.log().is_open()) else { return };
+        match self.log().delete_before(to.min(bound), bound).await {
+            Ok(_) => self.0.notices.note(id),
+            Err(error) => tracing::warn!(%id, %error, "the log start was not moved"),
         }
     }
 
@@ -178,7 +183,7 @@ impl<E: Env> Partition<E> {
                 Duration::ZERO
             });
             self.0.tell();
-            self.delete_with_leader(answer).await;
+            self.delete_with_leader(answer);
         }
         let mut appending = self.0.append_replicated(bytes);
         if let Appending::Straddling(base) = appending {
@@ -219,6 +224,8 @@ impl<E: Env> Partition<E> {
     }
 
     fn truncated(&self, cut: Result<(), engine::log::TruncateError>) -> Accepted {
+        // Other records may come to those offsets now.
+        self.0.wanted_start.take();
         let (start, end) = (self.log().start(), self.log().end());
         let pause = self.0.follow_with(|follower| {
             follower.on_truncated(start, end);
@@ -235,7 +242,8 @@ impl<E: Env> Partition<E> {
 
     fn standing(&self) -> Option<FetchPart> {
         let id = self.log().identity();
-        self.0.view(|replica, view| Some(replica.follower()?.standing(id, view)))
+        let standing = self.0.view(|replica, view| Some(replica.follower()?.standing(id, view)))?;
+        Some(FetchPart { log_start: self.log().stored_start(), ..standing })
     }
 
     fn taken(&self) -> Accepted {

@@ -16,6 +16,7 @@ fn part(partition: i32, position: Option<u64>) -> FetchPart {
     let position =
         position.map(|offset| Position { offset: Offset::new(offset), last_epoch: None });
     FetchPart {
+        log_start: Offset::ZERO,
         id: id(partition),
         leader_epoch: LeaderEpoch(1),
         partition_epoch: PartitionEpoch(1),

@@ -594,3 +594,41 @@ fn a_read_right_after_compaction_serves_no_removed_record() {
         assert_eq!(served().await, [3, 4], "the newest of the closed segments, and the open one");
     });
 }
+
+#[test]
+fn a_tombstone_stays_while_a_replica_is_away() {
+    in_world(1, async |world, _| {
+        let partition = &world.partition;
+        let (delete_retention_ms, min_dirty_ppm, segment_bytes) = (0, 0, 100);
+        let config =
+            LogConfig { delete_retention_ms, min_dirty_ppm, segment_bytes, ..LogConfig::default() };
+        partition.configure(Rc::new(LogConfig { compacts: true, ..config }));
+        let append = async |key: &[u8], value| {
+            let mut builder = BatchBuilder::new(u32::MAX);
+            builder.push(&NewRecord { key: Some(key), value, ..NewRecord::default() }).unwrap();
+            let bytes = builder.build().unwrap();
+            let ticket = partition.append(&check_trusted(&bytes).unwrap(), Acks::All).unwrap();
+            ticket.done().await.unwrap();
+            world.pause(1_000_000).await;
+        };
+        append(b"deleted", None).await;
+        for (version, replicas, left) in [(1, vec![ME, BrokerId(2)], 1), (2, vec![ME], 0)] {
+            let (leader_epoch, partition_epoch) = (LeaderEpoch(3), PartitionEpoch(version));
+            let away = Assignment {
+                leader: Some(ME),
+                leader_epoch,
+                partition_epoch,
+                replicas,
+                isr: vec![ME],
+            };
+            let _ = partition.assign(away).await;
+            for _ in 0..3 {
+                append(b"other", Some(b"value")).await;
+                partition.compact(&mut Cleaner::new(1_000)).await.unwrap().expect("it is dirty");
+            }
+            let limit = engine::log::Limit { bytes_max: 1, bound: Offset::MAX, at_least_one: true };
+            let first = partition.log().read(Offset::ZERO, limit).await.unwrap();
+            assert_eq!(engine::batch::Batch::first(&first.slices[0]).unwrap().record_count(), left);
+        }
+    });
+}

@@ -26,7 +26,7 @@ fn producer(id: i64, sequence: i32) -> Producer {
 fn stamped(builder: BatchBuilder, base: u64) -> Vec<u8> {
     let mut bytes = builder.build().unwrap();
     let base_offset = Offset::new(base);
-    stamp(&mut bytes, Stamp { base_offset, leader_epoch: LeaderEpoch(7) });
+    stamp(&mut bytes, Stamp { base_offset, leader_epoch: LeaderEpoch(0) });
     bytes
 }
 
@@ -303,4 +303,20 @@ fn what_does_not_decompress_is_an_error_and_no_loss() {
     let damaged = Batch::first(&bytes).unwrap();
     let decided = filter(&map, NOW).decide(&damaged, Place { is_last: false }, &mut scratch);
     assert_eq!(decided, Err(RecordFault::Undecodable));
+}
+
+#[test]
+fn the_first_batch_of_a_leader_epoch_leaves_its_header() {
+    let all = Vec::from_iter((0..).zip([0, 0, 2, 2, 3, 3]).map(|(base, epoch)| {
+        let mut bytes = batch(base, &[(Some("k"), Some("v"), 1)]);
+        stamp(
+            &mut bytes,
+            Stamp { base_offset: Offset::new(base), leader_epoch: LeaderEpoch(epoch) },
+        );
+        bytes
+    }));
+    let mut filter = filter(&map_of(&Vec::from_iter(all.iter().map(Vec::as_slice)), 4_096), NOW);
+    let count = |bytes: Vec<u8>| Batch::first(&bytes).unwrap().record_count();
+    let counts = Vec::from_iter(all.iter().map(|bytes| left(&mut filter, bytes, false).map(count)));
+    assert_eq!(counts, [None, None, Some(0), None, Some(0), Some(1)]);
 }
