@@ -132,7 +132,9 @@ impl Filter {
         place: Place,
         scratch: &'s mut Scratch,
     ) -> Result<Fate<'s>, RecordFault> {
-        let stays = self.begins_epoch(batch) || place.is_last || self.is_needed(batch);
+        // Holes may begin only below the map's end. Beyond it a follower can have its leader's empty batches.
+        let is_beyond = batch.base_offset() >= self.map.known_to();
+        let stays = self.begins_epoch(batch) || is_beyond || place.is_last || self.is_needed(batch);
         let without = |stays| match stays {
             true => Fate::Empty(empty_of(batch)),
             false => Fate::Gone,

@@ -209,7 +209,8 @@ fn what_was_acknowledged_stays_whatever_ends_and_breaks() {
 
 #[test]
 fn compacted_logs_agree_on_what_is_newest() {
-    let runs = seeds::all(seeds::chosen(40), |seed| Ok(replicate(seed, 12)));
+    // 5,342 once made a hole where the log allowed none.
+    let runs = seeds::all(seeds::chosen(40).chain([5_342]), |seed| Ok(replicate(seed, 12)));
     assert!(runs.iter().any(|&(_, shrunk)| shrunk > 0));
 }
 

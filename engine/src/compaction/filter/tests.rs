@@ -320,3 +320,11 @@ fn the_first_batch_of_a_leader_epoch_leaves_its_header() {
     let counts = Vec::from_iter(all.iter().map(|bytes| left(&mut filter, bytes, false).map(count)));
     assert_eq!(counts, [None, None, Some(0), None, Some(0), Some(1)]);
 }
+
+#[test]
+fn no_hole_begins_beyond_the_map() {
+    let known = batch(0, &[(Some("k"), Some("v"), 1)]);
+    let beyond = batch(1, &[(Some("k"), Some("v"), 1)]);
+    let copied = empty_of(&Batch::first(&beyond).unwrap());
+    assert!(left(&mut filter(&map_of(&[&known], 4_096), NOW), &copied, false).is_some());
+}
