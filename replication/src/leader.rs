@@ -67,6 +67,8 @@ pub struct Leader {
     /// Refusals in a row, and the end of the resulting back-off.
     refusals: u32,
     quiet_until: Option<Instant>,
+    /// The log's start at the election, or at the last DeleteRecords. Retention does not move it.
+    deleted_below: Offset,
     end: Offset,
     durable_end: Offset,
     /// Never falls within the leader epoch.
@@ -193,6 +195,7 @@ impl Leader {
             attempts: 0,
             refusals: 0,
             quiet_until: None,
+            deleted_below: view.start,
             end: view.end,
             durable_end: view.durable_end,
             // If this broker was in sync, committed records are durable here. If it was not (an
@@ -236,9 +239,16 @@ impl Leader {
         &self.isr
     }
 
+    /// A client has deleted the records below `start`. No replica that still has them may join the ISR.
+    pub fn on_deleted(&mut self, start: Offset) {
+        self.deleted_below = self.deleted_below.max(start);
+    }
+
     /// The lowest start of an in-sync replica, if this one's is `own` (Kafka's `lowWatermarkIfLeader`).
     pub fn low_watermark(&self, own: Offset) -> Offset {
-        let followers = self.isr.iter().filter_map(|id| self.peers.get(id));
+        let proposed = self.proposal.iter().flat_map(|proposal| proposal.members());
+        let followers =
+            self.isr.iter().copied().chain(proposed).filter_map(|id| self.peers.get(&id));
         followers.map(|peer| peer.log_start).fold(own, Offset::min)
     }
 

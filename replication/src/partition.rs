@@ -389,6 +389,7 @@ impl<E: Env> Partition<E> {
     pub async fn delete_before(&self, to: Option<Offset>) -> Result<Offset, DeleteError> {
         let bound = self.high_watermark();
         let start = self.0.log.delete_before(to.unwrap_or(bound), bound).await;
+        self.0.lead_with(|leader| leader.on_deleted(self.0.log.start()));
         self.0.deletions.raise(self.0.deletions.value() + 1);
         start
     }

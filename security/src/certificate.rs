@@ -17,7 +17,7 @@ pub struct Certificate {
     pub not_after: i64,
     /// Whether it has version 1, which rustls accepts only from an authority.
     pub(crate) is_v1: bool,
-    /// Whether it may sign certificates, as in Java: it has version 1, or its extensions say so.
+    /// Whether it may sign certificates: its extensions say so, or it is a root of version 1.
     pub is_authority: bool,
 }
 
@@ -31,7 +31,7 @@ impl Certificate {
         let mut validity = fields.take(SEQUENCE)?;
         let (not_before, not_after) = (time(&mut validity)?, time(&mut validity)?);
         let subject = name(fields.take(SEQUENCE)?)?;
-        let is_authority = is_v1 || may_sign(fields).unwrap_or(false);
+        let is_authority = (is_v1 && issuer == subject) || may_sign(fields).unwrap_or(false);
         Ok(Certificate { subject, issuer, not_before, not_after, is_v1, is_authority })
     }
 

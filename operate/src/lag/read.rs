@@ -1,5 +1,7 @@
 //! Asks the cluster for one sample.
 
+use std::collections::VecDeque;
+
 use net::process::Node;
 
 use super::track::{GroupLag, Position};
@@ -9,6 +11,8 @@ use crate::admin::{Admin, Error, Lag, Result, Target};
 const BATCH_GROUPS_MAX: usize = 100;
 /// A sample ends with the batch that brings it to so many committed offsets.
 const OFFSETS_MAX: usize = 200_000;
+/// How often a group is asked about whose offsets do not fit beside the others of its batch.
+const TRIES_MAX: usize = 8;
 
 type Sample = Vec<(GroupLag, Vec<Position>)>;
 
@@ -28,12 +32,19 @@ pub fn offsets(node: &Node, admin: &mut Option<Admin>, all: bool) -> (Sample, Op
         }
         groups.sort_by_key(|group| (group.coordinator != me, group.state == "Empty"));
         let mut count = 0;
-        for batch in groups.chunks(BATCH_GROUPS_MAX) {
+        let mut waiting = VecDeque::from_iter(groups.iter().map(|group| (group, 1)));
+        while !waiting.is_empty() {
+            let batch = Vec::from_iter(waiting.drain(..waiting.len().min(BATCH_GROUPS_MAX)));
             if count >= OFFSETS_MAX {
                 return Err(Error::Invalid(format!("a sample ends after {OFFSETS_MAX} offsets")));
             }
-            let mut lags = admin.lags(&Vec::from_iter(batch.iter().map(|it| it.name.clone())))?;
-            for (group, lags) in batch.iter().filter_map(|it| Some((it, lags.remove(&it.name)?))) {
+            let mut lags = admin.lags(&Vec::from_iter(batch.iter().map(|it| it.0.name.clone())))?;
+            for (group, tries) in batch {
+                let Some(lags) = lags.remove(&group.name) else { continue };
+                if matches!(lags, Err(Error::Invalid(_))) && tries < TRIES_MAX {
+                    waiting.push_back((group, tries + 1));
+                    continue;
+                }
                 let exists = |lag: &Lag| image.topic(&lag.id.topic).is_some();
                 let known =
                     |lags: Vec<Lag>| lags.into_iter().filter(exists).map(position).collect();

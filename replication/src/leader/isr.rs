@@ -160,7 +160,8 @@ impl Leader {
         let begun =
             peer.promise >= self.leadership.start || self.config.has(Mutant::JoinBeforeEpochStart);
         let fits = peer.fits || self.config.has(Mutant::KeepOldPromise);
-        fits && begun && peer.promise >= self.high_watermark && !peer.is_late
+        let has_deleted = peer.log_start >= self.deleted_below.min(self.high_watermark);
+        fits && begun && has_deleted && peer.promise >= self.high_watermark && !peer.is_late
     }
 
     pub(super) fn isr_deadline(&self) -> Option<Instant> {

@@ -157,3 +157,15 @@ fn a_late_replica_stays_out_until_it_has_caught_up() {
     promise(&mut two, 9, None, millis);
     assert_eq!(two.ask(later).expect("it has caught up").isr.len(), 2);
 }
+
+#[test]
+fn a_replica_joins_only_after_it_has_deleted_with_the_leader() {
+    let (mut two, start) = (leader(&[ME, OTHER], 5, 5, 1), Offset::new(3));
+    assert_eq!(two.low_watermark(start), Offset::ZERO);
+    two.on_isr(PartitionEpoch(2), &[ME]);
+    two.on_deleted(start);
+    promise(&mut two, 5, Some(5), 0);
+    assert_eq!((two.low_watermark(start), two.ask(Instant::ZERO)), (start, None));
+    two.peers.get_mut(&OTHER).expect("a replica").log_start = start;
+    assert_eq!(two.ask(Instant::ZERO).expect("it may join").isr.len(), 2);
+}
