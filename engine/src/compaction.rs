@@ -18,11 +18,13 @@
 //! removed the key's older records. It writes now plus `delete.retention.ms` into the batch as its
 //! delete horizon (KIP-534). A round after that time removes the tombstone. A consumer that reads
 //! the whole log in less time than that sees either a key's tombstone or none of its records.
+//! Tombstones and markers stay longer while a replica is out of sync, because it may lack them.
 //!
 //! **Offsets** are kept, so there are holes between and inside batches. The last batch of every
 //! segment stays, empty if need be, so that each segment still ends where the next one begins. That
 //! distinguishes a missing file from a hole. The last batch of each producer also stays
 //! ([`filter::LastWritten`]), because rebuilding the producer state needs its sequence.
+//! So does the first batch of each leader epoch after 0: a new replica learns the epochs from them.
 //!
 //! **Transactions** are compacted once they are decided: nothing at or above the last stable offset
 //! is touched. Aborted records replace no others, and are removed at once. A marker stays until no
