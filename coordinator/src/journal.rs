@@ -1,9 +1,11 @@
 //! The log of one machine: where records are proposed, and where it is known that they are
-//! committed. Proposing and committing are two steps, so that a quorum can stand here later: it
-//! proposes alike, and commits when a majority has synced.
+//! committed.
 //!
-//! Today a record is committed when the partition's high watermark has passed it. Records of one
+//! A record is committed when the partition's high watermark has passed it. Records of one
 //! proposal are one batch, which a crash leaves whole or not at all.
+
+use std::cell::Cell;
+use std::rc::Rc;
 
 use engine::batch::{
     self, Batch, BatchBuilder, BatchError, NewRecord, Producer, RecordFault, batches, check_trusted,
@@ -30,11 +32,13 @@ pub struct Journal<E: Env> {
     /// The leader epoch. Nothing is appended in another one, even if this broker leads again,
     /// because another leader may have written in between.
     epoch: LeaderEpoch,
+    proposed_bytes: Rc<Cell<u64>>,
 }
 
 impl<E: Env> Clone for Journal<E> {
     fn clone(&self) -> Self {
-        Journal { partition: self.partition.clone(), epoch: self.epoch }
+        let proposed_bytes = self.proposed_bytes.clone();
+        Journal { partition: self.partition.clone(), epoch: self.epoch, proposed_bytes }
     }
 }
 
@@ -173,7 +177,12 @@ impl<E: Env> Journal<E> {
     /// A journal on a partition that this broker leads, for its current leader epoch.
     pub fn new(partition: Partition<E>) -> Journal<E> {
         let epoch = partition.epoch();
-        Journal { partition, epoch }
+        Journal { partition, epoch, proposed_bytes: Rc::default() }
+    }
+
+    /// The bytes of all batches that [`Journal::propose`] has appended.
+    pub fn proposed_bytes(&self) -> u64 {
+        self.proposed_bytes.get()
     }
 
     /// Whether this broker leads in the journal's leader epoch, and the log accepts records.
@@ -232,6 +241,7 @@ impl<E: Env> Journal<E> {
             Some(guard) => self.partition.append_verified(&checked, Acks::All, guard)?,
             None => self.partition.append(&checked, Acks::All)?,
         };
+        self.proposed_bytes.update(|sum| sum + bytes.len() as u64);
         Ok(ticket.appended.base)
     }
 

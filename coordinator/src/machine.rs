@@ -122,8 +122,14 @@ pub trait Machine: Sized + 'static {
 
 /// A machine whose state grows as its clients wish. Its host keeps it within a limit by these estimates.
 pub trait Footprint: Machine {
-    /// The bytes of its state. It takes a look at each group, member or id.
-    fn bytes(hard: &Self::Hard, soft: &Self::Soft) -> usize;
+    /// The bytes of its state, in parts with their keys: group ids or transactional ids. A key may have
+    /// several parts. It takes a look at each group, member or id.
+    fn sizes<'s>(
+        hard: &'s Self::Hard,
+        soft: &'s Self::Soft,
+    ) -> impl Iterator<Item = (&'s str, usize)>;
+    /// The key of a request that has [growth](Footprint::growth).
+    fn key(request: &Self::Request) -> &str;
     /// The bytes that a request would add: none if it only uses state that is there.
     fn growth(hard: &Self::Hard, soft: &Self::Soft, request: &Self::Request) -> usize;
 }

@@ -496,6 +496,11 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         })
     }
 
+    /// Whether less than a quarter of the volume's [reserve](engine::env::Space::reserved_bytes) is free.
+    pub async fn is_short_of_space(&self) -> bool {
+        self.0.log.is_short_of_space().await
+    }
+
     /// Appends one entry, if this node leads in `term`. Returns when the entry is committed and
     /// applied here. After `NotLeader` it may still be committed, unless nothing was appended.
     pub async fn propose(

@@ -147,6 +147,11 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         self.0.journal.epoch()
     }
 
+    /// The bytes that it has written to its log.
+    pub fn written_bytes(&self) -> u64 {
+        self.0.journal.proposed_bytes()
+    }
+
     /// Waits until it serves, or has ended.
     pub async fn loaded(&self) {
         while self.is_loading() && !self.0.driver.has_ended() {

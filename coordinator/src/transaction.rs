@@ -199,10 +199,17 @@ fn partitions_bytes(transaction: &Transaction) -> usize {
 }
 
 impl Footprint for Transactions {
-    fn bytes(hard: &Hard, _: &Soft) -> usize {
+    fn sizes<'s>(hard: &'s Hard, _: &'s Soft) -> impl Iterator<Item = (&'s str, usize)> {
         hard.iter()
-            .map(|(id, it)| LISTED_WEIGHT * id.len() + ID_BYTES.max(partitions_bytes(it)))
-            .sum()
+            .map(|(id, it)| (&**id, LISTED_WEIGHT * id.len() + ID_BYTES.max(partitions_bytes(it))))
+    }
+
+    fn key(request: &Request) -> &str {
+        match request {
+            Request::InitProducerId(init) => &init.transactional_id,
+            Request::AddPartitions(all) => all.first().map_or("", |add| &add.transactional_id),
+            _ => "",
+        }
     }
 
     fn growth(hard: &Hard, _: &Soft, request: &Request) -> usize {

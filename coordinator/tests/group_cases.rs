@@ -839,13 +839,21 @@ fn an_answer_about_many_groups_ends_when_it_is_full() {
         topics: vec![("t".into(), offsets.collect())],
         ..CommitOffsets::default()
     };
-    assert_eq!(g.commit_with(commit), None);
+    assert_eq!(g.commit_with(commit.clone()), None);
     let fetch = FetchOffsets { group: "g".into(), ..FetchOffsets::default() };
-    let Reply::Offsets(all) = g.now(Request::FetchOffsets(vec![fetch; 1_000])) else { panic!() };
+    let mut asked = vec![fetch; 1_000];
+    let Reply::Offsets(all) = g.now(Request::FetchOffsets(asked.clone())) else { panic!() };
     let told = all.iter().take_while(|one| one.topics.is_ok()).count();
     let size = all[0].size();
     assert_eq!(told, ANSWER_BYTES_MAX.div_ceil(size), "{size} bytes each");
     assert!(all[told..].iter().all(|one| one.topics == Err(GroupFault::AnswerFull)));
+    asked.truncate(1);
+    for count in 2..=42 {
+        let topics = vec![(count.to_string(), commit.topics[0].1.clone())];
+        assert_eq!(g.commit_with(CommitOffsets { topics, ..commit.clone() }), None);
+        let Reply::Offsets(all) = g.now(Request::FetchOffsets(asked.clone())) else { panic!() };
+        assert_eq!(all[0].topics.is_ok(), count < 42, "one group has 32 MiB of metadata at most");
+    }
 }
 
 #[test]

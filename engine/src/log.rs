@@ -484,6 +484,11 @@ impl<E: Env> Log<E> {
         look(&self.0.state.borrow().producers)
     }
 
+    /// The bytes that were free on its volume, beyond the reserve, at a recent write to any log there.
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.0.shared.disk.free_bytes()
+    }
+
     /// Stops the journal from lingering: a caller waits for the appended batches to be synced.
     pub fn hurry(&self) {
         if let Some(journal) = self.0.shared.journal() {

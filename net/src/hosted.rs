@@ -34,6 +34,7 @@ mod memory;
 pub mod patterns;
 pub mod transactions;
 pub mod verification;
+mod writes;
 
 /// How long a client that looks for a coordinator waits for the topic's creation, in milliseconds.
 const CREATION_WAIT_MS: i32 = 5_000;
@@ -54,6 +55,10 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     /// Whether a request may wait for other clients, which has its own limits.
     fn waits(_request: &Self::Request) -> bool {
         false
+    }
+    /// The bytes that a request has to write because of its own length.
+    fn carries(_request: &Self::Request) -> usize {
+        0
     }
 }
 
@@ -101,6 +106,7 @@ pub struct Host<E: NetEnv, M: Machine> {
     /// Whether the reason for the missing topic has been logged.
     told: Cell<bool>,
     parked: memory::Parked,
+    owners: memory::Owners,
 }
 
 struct Running<E: NetEnv, M: Machine> {
@@ -110,7 +116,8 @@ struct Running<E: NetEnv, M: Machine> {
 
 impl<E: NetEnv, M: Machine> Default for Host<E, M> {
     fn default() -> Host<E, M> {
-        Host { machines: RefCell::default(), told: Cell::new(false), parked: Default::default() }
+        let (machines, told, parked, owners) = Default::default();
+        Host { machines, told, parked, owners }
     }
 }
 
@@ -260,12 +267,17 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     id: TopicPartition,
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
+    if M::writes(&request) {
+        writes::turn(shard, tenant).await;
+    }
     let machine = machine::<E, M>(shard, id).await?;
-    memory::admit(shard, &machine, tenant, &request)?;
+    memory::admit(shard, (id, &machine), tenant, &request)?;
     let _place = M::waits(&request).then(|| M::host(shard).parked.enter(tenant)).transpose()?;
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));
-    match deadline::in_time(shard, deadline, machine.request(request)).await {
+    let from = (tenant, M::carries(&request));
+    let answer = writes::charged(shard, &machine, from, machine.request(request));
+    match deadline::in_time(shard, deadline, answer).await {
         Some(answer) => {
             answer.map(|answer| answer.reply).map_err(|error| errors::of_hosted(&error))
         }

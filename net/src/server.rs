@@ -33,7 +33,7 @@ use engine::time::Instant;
 use engine::wait::{Pass, Watch};
 use futures_lite::{FutureExt, future};
 
-use crate::api::context::{Listener, Role};
+use crate::api::context::{Listener, Policy};
 use crate::api::refusals::Refusals;
 use crate::broker::shard::Shard;
 use crate::broker::shares::host_of;
@@ -71,6 +71,8 @@ pub(crate) struct Connection<E: NetEnv> {
     listener: Listener,
     /// Whether the client still has to authenticate.
     is_stranger: Cell<bool>,
+    /// Whether it has authenticated as another broker. Anybody else has a client's limits.
+    is_peer: Cell<bool>,
     /// Whether the guard has closed it.
     is_ended: Cell<bool>,
     /// Its place among `max.connections`. Other brokers need none.
@@ -152,6 +154,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         channel,
         listener: authentication.client().listener.clone(),
         is_stranger: Cell::new(authentication.is_stranger()),
+        is_peer: Cell::new(false),
         is_ended: Cell::new(false),
         counted: Cell::new(counted),
         queue: RefCell::new(VecDeque::new()),
@@ -237,6 +240,10 @@ impl<E: NetEnv> Connection<E> {
         self.unless_stopping(future::or(ended, handshake).boxed_local()).await?;
         loop {
             self.is_stranger.set(authentication.is_stranger());
+            if self.started.value() == 0 && !self.is_stranger.get() {
+                let policy = Policy::new(self.shard.options(), self.shard.image());
+                self.is_peer.set(policy.is_peer(authentication.client()));
+            }
             inbox.limit(authentication.frame_bytes_max(bytes_max));
             self.admit().await?;
             let frame = self.next_frame(&mut inbox).await.map_err(|end| match end {
@@ -373,6 +380,6 @@ impl<E: NetEnv> Connection<E> {
     /// Whether the peer is a follower, or may be one and has not identified itself yet.
     fn may_follow(&self) -> bool {
         let is_new = self.started.value() == 0;
-        self.follower.borrow().is_some() || (is_new && self.listener.role == Role::Replica)
+        self.follower.borrow().is_some() || (is_new && self.is_peer.get())
     }
 }

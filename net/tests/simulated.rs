@@ -9,6 +9,8 @@ mod any_request;
 mod broker;
 #[path = "simulated/consumer_groups.rs"]
 mod consumer_groups;
+#[path = "simulated/costly.rs"]
+mod costly;
 #[path = "../fuzz/entries.rs"]
 #[expect(dead_code, reason = "the decoders have tests of their own")]
 mod entries;

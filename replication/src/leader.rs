@@ -249,7 +249,13 @@ impl Leader {
         let proposed = self.proposal.iter().flat_map(|proposal| proposal.members());
         let followers =
             self.isr.iter().copied().chain(proposed).filter_map(|id| self.peers.get(&id));
+        let followers = followers.filter(|_| !self.config.has(Mutant::DeletesAlone));
         followers.map(|peer| peer.log_start).fold(own, Offset::min)
+    }
+
+    /// Whether the partition has other replicas.
+    pub fn has_followers(&self) -> bool {
+        !self.peers.is_empty()
     }
 
     /// For each follower whose log is known in this leader epoch, the records that it has not promised.

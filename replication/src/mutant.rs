@@ -46,6 +46,8 @@ pub enum Mutant {
     /// A batch sent after a refused one is rejected as out of order once the cause has passed.
     /// librdkafka then writes other batches twice.
     RefusalsForgotten,
+    /// DeleteRecords is answered when the leader alone has deleted.
+    DeletesAlone,
 }
 
 impl Mutant {

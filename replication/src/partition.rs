@@ -35,7 +35,8 @@ pub mod notices;
 pub mod replicate;
 pub mod ticket;
 pub mod transactions;
-pub mod verifications;
+pub mod uncommitted;
+mod verifications;
 
 pub use notices::Notices;
 pub use replicate::{Accepted, FollowNews};
@@ -45,6 +46,7 @@ pub use verifications::{Guard, Verification};
 
 use newcomers::Newcomers;
 use ticket::{End, Reach};
+use uncommitted::Uncommitted;
 use verifications::Verifications;
 
 /// One partition on this broker. Cloning shares it; it lives on one shard.
@@ -79,6 +81,7 @@ struct Inner<E: Env> {
     deletions: Watch,
     /// The start to which a follower's log is to be moved. A task waits to do that.
     wanted_start: Cell<Option<Offset>>,
+    uncommitted: Uncommitted,
     newcomers: RefCell<Newcomers>,
     verifications: RefCell<Verifications>,
     turn: Turn,
@@ -130,6 +133,7 @@ impl<E: Env> Partition<E> {
             configured: Watch::new(0),
             deletions: Watch::new(0),
             wanted_start: Cell::new(None),
+            uncommitted: Uncommitted::new(notices.uncommitted()),
             newcomers: RefCell::default(),
             verifications: RefCell::default(),
             turn: Turn::default(),
@@ -206,7 +210,16 @@ impl<E: Env> Partition<E> {
         self.greet(batch.producer())?;
         self.try_append(acks, |log, epoch| {
             self.0.ensure_verified(batch, guard)?;
-            Ok(log.append(batch, epoch)?)
+            let uncommitted = &self.0.uncommitted;
+            // Coordinators may use the reserve, and wait for each commit.
+            let is_limited = log.config().reserve_percent == 100
+                && self.0.replica.borrow().leader().is_some_and(Leader::has_followers);
+            if is_limited && !log.free_bytes().is_none_or(|free| uncommitted.fits(free)) {
+                return Err(AppendError::NoSpace.into());
+            }
+            let appended = log.append(batch, epoch)?;
+            uncommitted.on_append(if is_limited { batch.size() } else { 0 });
+            Ok(appended)
         })
     }
 
@@ -501,6 +514,9 @@ impl<E: Env> Inner<E> {
             Change::Leads | Change::Follows { .. } | Change::Stands => {
                 tracing::debug!(id = %self.log.identity(), %epoch, ?change, "new leadership");
                 self.verifications.borrow_mut().clear();
+                if !matches!(change, Change::Leads) {
+                    self.uncommitted.clear();
+                }
                 let ended = self.ended.replace(Rc::default());
                 let high_watermark = self.replica.borrow().high_watermark();
                 let stable = self.log.last_stable(high_watermark);
@@ -535,6 +551,7 @@ impl<E: Env> Inner<E> {
         if asks {
             self.notices.note(self.log.identity());
         }
+        self.uncommitted.on_watermark(high_watermark, self.log.end());
         follow_value(&self.high_watermark, high_watermark);
         follow_value(&self.stable, self.log.last_stable(high_watermark));
     }

@@ -260,15 +260,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether any member is subscribed to the topic of this name.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
-        self.members.values().any(|member| {
-            let resolved = member.pattern.as_ref().and_then(|text| self.patterns.get(text));
-            member.topics.contains(topic) || resolved.is_some_and(|p| p.topics.contains(topic))
-        })
-    }
-
-    /// All topics that members subscribe to, for a caller that asks about many.
+    /// All topics that members subscribe to.
     pub fn subscribed(&self) -> std::collections::BTreeSet<&str> {
         let used: std::collections::BTreeSet<_> =
             self.members.values().flat_map(|member| &member.pattern).collect();

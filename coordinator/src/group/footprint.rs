@@ -33,23 +33,31 @@ const ASSIGNMENT_BYTES: usize = 256;
 const METADATA_WEIGHT: usize = 4;
 
 impl Footprint for Groups {
-    fn bytes(hard: &Hard, soft: &Soft) -> usize {
+    fn sizes<'s>(hard: &'s Hard, soft: &'s Soft) -> impl Iterator<Item = (&'s str, usize)> {
         let stored = hard.groups.iter().map(|(name, group)| {
-            listed(name)
-                + match group {
-                    Group::Classic(value) => value
-                        .map_or(0, |it| stored_group(it))
-                        .max(soft.live.get(name).map_or(0, classic_group)),
-                    Group::Consumer(group) => consumer_group(group),
+            let own = match group {
+                Group::Classic(value) => value
+                    .map_or(0, |it| stored_group(it))
+                    .max(soft.live.get(name).map_or(0, classic_group)),
+                Group::Consumer(group) => {
+                    consumer_group(group) + patterns(group.patterns(), soft.patterns_of_all)
                 }
+            };
+            (&**name, listed(name) + own)
         });
-        let (pending, strings) = hard.pending.size();
-        stored.sum::<usize>()
-            + hard.offsets.len() * OFFSET_BYTES
-            + hard.offsets.metadata_bytes()
-            + pending * PENDING_BYTES
-            + strings
-            + patterns(soft.patterns_of_all)
+        let weigh = |each| move |(name, count, bytes)| (name, count * each + bytes);
+        let offsets = hard.offsets.sizes().map(weigh(OFFSET_BYTES));
+        stored.chain(offsets).chain(hard.pending.sizes().map(weigh(PENDING_BYTES)))
+    }
+
+    fn key(request: &Request) -> &str {
+        match request {
+            Request::Join(it) => &it.group,
+            Request::ConsumerHeartbeat(it) => &it.group,
+            Request::CommitOffsets(it) => &it.group,
+            Request::Sync(it) => &it.group,
+            _ => "",
+        }
     }
 
     fn growth(hard: &Hard, soft: &Soft, request: &Request) -> usize {
@@ -73,6 +81,11 @@ fn listed(name: &str) -> usize {
 
 fn len(text: &Option<impl AsRef<str>>) -> usize {
     text.as_ref().map_or(0, |text| text.as_ref().len())
+}
+
+/// By how much a member's strings grow. None pays for another: one that a request omits stays as it is.
+fn longer<const N: usize>(new: [usize; N], old: [usize; N]) -> usize {
+    new.into_iter().zip(old).map(|(new, old)| new.saturating_sub(old)).sum()
 }
 
 fn names(all: impl IntoIterator<Item = impl AsRef<str>>) -> usize {
@@ -101,12 +114,14 @@ fn stored_group(value: &ClassicValue) -> usize {
 }
 
 /// The upper half of a machine's regular expressions counts as half a gigabyte, which is more than
-/// one client gets by default.
-fn patterns(used: Amount) -> usize {
-    let upper = |used: usize, max: usize| used.saturating_sub(max / 2) * ((1 << 30) / max);
-    used.names * NAME_BYTES
-        + upper(used.patterns, MACHINE_MAX.patterns)
-        + upper(used.names, MACHINE_MAX.names)
+/// one client gets by default. Returns the part of that for `some` of `all` that it has.
+fn patterns(some: Amount, all: Amount) -> usize {
+    let upper = |some: usize, all: usize, max: usize| {
+        all.saturating_sub(max / 2) * ((1 << 30) / max) * some / all.max(1)
+    };
+    some.names * NAME_BYTES
+        + upper(some.patterns, all.patterns, MACHINE_MAX.patterns)
+        + upper(some.names, all.names, MACHINE_MAX.names)
 }
 
 fn classic_group(live: &Live) -> usize {
@@ -127,6 +142,7 @@ fn consumer_member(it: &MemberValue) -> usize {
     let protocols = it.classic.iter().flat_map(|classic| &classic.protocols);
     let metadata: usize = protocols.clone().map(|(name, bytes)| name.len() + bytes.len()).sum();
     MEMBER_BYTES
+        + len(&it.pattern)
         + protocols.count() * PROTOCOL_BYTES
         + METADATA_WEIGHT * (metadata + it.client_id.len() + len(&it.instance) + len(&it.rack))
 }
@@ -144,10 +160,21 @@ fn consumer_group(group: &ConsumerGroup) -> usize {
 
 fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
     let live = soft.live.get(&*join.group);
-    let classic = live.and_then(|live| live.members().get(&*join.member)).map(classic_member);
-    let converted =
-        || Some(consumer_member(consumers::find(hard, &join.group)?.1.member(&join.member)?));
-    let strings = member::bytes(&join.protocols) + join.client_id.len() + len(&join.instance);
+    let offered = |count, bytes| count * PROTOCOL_BYTES + METADATA_WEIGHT * bytes;
+    let classic = live.and_then(|live| live.members().get(&*join.member)).map(|it| {
+        (offered(it.protocols().len(), it.bytes()), [it.client_id.len(), len(&it.instance)])
+    });
+    let converted = || {
+        let it = consumers::find(hard, &join.group)?.1.member(&join.member)?;
+        let protocols = it.classic.iter().flat_map(|classic| &classic.protocols);
+        let protocols = protocols.map(|(name, bytes)| offered(1, name.len() + bytes.len()));
+        Some((protocols.sum(), [it.client_id.len(), len(&it.instance)]))
+    };
+    let known = classic.or_else(converted);
+    let (protocols, strings) = known.unwrap_or_default();
+    let own = known.map_or(MEMBER_BYTES, |_| 0)
+        + offered(join.protocols.len(), member::bytes(&join.protocols)).saturating_sub(protocols)
+        + METADATA_WEIGHT * longer([join.client_id.len(), len(&join.instance)], strings);
     let known_type = live.map_or(0, |live| live.pending_and_type().1.len());
     // In a consumer group the broker keeps a classic member's topics, and assigns them.
     let assigned = || {
@@ -161,8 +188,7 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
         Some((due + counts.take(GROUP_NAMES_MAX).sum::<usize>()) * ASSIGNED_BYTES)
     };
     assigned().unwrap_or(0)
-        + (MEMBER_BYTES + join.protocols.len() * PROTOCOL_BYTES + METADATA_WEIGHT * strings)
-            .saturating_sub(classic.or_else(converted).unwrap_or(0))
+        + own
         + LISTED_WEIGHT * join.protocol_type.len().saturating_sub(known_type)
 }
 
@@ -175,9 +201,11 @@ fn heartbeat(
     let group = consumers::find(hard, group).map(|(_, group)| group);
     let due = group.zip(life).map_or(0, |(group, life)| group.untargeted(life, topics));
     let member = group.and_then(|group| group.member(&beat.member));
-    let strings = beat.client_id.len() + len(&beat.instance) + len(&beat.rack);
-    let own = MEMBER_BYTES + METADATA_WEIGHT * strings;
-    let own = member.map_or(own + beat.member.len(), |it| own.saturating_sub(consumer_member(it)));
+    let strings = [beat.client_id.len(), len(&beat.instance), len(&beat.rack)];
+    let known = member.map(|it| [it.client_id.len(), len(&it.instance), len(&it.rack)]);
+    let own = member.map_or(MEMBER_BYTES + beat.member.len(), |_| 0)
+        + METADATA_WEIGHT * longer(strings, known.unwrap_or_default())
+        + len(&beat.pattern).saturating_sub(member.map_or(0, |it| len(&it.pattern)));
     // The members of a group mostly want the same.
     let like = member.or_else(|| Some(group?.members().next()?.1));
     let assigned = |name: &String| topics.by_name(name).map_or(0, |(_, count)| count as usize);
@@ -201,8 +229,8 @@ fn heartbeat(
     };
     own + list.map_or(0, names)
         + (due + wanted.map(assigned).sum::<usize>()) * ASSIGNED_BYTES
-        + patterns(after)
-        - patterns(before)
+        + patterns(after, after)
+        - patterns(before, before)
 }
 
 fn commit(hard: &Hard, commit: &CommitOffsets) -> usize {

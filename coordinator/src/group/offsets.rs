@@ -29,7 +29,8 @@ pub struct OffsetTable {
     groups: Names,
     topics: Names,
     committed: BTreeMap<Spot, Committed>,
-    metadata_bytes: usize,
+    /// By the number of a group, its metadata beyond [`METADATA_BYTES`] each.
+    metadata_bytes: Vec<usize>,
 }
 
 /// The key of an offset, with names replaced by their numbers.
@@ -93,9 +94,11 @@ impl OffsetTable {
             topic: topic_number.unwrap_or_else(|| self.topics.add(topic.into())),
             partition,
         };
-        self.metadata_bytes += of.metadata.len().saturating_sub(METADATA_BYTES);
+        let group = spot.group as usize;
+        self.metadata_bytes.resize(self.metadata_bytes.len().max(group + 1), 0);
+        self.metadata_bytes[group] += of.metadata.len().saturating_sub(METADATA_BYTES);
         if let Some(old) = self.committed.insert(spot, Committed::new(of)) {
-            self.metadata_bytes -= old.metadata().len().saturating_sub(METADATA_BYTES);
+            self.metadata_bytes[group] -= old.metadata().len().saturating_sub(METADATA_BYTES);
         } else {
             self.groups.hold(spot.group);
             self.topics.hold(spot.topic);
@@ -106,7 +109,8 @@ impl OffsetTable {
     pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
         let Some(spot) = self.spot(group, topic, partition) else { return };
         if let Some(old) = self.committed.remove(&spot) {
-            self.metadata_bytes -= old.metadata().len().saturating_sub(METADATA_BYTES);
+            self.metadata_bytes[spot.group as usize] -=
+                old.metadata().len().saturating_sub(METADATA_BYTES);
             self.groups.let_go(spot.group);
             self.topics.let_go(spot.topic);
         }
@@ -137,9 +141,10 @@ impl OffsetTable {
         }
     }
 
-    /// The bytes of all offsets' metadata beyond [`METADATA_BYTES`] each.
-    pub fn metadata_bytes(&self) -> usize {
-        self.metadata_bytes
+    /// Each group, the number of its offsets, and the bytes of their metadata beyond [`METADATA_BYTES`] each.
+    pub fn sizes(&self) -> impl Iterator<Item = (&str, usize, usize)> {
+        let all = self.groups.iter();
+        all.map(|(name, number, count)| (name, count, self.metadata_bytes[number as usize]))
     }
 
     /// All that a group committed: topic, partition, offset; the partitions of a topic in one run.

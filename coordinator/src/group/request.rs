@@ -156,8 +156,8 @@ pub enum GroupFault {
     /// GROUP_MAX_SIZE_REACHED: no room for another member.
     #[error("the group is full")]
     GroupMaxSizeReached,
-    /// OFFSET_METADATA_TOO_LARGE.
-    #[error("the metadata of an offset is too large")]
+    /// OFFSET_METADATA_TOO_LARGE: of a committed offset, or of all that a fetch asks for.
+    #[error("the metadata of offsets is too large")]
     OffsetMetadataTooLarge,
     /// INVALID_COMMIT_OFFSET_SIZE: more than one batch of the log can hold.
     #[error("more offsets than one batch holds")]

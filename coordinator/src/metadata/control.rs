@@ -8,7 +8,7 @@
 //!
 //! Timers run on the node that leads, and nowhere else.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Deref;
 use std::rc::Rc;
 use std::time::Duration;
@@ -34,6 +34,9 @@ use crate::runtime::{Answer, RequestError};
 
 /// Bytes of records after which an entry takes no more requests.
 const ENTRY_BYTES: usize = 1 << 20;
+/// Most changes that pass on a nearly full volume, and the longest of them, in bytes.
+const REPAIRS_MAX: usize = 50;
+const REPAIR_BYTES_MAX: usize = 512;
 /// The same for the time of deciding: refused requests cost time and make no records.
 const ENTRY_TIME: Duration = Duration::from_millis(5);
 
@@ -53,6 +56,8 @@ struct Inner<E: Env> {
     driver: Driver<E, Controller, EntryCommit>,
     /// The commit of the newest entry. A stop fails it without waiting for the quorum.
     in_flight: RefCell<EntryCommit>,
+    /// Changes that have passed since the volume is nearly full.
+    repairs: Cell<usize>,
 }
 
 /// The next entry of the quorum's log, while the controller fills it.
@@ -135,6 +140,7 @@ impl<E: Env> Control<E> {
             published: published.clone(),
             driver: Driver::new(env, config, |never| match never {}),
             in_flight: RefCell::default(),
+            repairs: Cell::new(0),
         }));
         env.spawn(Queue::Request, control.clone().run());
         control
@@ -147,7 +153,34 @@ impl<E: Env> Control<E> {
         if inner.quorum.leading().map_err(told)?.is_none() {
             return Err(RequestError::NotController { leader: inner.elsewhere() });
         }
+        if !self.has_space_for(&request).await {
+            return Err(told(ProposeError::NoSpace));
+        }
+        inner.driver.check_running()?;
         inner.driver.enqueue(request)?.reply().await
+    }
+
+    /// The last of a volume is for registrations, elections and deletions: without them nobody could make
+    /// room. A few short changes pass as well, such as a retention or a quota.
+    async fn has_space_for(&self, request: &Request) -> bool {
+        let may_repair = match request {
+            Request::AlterConfigs { .. } | Request::AlterAccess { .. } => true,
+            Request::CreateTopics { .. }
+            | Request::CreatePartitions { .. }
+            | Request::AlterGroupConfigs { .. }
+            | Request::ElectLeaders { .. }
+            | Request::AlterReassignments { .. } => false,
+            _ => return true,
+        };
+        let Inner { quorum, repairs, .. } = &*self.0;
+        if !quorum.is_short_of_space().await {
+            repairs.set(0);
+            return true;
+        }
+        let passes =
+            may_repair && repairs.get() < REPAIRS_MAX && request.encode().len() <= REPAIR_BYTES_MAX;
+        repairs.update(|count| count + usize::from(passes));
+        passes
     }
 
     /// Stops the driver and fails the waiting requests.

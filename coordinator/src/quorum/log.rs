@@ -61,6 +61,7 @@ struct Inner<E: Env> {
     work: Watch,
     /// Bytes of records that were appended or found, to know when a snapshot is due.
     record_bytes: Cell<u64>,
+    is_short_of_space: Cell<bool>,
     /// Memberships that were appended, by index; they count before they are committed.
     memberships: RefCell<Vec<(u64, Membership)>>,
     mutant: Option<Mutant>,
@@ -138,6 +139,7 @@ impl<E: Env> Entries<E> {
             commands: RefCell::default(),
             work: Watch::new(0),
             record_bytes: Cell::new(record_bytes),
+            is_short_of_space: Cell::new(writer.is_short_of_space()),
             memberships: RefCell::new(memberships),
             mutant,
         }));
@@ -232,6 +234,15 @@ impl<E: Env> Entries<E> {
         self.ask(|done| Command::Reserve { bytes, done }).await
     }
 
+    /// Whether the volume is nearly full. It looks again only if it was at the last reservation.
+    pub async fn is_short_of_space(&self) -> bool {
+        if self.0.is_short_of_space.get() {
+            // The next reservation reports an error again.
+            let _ = self.reserve(0).await;
+        }
+        self.0.is_short_of_space.get()
+    }
+
     /// Waits until everything that was appended before is on the device.
     pub async fn settle(&self) -> io::Result<()> {
         self.ask(|done| Command::Settle { done }).await
@@ -283,7 +294,9 @@ impl<E: Env> Entries<E> {
                     let _ = done.send(writer.purge(&upto).await);
                 }
                 Some(Command::Reserve { bytes, done }) => {
-                    let _ = done.send(writer.reserve(bytes + MARGIN_BYTES).await);
+                    let reserved = writer.reserve(bytes + MARGIN_BYTES).await;
+                    self.0.is_short_of_space.set(writer.is_short_of_space());
+                    let _ = done.send(reserved);
                 }
                 Some(Command::Settle { done }) => {
                     let _ = done.send(writer.alive());

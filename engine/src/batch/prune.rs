@@ -55,6 +55,11 @@ impl Scratch {
     pub fn records<'s>(&'s mut self, batch: &Batch<'s>) -> Result<Records<'s>, RecordFault> {
         batch.records(&mut self.inflated, self.inflated_max)
     }
+
+    /// How many bytes the latest batch was decompressed to. Counts each batch once.
+    pub fn take_inflated(&mut self) -> u64 {
+        self.inflated.drain(..).len() as u64
+    }
 }
 
 /// The result of pruning a batch.
@@ -84,7 +89,7 @@ impl Batch<'_> {
     pub fn prune<'s>(
         &self,
         scratch: &'s mut Scratch,
-        horizon: Timestamp,
+        horizon: Option<Timestamp>,
         marker: bool,
         mut keep: impl FnMut(&Record<'_>) -> bool,
     ) -> Result<Pruned<'s>, RecordFault> {
@@ -105,9 +110,9 @@ impl Batch<'_> {
             kept.extend_from_slice(bytes);
         }
         let wants_horizon = (found.tombstone || marker) && self.delete_horizon().is_none();
-        let base = match wants_horizon && found.count > 0 {
-            true => rebase(kept, body, self.base_timestamp(), horizon)?,
-            false => None,
+        let base = match horizon.filter(|_| wants_horizon && found.count > 0) {
+            Some(horizon) => rebase(kept, body, self.base_timestamp(), horizon)?,
+            None => None,
         };
         match (found.count, found.gone, base) {
             (0, ..) => return Ok(Pruned::Nothing),

@@ -64,7 +64,7 @@ pub struct Filter {
     aborts: Arc<Aborts>,
     now: Timestamp,
     /// The delete horizon for a batch that keeps tombstones.
-    horizon: Timestamp,
+    horizon: Option<Timestamp>,
     producers: BTreeMap<ProducerId, LastWritten>,
     /// Producers whose current transaction has data that the filter saw.
     in_transaction: BTreeSet<ProducerId>,
@@ -88,7 +88,7 @@ impl Filter {
     ) -> Filter {
         let (map, aborts) = (map.clone(), aborts.clone());
         let retention = i64::try_from(delete_retention_ms).unwrap_or(i64::MAX);
-        let horizon = Timestamp(now.0.saturating_add(retention));
+        let horizon = Some(Timestamp(now.0.saturating_add(retention)));
         let in_transaction = BTreeSet::new();
         Filter {
             map,
@@ -107,6 +107,12 @@ impl Filter {
     pub(crate) fn holding(mut self, holds: bool) -> Filter {
         self.now = if holds { Timestamp(i64::MIN) } else { self.now };
         self
+    }
+
+    /// Goes on after segments that stay as they are. They may have the records of later tombstones and
+    /// markers, so none of those is removed, or gets a horizon.
+    pub(crate) fn after_gap(self) -> Filter {
+        Filter { horizon: None, ..self.holding(true) }
     }
 
     /// Removes tombstones before their horizon ([`Mutant::RemoveMarksEarly`]).

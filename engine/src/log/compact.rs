@@ -6,6 +6,7 @@
 //! or reads wait for. Before the first swap both checkpoints record that there are holes, and name
 //! no segment that is replaced.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -19,7 +20,7 @@ use crate::compaction::filter::{Fate, Filter, LastWritten, Place, learn};
 use crate::compaction::map::{KeyMap, MapFull};
 use crate::compaction::plan::{Extent, Survey, groups, survey};
 use crate::config::LogConfig;
-use crate::env::{Env, Trouble};
+use crate::env::{Env, File, Trouble};
 use crate::ids::{Offset, ProducerId};
 use crate::segment::{Anew, SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
@@ -28,9 +29,15 @@ mod output;
 
 use output::Output;
 
+/// A round is *costly* once it has decompressed this many bytes more than [`RATIO_MAX`] explains.
+const INFLATED_EXTRA_BYTES_MAX: u64 = 256 << 20;
+/// The compression ratio of ordinary data, at most. Zeros reach 30,000.
+const RATIO_MAX: u64 = 100;
+
 /// The memory with which the logs of a shard are compacted, one at a time.
 pub struct Cleaner {
     dedupe_bytes: usize,
+    gives_up: bool,
     scratch: Scratch,
 }
 
@@ -38,7 +45,13 @@ impl Cleaner {
     /// A cleaner whose key map takes at most `dedupe_bytes`. The map exists only during a round,
     /// and is no larger than the round needs.
     pub fn new(dedupe_bytes: usize) -> Cleaner {
-        Cleaner { dedupe_bytes, scratch: Scratch::new(IN_TURN_BYTES_MAX) }
+        Cleaner { dedupe_bytes, gives_up: false, scratch: Scratch::new(IN_TURN_BYTES_MAX) }
+    }
+
+    /// Whether it ends a round whose work is out of all proportion to the stored bytes, with
+    /// [`CompactError::Costly`].
+    pub fn giving_up(self, gives_up: bool) -> Cleaner {
+        Cleaner { gives_up, ..self }
     }
 }
 
@@ -55,6 +68,8 @@ pub struct Compacted {
     pub replaced: usize,
     /// Distinct keys of the dirty part.
     pub keys: usize,
+    /// A cleaner that [gives up](Cleaner::giving_up) would not have finished it.
+    pub was_costly: bool,
 }
 
 /// Why a round did not finish. The log is still intact.
@@ -69,6 +84,9 @@ pub enum CompactError {
     /// The log was truncated, deleted from or closed meanwhile.
     #[error("the log changed meanwhile")]
     Interrupted,
+    /// See [`Cleaner::giving_up`].
+    #[error("its batches decompress to more than {RATIO_MAX} times their size")]
+    Costly,
     /// The device failed.
     #[error("compaction failed: {0}")]
     Device(io::Error),
@@ -93,6 +111,9 @@ struct Round<'a, E: Env> {
     truncations: u64,
     /// See [`Log::hold_tombstones`].
     holds_tombstones: bool,
+    gives_up: bool,
+    /// The bytes that it may still decompress; none once it is costly.
+    credit: Cell<Option<u64>>,
     done: Compacted,
 }
 
@@ -111,7 +132,7 @@ impl<E: Env> Log<E> {
             return Ok(None);
         }
         let Some(_claim) = self.0.claim_compaction() else { return Ok(None) };
-        let round = self.0.round().await?;
+        let round = self.0.round(cleaner.gives_up).await?;
         let surveyed = round.survey(bound);
         if !surveyed.is_worth_it(&round.config) {
             return Ok(None);
@@ -151,7 +172,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Looks at the finished segments.
-    async fn round(&self) -> Result<Round<'_, E>, CompactError> {
+    async fn round(&self, gives_up: bool) -> Result<Round<'_, E>, CompactError> {
         let truncations = self.truncations();
         let (segments, ends, config, cleaned) = {
             let state = self.state.borrow();
@@ -177,6 +198,8 @@ impl<E: Env> Inner<E> {
             behind,
             truncations,
             holds_tombstones,
+            gives_up,
+            credit: Cell::new(Some(INFLATED_EXTRA_BYTES_MAX)),
             done,
         };
         for (segment, end) in round.segments.clone().into_iter().zip(ends) {
@@ -263,10 +286,18 @@ impl<E: Env> Round<'_, E> {
         let segment_bytes = self.config.segment_bytes.min(SEGMENT_BYTES_MAX);
         let admitted = self.log.admit_holes_below(map.known_to()).await;
         admitted.map_err(|error| self.log.why_no_checkpoint(error))?;
+        let mut lacked_space = false;
         for group in groups(&self.extents, map.known_to(), segment_bytes) {
             let end = group.end;
-            self.rewrite(group, &mut filter, &mut cleaner.scratch).await?;
+            match self.rewrite(group, &mut filter, &mut cleaner.scratch).await {
+                // Later groups may be smaller when rewritten, and make room for the next round.
+                Err(CompactError::NoSpace) => (filter, lacked_space) = (filter.after_gap(), true),
+                rewritten => rewritten?,
+            }
             self.behind = end;
+        }
+        if lacked_space {
+            return Err(CompactError::NoSpace);
         }
         if self.log.truncations() != self.truncations {
             return Err(CompactError::Interrupted);
@@ -276,7 +307,7 @@ impl<E: Env> Round<'_, E> {
         if let Err(error) = self.log.write_checkpoint_next().await {
             tracing::warn!(dir = %self.log.dir.display(), %error, "no checkpoint was written");
         }
-        Ok(self.done)
+        Ok(Compacted { was_costly: self.credit.get().is_none(), ..self.done })
     }
 
     /// Each producer's last batch below `end`. `written` has their last offsets in the dirty part.
@@ -332,7 +363,7 @@ impl<E: Env> Round<'_, E> {
                 {
                     written.insert(id, batch.last_offset());
                 }
-                self.take_turn().await?;
+                self.take_turn(&batch, scratch).await?;
             }
             map.knows(extent.end);
         }
@@ -351,11 +382,13 @@ impl<E: Env> Round<'_, E> {
         let (aborts, bytes) = (aborts.clone(), batch.bytes().to_vec());
         let learn = move || {
             let batch = Batch::first(&bytes).expect("it was one");
-            let learnt = learn(&mut its, &aborts, &batch, from, &mut Scratch::default());
-            (its, learnt)
+            let mut scratch = Scratch::default();
+            let learnt = learn(&mut its, &aborts, &batch, from, &mut scratch);
+            (its, learnt, scratch.take_inflated())
         };
-        let learnt;
-        (*map, learnt) = self.log.shared.aside(&self.log.env, Aside::Long, learn).await;
+        let (learnt, inflated);
+        (*map, learnt, inflated) = self.log.shared.aside(&self.log.env, Aside::Long, learn).await;
+        self.charge(0, inflated);
         learnt
     }
 
@@ -369,11 +402,13 @@ impl<E: Env> Round<'_, E> {
         let (mut its, bytes) = (filter.clone(), batch.bytes().to_vec());
         let decide = move || {
             let batch = Batch::first(&bytes).expect("it was one");
-            let fate = its.decide(&batch, place, &mut Scratch::default()).map(Fate::into_owned);
-            (its, fate)
+            let mut scratch = Scratch::default();
+            let fate = its.decide(&batch, place, &mut scratch).map(Fate::into_owned);
+            (its, fate, scratch.take_inflated())
         };
-        let fate;
-        (*filter, fate) = self.log.shared.aside(&self.log.env, Aside::Long, decide).await;
+        let (fate, inflated);
+        (*filter, fate, inflated) = self.log.shared.aside(&self.log.env, Aside::Long, decide).await;
+        self.charge(0, inflated);
         fate
     }
 
@@ -458,25 +493,43 @@ impl<E: Env> Round<'_, E> {
                     Fate::Empty(bytes) => bytes,
                     Fate::Gone => &[],
                 };
-                // Only a copy that gives space back may use the reserve.
-                let (disk, percent) = (&self.log.shared.disk, self.config.reserve_percent);
-                if output.bytes() + bytes.len() as u64 > old_bytes
-                    && percent > 0
-                    && !disk.has_room(&output.open, &self.log.dir, bytes.len() as u64, percent)
-                {
+                if !bytes.is_empty() && !self.has_room(output, bytes.len() as u64, old_bytes) {
                     return Err(CompactError::NoSpace);
                 }
                 if !bytes.is_empty() {
                     output.push(bytes).await.map_err(|error| self.log.why(error))?;
                 }
-                self.take_turn().await?;
+                self.take_turn(&batch, scratch).await?;
             }
         }
         Ok(changed)
     }
 
-    /// Yields to other tasks; ends the round if the log has changed.
-    async fn take_turn(&self) -> Result<(), CompactError> {
+    /// Whether a copy of `old_bytes` may grow by `len`. Only one that is no longer than its source may use
+    /// the reserve, and only a third of what is left: metadata and committed offsets need the rest.
+    fn has_room(&self, output: &Output<E>, len: u64, old_bytes: u64) -> bool {
+        let (disk, percent) = (&self.log.shared.disk, self.config.reserve_percent);
+        let bytes = output.bytes() + len;
+        let is_small = || output.open.space().is_ok_and(|space| bytes <= space.usable_bytes / 2);
+        percent == 0
+            || disk.has_room(&output.open, &self.log.dir, len, percent)
+            || bytes <= old_bytes && is_small()
+    }
+
+    fn charge(&self, stored: u64, inflated: u64) {
+        self.credit.update(|credit| (credit? + stored * RATIO_MAX).checked_sub(inflated));
+    }
+
+    /// Yields to other tasks after a batch; ends the round if the log has changed, or is too costly.
+    async fn take_turn(
+        &self,
+        batch: &Batch<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<(), CompactError> {
+        self.charge(batch.bytes().len() as u64, scratch.take_inflated());
+        if self.gives_up && self.credit.get().is_none() {
+            return Err(CompactError::Costly);
+        }
         self.log.env.turn().await;
         let state = self.log.state.borrow();
         match state.status == Status::Open && !state.truncating {

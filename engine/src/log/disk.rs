@@ -22,6 +22,7 @@ struct DiskState {
     failure: Watch,
     /// Bytes that may be written before the next look at the free space.
     unchecked: Cell<u64>,
+    free: Cell<Option<u64>>,
     is_full: Cell<bool>,
 }
 
@@ -40,12 +41,19 @@ impl Disk {
                 }
                 _ => {}
             }
-let fits = space.usable_bytes >= space.reserved_bytes() * u64::from(percent) / 100 + len;
+            self.0.free.set(Some(free.unwrap_or(0)));
+            let kept = space.reserved_bytes() * u64::from(percent) / 100;
+            let fits = space.usable_bytes >= kept + len;
             // Other shards write to it, too.
             fits.then(|| (free.unwrap_or(0) / 64).min(UNCHECKED_BYTES_MAX))
         });
         self.0.unchecked.set(left.unwrap_or(0));
         left.is_some()
+    }
+
+    /// The bytes that were free beyond the reserve at a recent write.
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        self.0.free.get()
     }
 
     /// The first failure, if any.

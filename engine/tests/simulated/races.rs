@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use engine::batch::{BatchBuilder, NewRecord, check_trusted};
+use engine::batch::{BatchBuilder, Codec, NewRecord, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::{End, Random, Sim, SimEnv, Stream, seeds};
 use engine::env::{Env, File, Open};
@@ -123,6 +123,63 @@ fn a_log_that_compaction_makes_longer_leaves_the_reserve_alone() {
         file.truncate(0).expect("a healthy device");
         let done = log.compact(&mut cleaner, log.end()).await.expect("room").expect("it is dirty");
         assert!(done.written_bytes > done.read_bytes);
+    })
+    .expect("it runs");
+}
+
+#[test]
+fn compaction_frees_a_full_disk_whose_first_segment_it_cannot_copy() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    node.disk().set_capacity(Some(8 << 20));
+    let env = node.env();
+    node.run(async {
+        let (segment_bytes, reserve_percent) = (300_000, 100);
+        let config =
+            LogConfig { compacts: true, segment_bytes, reserve_percent, ..LogConfig::default() };
+        let log = open(&env, 0, config, &Shared::new(Bounds::default())).await;
+        append(&log, env.wall(), 1_000..26_000);
+        for _ in 0..1_500 {
+            append(&log, env.wall(), 0..1_000);
+        }
+        log.flush().await.expect("a healthy device");
+        env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        let (mut cleaner, full) = (Cleaner::new(1 << 20), log.size());
+        let refused = log.compact(&mut cleaner, log.end()).await;
+        assert!(matches!(refused, Err(CompactError::NoSpace)), "{refused:?}");
+        assert!(log.size() < full / 4, "the later segments were compacted");
+        log.compact(&mut cleaner, log.end()).await.expect("room").expect("it is dirty");
+    })
+    .expect("it runs");
+}
+
+#[test]
+fn a_cleaner_may_give_up_on_batches_that_decompress_out_of_all_proportion() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let config = LogConfig { compacts: true, segment_bytes: 1_000, ..LogConfig::default() };
+        let (mut builder, zeros) =
+            (BatchBuilder::new(u32::MAX).codec(Codec::Zstd), vec![0; 16 << 20]);
+        let record = NewRecord { key: Some(b"k"), value: Some(&zeros), ..NewRecord::default() };
+        builder.push(&record).expect("it has room");
+        let batch = builder.build().expect("it is a batch");
+        // A round reads each batch twice, and not the last one.
+        for (batches, is_costly) in [(8, false), (18, true)] {
+            let log = open(&env, batches, config, &Shared::new(Bounds::default())).await;
+            for _ in 0..batches {
+                log.append(&check_trusted(&batch).expect("sound"), LeaderEpoch(0)).expect("room");
+                log.flush().await.expect("a healthy device");
+            }
+            env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+            let mut done = log.compact(&mut Cleaner::new(1 << 20).giving_up(true), log.end()).await;
+            if is_costly {
+                assert!(matches!(done, Err(CompactError::Costly)), "{done:?}");
+                done = log.compact(&mut Cleaner::new(1 << 20), log.end()).await;
+            }
+            assert_eq!(done.expect("it ends").expect("it is dirty").was_costly, is_costly);
+        }
     })
     .expect("it runs");
 }

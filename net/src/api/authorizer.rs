@@ -17,7 +17,7 @@ use coordinator::group::consumer::topics::Visible;
 use coordinator::image::Image;
 use security::{Principal, Settings};
 
-use super::context::{Policy, RequestContext, Role};
+use super::context::{Client, Policy, RequestContext, Role};
 use crate::broker::errors;
 use crate::broker::shard::Options;
 use crate::broker::usage::Meter;
@@ -64,6 +64,15 @@ fn decide<'i>(
         Decision::Denied(acl) => (false, acl),
         Decision::NoAcl if settings.allow_if_no_acl => (true, &"allow.everyone.if.no.acl.found"),
         Decision::NoAcl | Decision::NoMatch => (false, &"no ACL allows it"),
+    }
+}
+
+impl Policy<'_> {
+    /// Whether the client is another broker on the listener for those.
+    pub(crate) fn is_peer(&self, Client { listener, peer, principal }: &Client) -> bool {
+        let (operation, who) = (Operation::ClusterAction, (principal, *peer));
+        listener.role == Role::Replica
+            && decide(self.settings, &self.image, who, operation, Resource::Cluster).0
     }
 }
 

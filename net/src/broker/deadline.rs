@@ -61,11 +61,11 @@ pub enum NoReply {
     #[error("the controller did not decide; the broker's log has the reason")]
     Undecided,
     /// The request was not sent.
-    #[error("one request may change at most {DECISION_ENTRIES_MAX} topics or groups")]
+    #[error("one request may change at most {DECISION_ENTRIES_MAX} topics, partitions or groups")]
     TooMany,
 }
 
-/// Most topics or groups of one request to the controller, which decides on them in one turn. As Kafka's
+/// Most topics, partitions or groups of one request to the controller, which decides on them in one turn. As Kafka's
 /// `MAX_RECORDS_PER_USER_OP`.
 pub(crate) const DECISION_ENTRIES_MAX: usize = 10_000;
 
@@ -82,6 +82,8 @@ pub(crate) async fn decide<E: NetEnv>(
         Request::CreatePartitions { topics, .. } => topics.len(),
         Request::AlterConfigs { topics: all, .. }
         | Request::AlterGroupConfigs { groups: all, .. } => all.len(),
+        Request::ElectLeaders { partitions, .. } => partitions.as_ref().map_or(0, Vec::len),
+        Request::AlterReassignments { partitions, .. } => partitions.len(),
         _ => 0,
     };
     if entries > DECISION_ENTRIES_MAX {

@@ -1,8 +1,11 @@
 //! The rounds that a shard makes over its partitions: opening, checkpoints, retention, compaction, and the
 //! removal of deleted topics.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -132,7 +135,10 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     env.spawn(Queue::Background, rest);
     let every = options.maintain_every.max(CHORES_EVERY_MIN);
     env.spawn(Queue::Background, producers::count(shard.clone(), every));
-    env.spawn(Queue::Background, compact(shard.clone()));
+    let costly = Rc::default();
+    for lane in [Lane::Ordinary, Lane::Costly] {
+        env.spawn(Queue::Background, compact(shard.clone(), lane, Rc::clone(&costly)));
+    }
 }
 
 /// The least time between two searches for a log to compact.
@@ -141,7 +147,15 @@ const COMPACT_EVERY_MIN: Duration = Duration::from_millis(10);
 /// How long a shard waits before it asks again whether another one still compacts.
 const TURN_PAUSE: Duration = Duration::from_millis(100);
 
-/// The right to compact, which one shard of a broker has at a time.
+/// A kilobyte can decompress to 30 MB. Topics with such batches are compacted beside all others, so
+/// that they delay only each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    Ordinary,
+    Costly,
+}
+
+/// The right to compact in a lane, which one shard of a broker has at a time.
 struct Turn(Arc<AtomicBool>);
 
 impl Turn {
@@ -156,17 +170,19 @@ impl Drop for Turn {
     }
 }
 
-/// Compacts the logs that are worth it, one round of one log after the other.
-async fn compact<E: NetEnv>(shard: Shard<E>) {
+/// Compacts the logs of a lane that are worth it, one round of one log after the other. `costly` has the
+/// topics whose last round was.
+async fn compact<E: NetEnv>(shard: Shard<E>, lane: Lane, costly: Rc<RefCell<BTreeSet<TopicId>>>) {
+    let new = |bytes| Cleaner::new(bytes).giving_up(lane == Lane::Ordinary);
     let started = shard.options().limits;
     let mut dedupe_bytes = started.dedupe_bytes;
-    let mut cleaner = Cleaner::new(dedupe_bytes);
+    let mut cleaner = new(dedupe_bytes);
     let mut more = false;
     loop {
         let limits = shard.dynamic().limits;
         if limits.dedupe_bytes != dedupe_bytes {
             dedupe_bytes = limits.dedupe_bytes;
-            cleaner = Cleaner::new(dedupe_bytes);
+            cleaner = new(dedupe_bytes);
         }
         let every = match limits.compaction_check_ms == started.compaction_check_ms {
             true => shard.options().compact_every,
@@ -179,6 +195,7 @@ async fn compact<E: NetEnv>(shard: Shard<E>) {
         };
         future::or(stopping, shard.env().sleep_until(next)).await;
         more = false;
+        costly.borrow_mut().retain(|&topic| shard.image().topic_by_id(topic).is_some());
         for (id, partition) in shard.0.partitions.all() {
             if shard.0.phase.stopping.value() > 0 {
                 return;
@@ -186,8 +203,11 @@ async fn compact<E: NetEnv>(shard: Shard<E>) {
             if !shard.knows_time() {
                 break;
             }
+            if costly.borrow().contains(&id.topic) != (lane == Lane::Costly) {
+                continue;
+            }
             let turn = loop {
-                if let Some(turn) = Turn::take(&shard.options().compacting) {
+                if let Some(turn) = Turn::take(&shard.options().compacting[lane as usize]) {
                     break turn;
                 }
                 if shard.0.phase.stopping.value() > 0 {
@@ -198,8 +218,17 @@ async fn compact<E: NetEnv>(shard: Shard<E>) {
             let done = partition.compact(&mut cleaner).await;
             drop(turn);
             match done {
-                Ok(done) => more |= done.is_some(),
-                Err(CompactError::Interrupted) => {}
+                Ok(Some(done)) => {
+                    more = true;
+                    if lane == Lane::Costly && !done.was_costly {
+                        costly.borrow_mut().remove(&id.topic);
+                    }
+                }
+                Ok(None) | Err(CompactError::Interrupted) => {}
+                Err(error @ CompactError::Costly) => {
+                    tracing::info!(%id, %error, "a topic is compacted apart from the others");
+                    costly.borrow_mut().insert(id.topic);
+                }
                 Err(error) => {
                     if let CompactError::Unreadable(error) = &error {
                         shard.0.partitions.on_error(&shard, id, error);

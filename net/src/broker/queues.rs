@@ -49,6 +49,10 @@ pub enum Work {
     Pace,
     /// A step of a TLS handshake.
     Handshake,
+    /// A step of a SASL exchange.
+    Login,
+    /// A request that waits because the client has made coordinators write too much.
+    Rewrite,
 }
 
 impl Work {
@@ -56,7 +60,7 @@ impl Work {
     fn at_once_max(self) -> u64 {
         match self {
             Work::Decide | Work::Describe | Work::Search | Work::Lookup | Work::Aside(_) => 1,
-            Work::Pace | Work::Handshake => 1,
+            Work::Pace | Work::Handshake | Work::Login | Work::Rewrite => 1,
             // A member's second request ends its first one.
             Work::Member(_) => 2,
             Work::Gather(_) => 4,
@@ -99,6 +103,11 @@ impl Queues {
         place
     }
 
+    /// Whether the client has work of this kind in its queue.
+    pub fn is_busy(&self, tenant: Tenant, work: Work) -> bool {
+        self.all.borrow().contains_key(&(tenant, work))
+    }
+
     /// Notes that a handler of the client has run for so long without waiting.
     pub fn ran(&self, tenant: Tenant, took: Duration) {
         if took > RUN_MAX {
@@ -129,7 +138,7 @@ impl Queues {
     /// Waits until the client's next handler may start. Without a slow handler that is at once.
     pub async fn pace(&self, env: &impl Env, tenant: Tenant) {
         let is_slow = || self.slow.borrow().contains(&tenant);
-        if is_slow() || self.all.borrow().contains_key(&(tenant, Work::Pace)) {
+        if is_slow() || self.is_busy(tenant, Work::Pace) {
             let _place = self.enter(tenant, Work::Pace).await;
             if is_slow() {
                 env.turn().await;
@@ -150,7 +159,7 @@ impl Drop for Place<'_> {
     }
 }
 
-/// TLS handshakes that share one blocking thread. Their hosts take turns.
+/// TLS handshakes, which share one blocking thread, and logins. Their hosts take turns.
 #[derive(Default)]
 pub struct Handshakes {
     hosts: Queues,
@@ -158,6 +167,11 @@ pub struct Handshakes {
 }
 
 impl Handshakes {
+    /// Waits for the host's earlier steps of SASL.
+    pub async fn login(&self, host: Tenant) -> Place<'_> {
+        self.hosts.enter(host, Work::Login).await
+    }
+
     /// Waits for the thread, behind at most one step of each other host.
     pub async fn turn(&self, host: Tenant) -> (Place<'_>, Turn) {
         (self.hosts.enter(host, Work::Handshake).await, self.thread.take().await)

@@ -84,8 +84,9 @@ pub struct Options {
     pub retain_every: Duration,
     /// How often a shard looks for a log that is worth compacting.
     pub compact_every: Duration,
-    /// Whether a shard is compacting. Shards take turns, so each gets all the memory for keys.
-    pub compacting: Arc<AtomicBool>,
+    /// Whether a shard is compacting an ordinary topic, and a costly one. Shards take turns, so each
+    /// gets all the memory for keys.
+    pub compacting: [Arc<AtomicBool>; 2],
     /// The cluster that the data directory belongs to.
     pub cluster: ClusterId,
     /// This node's place in a cluster of several nodes; `None`: it is the only node.
@@ -152,7 +153,7 @@ impl Options {
             maintain_every: Duration::from_millis(broker.engine.checkpoint_ms),
             retain_every: Duration::from_millis(broker.engine.retention_check_ms),
             compact_every: Duration::from_millis(broker.engine.compaction_check_ms),
-            compacting: Arc::default(),
+            compacting: Default::default(),
             cluster,
             quorum: None,
             throttle: Arc::default(),

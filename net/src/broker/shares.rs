@@ -72,7 +72,17 @@ impl Shares {
         true
     }
 
-    /// Takes note of the real use.
+    /// Takes note of each client's real use. The upper half is divided in proportion.
+    pub fn count_each(&mut self, held: &BTreeMap<Tenant, usize>, max: usize) {
+        let used: usize = held.values().sum();
+        let upper = used.saturating_sub(max / 2) as u128;
+        let part = |units: usize| (upper * units as u128 / used.max(1) as u128) as i64;
+        let large = held.iter().filter(|(_, units)| **units > used / (TENANTS_MAX / 2));
+        self.tenants = large.map(|(tenant, units)| (*tenant, (part(*units), 0))).collect();
+        (self.counted, self.charged) = (used as i64, 0);
+    }
+
+    /// Takes note of the real use, where it is not known whose it is.
     pub fn count(&mut self, used: usize, max: usize) {
         let (used, upper) = (used as i64, used.saturating_sub(max / 2) as i64);
         let all = std::mem::take(&mut self.charged).max(1);
@@ -108,6 +118,17 @@ mod tests {
             shares.count(0, 9_000);
             assert!(shares.tenants.is_empty() && shares.take(Tenant(1), 4, 9_000));
         }
+    }
+
+    #[test]
+    fn a_busy_client_is_not_blamed_for_the_growth_of_a_slow_one() {
+        let (mut shares, mut held) = (Shares::default(), BTreeMap::from([(Tenant(2), 10)]));
+        while shares.take(Tenant(1), 1, 9_000) {
+            assert!(shares.take(Tenant(2), 500, 9_000));
+            *held.entry(Tenant(1)).or_default() += 1;
+            shares.count_each(&held, 9_000);
+        }
+        assert!((5_900..6_000).contains(&held[&Tenant(1)]), "{held:?}");
     }
 
     #[test]

@@ -60,6 +60,9 @@ pub enum Undecided {
     /// The request's records do not fit one entry of the metadata log. Nothing was done.
     #[error("the request changes too much at once")]
     TooLarge,
+    /// The active controller's volume has no room for it. Nothing was done.
+    #[error("the controller's disk is full; see `ringbolt help incidents disk-full`")]
+    NoSpace,
 }
 
 impl<E: NetEnv> Controllers<E> {
@@ -171,6 +174,7 @@ impl<E: NetEnv> Controllers<E> {
             Some(Ok(answer)) => Ok(Some(answer)),
             Some(Err(error)) => Err(Undecided::Unknown(error.to_string())),
             None if error_code == ErrorCode::MessageTooLarge => Err(Undecided::TooLarge),
+            None if error_code == ErrorCode::KafkaStorageError => Err(Undecided::NoSpace),
             None => {
                 let known = self.position(leader);
                 match known.filter(|&known| known != at && error_code == ErrorCode::NotController) {

@@ -176,13 +176,11 @@ impl<E: NetEnv> Server<E> {
                     count => inbox.filled(count),
                 }
             };
-            let (now, wall) = (self.env.now(), || self.env.wall());
-            let intercepted = authentication.intercept(
-                &frame,
-                &Stored(&self.metadata.image(), &broker.security),
-                now,
-                &wall,
-            );
+            let (now, image) = (self.env.now(), self.metadata.image());
+            let stored = Stored(&image, &broker.security);
+            let intercept = authentication.intercept(&self.env, &self.handshakes, &frame, &stored);
+            let intercepted = self.before(deadline, async { Ok(intercept.await) }).await?;
+            drop(image);
             let is_last = matches!(intercepted, Some(Intercepted::Close(_)));
             let response = match intercepted {
                 None => self.answer(authentication.client(), &frame).await?,
@@ -318,6 +316,9 @@ impl<E: NetEnv> Server<E> {
             },
             Err(RequestError::Refused(journal::ProposeError::TooLarge { .. })) => {
                 failed(ErrorCode::MessageTooLarge)
+            }
+            Err(RequestError::Refused(journal::ProposeError::NoSpace)) => {
+                failed(ErrorCode::KafkaStorageError)
             }
             Err(error) => {
                 tracing::debug!(%error, "nothing was decided for a node");

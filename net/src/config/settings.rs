@@ -722,7 +722,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1024, 1 << 40),
         "134217728",
         "bytes",
-        "Memory for the keys of logs that are being compacted, 24 bytes each. All shards share it.",
+        "Memory for the keys of a log being compacted, 24 bytes each. At most two are at a time.",
         Apply::Number(|config, n| config.engine.dedupe_bytes = n as usize),
     ),
     row(

@@ -11,7 +11,7 @@ use engine::ids::TopicPartition;
 use replication::partition::Verification;
 
 use super::transactions::Confirm;
-use super::{Host, Hosted, InternalTopic, Location, machine, patterns};
+use super::{Host, Hosted, InternalTopic, Location, machine, patterns, writes};
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
@@ -28,6 +28,9 @@ impl<E: NetEnv> Shard<E> {
 
 /// Name of the topic that stores groups (Kafka's `Topic.GROUP_METADATA_TOPIC_NAME`).
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// The record of an offset whose group and topic have names of ordinary length, in bytes.
+const OFFSET_BYTES: usize = 384;
 
 impl<E: NetEnv> Hosted<E> for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
@@ -55,6 +58,12 @@ impl<E: NetEnv> Hosted<E> for Groups {
 
     fn waits(request: &Request) -> bool {
         matches!(request, Request::Join(_) | Request::Sync(_))
+    }
+
+    fn carries(request: &Request) -> usize {
+        let Request::CommitOffsets(commit) = request else { return 0 };
+        let offsets = commit.topics.iter().flat_map(|(_, all)| all);
+        offsets.map(|one| OFFSET_BYTES + one.metadata.as_ref().map_or(0, String::len)).sum()
     }
 }
 
@@ -160,10 +169,12 @@ pub(crate) async fn commit_here<E: NetEnv>(
         }
     };
     let writer = journal::InTransaction { producer, epoch, guard };
+    writes::turn(shard, by.tenant).await;
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
     let request = Request::CommitOffsets(commit);
-    super::memory::admit(shard, &runtime, by.tenant, &request)?;
-    let answer = runtime.request_for(writer, request);
+    super::memory::admit(shard, (id, &runtime), by.tenant, &request)?;
+    let from = (by.tenant, <Groups as Hosted<E>>::carries(&request));
+    let answer = writes::charged(shard, &runtime, from, runtime.request_for(writer, request));
     match deadline::in_time(shard, Some(deadline), answer).await {
         Some(answer) => {
             answer.map(|answer| answer.reply).map_err(|error| errors::of_hosted(&error))

@@ -39,6 +39,10 @@ const STRANGER_FRAMES_MAX: u32 = 10;
 /// Shortest time between two re-authentications, as in Kafka.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
+fn key_of(frame: &[u8]) -> i16 {
+    frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key))
+}
+
 enum State {
     Tls,
     Start,
@@ -121,7 +125,7 @@ impl Authentication {
             .acceptor
             .tls()?
             .ok_or_else(|| io::Error::other("the listener has no certificate"))?;
-        let host = Tenant::of(&Principal::anonymous(), self.client.peer.ip());
+        let host = self.host();
         let tls = channel
             .handshake(env, tls.into(), async || handshakes.turn(host).await)
             .await
@@ -158,28 +162,57 @@ impl Authentication {
         Intercepted::Close(response)
     }
 
-    /// Looks at each frame before the pipeline does. `None`: the frame is a request that may go on.
-    pub fn intercept(
+    /// Whether the frame is an ordinary request of a client that has logged in.
+    pub fn passes(&self, frame: &[u8], now: Instant) -> bool {
+        matches!(self.state, State::Done)
+            && !matches!(key_of(frame), SaslHandshakeRequest::KEY | SaslAuthenticateRequest::KEY)
+            && self.expires_at.is_none_or(|at| now <= at)
+    }
+
+    /// Looks at a frame before the pipeline does. `None`: the frame is a request that may go on.
+    ///
+    /// A token's signature may take a millisecond to check. A host's logins take turns, so that
+    /// thousands of them stand before no other work of the shard.
+    pub async fn intercept<E: NetEnv>(
+        &mut self,
+        env: &E,
+        handshakes: &Handshakes,
+        frame: &[u8],
+        stored: &Stored<'_>,
+    ) -> Option<Intercepted> {
+        if self.passes(frame, env.now()) {
+            return None;
+        }
+        let _place = handshakes.login(self.host()).await;
+        let intercepted = self.on_frame(frame, stored, env.now(), env.wall());
+        env.turn().await;
+        intercepted
+    }
+
+    fn host(&self) -> Tenant {
+        Tenant::of(&Principal::anonymous(), self.client.peer.ip())
+    }
+
+    fn on_frame(
         &mut self,
         frame: &[u8],
         stored: &Stored<'_>,
         now: Instant,
-        wall: &dyn Fn() -> Timestamp,
+        wall: Timestamp,
     ) -> Option<Intercepted> {
         self.stranger_frames = self.stranger_frames.map(|count| count + 1);
         if self.stranger_frames > Some(STRANGER_FRAMES_MAX) {
             return Some(self.close("the client sends requests and does not log in", None));
         }
-        let key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
-        Some(match (&self.state, key) {
+        Some(match (&self.state, key_of(frame)) {
             (State::Exchange { is_bare: true, .. }, _) => {
-                match self.step(frame, stored, now, wall()) {
+                match self.step(frame, stored, now, wall) {
                     Ok(token) => Intercepted::Respond(Encoded::bare(&token)),
                     Err(failure) => self.close(&failure.for_log, None),
                 }
             }
             (_, SaslHandshakeRequest::KEY | SaslAuthenticateRequest::KEY) => {
-                let intercepted = self.on_sasl(frame, stored, now, wall());
+                let intercepted = self.on_sasl(frame, stored, now, wall);
                 intercepted.unwrap_or_else(|| self.close("a SASL request is malformed", None))
             }
             (State::Done, _) if self.expires_at.is_some_and(|at| now > at) => {

@@ -98,12 +98,17 @@ impl<E: NetEnv> Connection<E> {
         inbox: &mut Inbox,
     ) -> Result<Option<Frame>, End> {
         let (env, now) = (self.shard.env(), self.times.asked.get());
-        let Some(intercepted) = authentication.intercept(
-            &frame,
-            &Stored(&self.shard.image(), &self.shard.options().broker.security),
-            now,
-            &|| env.wall(),
-        ) else {
+        if authentication.passes(&frame, now) {
+            return Ok(Some(frame));
+        }
+        let turns = self.shard.connections().handshakes(self.listener.role);
+        let stored = Stored(&self.shard.image(), &self.shard.options().broker.security);
+        let intercept = async { Ok(authentication.intercept(env, turns, &frame, &stored).await) };
+        let ended = async {
+            let _ = self.left.reach(1).await;
+            Err(End::Closed)
+        };
+        let Some(intercepted) = future::or(intercept, ended).boxed_local().await? else {
             return Ok(Some(frame));
         };
         frame.wipe();
@@ -343,7 +348,7 @@ impl<E: NetEnv> Connection<E> {
         let mut body = Reader::of_request(&frame);
         let header = RequestHeader::decode(&mut body)?;
         let (key, handling) = (header.api.key, header.api.handling);
-        let is_long = frame.len() > SHORT_BYTES_MAX && self.listener.role == Role::Client;
+        let is_long = frame.len() > SHORT_BYTES_MAX && !self.is_peer.get();
         let work = match handling {
             Handling::Gathers => Some(Work::Gather(key)),
             Handling::Decides => Some(Work::Decide),
@@ -360,7 +365,7 @@ impl<E: NetEnv> Connection<E> {
         };
         let (env, queues) = (self.shard.env(), &self.shard.0.queues);
         let tenant = Tenant::of(&client.principal, client.peer.ip());
-        if self.listener.role == Role::Client {
+        if !self.is_peer.get() {
             let (until, had_left) = (Some(env.now().after(QUEUED_MAX)), self.left.value() > 0);
             in_time(&self.shard, until, queues.pace(env, tenant)).await.ok_or(End::Queued)?;
             if work == Some(Work::Decide) && !had_left && self.left.value() > 0 {

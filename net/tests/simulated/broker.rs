@@ -87,6 +87,12 @@ impl Broker {
         self.machine.disk().fail(fault);
     }
 
+    /// Makes the disk so large that it has this many 1,024ths free.
+    pub fn leave_free(&self, parts: u64) {
+        let disk = self.machine.disk();
+        disk.set_capacity(Some(disk.used() * 1_024 / (1_024 - parts)));
+    }
+
     /// Runs a client until it has done what it came for.
     pub fn client<T>(&self, work: impl AsyncFnOnce(Client) -> T) -> T {
         let client = Client { env: self.clients.env(), broker: self.address() };
@@ -112,6 +118,11 @@ impl Client {
             }
         }
         panic!("no broker at {}", self.broker);
+    }
+
+    /// The time.
+    pub fn now(&self) -> engine::time::Instant {
+        self.env.now()
     }
 
     /// Waits.

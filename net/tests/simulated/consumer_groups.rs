@@ -63,7 +63,7 @@ async fn begin(client: &Client) -> (Connection, TopicId) {
 }
 
 /// Waits until the group has its coordinator.
-async fn find(client: &Client, on: &Connection) {
+pub async fn find(client: &Client, on: &Connection) {
     for _ in 0..100 {
         let keys = ["g"];
         let request = FindCoordinatorRequest {

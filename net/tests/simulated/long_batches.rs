@@ -19,7 +19,7 @@ fn batch(records: u32) -> Vec<u8> {
     builder.build().expect("it is a batch")
 }
 
-fn produce(index: i32, batch: &[u8]) -> Vec<u8> {
+pub fn produce(index: i32, batch: &[u8]) -> Vec<u8> {
     let partitions = [RequestPartition { index, records: Some(Records::Here(batch)) }];
     let topics =
         [RequestTopic { name: "t", partitions: (&partitions).into(), ..Default::default() }];
@@ -33,7 +33,7 @@ fn produce(index: i32, batch: &[u8]) -> Vec<u8> {
 }
 
 /// Where a batch was appended.
-fn base_of(answer: &[u8]) -> i64 {
+pub fn base_of(answer: &[u8]) -> i64 {
     let (_, response): (_, ProduceResponse<'_>) = decode_response(answer, VERSION).expect("one");
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition.expect("one was asked");

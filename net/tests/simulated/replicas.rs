@@ -216,6 +216,27 @@ fn a_leader_that_was_cut_off_gives_up_what_the_others_never_had() {
 }
 
 #[test]
+fn a_follower_whose_deletion_fails_tries_again_unasked() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let ids = world.create(1).await;
+        produce_to_all(&world, &ids, -1, b"first").await;
+        world.settle(&ids).await;
+        let leader = world.leader(ids[0]).expect("there is one");
+        let follower = BROKERS.into_iter().find(|id| *id != leader).expect("there are two");
+        let (disk, partition) = (world.machine(follower).disk(), world.partition(leader, ids[0]));
+        let partition = partition.expect("open");
+        disk.set_open_files_max(0);
+        let start = partition.delete_before(None).await.expect("a healthy device");
+        world.sleep(3_000).await;
+        assert!(partition.low_watermark() < Some(start));
+        disk.set_open_files_max(usize::MAX);
+        world.sleep(1_500).await;
+        assert_eq!(partition.low_watermark(), Some(start));
+    });
+}
+
+#[test]
 fn a_broker_that_registers_anew_goes_on_following() {
     each_seed(SEEDS, |seed| {
         let world = World::new(seed, |_| ());
@@ -634,5 +655,28 @@ fn a_follower_refuses_a_batch_without_inflating_it() {
             assert_ne!(code, ErrorCode::None);
             assert_eq!(code == ErrorCode::NotLeaderOrFollower, follows, "{code:?}");
         }
+    });
+}
+
+#[test]
+fn a_leader_without_followers_leaves_room_for_the_records_of_others() {
+    const CAPACITY: u64 = 64 << 20;
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let id = world.create(1).await[0];
+        world.settle(&[id]).await;
+        let leader = world.leader(id).expect("there is one");
+        let (others, own): (Vec<_>, Vec<_>) =
+            world.machines.iter().partition(|it| it.number() != world.machine(leader).number());
+        own[0].disk().set_capacity(Some(CAPACITY));
+        world.net.partition(&own, &others);
+        let (mut link, value, mut taken) = (world.connect(leader, CLIENTS).await, [0; 50_000], 0);
+        while world.produce(&mut link, id, 1, &value).await.is_ok() {
+            taken += value.len() as u64;
+        }
+        assert!((CAPACITY / 128..CAPACITY / 32).contains(&taken), "{taken}");
+        world.net.heal();
+        world.settle(&[id]).await;
+        world.produce(&mut link, id, 1, &value).await.expect("all is committed");
     });
 }

@@ -26,6 +26,8 @@ mod consumer;
 mod copier;
 #[path = "sim_cluster/copies.rs"]
 mod copies;
+#[path = "sim_cluster/deleter.rs"]
+mod deleter;
 #[path = "sim_cluster/disk.rs"]
 mod disk;
 #[path = "sim_cluster/faults.rs"]
@@ -88,6 +90,8 @@ pub struct Setup {
     groups: bool,
     copies: bool,
     identities: bool,
+    /// A client deletes records. No seed draws that.
+    deletions: bool,
     mutant: Option<Mutant>,
     is_shown: bool,
 }
@@ -142,6 +146,13 @@ fn a_cluster_keeps_its_promises() {
     assert_mean(&runs, "failovers of group coordinators", 0.5, |run| Some(run.groups?.failovers));
     assert_mean(&runs, "records copied in transactions", 20.0, |run| run.copied);
     assert_mean(&runs, "denials of the intruder", 30.0, |run| run.denied);
+}
+
+#[test]
+fn deleted_records_stay_deleted() {
+    let setup = Setup { deletions: true, ..Setup::default() };
+    assert_mean(&run_seeds(setup, 10, &[]), "deletions", 20.0, |run| Some(run.deletions));
+    catch(setup, Mutant::Replication, &[(replication::mutant::Mutant::DeletesAlone, 0)]);
 }
 
 #[test]

@@ -12,6 +12,9 @@ use serde::Serialize;
 
 use super::{Admin, Each, Result, To, TopicPartition, check, nest};
 
+/// Most partitions of one ElectLeaders request that a broker takes.
+const ELECTIONS_MAX: usize = 10_000;
+
 /// A log directory of a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LogDir {
@@ -188,6 +191,18 @@ impl Admin {
 
     /// Elects leaders. The result leaves out the partitions that needed no election.
     pub fn elect(
+        &mut self,
+        kind: Election,
+        ids: &[TopicPartition],
+    ) -> Result<Each<TopicPartition, ()>> {
+        let mut each = Each::new();
+        for some in ids.chunks(ELECTIONS_MAX) {
+            each.extend(self.elect_some(kind, some)?);
+        }
+        Ok(each)
+    }
+
+    fn elect_some(
         &mut self,
         kind: Election,
         ids: &[TopicPartition],

@@ -115,7 +115,7 @@ pub(super) fn confirm(visit: &mut Visit<'_>) -> Result<Response> {
     let before = only(visit.admin.committed(&[name.into()])?)?;
     let stale =
         || Error::Invalid("the form does not fit the group; preview the reset again".into());
-    for (_, field) in request.fields.iter().filter(|it| it.0 == "offsets") {
+    for (_, field) in request.fields().iter().filter(|it| it.0 == "offsets") {
         let (topic, words) = field.split_once(' ').ok_or_else(stale)?;
         let read = |word: &str| {
             let (partition, offset) = word.split_once('_')?;

@@ -96,7 +96,7 @@ pub fn link(path: &str, name: &str) -> Markup {
 
 /// The requested address, on its first page, with one field changed.
 pub fn url_with(request: &Request, name: &str, value: &str) -> String {
-    let kept = request.fields.iter().filter(|it| it.0 != name && it.0 != "page");
+    let kept = request.fields().iter().filter(|it| it.0 != name && it.0 != "page");
     let fields: Vec<_> = kept.map(|it| (&*it.0, &*it.1)).chain([(name, value)]).collect();
     url(&request.path, &fields)
 }

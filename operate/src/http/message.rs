@@ -1,6 +1,7 @@
 //! Requests and responses of HTTP/1.1 (RFC 9112), without IO.
 
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 
 /// Longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -15,11 +16,12 @@ pub struct Request {
     pub method: String,
     /// The target without its query.
     pub path: String,
-    /// The fields of a POST's form, or else of the query.
-    pub fields: Vec<(String, String)>,
     /// The client's address.
     pub peer: SocketAddr,
     headers: Vec<(String, String)>,
+    form: Vec<u8>,
+    /// Read from `form` by the thread that answers, not by the one that all requests share.
+    fields: OnceLock<Vec<(String, String)>>,
 }
 
 impl Request {
@@ -43,7 +45,8 @@ impl Request {
         let headers = head.headers.iter();
         let headers = headers.map(|it| (it.name.into(), String::from_utf8_lossy(it.value).into()));
         let (method, path, headers) = (method.into(), path.into(), headers.collect());
-        let request = Request { method, path, fields: Vec::new(), peer, headers };
+        let request =
+            Request { method, path, peer, headers, form: Vec::new(), fields: OnceLock::new() };
         let length = request.header("content-length").unwrap_or("0").parse::<usize>();
         let (Ok(length), None) = (length, request.header("transfer-encoding")) else {
             return Err(Response::text(411, "send a valid Content-Length"));
@@ -53,7 +56,7 @@ impl Request {
         }
         Ok(body.get(..length).map(|body| {
             let form = if request.method == "POST" { body } else { query.as_bytes() };
-            Request { fields: form_urlencoded::parse(form).into_owned().collect(), ..request }
+            Request { form: form.to_vec(), ..request }
         }))
     }
 
@@ -62,9 +65,14 @@ impl Request {
         self.headers.iter().find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1.as_str())
     }
 
+    /// The fields of a POST's form, or else of the query.
+    pub fn fields(&self) -> &[(String, String)] {
+        self.fields.get_or_init(|| form_urlencoded::parse(&self.form).into_owned().collect())
+    }
+
     /// The first field of this name; empty if there is none.
     pub fn field(&self, name: &str) -> &str {
-        self.fields.iter().find(|it| it.0 == name).map_or("", |it| &it.1)
+        self.fields().iter().find(|it| it.0 == name).map_or("", |it| &it.1)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The partitions of a shard that have something to send. The code that sends proposals and runs
 //! fetch streams waits here, and checks only these partitions.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -20,12 +20,15 @@ struct Inner {
     /// Raised with each notice.
     count: Watch,
     deleting: Turns,
+    /// The bytes that the shard's leaders have above their high watermarks.
+    uncommitted: Rc<Cell<u64>>,
 }
 
 impl Default for Notices {
     fn default() -> Notices {
         let deleting = Turns::new(DELETING_MAX);
-        Notices(Rc::new(Inner { noted: RefCell::default(), count: Watch::new(0), deleting }))
+        let (noted, uncommitted) = Default::default();
+        Notices(Rc::new(Inner { noted, count: Watch::new(0), deleting, uncommitted }))
     }
 }
 
@@ -34,6 +37,10 @@ impl Notices {
         if self.0.noted.borrow_mut().insert(id) {
             self.0.count.raise(self.0.count.value() + 1);
         }
+    }
+
+    pub(super) fn uncommitted(&self) -> Rc<Cell<u64>> {
+        self.0.uncommitted.clone()
     }
 
     /// Waits until one more follower of the shard may move its start.

@@ -16,6 +16,9 @@ use crate::leader::LogMatch;
 use crate::messages::{AnswerPart, FetchFault, FetchPart, Outcome, ReplicaFetch};
 use crate::stream::Head;
 
+/// The pause before a follower tries a failed deletion again.
+const DELETE_AGAIN: Duration = Duration::from_secs(1);
+
 /// A follower partition's update for its fetcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowNews {
@@ -160,15 +163,29 @@ impl<E: Env> Partition<E> {
         }
     }
 
+    /// An idle leader sends no further response, so a deletion that fails is tried again from here.
     async fn move_start(self) {
+        while let Some(to) = self.try_move_start().await {
+            if self.0.wanted_start.get().is_some() {
+                return;
+            }
+            self.0.wanted_start.set(Some(to));
+            self.0.env.sleep_until(self.0.env.now().after(DELETE_AGAIN)).await;
+        }
+    }
+
+    /// Returns the wanted start if the log did not take it.
+    async fn try_move_start(&self) -> Option<Offset> {
         let _shard = self.0.notices.turn_to_delete().await;
         let _turn = self.0.turn.take().await;
         let (id, bound) = (self.log().identity(), self.high_watermark());
-        let Some(to) = self.0.wanted_start.take().filter(|_| self.log().is_open()) else { return };
-        match self.log().delete_before(to.min(bound), bound).await {
-            Ok(_) => self.0.notices.note(id),
-            Err(error) => tracing::warn!(%id, %error, "the log start was not moved"),
+        let to = self.0.wanted_start.take().filter(|_| self.log().is_open())?.min(bound);
+        if let Err(error) = self.log().delete_before(to, bound).await {
+            tracing::warn!(%id, %error, "the log start was not moved");
+            return Some(to);
         }
+        self.0.notices.note(id);
+        None
     }
 
     async fn take_records<B: Deref<Target = [u8]>>(&self, answer: &AnswerPart<B>) -> Accepted {

@@ -79,14 +79,12 @@ fn record(
     let expires = request.retention.map(|retention| expiry(committed, retention));
     let mut outcomes = Vec::with_capacity(request.topics.len());
     let (mut records, mut bytes) = (Vec::new(), 0);
+    let member = members.map(|group| group.current(&request.member));
     for (topic, partitions) in &request.topics {
         let mut of_topic = Vec::with_capacity(partitions.len());
         let id = members.and_then(|_| seen.by_name(topic)).map(|(id, _)| id);
-        let may = |at| match members {
-            Some(group) => {
-                let (member, epoch) = (&request.member, request.generation);
-                group.may_commit(member, epoch, id, PartitionIndex(at))
-            }
+        let may = |at| match &member {
+            Some(member) => member.may_commit(request.generation, id, PartitionIndex(at)),
             None => Ok(()),
         };
         for one in partitions {

@@ -3,9 +3,16 @@
 //! A fetch that requires stable offsets ([`FetchOffsets::require_stable`]) is answered
 //! [`GroupFault::UnstableOffsetCommit`] for those that an open transaction is about to change.
 
+use std::cell::Cell;
+
 use super::Committed;
-use crate::group::request::{CommittedOffset, FetchOffsets, Fetched, FetchedOffset, GroupFault};
+use crate::group::request::{
+    ANSWER_BYTES_MAX, CommittedOffset, FetchOffsets, Fetched, FetchedOffset, GroupFault,
+};
 use crate::group::{Group, Hard};
+
+/// Most bytes of metadata that are returned for one group. A client with more asks for fewer partitions.
+const METADATA_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 
 /// One group's committed offsets. A missing group has none, which is not an error. A member of a
 /// consumer group must send its current epoch.
@@ -22,12 +29,17 @@ pub(in crate::group) fn fetch(hard: &Hard, request: FetchOffsets) -> Fetched {
     }
     let (offset, is_pending) = (hard.offsets.lookup(&group), hard.pending.lookup(&group));
     let stable = request.require_stable;
+    let metadata = Cell::new(0);
+    let fits = |committed: &&Committed| {
+        metadata.update(|sum| sum + committed.metadata().len());
+        metadata.get() <= METADATA_BYTES_MAX
+    };
     let told = |topic: &str, partition: i32, committed: Option<&Committed>| match stable {
         true if is_pending(topic, partition) => {
             let fault = Some(GroupFault::UnstableOffsetCommit);
             FetchedOffset { partition, committed: None, fault }
         }
-        _ => told(partition, committed),
+        _ => told(partition, committed.filter(fits)),
     };
     let topics = match request.topics {
         Some(topics) => topics
@@ -40,7 +52,8 @@ pub(in crate::group) fn fetch(hard: &Hard, request: FetchOffsets) -> Fetched {
             .collect(),
         None => all(hard, &group, told),
     };
-    Fetched { group, topics: Ok::<_, GroupFault>(topics) }
+    let fits = metadata.get() <= METADATA_BYTES_MAX;
+    Fetched { group, topics: fits.then_some(topics).ok_or(GroupFault::OffsetMetadataTooLarge) }
 }
 
 fn all(

@@ -59,6 +59,12 @@ impl Names {
         }
     }
 
+    /// Each name, its number and its reference count.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, u32, usize)> {
+        let count = |number: u32| self.by_number[number as usize].holders as usize;
+        self.by_name.iter().map(move |(name, &number)| (&**name, number, count(number)))
+    }
+
     /// The name of a number that is in use.
     pub fn name(&self, number: u32) -> &Rc<str> {
         &self.by_number[number as usize].name

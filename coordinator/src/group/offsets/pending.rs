@@ -88,18 +88,17 @@ impl Pending {
         }
     }
 
-    /// The number of offsets, and the bytes of their metadata and group names. A name counts for each
-    /// offset, because a commit looks it up for each.
-    pub fn size(&self) -> (usize, usize) {
-        let each = self.groups.iter().flat_map(|(name, it)| {
+    /// Each group, the number of its offsets, and the bytes of their metadata and of its name. The name
+    /// counts for each offset, because a commit looks it up for each.
+    pub fn sizes(&self) -> impl Iterator<Item = (&str, usize, usize)> {
+        self.groups.iter().map(|(name, it)| {
             let holders = it.topics.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
-            holders.map(|(_, value)| name.len() + value.metadata.len())
-        });
-        let names = self
-            .groups
-            .iter()
-            .map(|(name, it)| name.len() * (it.producers.len() + crate::machine::LISTED_WEIGHT));
-        each.fold((0, names.sum()), |(count, bytes), len| (count + 1, bytes + len))
+            let each = holders.map(|(_, value)| name.len() + value.metadata.len());
+            let own = name.len() * (it.producers.len() + crate::machine::LISTED_WEIGHT);
+            let (count, bytes) =
+                each.fold((0, own), |(count, bytes), len| (count + 1, bytes + len));
+            (&**name, count, bytes)
+        })
     }
 
     /// Whether an open transaction has committed offsets of this group.

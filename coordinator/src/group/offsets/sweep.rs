@@ -4,6 +4,7 @@
 //! When an offset expires, Kafka: `ClassicGroup.offsetExpirationCondition` and
 //! `OffsetExpirationConditionImpl`.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
@@ -171,10 +172,16 @@ impl Walk {
     ) -> bool {
         let inside = self.inside.clone();
         let after = inside.as_ref().map(|(topic, partition)| (&**topic, *partition));
+        let (names, is_pending) = (OnceCell::new(), seen.hard.pending.lookup(name));
+        let is_subscribed = |topic: &str| match life {
+            _ if seen.config.mutant == Some(Mutant::ExpiresInUse) => false,
+            Life::Classic { live, .. } => live.is_some_and(|live| live.is_subscribed(topic)),
+            Life::Consumer(group) => names.get_or_init(|| group.subscribed()).contains(topic),
+        };
         for (topic, partition, committed) in seen.hard.offsets.of_group_after(name, after) {
             let is_gone = self.gone.get(&**topic).is_some_and(|when| committed.committed <= *when);
-            let expires = self.expire && life.expires(seen, topic, committed);
-            let goes = is_gone || (expires && !seen.hard.pending.lookup(name)(topic, partition));
+            let expires = self.expire && life.is_old(seen, committed) && !is_subscribed(topic);
+            let goes = is_gone || (expires && !is_pending(topic, partition));
             if !room.look() || (goes && !room.take(name.len() + topic.len() + TOMBSTONE_BYTES)) {
                 return false;
             }
@@ -185,6 +192,9 @@ impl Walk {
                     OffsetKey { group: name.to_string(), topic: topic.to_string(), partition };
                 records.push(Record::Offset(key, None));
             }
+        }
+        if let (Life::Consumer(group), Some(names)) = (&life, names.get()) {
+            room.looks = room.looks.saturating_sub(group.members().len() + names.len());
         }
         // A group without members and offsets is no longer needed.
         if self.expire && !self.stays && life.is_idle() && !seen.hard.pending.has_group(name) {
@@ -228,15 +238,9 @@ impl Life<'_> {
         }
     }
 
-    fn expires(&self, seen: Observed<'_, Groups>, topic: &str, committed: &Committed) -> bool {
-        let subscribed = match self {
-            Life::Classic { live, .. } => live.is_some_and(|live| live.is_subscribed(topic)),
-            Life::Consumer(group) => group.is_subscribed(topic),
-        };
+    /// Whether an offset expires, unless the group is subscribed to its topic.
+    fn is_old(&self, seen: Observed<'_, Groups>, committed: &Committed) -> bool {
         let blind = seen.config.mutant == Some(Mutant::ExpiresInUse);
-        if subscribed && !blind {
-            return false;
-        }
         let (live, value) = match *self {
             Life::Classic { live, value } => (live, value),
             // Kafka goes by each offset here, whatever the members do.

@@ -138,10 +138,23 @@ impl<E: Env> Writer<E> {
         }
     }
 
+    /// Whether less than a quarter of the volume's [reserve](engine::env::Space::reserved_bytes) is free.
+    pub fn is_short_of_space(&self) -> bool {
+        let space = self.segments.back().and_then(|last| last.file.space().ok());
+        space.is_some_and(|space| space.usable_bytes < space.reserved_bytes() / 4)
+    }
+
     /// A last segment that takes entries, with room for so many bytes.
     async fn make_room(&mut self, bytes: u64) -> io::Result<()> {
         if self.segments.back().is_none_or(|last| last.position() >= SEGMENT_BYTES) {
-            self.begin(self.end()).await?;
+            match self.begin(self.end()).await {
+                // The last segment has a margin for what a leader must write, and may grow longer.
+                Err(error) if Trouble::of(&error) == Trouble::Full && !self.segments.is_empty() => {
+                    self.env.remove_if_there(&super::path(&self.dir, self.end())).await?;
+                    self.sync_names().await?;
+                }
+                begun => begun?,
+            }
         }
         let segment = self.segments.back_mut().expect("one was begun");
         // Frames are a little larger than what they hold.

@@ -16,6 +16,10 @@ const LONG: usize = 32_000;
 /// Members of such a group whose three tombstones each are within [`DEPARTURE_BYTES_MAX`].
 const FEW: usize = DEPARTURE_BYTES_MAX / (3 * LONG);
 
+fn bytes(fixture: &Fixture) -> usize {
+    Groups::sizes(&fixture.g.hard, &fixture.g.soft).map(|(_, bytes)| bytes).sum()
+}
+
 fn group<'d>(fixture: &'d Fixture, name: &str) -> &'d ConsumerGroup {
     match fixture.g.hard.groups.get(name) {
         Some(Group::Consumer(group)) => group,
@@ -149,10 +153,10 @@ fn partitions_that_a_member_does_not_give_up_stay_in_the_footprint() {
     let mut f = Fixture::new();
     f.topics = Table::new(&[("t", 1_000)]);
     let epoch = f.beat(joining("a")).unwrap().epoch;
-    let before = Groups::bytes(&f.g.hard, &f.g.soft);
+    let before = bytes(&f);
     let unsubscribed = Beat { epoch, topics: Some(Vec::new()), owned: None, ..joining("a") };
     assert_eq!(f.beat(unsubscribed).unwrap().assignment, Some(Partitions::new()));
-    assert!(Groups::bytes(&f.g.hard, &f.g.soft) > before * 9 / 10);
+    assert!(bytes(&f) > before * 9 / 10);
 }
 
 #[test]
@@ -210,7 +214,7 @@ fn each_protocol_of_a_member_is_charged() {
     let join = Join { protocols: protocols.collect(), takes_member_id: false, ..consumer() };
     let charged = Groups::growth(&f.g.hard, &f.g.soft, &Request::Join(join.clone()));
     f.g.join(join);
-    assert!(charged.min(Groups::bytes(&f.g.hard, &f.g.soft)) > 100 * 200);
+    assert!(charged.min(bytes(&f)) > 100 * 200);
 }
 
 #[test]
@@ -240,7 +244,20 @@ fn a_long_protocol_name_counts_in_descriptions_and_in_a_stored_generation() {
     assert!(f.g.describe("g").size() > LONG);
     let leaver = |n: usize| Leaver { instance: Some(n.to_string()), ..Leaver::default() };
     f.g.leave((1..20).map(leaver).collect());
-    let before = Groups::bytes(&f.g.hard, &f.g.soft);
+    let before = bytes(&f);
     f.g.fail_over();
-    assert!((20 * LONG..=before).contains(&Groups::bytes(&f.g.hard, &f.g.soft)));
+    assert!((20 * LONG..=before).contains(&bytes(&f)));
+}
+
+#[test]
+fn a_string_that_a_heartbeat_omits_pays_for_no_other() {
+    let mut f = Fixture::new();
+    let epoch = f.beat(Beat { instance: Some("i".repeat(LONG)), ..joining("a") }).unwrap().epoch;
+    let beat = Beat { epoch, rack: Some("r".repeat(LONG)), ..joining("a") };
+    let topics = View::default();
+    let request = ConsumerHeartbeat { group: "g".into(), beat: beat.clone(), topics };
+    let request = Request::ConsumerHeartbeat(request.into());
+    let (before, charged) = (bytes(&f), Groups::growth(&f.g.hard, &f.g.soft, &request));
+    f.beat(beat).unwrap();
+    assert!((LONG..=charged).contains(&(bytes(&f) - before)));
 }

@@ -343,7 +343,10 @@ fn patterns_find_topics_that_come_later() {
     let join = Heartbeat { topics: None, pattern: Some("t.*".into()), ..joining("a") };
     let a = fixture.beat(join).expect("it joins");
     assert_eq!(a.assignment, Some(fixture.of("t", [0])));
-    assert!(fixture.group().is_subscribed("t") && !fixture.group().is_subscribed("other"));
+    assert!(
+        fixture.group().subscribed().contains("t")
+            && !fixture.group().subscribed().contains("other")
+    );
     fixture.topics.set("t2", 2);
     let later = fixture.beat(living("a", 1)).expect("it lives");
     let mut both = fixture.of("t", [0]);
@@ -354,7 +357,7 @@ fn patterns_find_topics_that_come_later() {
     let names = Heartbeat { epoch: 2, owned: Some(fixture.of("t", [0])), ..names };
     fixture.beat(names).expect("it lives");
     assert!(fixture.last.iter().any(|r| matches!(r.change, Change::Pattern(_, None))));
-    assert!(!fixture.group().is_subscribed("t2"));
+    assert!(!fixture.group().subscribed().contains("t2"));
 }
 
 #[test]
@@ -379,12 +382,14 @@ fn patterns_have_as_much_room_as_there_is() {
     // A topic that does not fit is left out, and no member is refused because of it.
     fixture.topics.set("t2", 1);
     let a = fixture.beat(living("a", 1)).expect("it lives");
-    assert!(!fixture.group().is_subscribed("t2"));
+    assert!(!fixture.group().subscribed().contains("t2"));
     // A member that goes makes room.
     fixture.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
     fixture.topics.set("t3", 1);
     fixture.beat(living("a", a.epoch)).expect("it lives");
-    assert!(fixture.group().is_subscribed("t2") && fixture.group().is_subscribed("t3"));
+    assert!(
+        fixture.group().subscribed().contains("t2") && fixture.group().subscribed().contains("t3")
+    );
 }
 
 #[test]
@@ -411,7 +416,7 @@ fn offsets_may_be_committed_by_those_who_have_the_partition() {
     fixture.beat(living("a", 1)).expect("it lives");
     let group = fixture.group();
     assert_eq!(group.check_commit("a", 1, false), Ok(()));
-    assert_eq!(group.may_commit("a", 1, Some(topic), last), Ok(()), "while it gives it up");
+    assert_eq!(group.current("a").may_commit(1, Some(topic), last), Ok(()), "while it gives it up");
     let ahead = Err(Fault::StaleMemberEpoch { epoch: 1, received: 2 });
     assert_eq!(group.check_commit("a", 2, false), ahead);
     assert_eq!(group.check_commit("x", 1, false), Err(Fault::UnknownMemberId));
@@ -420,12 +425,12 @@ fn offsets_may_be_committed_by_those_who_have_the_partition() {
     let group = fixture.group();
     assert_eq!(group.check_commit("a", 1, false), Ok(()));
     assert_eq!(
-        group.may_commit("a", 1, Some(topic), first),
+        group.current("a").may_commit(1, Some(topic), first),
         Ok(()),
         "its own since then (KIP-1251)"
     );
     let stale = Err(Fault::StaleMemberEpoch { epoch: 2, received: 1 });
-    assert_eq!(group.may_commit("a", 1, Some(topic), last), stale);
+    assert_eq!(group.current("a").may_commit(1, Some(topic), last), stale);
     assert_eq!(group.check_fetch(Some("a"), 1), stale);
     assert_eq!((group.check_fetch(Some("a"), 2), group.check_fetch(None, -1)), (Ok(()), Ok(())));
     fixture.beat(living("a", LEAVE_EPOCH)).expect("it leaves");

@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, RawFd};
 use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
 
 use engine::env::real::uring::os_error;
 use engine::env::real::{RealEnv, Runtime};
@@ -21,6 +23,10 @@ use crate::env::port::Accepted;
 
 /// Bytes of a file that are copied to wait for room on io_uring.
 const COPIED_BYTES_MAX: u64 = 16 << 10;
+
+/// The pause between two attempts to send to a peer that has closed its half. A poll of io_uring
+/// reports that state at once, whatever it was asked for.
+const HALF_CLOSED_PAUSE: Duration = Duration::from_millis(50);
 
 /// One connection. Reader and writer share it.
 pub struct RealStream {
@@ -103,8 +109,17 @@ impl RealStream {
             Socket::Uring(socket) => match call() {
                 Err(error) if waits(&error) => {
                     let next = next()?;
-                    poll_fn(|cx| Pin::new(&mut *socket.borrow_mut()).poll_write(cx, next.as_ref()))
-                        .await
+                    let sent = poll_fn(|cx| match self.is_left() {
+                        true => Poll::Ready(None),
+                        false => Pin::new(&mut *socket.borrow_mut())
+                            .poll_write(cx, next.as_ref())
+                            .map(Some),
+                    });
+                    let Some(sent) = sent.await else {
+                        self.env.sleep_until(self.env.now().after(HALF_CLOSED_PAUSE)).await;
+                        return Ok(0);
+                    };
+                    sent
                 }
                 sent => sent,
             },

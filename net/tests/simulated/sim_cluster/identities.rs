@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::acl::Operation::{
-    self, Alter, AlterConfigs, Create, Describe, Read, Write,
+    self, Alter, AlterConfigs, Create, Delete, Describe, Read, Write,
 };
 use net::hosted::groups::OFFSETS_TOPIC;
 use net::wire::ErrorCode;
@@ -62,6 +62,7 @@ const ACLS: &[(&str, Operation, &[Pattern])] = &[
     ("auditor", Read, &[SAFE, topic(COPY)]),
     ("operator", AlterConfigs, &[CLUSTER, SAFE, PLAIN, topic(operator::TOPIC)]),
     ("operator", Alter, &[CLUSTER]),
+    ("operator", Delete, &[topic(operator::TOPIC)]),
     ("operator", Write, &[topic(operator::TOPIC)]),
 ];
 

@@ -46,7 +46,7 @@ pub struct Operator {
 
 impl Operator {
     /// After something went wrong; `false` if that was a broken promise.
-    async fn again(&self, stop: &Stop) -> bool {
+    pub async fn again(&self, stop: &Stop) -> bool {
         self.member.lose_all();
         self.member.again(stop).await
     }
@@ -138,7 +138,7 @@ impl Operator {
     }
 
     /// The leader's response to a batch that is longer than the lower size limit.
-    async fn produce(&self, leader: i32, index: i32) -> Come<ErrorCode> {
+    pub async fn produce(&self, leader: i32, index: i32) -> Come<ErrorCode> {
         let value = [7; 200];
         let mut builder = BatchBuilder::new(1 << 20);
         let record = NewRecord { value: Some(&value), ..NewRecord::default() };

@@ -46,6 +46,8 @@ pub enum Invariant {
     HistoryIsClean,
     /// In a cluster: a topic whose creation was acknowledged stays.
     TopicsStay,
+    /// In a cluster: no leader has records whose deletion was acknowledged.
+    DeletedStaysDeleted,
     /// In a cluster: every broker goes by the settings that all have agreed on.
     SettingsAreInForce,
     /// In a group: a partition has at most one owner at a time.

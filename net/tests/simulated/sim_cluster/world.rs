@@ -1,7 +1,7 @@
 //! The simulated cluster: controllers and brokers on their own machines, clients on others, and the
 //! faults between and below them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -63,6 +63,7 @@ const GROUP_STREAM: u64 = 1_000;
 const COPY_STREAM: u64 = 1_001;
 /// The same for the operator.
 const OPERATOR_STREAM: u64 = 2_000;
+const DELETER_STREAM: u64 = 2_001;
 /// The same for whether the listeners authenticate.
 const IDENTITY_STREAM: u64 = 3_175;
 /// Within so long of virtual time everything is acknowledged when all is well again.
@@ -84,6 +85,8 @@ pub struct Summary {
     pub copied: Option<u64>,
     /// Requests of the intruder that were denied; `None`: there was no authorizer.
     pub denied: Option<u64>,
+    /// Acknowledged DeleteRecords requests.
+    pub deletions: u64,
 }
 
 /// The summary of a run's groups.
@@ -112,6 +115,9 @@ pub struct World {
     copies: Option<Copies>,
     /// The client that changes settings, where there is one.
     pub operator: Option<Operator>,
+    /// The client that deletes records of the operator's topic, and how often that was acknowledged.
+    pub deleter: Option<Operator>,
+    pub deletions: Cell<u64>,
     /// The client without ACLs. There is one exactly if the listeners authenticate.
     pub intruder: Option<Intruder>,
     /// The faults and restarts so far, one a line.
@@ -142,6 +148,7 @@ pub fn run(seed: u64, setup: Setup) -> Result<Summary, String> {
         millis: world.sim.now().nanos() / 1_000_000,
         groups: world.groups.as_ref().map(Groups::summary),
         copied: world.copies.as_ref().map(|copies| copies.copied.get()),
+        deletions: world.deletions.get(),
         denied: world.intruder.as_ref().map(|intruder| intruder.denied.get()),
     })
 }
@@ -206,6 +213,8 @@ impl World {
             groups,
             copies: copies.then(|| Copies::new(|| sim.node())),
             operator: None,
+            deleter: None,
+            deletions: Cell::new(0),
             intruder: is_secure.then(|| Intruder::new(sim.node())),
             faults: RefCell::default(),
             sim,
@@ -214,6 +223,10 @@ impl World {
         if has(&of_operator, 3) {
             let member = world.member_on(&world.sim.node(), OPERATOR_STREAM as u32, "operator");
             world.operator = Some(Operator { member, random: of_operator });
+        }
+        if setup.deletions {
+            let member = world.member_on(&world.sim.node(), DELETER_STREAM as u32, "operator-2");
+            world.deleter = Some(Operator { member, random: world.sim.workload(DELETER_STREAM) });
         }
         world
     }
@@ -276,7 +289,7 @@ impl World {
         for topic in &TOPICS {
             self.create(&admin, topic.name, topic.partitions as i32).await?;
         }
-        if self.operator.is_some() {
+        if self.operator.is_some() || self.deleter.is_some() {
             self.create(&admin, operator::TOPIC, operator::PARTITIONS).await?;
         }
         let (produced, calm, finish) = (Watch::new(0), Watch::new(0), Watch::new(0));
@@ -316,7 +329,7 @@ impl World {
         };
         future::or(
             async {
-                faults.await;
+                future::or(async { _ = faults.await }, self.delete_records()).await;
                 Ok(())
             },
             creating,

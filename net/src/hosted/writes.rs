@@ -1,0 +1,84 @@
+//! Limits how fast a client can make coordinators write more than it sends.
+//!
+//! A group and a transaction are each one record, so a request of 30 bytes may rewrite a megabyte. An
+//! offset's key repeats its group's name. A client that is beyond its rate waits. Kafka has no such limit.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use coordinator::runtime::Runtime;
+use engine::time::Instant;
+
+use super::Hosted;
+use crate::broker::queues::Work;
+use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
+use crate::env::NetEnv;
+
+/// The bytes that any request may write without a charge, besides those that it [carries](Hosted::carries).
+const FREE_BYTES: u64 = 2 << 10;
+/// The charged bytes of one client on one shard, in a second.
+const BYTES_PER_SECOND_MAX: u64 = 4 << 20;
+/// A client may be so far ahead of that rate: 128 MiB.
+const AHEAD_MAX: Duration = Duration::from_secs(32);
+
+/// For each client, the time at which its charges are paid off.
+#[derive(Default)]
+struct Debts(RefCell<BTreeMap<Tenant, Instant>>);
+
+impl Debts {
+    fn charge(&self, tenant: Tenant, bytes: u64, now: Instant) {
+        let mut all = self.0.borrow_mut();
+        if !all.contains_key(&tenant) {
+            all.retain(|_, paid| *paid > now);
+        }
+        let paid = all.entry(tenant).or_insert(now);
+        let takes = Duration::from_nanos(bytes * 1_000_000_000 / BYTES_PER_SECOND_MAX);
+        *paid = now.max(*paid).after(takes);
+    }
+
+    /// How long the client has to wait.
+    fn wait(&self, tenant: Tenant, now: Instant) -> Option<Duration> {
+        let paid = *self.0.borrow().get(&tenant)?;
+        (paid > now.after(AHEAD_MAX)).then(|| paid.since(now) - AHEAD_MAX)
+    }
+}
+
+/// Waits until the client may write again. Its requests keep their order.
+pub(super) async fn turn<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) {
+    let (env, queues) = (shard.env(), &shard.0.queues);
+    let wait = || shard.state::<Debts>().wait(tenant, env.now());
+    if wait().is_some() || queues.is_busy(tenant, Work::Rewrite) {
+        let _place = queues.enter(tenant, Work::Rewrite).await;
+        if let Some(wait) = wait() {
+            env.sleep_until(env.now().after(wait)).await;
+        }
+    }
+}
+
+/// Awaits the response to a request that carries so many bytes, and charges what the machine writes
+/// for it. A machine decides and writes within one poll.
+pub(super) async fn charged<E: NetEnv, M: Hosted<E>, T>(
+    shard: &Shard<E>,
+    machine: &Runtime<E, M>,
+    (tenant, carried): (Tenant, usize),
+    response: impl Future<Output = T>,
+) -> T {
+    let mut response = pin!(response);
+    let poll = poll_fn(|context| {
+        let free = machine.written_bytes() + FREE_BYTES + carried as u64;
+        let polled = response.as_mut().poll(context);
+        if machine.written_bytes() > free && tenant != Tenant::BROKER {
+            shard.state::<Debts>().charge(
+                tenant,
+                machine.written_bytes() - free,
+                shard.env().now(),
+            );
+        }
+        polled
+    });
+    poll.await
+}

@@ -1,0 +1,144 @@
+//! Small requests that cause much work, on a whole broker.
+
+use std::time::Duration;
+
+use engine::batch::{Batch, BatchBuilder, Codec, NewRecord};
+use engine::time::Timestamp;
+use net::wire::ErrorCode;
+use net::wire::alter_configs::{
+    Change, ChangedEntry, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, SET,
+};
+use net::wire::create_topics::{
+    CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic as NewTopic,
+};
+use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use net::wire::describe_configs::RESOURCE_TOPIC;
+use net::wire::fetch::{self, FetchRequest, FetchResponse};
+use net::wire::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+};
+
+use crate::broker::{Broker, Connection};
+use crate::consumer_groups::find;
+use crate::long_batches::{base_of, produce};
+
+async fn create(on: &Connection, num_partitions: i32, settings: &[(&str, &str)]) {
+    let setting = |&(name, value)| RequestConfig { name, value: Some(value) };
+    let configs = Vec::from_iter(settings.iter().map(setting)).into();
+    let topics = [NewTopic {
+        name: "t",
+        num_partitions,
+        replication_factor: 1,
+        configs,
+        ..Default::default()
+    }];
+    on.call(&CreateTopicsRequest { topics: (&topics).into(), ..Default::default() }, 7).await;
+}
+
+#[test]
+fn a_client_that_makes_a_coordinator_write_much_more_than_it_sends_waits() {
+    const PARTITIONS: i32 = 32;
+    let one = [("offsets.topic.num.partitions", "1")];
+    Broker::start(1, 1, &one).client(async |client| {
+        let on = client.connect().await;
+        create(&on, PARTITIONS, &[]).await;
+        find(&client, &on).await;
+        let commit = async |group_id: &str, count| {
+            let since = client.now();
+            let of = |partition_index| OffsetCommitRequestPartition {
+                partition_index,
+                ..Default::default()
+            };
+            let partitions = Vec::from_iter((0..PARTITIONS).map(of)).into();
+            let topics = [OffsetCommitRequestTopic { name: "t", partitions, ..Default::default() }];
+            let request =
+                OffsetCommitRequest { group_id, topics: (&topics).into(), ..Default::default() };
+            for _ in 0..count {
+                let answer = on.call(&request, 8).await;
+                let response: OffsetCommitResponse<'_> = answer.read();
+                let first = response.topics.first().and_then(|topic| topic.partitions.first());
+                assert_eq!(first.expect("one").error_code, ErrorCode::None);
+            }
+            client.now().since(since).as_secs()
+        };
+        // Each commit writes almost 1 MiB.
+        let long = "g".repeat(32_000);
+        assert!(commit(&long, 128).await < 5, "the first 128 MiB are free");
+        assert!((10..21).contains(&commit(&long, 80).await), "then 4 MiB a second");
+        assert!(commit(&long[..100], 100).await < 3, "ordinary commits add no debt");
+    });
+}
+
+#[test]
+fn a_topic_that_is_too_costly_for_the_ordinary_cleaner_is_compacted_all_the_same() {
+    let batch = |codec, bytes| {
+        let (mut builder, value) = (BatchBuilder::new(u32::MAX).codec(codec), vec![0; bytes]);
+        let (key, value) = (Some(&b"k"[..]), Some(&value[..]));
+        builder.push(&NewRecord { timestamp: Timestamp(1), key, value, headers: &[] }).unwrap();
+        builder.build().expect("it is a batch")
+    };
+    let (zeros, plain) = (batch(Codec::Zstd, 16 << 20), batch(Codec::None, 900_000));
+    Broker::start(1, 1, &[]).client(async |client| {
+        let on = client.connect().await;
+        create(&on, 1, &[("cleanup.policy", "compact"), ("segment.bytes", "1048576")]).await;
+        for batch in [&zeros; 20].into_iter().chain([&plain; 2]) {
+            base_of(&on.exchange(&produce(0, batch)).await.expect("an answer"));
+        }
+        client.sleep(Duration::from_secs(60)).await;
+        let partitions = [fetch::RequestPartition { partition_max_bytes: 1, ..Default::default() }];
+        let topics = [fetch::RequestTopic {
+            topic: "t",
+            partitions: (&partitions).into(),
+            ..Default::default()
+        }];
+        let request = FetchRequest { topics: (&topics).into(), ..Default::default() };
+        let answer = on.call(&request, 12).await;
+        let response: FetchResponse<'_> = answer.read();
+        let part = response.topics.first().and_then(|topic| topic.partitions.first());
+        let records = part.and_then(|part| part.records).expect("records");
+        assert_eq!(Batch::first(records.bytes()).expect("one").base_offset().value(), 20);
+    });
+}
+
+#[test]
+fn the_last_of_a_disk_is_for_deletions_and_a_few_repairs() {
+    let broker = Broker::start(1, 1, &[]);
+    let create = async |on: &Connection, name: &str| {
+        let topics =
+            [NewTopic { name, num_partitions: 1, replication_factor: 1, ..Default::default() }];
+        let request = CreateTopicsRequest { topics: (&topics).into(), ..Default::default() };
+        let answer = on.call(&request, 7).await;
+        let response: CreateTopicsResponse<'_> = answer.read();
+        response.topics.first().expect("one").error_code == ErrorCode::None
+    };
+    let alter = async |on: &Connection, days: u64| {
+        let value = (days * 86_400_000).to_string();
+        let configs =
+            [ChangedEntry { name: "retention.ms", config_operation: SET, value: Some(&value) }];
+        let (resource_type, configs) = (RESOURCE_TOPIC, (&configs).into());
+        let resources = [Change { resource_type, resource_name: "t", configs }];
+        let request =
+            IncrementalAlterConfigsRequest { resources: (&resources).into(), validate_only: false };
+        let answer = on.call(&request, 1).await;
+        let response: IncrementalAlterConfigsResponse<'_> = answer.read();
+        response.responses.first().expect("one").error_code == ErrorCode::None
+    };
+    broker.client(async |client| assert!(create(&client.connect().await, "t").await));
+    // The reserve is 32 parts.
+    broker.leave_free(7);
+    broker.client(async |client| {
+        let on = client.connect().await;
+        assert!(alter(&on, 100).await, "it finds the disk full");
+        assert!(!create(&on, "u").await);
+        for days in 1..=51 {
+            assert_eq!(alter(&on, days).await, days <= 50);
+        }
+        let request = DeleteTopicsRequest { topic_names: vec!["t"].into(), ..Default::default() };
+        let answer = on.call(&request, 5).await;
+        let response: DeleteTopicsResponse<'_> = answer.read();
+        assert_eq!(response.topics.first().expect("one").error_code, ErrorCode::None);
+    });
+    broker.leave_free(100);
+    broker.client(async |client| assert!(create(&client.connect().await, "u").await));
+}
