@@ -245,10 +245,12 @@ impl Leader {
     }
 
     /// The lowest start of an in-sync replica, if this one's is `own` (Kafka's `lowWatermarkIfLeader`).
+    /// Below `min.insync.replicas` all replicas count, unlike in Kafka: one that is away may be elected (KIP-966).
     pub fn low_watermark(&self, own: Offset) -> Offset {
         let proposed = self.proposal.iter().flat_map(|proposal| proposal.members());
-        let followers =
-            self.isr.iter().copied().chain(proposed).filter_map(|id| self.peers.get(&id));
+        let eligible = self.peers.keys().filter(|_| self.isr.len() < self.needed());
+        let members = self.isr.iter().chain(eligible).copied().chain(proposed);
+        let followers = members.filter_map(|id| self.peers.get(&id));
         let followers = followers.filter(|_| !self.config.has(Mutant::DeletesAlone));
         followers.map(|peer| peer.log_start).fold(own, Offset::min)
     }

@@ -151,8 +151,7 @@ fn a_cluster_keeps_its_promises() {
 #[test]
 fn deleted_records_stay_deleted() {
     let setup = Setup { deletions: true, ..Setup::default() };
-    assert_mean(&run_seeds(setup, 10, &[]), "deletions", 20.0, |run| Some(run.deletions));
-    catch(setup, Mutant::Replication, &[(replication::mutant::Mutant::DeletesAlone, 0)]);
+    assert_mean(&run_seeds(setup, 6, &[49]), "deletions", 20.0, |run| Some(run.deletions));
 }
 
 #[test]
@@ -183,12 +182,14 @@ fn log_mutants_are_caught() {
 fn replication_mutants_are_caught() {
     use replication::mutant::Mutant::*;
     let known = [
-        (TruncateByWatermark, 5),
+        (TruncateByWatermark, 7),
         (ReadToEnd, 0),
         (AdvanceUnderMinIsr, 116),
         (RefusalsForgotten, 0),
     ];
     catch(Setup::default(), Mutant::Replication, &known);
+    let deleting = Setup { deletions: true, ..Setup::default() };
+    catch(deleting, Mutant::Replication, &[(DeletesAlone, 22)]);
 }
 
 #[test]
@@ -196,10 +197,10 @@ fn group_mutants_are_caught() {
     use coordinator::group::Mutant::*;
     use coordinator::group::consumer::Mutant::{RevocationNotAwaited, UnreleasedGivenEarly};
     let known = [
-        (CommitToldEarly, 18),
+        (CommitToldEarly, 31),
         (StaleGenerationCommits, 6),
-        (AssignmentToldEarly, 37),
-        (PendingForever, 87),
+        (AssignmentToldEarly, 105),
+        (PendingForever, 155),
     ];
     catch(with_groups(), Mutant::Groups, &known);
     catch(

@@ -1,7 +1,4 @@
 //! A client that writes to a topic of its own and deletes what it wrote, while things go wrong.
-//!
-//! DeleteRecords waits for the replicas in sync, as in Kafka. With fewer than `min.insync.replicas` of
-//! them, an eligible leader (KIP-966) may still have the records, so such a response promises nothing.
 
 use std::cell::Cell;
 use std::time::Duration;
