@@ -64,6 +64,10 @@ pub struct Checkpoint {
     pub cleaned: u64,
     /// Producers at `offset`.
     pub producers: ProducersSnapshot,
+    /// Records below this offset were committed; 0 if that is not known. It follows the body, where older
+    /// releases do not look, with a checksum that continues the body's.
+    #[rkyv(with = rkyv::with::Skip)]
+    pub committed: u64,
 }
 
 impl Checkpoint {
@@ -75,9 +79,14 @@ impl Checkpoint {
         bytes.extend_from_slice(&MAGIC.to_le_bytes());
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&(body.len() as u32).to_le_bytes());
-        bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
+        let (crc, committed) = (crc32c::crc32c(&body), self.committed.to_le_bytes());
+        bytes.extend_from_slice(&crc.to_le_bytes());
         bytes.extend_from_slice(&facts);
         bytes.extend_from_slice(&body);
+        if self.committed > 0 {
+            bytes.extend_from_slice(&committed);
+            bytes.extend_from_slice(&crc32c::crc32c_append(crc, &committed).to_le_bytes());
+        }
         bytes
     }
 
@@ -88,7 +97,12 @@ impl Checkpoint {
         // rkyv wants its bytes aligned.
         let mut aligned = rkyv::util::AlignedVec::<16>::with_capacity(body.len());
         aligned.extend_from_slice(body);
-        rkyv::from_bytes::<Checkpoint, rkyv::rancor::Error>(&aligned).ok()
+        let checkpoint = rkyv::from_bytes::<Checkpoint, rkyv::rancor::Error>(&aligned).ok()?;
+        let committed = behind[body.len()..].split_first_chunk().filter(|(committed, crc)| {
+            crc.starts_with(&crc32c::crc32c_append(crc32c::crc32c(body), *committed).to_le_bytes())
+        });
+        let committed = committed.map_or(0, |(committed, _)| u64::from_le_bytes(*committed));
+        Some(Checkpoint { committed, ..checkpoint })
     }
 
     /// Writes it to the slot that its sequence number says. Durable when this returns.
@@ -239,8 +253,15 @@ mod tests {
             cleaned: 30,
             epochs: vec![(0, 0), (3, 40)],
             producers: Producers::new(limits, Offset::new(55)).snapshot(),
+            committed: 0,
         };
         let bytes = checkpoint.encode();
+        // The watermark follows what older releases wrote and read. Its damage costs nothing else.
+        let known = Checkpoint { committed: 50, ..checkpoint.clone() };
+        let mut longer = known.encode();
+        assert!(longer.starts_with(&bytes) && Checkpoint::decode(&longer) == Some(known));
+        longer[bytes.len()] ^= 1;
+        assert_eq!(Checkpoint::decode(&longer), Checkpoint::decode(&bytes));
         assert_eq!(Checkpoint::decode(&bytes), Some(checkpoint));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();

@@ -113,7 +113,7 @@ pub struct Entry {
 pub struct Space {
     /// Total size, in bytes.
     pub total_bytes: u64,
-    /// Bytes that this process may still write.
+    /// Bytes that this process may still write. Fewer than the reserve if the volume is short of inodes.
     pub usable_bytes: u64,
 }
 

@@ -197,6 +197,8 @@ pub(crate) struct Inner<E: Env> {
     pub checkpoint: Cell<CheckpointState>,
     /// One task at a time writes a checkpoint, or removes or replaces segments.
     pub checkpoint_turns: Turns,
+    /// See [`Log::committed`].
+    pub committed: Cell<Offset>,
     /// Tracks the tasks that work for this log.
     pub gate: Gate,
     /// A handle for those tasks.
@@ -245,6 +247,12 @@ pub(crate) struct State<E: Env> {
     pub rests: Watch,
     pub counters: Counters,
 }
+
+/// In a log of so many segments, timestamps alone do not end a small one: a client chooses them, and
+/// could make a file of each record. It must also be old by the broker's clock, in milliseconds.
+const SMALL_SEGMENTS_MAX: usize = 64;
+const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
+const SMALL_SEGMENT_MS_MAX: u64 = 3_600_000;
 
 /// Whether a log works.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -484,6 +492,17 @@ impl<E: Env> Log<E> {
         look(&self.0.state.borrow().producers)
     }
 
+    /// The high watermark as the log was last told, or as its checkpoint has it; the log start at the least.
+    /// A leader with too few replicas in sync cannot find it anew (Kafka's `replication-offset-checkpoint`).
+    pub fn committed(&self) -> Offset {
+        self.0.committed.get().max(self.start())
+    }
+
+    /// Tells the high watermark, for the next checkpoint.
+    pub fn set_committed(&self, high_watermark: Offset) {
+        self.0.committed.set(high_watermark);
+    }
+
     /// The bytes that were free on its volume, beyond the reserve, at a recent write to any log there.
     pub fn free_bytes(&self) -> Option<u64> {
         self.0.shared.disk.free_bytes()
@@ -551,7 +570,8 @@ impl<E: Env> Log<E> {
             journal.release(&place.name);
         }
         let stored = self.0.checkpoint.get();
-        if (stored.start, stored.end) == (self.start(), self.end()) {
+        let knows_committed = stored.committed.max(stored.start) >= self.committed();
+        if (stored.start, stored.end) == (self.start(), self.end()) && knows_committed {
             return Ok(());
         }
         self.0.write_checkpoint_next().await
@@ -641,7 +661,12 @@ impl<E: Env> State<E> {
             && active.first_timestamp.get().is_some_and(|first| {
                 latest.millis_since(first) > self.config.segment_ms_of(active.base, first)
             });
-        full || far || old
+        let is_young = active.begun.get().is_some_and(|begun| {
+            now.millis_since(begun) < self.config.segment_ms.min(SMALL_SEGMENT_MS_MAX)
+        });
+        let is_spared =
+            is_young && pos < SMALL_SEGMENT_BYTES && self.segments.len() >= SMALL_SEGMENTS_MAX;
+        full || far || old && !is_spared
     }
 }
 

@@ -79,6 +79,8 @@ pub(crate) struct Segment<E: Env> {
     /// Largest timestamp of the first batch, or its append time if it has none. Rolling by time
     /// counts from here.
     pub first_timestamp: Cell<Option<Timestamp>>,
+    /// When that batch came, by the broker's clock, if this process knows.
+    pub begun: Cell<Option<Timestamp>>,
     /// No longer part of the log: the file is being truncated or removed under its readers.
     pub gone: Gone,
     /// The bytes that may be sent without another look at them.
@@ -105,6 +107,7 @@ impl<E: Env> Segment<E> {
             indexing: Cell::new(false),
             latest: Cell::new((0, None)),
             first_timestamp: Cell::new(None),
+            begun: Cell::new(None),
             gone: Gone::default(),
             checked: CheckedRanges::default(),
             replaced: Cell::new(false),
@@ -115,6 +118,7 @@ impl<E: Env> Segment<E> {
     /// Its first batch has this largest timestamp, and is appended or found at `now`.
     pub fn begin_time(&self, at: Timestamp, now: Timestamp) {
         if self.first_timestamp.get().is_none() {
+            self.begun.set(Some(now));
             self.first_timestamp.set(Some(if at.0 >= 0 { at } else { now }));
         }
     }

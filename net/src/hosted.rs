@@ -56,6 +56,10 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     fn waits(_request: &Self::Request) -> bool {
         false
     }
+    /// Whether a broker may send such a request for its client.
+    fn is_relayed(_request: &Self::Request) -> bool {
+        false
+    }
     /// The bytes that a request has to write because of its own length.
     fn carries(_request: &Self::Request) -> usize {
         0
@@ -267,7 +271,16 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     id: TopicPartition,
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
-    if M::writes(&request) {
+    let (mut tenant, mut debtor) = (tenant, tenant);
+    if M::is_relayed(&request) {
+        // The sender may be a broker, whose few places for such calls must not wait for one client.
+        let owner = memory::owner::<E, M>(shard, id, &request);
+        tenant = owner.unwrap_or(tenant);
+        debtor = owner.unwrap_or_else(|| Tenant::of_key(M::key(&request)));
+        if M::writes(&request) && writes::is_in_debt(shard, debtor) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+    } else if M::writes(&request) {
         writes::turn(shard, tenant).await;
     }
     let machine = machine::<E, M>(shard, id).await?;
@@ -275,7 +288,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     let _place = M::waits(&request).then(|| M::host(shard).parked.enter(tenant)).transpose()?;
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));
-    let from = (tenant, M::carries(&request));
+    let from = (debtor, M::carries(&request));
     let answer = writes::charged(shard, &machine, from, machine.request(request));
     match deadline::in_time(shard, deadline, answer).await {
         Some(answer) => {

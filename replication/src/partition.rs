@@ -117,7 +117,7 @@ impl<E: Env> Partition<E> {
         config: ReplicationConfig,
         notices: &Notices,
     ) -> Partition<E> {
-        let replica = Replica::new(me, config, log.start());
+        let replica = Replica::new(me, config, log.committed());
         let high_watermark = Watch::new(replica.high_watermark().value());
         let stable = Watch::new(log.last_stable(replica.high_watermark()).value());
         Partition(Rc::new(Inner {
@@ -210,15 +210,16 @@ impl<E: Env> Partition<E> {
         self.greet(batch.producer())?;
         self.try_append(acks, |log, epoch| {
             self.0.ensure_verified(batch, guard)?;
-            let uncommitted = &self.0.uncommitted;
-            // Coordinators may use the reserve, and wait for each commit.
-            let is_limited = log.config().reserve_percent == 100
-                && self.0.replica.borrow().leader().is_some_and(Leader::has_followers);
-            if is_limited && !log.free_bytes().is_none_or(|free| uncommitted.fits(free)) {
+            if self.is_too_far_ahead() {
                 return Err(AppendError::NoSpace.into());
             }
             let appended = log.append(batch, epoch)?;
-            uncommitted.on_append(if is_limited { batch.size() } else { 0 });
+            // Coordinators may use the reserve, and wait for each commit.
+            if log.config().reserve_percent == 100
+                && self.0.replica.borrow().leader().is_some_and(Leader::has_followers)
+            {
+                self.0.uncommitted.on_append(batch.size());
+            }
             Ok(appended)
         })
     }
@@ -257,6 +258,12 @@ impl<E: Env> Partition<E> {
         let replica = self.0.replica.borrow();
         let leader = replica.leader().ok_or(Refused::NotLeader)?;
         Ok(leader.admit(acks)?)
+    }
+
+    /// Whether batches are refused until followers catch up, because the disk has too little room for
+    /// more uncommitted records.
+    pub fn is_too_far_ahead(&self) -> bool {
+        self.0.log.free_bytes().is_some_and(|free| !self.0.uncommitted.fits(free))
     }
 
     /// The underlying log.
@@ -551,6 +558,7 @@ impl<E: Env> Inner<E> {
         if asks {
             self.notices.note(self.log.identity());
         }
+        self.log.set_committed(high_watermark);
         self.uncommitted.on_watermark(high_watermark, self.log.end());
         follow_value(&self.high_watermark, high_watermark);
         follow_value(&self.stable, self.log.last_stable(high_watermark));

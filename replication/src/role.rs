@@ -89,9 +89,9 @@ impl Replica {
         self.assignment.as_ref().is_some_and(|it| it.replicas.iter().all(|id| it.isr.contains(id)))
     }
 
-    /// The replica of a broker that has just opened its log, which starts at `log_start`.
-    pub fn new(me: BrokerId, config: ReplicationConfig, log_start: Offset) -> Replica {
-        Replica { me, config, assignment: None, role: Role::Standby, high_watermark: log_start }
+    /// The replica of a broker that has just opened its log, whose records below `high_watermark` were committed.
+    pub fn new(me: BrokerId, config: ReplicationConfig, high_watermark: Offset) -> Replica {
+        Replica { me, config, assignment: None, role: Role::Standby, high_watermark }
     }
 
     /// The settings.

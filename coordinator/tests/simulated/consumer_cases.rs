@@ -828,7 +828,7 @@ fn each_expression_in_use_is_looked_for_once_when_topics_come() {
             let Some(Group::Consumer(group)) = fixture.g.hard.groups.get(group) else {
                 panic!("another kind");
             };
-            assert!(group.subscribed().contains(&name[..]));
+            assert!(group.subscribed().contains(name));
         }
     }
 }

@@ -370,6 +370,38 @@ fn a_request_that_is_too_large_does_not_keep_a_dead_broker_alive() {
 }
 
 #[test]
+fn a_controller_starts_and_deletes_without_room_for_its_next_segment() {
+    let sim = Sim::new(1);
+    let (node, told) = (sim.node(), Shown::default());
+    let open = async |env: SimEnv| {
+        let config = Config { snapshot_bytes: u64::MAX, ..config() };
+        Metadata::open(&env, Path::new(DIR), BrokerId(1), config).await.unwrap().0
+    };
+    let name = |n: usize| format!("{n:0>249}");
+    let env = node.env();
+    node.run(async {
+        let metadata = open(env).await;
+        register(&metadata, &told).await.unwrap();
+        let value = Some("1:1,".repeat(255) + "1:1");
+        let overrides = vec![("leader.replication.throttled.replicas".into(), value)];
+        let new = |n| NewTopic { overrides: overrides.clone(), ..topic(&name(n), 1, 1) };
+        let topics = (0..3_300).map(new).collect();
+        metadata.request(Request::CreateTopics { topics, validate_only: false }).await.unwrap();
+    });
+    assert!(node.disk().used() > 4 << 20, "the segment is complete");
+    node.disk().set_capacity(Some(node.disk().used() + (64 << 10)));
+    for life in 0..2 {
+        node.end(End::PowerCut);
+        let env = node.env();
+        node.run(async {
+            let metadata = open(env).await;
+            delete(&metadata, &told, name(life)).await.unwrap();
+            assert_eq!(metadata.image().topics().count(), 3_299 - life);
+        });
+    }
+}
+
+#[test]
 fn a_lack_of_descriptors_costs_only_time() {
     kit::each_seed(20, |seed| {
         let sim = Sim::new(seed);

@@ -287,7 +287,17 @@ fn millis(at: SystemTime) -> Timestamp {
 
 fn space_of(volume: &Statvfs) -> Space {
     let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
-    Space { total_bytes: bytes(volume.blocks()), usable_bytes: bytes(volume.blocks_available()) }
+    let space = Space {
+        total_bytes: bytes(volume.blocks()),
+        usable_bytes: bytes(volume.blocks_available()),
+    };
+    // The last 32nd of the inodes is a reserve, too. Some file systems report none.
+    let (left, reserved) = (volume.files_available(), volume.files() / 32);
+    if left >= reserved {
+        return space;
+    }
+    let usable = u128::from(space.reserved_bytes()) * u128::from(left) / u128::from(reserved);
+    Space { usable_bytes: space.usable_bytes.min(usable as u64), ..space }
 }
 
 fn entries(path: PathBuf) -> io::Result<Vec<Entry>> {

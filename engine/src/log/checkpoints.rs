@@ -21,6 +21,7 @@ pub(crate) struct CheckpointState {
     /// Where the log began and ended at the last one.
     pub start: Offset,
     pub end: Offset,
+    pub committed: Offset,
     /// Bytes that had been put then; negative if opening the log scanned some.
     pub put_bytes: i64,
 }
@@ -117,6 +118,7 @@ impl<E: Env> Inner<E> {
         done.put_bytes = put_bytes;
         done.start = Offset::new(checkpoint.log_start);
         done.end = Offset::new(checkpoint.offset);
+        done.committed = Offset::new(checkpoint.committed);
         self.checkpoint.set(done);
         Ok(())
     }
@@ -150,6 +152,7 @@ impl<E: Env> Inner<E> {
             holes_below: state.holes.below.value(),
             cleaned: state.cleaned.value(),
             producers,
+            committed: self.committed.get().min(state.end).value(),
         }
     }
 
@@ -184,7 +187,7 @@ impl<E: Env> Inner<E> {
             if next <= producers.end() || segment.base >= end {
                 continue;
             }
-            self.patient_file(segment).await?;
+            self.patiently(async || self.file_to_read(segment)).await?;
             let mut walk = self.walk(segment, 0, segment.base).await?;
             while walk.at() < end
                 && let Some(found) = self.step(&mut walk).await?

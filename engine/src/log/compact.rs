@@ -30,7 +30,7 @@ mod output;
 use output::Output;
 
 /// A round is *costly* once it has decompressed this many bytes more than [`RATIO_MAX`] explains.
-const INFLATED_EXTRA_BYTES_MAX: u64 = 256 << 20;
+const INFLATED_EXTRA_BYTES_MAX: u64 = 4 << 20;
 /// The compression ratio of ordinary data, at most. Zeros reach 30,000.
 const RATIO_MAX: u64 = 100;
 
@@ -346,6 +346,7 @@ impl<E: Env> Round<'_, E> {
                 self.log.step(&mut walk).await.map_err(|error| self.read_failure(error))?
             {
                 let batch = found.batch();
+                self.charge(found.range.len() as u64, 0);
                 let learnt = match batch.may_fit_a_turn() {
                     true => learn(map, aborts, &batch, from, scratch),
                     false => Err(RecordFault::Bomb),
@@ -363,7 +364,7 @@ impl<E: Env> Round<'_, E> {
                 {
                     written.insert(id, batch.last_offset());
                 }
-                self.take_turn(&batch, scratch).await?;
+                self.take_turn(scratch).await?;
             }
             map.knows(extent.end);
         }
@@ -473,6 +474,7 @@ impl<E: Env> Round<'_, E> {
             {
                 let is_last = at + 1 == group.end && walk.pos() == segment.size.get();
                 self.done.read_bytes += found.range.len() as u64;
+                self.charge(found.range.len() as u64, 0);
                 let (batch, place) = (found.batch(), Place { is_last });
                 let fate = match batch.may_fit_a_turn() {
                     true => filter.decide(&batch, place, scratch),
@@ -499,7 +501,7 @@ impl<E: Env> Round<'_, E> {
                 if !bytes.is_empty() {
                     output.push(bytes).await.map_err(|error| self.log.why(error))?;
                 }
-                self.take_turn(&batch, scratch).await?;
+                self.take_turn(scratch).await?;
             }
         }
         Ok(changed)
@@ -521,12 +523,8 @@ impl<E: Env> Round<'_, E> {
     }
 
     /// Yields to other tasks after a batch; ends the round if the log has changed, or is too costly.
-    async fn take_turn(
-        &self,
-        batch: &Batch<'_>,
-        scratch: &mut Scratch,
-    ) -> Result<(), CompactError> {
-        self.charge(batch.bytes().len() as u64, scratch.take_inflated());
+    async fn take_turn(&self, scratch: &mut Scratch) -> Result<(), CompactError> {
+        self.charge(0, scratch.take_inflated());
         if self.gives_up && self.credit.get().is_none() {
             return Err(CompactError::Costly);
         }

@@ -51,6 +51,11 @@ impl Disk {
         left.is_some()
     }
 
+    /// Makes the next write look at the free space: a file has been created.
+    pub(super) fn look_again(&self) {
+        self.0.unchecked.set(0);
+    }
+
     /// The bytes that were free beyond the reserve at a recent write.
     pub(super) fn free_bytes(&self) -> Option<u64> {
         self.0.free.get()

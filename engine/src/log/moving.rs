@@ -126,13 +126,13 @@ impl<E: Env> Moving<E> {
         segment: &Rc<Segment<E>>,
         pace: &impl AsyncFn(u64),
     ) -> io::Result<u64> {
-        let (env, dir) = (&self.log.0.env, &self.log.0.dir);
+        let env = &self.log.0.env;
         let known = self.copied.get(&segment.base).map(|(_, bytes)| *bytes);
         let (begun, end) = (known.unwrap_or(0), segment.size.get());
         if known == Some(end) {
             return Ok(0);
         }
-        let from = segment.file(env, dir)?;
+        let from = self.log.0.file_to_read(segment)?;
         let how = if known.is_some() { Open::Write } else { Open::Create };
         let into = env.open(&log_path(&self.to, segment.base), how)?;
         // Record unfinished files too, so that they are removed if they become useless.

@@ -164,7 +164,9 @@ impl<E: Env> Log<E> {
             journal.forget(name, Offset::MAX).await?;
         }
         let (recovered, start, end) = (scan.recovered, scan.start, scan.end);
+        let committed = Offset::new(checkpoint.as_ref().map_or(0, |c| c.committed)).min(end);
         let checkpoint = CheckpointState {
+            committed,
             sequence: scan.sequence,
             start,
             // Where nothing was scanned, nothing new is to be stored.
@@ -187,6 +189,7 @@ impl<E: Env> Log<E> {
             state: state.into(),
             flushed: Watch::new(0),
             checkpoint: checkpoint.into(),
+            committed: committed.into(),
             checkpoint_turns: Turns::default(),
             gate: Gate::default(),
             me: me.clone(),

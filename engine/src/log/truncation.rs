@@ -291,6 +291,7 @@ impl<E: Env> Inner<E> {
             epochs: epochs.stored(),
             cut: true,
             cleaned: now.cleaned.min(end.value()),
+            committed: now.committed.min(end.value()),
             producers: producers.snapshot(),
             ..now
         };
@@ -306,6 +307,7 @@ impl<E: Env> Inner<E> {
             (state.epochs, state.producers) = (epochs, producers);
             state.end = end;
             state.cleaned = state.cleaned.min(end);
+            self.committed.update(|committed| committed.min(end));
         })?;
         let removed = async {
             self.remove_indexes(&gone).await?;
@@ -334,6 +336,7 @@ impl<E: Env> Inner<E> {
             epochs: Vec::new(),
             cut: true,
             cleaned: 0,
+            committed: 0,
             producers: Producers::new(limits, first.base).snapshot(),
             ..now
         };
@@ -352,6 +355,7 @@ impl<E: Env> Inner<E> {
         let gone = self.install(Offset::ZERO, segment.clone(), |state| {
             (state.start, state.end) = (offset, offset);
             (state.cleaned, state.holes) = (offset, Holes::NONE);
+            self.committed.set(Offset::ZERO);
             state.epochs = Epochs::default();
             state.producers = Producers::new(limits, offset);
         })?;

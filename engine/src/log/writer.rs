@@ -151,6 +151,7 @@ impl<E: Env> Inner<E> {
         segment.create(&self.env, &self.dir)?;
         *segment.index.borrow_mut() = Some(Index::new(state.config.index_interval_bytes));
         state.segments.push_back(segment);
+        self.shared.disk.look_again();
         Ok(())
     }
 

@@ -159,14 +159,14 @@ fn a_cleaner_may_give_up_on_batches_that_decompress_out_of_all_proportion() {
     let node = sim.node();
     let env = node.env();
     node.run(async {
-        let config = LogConfig { compacts: true, segment_bytes: 1_000, ..LogConfig::default() };
+        let config = LogConfig { compacts: true, segment_bytes: 100, ..LogConfig::default() };
         let (mut builder, zeros) =
-            (BatchBuilder::new(u32::MAX).codec(Codec::Zstd), vec![0; 16 << 20]);
+            (BatchBuilder::new(u32::MAX).codec(Codec::Zstd), vec![0; 256 << 10]);
         let record = NewRecord { key: Some(b"k"), value: Some(&zeros), ..NewRecord::default() };
         builder.push(&record).expect("it has room");
         let batch = builder.build().expect("it is a batch");
         // A round reads each batch twice, and not the last one.
-        for (batches, is_costly) in [(8, false), (18, true)] {
+        for (batches, is_costly) in [(8, false), (40, true)] {
             let log = open(&env, batches, config, &Shared::new(Bounds::default())).await;
             for _ in 0..batches {
                 log.append(&check_trusted(&batch).expect("sound"), LeaderEpoch(0)).expect("room");
@@ -180,6 +180,28 @@ fn a_cleaner_may_give_up_on_batches_that_decompress_out_of_all_proportion() {
             }
             assert_eq!(done.expect("it ends").expect("it is dirty").was_costly, is_costly);
         }
+    })
+    .expect("it runs");
+}
+
+#[test]
+fn timestamps_alone_make_only_so_many_small_segments() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let segments = || node.disk().files().iter().filter(|name| name.ends_with(".log")).count();
+        for week in 0..101 {
+            if week == 100 {
+                assert_eq!(segments(), 64);
+                env.sleep_until(env.now().after(Duration::from_secs(3_600))).await;
+            }
+            append(&log, Timestamp(week * 8 * 86_400_000), 0..1);
+            log.flush().await.expect("a healthy device");
+            env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        }
+        assert_eq!(segments(), 65);
     })
     .expect("it runs");
 }

@@ -8,6 +8,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, Range};
+use std::time::Duration;
 
 use engine::batch::{
     BatchError, Checked, Codec, Compression, Header, IN_TURN_BYTES_MAX, OwnedBatch, Rules,
@@ -166,14 +167,31 @@ impl Appending {
 
     /// Appends all that are left.
     pub async fn finish<E: NetEnv>(mut self, shard: &Shard<E>) -> Appended {
+        let mut until = None;
         while self.is_held_up || !self.begin(shard).await {
             let part = &self.call.parts[self.appended.len()];
+            let until = *until.get_or_insert_with(|| shard.env().now().after(AHEAD_WAIT_MAX));
+            while shard.0.partitions.opened(part.id).is_some_and(|it| has_to_wait(&it))
+                && shard.env().now() < until
+            {
+                shard.env().sleep_until(shard.env().now().after(AHEAD_PAUSE)).await;
+            }
             let done = Box::pin(aside(shard, &self.call, part, &mut self.inflatable)).await;
             self.appended.push(done);
             self.is_held_up = false;
         }
         Appended(self.appended)
     }
+}
+
+/// Longest wait of a request for followers that are too far behind, and the pause between two looks.
+const AHEAD_WAIT_MAX: Duration = Duration::from_secs(5);
+const AHEAD_PAUSE: Duration = Duration::from_millis(5);
+
+/// Whether a batch would be refused now, and followers may soon change that. A producer without
+/// acknowledgements or idempotence is better slowed down than refused.
+fn has_to_wait<E: NetEnv>(partition: &Partition<E>) -> bool {
+    partition.is_too_far_ahead() && partition.admits(Acks::All).is_ok()
 }
 
 /// The inputs for validating a batch.
@@ -226,6 +244,7 @@ fn in_turn<E: NetEnv>(
     let bytes = &call.frame[part.range.clone()];
     let (queues, begun) = (&shard.0.queues, shard.env().now());
     if Header::peek(bytes).is_ok_and(|header| !header.may_fit_a_turn())
+        || has_to_wait(&partition)
         || !queues.may_check(call.tenant, begun)
     {
         return None;

@@ -2,7 +2,7 @@
 //! removal of deleted topics.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -171,8 +171,12 @@ impl Drop for Turn {
 }
 
 /// Compacts the logs of a lane that are worth it, one round of one log after the other. `costly` has the
-/// topics whose last round was.
-async fn compact<E: NetEnv>(shard: Shard<E>, lane: Lane, costly: Rc<RefCell<BTreeSet<TopicId>>>) {
+/// topics of the costly lane, each with the partition whose last round put it there.
+async fn compact<E: NetEnv>(
+    shard: Shard<E>,
+    lane: Lane,
+    costly: Rc<RefCell<BTreeMap<TopicId, TopicPartition>>>,
+) {
     let new = |bytes| Cleaner::new(bytes).giving_up(lane == Lane::Ordinary);
     let started = shard.options().limits;
     let mut dedupe_bytes = started.dedupe_bytes;
@@ -195,7 +199,7 @@ async fn compact<E: NetEnv>(shard: Shard<E>, lane: Lane, costly: Rc<RefCell<BTre
         };
         future::or(stopping, shard.env().sleep_until(next)).await;
         more = false;
-        costly.borrow_mut().retain(|&topic| shard.image().topic_by_id(topic).is_some());
+        costly.borrow_mut().retain(|&topic, _| shard.image().topic_by_id(topic).is_some());
         for (id, partition) in shard.0.partitions.all() {
             if shard.0.phase.stopping.value() > 0 {
                 return;
@@ -203,7 +207,7 @@ async fn compact<E: NetEnv>(shard: Shard<E>, lane: Lane, costly: Rc<RefCell<BTre
             if !shard.knows_time() {
                 break;
             }
-            if costly.borrow().contains(&id.topic) != (lane == Lane::Costly) {
+            if costly.borrow().contains_key(&id.topic) != (lane == Lane::Costly) {
                 continue;
             }
             let turn = loop {
@@ -220,14 +224,14 @@ async fn compact<E: NetEnv>(shard: Shard<E>, lane: Lane, costly: Rc<RefCell<BTre
             match done {
                 Ok(Some(done)) => {
                     more = true;
-                    if lane == Lane::Costly && !done.was_costly {
+                    if !done.was_costly && costly.borrow().get(&id.topic) == Some(&id) {
                         costly.borrow_mut().remove(&id.topic);
                     }
                 }
                 Ok(None) | Err(CompactError::Interrupted) => {}
                 Err(error @ CompactError::Costly) => {
                     tracing::info!(%id, %error, "a topic is compacted apart from the others");
-                    costly.borrow_mut().insert(id.topic);
+                    costly.borrow_mut().insert(id.topic, id);
                 }
                 Err(error) => {
                     if let CompactError::Unreadable(error) = &error {

@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -87,6 +87,8 @@ pub struct Options {
     /// Whether a shard is compacting an ordinary topic, and a costly one. Shards take turns, so each
     /// gets all the memory for keys.
     pub compacting: [Arc<AtomicBool>; 2],
+    /// The mebibytes that the broker's leaders have above their high watermarks.
+    pub uncommitted_mib: Arc<AtomicU64>,
     /// The cluster that the data directory belongs to.
     pub cluster: ClusterId,
     /// This node's place in a cluster of several nodes; `None`: it is the only node.
@@ -154,6 +156,7 @@ impl Options {
             retain_every: Duration::from_millis(broker.engine.retention_check_ms),
             compact_every: Duration::from_millis(broker.engine.compaction_check_ms),
             compacting: Default::default(),
+            uncommitted_mib: Arc::default(),
             cluster,
             quorum: None,
             throttle: Arc::default(),
@@ -320,6 +323,7 @@ impl<E: NetEnv> Shard<E> {
             partitions: Partitions::new(),
             moves: Moves::default(),
             unopened: RefCell::default(),
+            notices: Notices::new(options.uncommitted_mib.clone()),
             options,
             mesh: RefCell::new(None),
             stores,
@@ -329,7 +333,6 @@ impl<E: NetEnv> Shard<E> {
             deciding: Turns::new(DECIDING_MAX),
             lines: Lines::default(),
             peers: Peers::default(),
-            notices: Notices::default(),
             throttled: Throttled::default(),
             oversized: budget.account(Ipv4Addr::UNSPECIFIED.into()),
             budget,

@@ -34,6 +34,13 @@ impl Tenant {
         }
         Tenant(hasher.finish())
     }
+
+    /// Stands for the unknown client that uses a transactional id.
+    pub fn of_key(key: &str) -> Tenant {
+        let mut hasher = DefaultHasher::new();
+        (0u8, key).hash(&mut hasher);
+        Tenant(hasher.finish())
+    }
 }
 
 /// The address that identifies a host. An IPv6 host has all addresses of a 64-bit network.

@@ -1,10 +1,11 @@
 //! Keeps the groups and transactions of a broker within `coordinator.state.bytes.max`.
 //!
-//! Only a request that adds state is charged, to the [share](crate::broker::shares) of the client that owns the
-//! group or transactional id: the first that made it grow here. Such requests also have each owner's state
-//! counted, once a second at most. Kafka has no such limit.
+//! Only a request that adds state is charged, to its client's [share](crate::broker::shares). Such requests also
+//! have the state counted, once a second at most. Each group and transactional id counts for the clients that
+//! made it grow. Kafka has no such limit.
 
 use std::cell::RefCell;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::PoisonError;
@@ -26,8 +27,59 @@ use crate::wire::ErrorCode;
 /// The least time between two counts.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
-/// For each machine, the owners by the hashes of their keys.
-pub(super) type Owners = RefCell<BTreeMap<TopicPartition, BTreeMap<u64, Tenant>>>;
+/// For each machine, the owners of its keys, by the hashes of those.
+pub(super) type Owners = RefCell<BTreeMap<TopicPartition, BTreeMap<u64, Vec<Owner>>>>;
+
+/// Most owners of a key. The smallest one gives way.
+const OWNERS_MAX: usize = 8;
+
+/// A client's part of a group or of a transactional id, in bytes.
+pub(super) struct Owner {
+    tenant: Tenant,
+    counted: usize,
+    /// The estimates since that count.
+    charged: usize,
+}
+
+fn charge(owners: &mut Vec<Owner>, tenant: Tenant, bytes: usize) {
+    if let Some(owner) = owners.iter_mut().find(|it| it.tenant == tenant) {
+        return owner.charged += bytes;
+    }
+    let mut new = Owner { tenant, counted: 0, charged: bytes };
+    if owners.len() == OWNERS_MAX {
+        owners.sort_by_key(|it| Reverse(it.counted + it.charged));
+        new.counted = owners.pop().map_or(0, |smallest| smallest.counted);
+    }
+    owners.reserve_exact(1);
+    owners.push(new);
+}
+
+/// The key has `bytes` now. Growth goes to the clients that were charged, and any other change to all.
+fn settle(owners: &mut [Owner], bytes: usize) {
+    let sum = |of: fn(&Owner) -> usize| owners.iter().map(of).sum::<usize>();
+    let (counted, charged) = (sum(|it| it.counted), sum(|it| it.charged));
+    let part = |all: usize, some: usize, of: usize| {
+        (all as u128 * some as u128 / of.max(1) as u128) as usize
+    };
+    for owner in owners {
+        let own = std::mem::take(&mut owner.charged);
+        owner.counted = match bytes.checked_sub(counted).filter(|_| charged > 0) {
+            Some(growth) => owner.counted + part(growth, own, charged),
+            None => part(bytes, owner.counted, counted),
+        };
+    }
+}
+
+/// The client that has most of a request's key, if any is known.
+pub(super) fn owner<E: NetEnv, M: Hosted<E>>(
+    shard: &Shard<E>,
+    id: TopicPartition,
+    request: &M::Request,
+) -> Option<Tenant> {
+    let all = M::host(shard).owners.borrow();
+    let owners = all.get(&id)?.get(&hash(M::key(request)))?;
+    owners.iter().max_by_key(|it| it.counted + it.charged).map(|it| it.tenant)
+}
 
 fn hash(key: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(key)
@@ -45,13 +97,16 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
         return Ok(());
     }
     let (now, max) = (shard.env().now(), shard.options().broker.coordinator_bytes_max);
-    let (owners, key) = (&M::host(shard).owners, hash(M::key(request)));
-    let tenant = owners.borrow().get(&id).and_then(|all| all.get(&key).copied()).unwrap_or(tenant);
     let mut locked = shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner);
     let (shares, count_at) = &mut *locked;
     let (is_taken, is_due) = (shares.take(tenant, growth, max), now >= *count_at);
     if is_taken {
-        owners.borrow_mut().entry(id).or_default().insert(key, tenant);
+        let mut all = M::host(shard).owners.borrow_mut();
+        charge(
+            all.entry(id).or_default().entry(hash(M::key(request))).or_default(),
+            tenant,
+            growth,
+        );
     }
     if is_due {
         *count_at = now.after(COUNT_EVERY);
@@ -125,12 +180,22 @@ async fn add<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, held: &mut Held) {
         machine.with_state(|hard, soft| {
             let mut all = host.owners.borrow_mut();
             let owners = all.entry(id).or_default();
-            let before = std::mem::take(owners);
+            let (mut sizes, mut unowned) = (BTreeMap::<u64, usize>::new(), 0);
             for (key, bytes) in M::sizes(hard, soft) {
-                let owner = before.get_key_value(&hash(key));
-                owners.extend(owner);
-                *held.entry(owner.map_or(Tenant::BROKER, |(_, it)| *it)).or_default() += bytes;
+                unowned += bytes;
+                if let Some((key, _)) = owners.get_key_value(&hash(key)) {
+                    *sizes.entry(*key).or_default() += bytes;
+                }
             }
+            owners.retain(|key, _| sizes.contains_key(key));
+            for (owners, bytes) in owners.values_mut().zip(sizes.into_values()) {
+                settle(owners, bytes);
+                for owner in owners {
+                    *held.entry(owner.tenant).or_default() += owner.counted;
+                    unowned -= owner.counted;
+                }
+            }
+            *held.entry(Tenant::BROKER).or_default() += unowned;
         });
         shard.env().turn().await;
     }
@@ -144,4 +209,22 @@ fn one_client_parks_half_of_the_requests_that_may_wait() {
     assert_eq!(places.len(), REQUESTS_WAITING_MAX / 2);
     drop(places);
     assert!(parked.0.borrow().is_empty());
+}
+
+#[test]
+fn a_key_counts_for_the_clients_that_made_it_grow() {
+    let [maker, other] = ["a", "b"].map(Tenant::of_key);
+    let mut owners = Vec::new();
+    let mut count = |tenant, charged, bytes| {
+        charge(&mut owners, tenant, charged);
+        settle(&mut owners, bytes);
+        Vec::from_iter(owners.iter().map(|it| it.counted))
+    };
+    assert_eq!(count(maker, 10, 100), [100]);
+    assert_eq!(count(other, 50, 1_000), [100, 900]);
+    assert_eq!(count(maker, 5_000, 1_000), [100, 900], "state that comes and goes");
+    assert_eq!(count(maker, 0, 100), [10, 90]);
+    for n in 0..2 * OWNERS_MAX {
+        assert!(count(Tenant::of_key(&n.to_string()), 1, 200 + n).len() <= OWNERS_MAX);
+    }
 }

@@ -49,6 +49,10 @@ impl<E: NetEnv> Hosted<E> for Transactions {
         shard.transactions()
     }
 
+    fn is_relayed(request: &Request) -> bool {
+        matches!(request, Request::AddPartitions(_))
+    }
+
     fn topic(shard: &Shard<E>) -> &InternalTopic {
         &shard.options().broker.transactions.topic
     }

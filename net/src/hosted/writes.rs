@@ -47,6 +47,11 @@ impl Debts {
     }
 }
 
+/// Whether the client is beyond its rate.
+pub(super) fn is_in_debt<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) -> bool {
+    shard.state::<Debts>().wait(tenant, shard.env().now()).is_some()
+}
+
 /// Waits until the client may write again. Its requests keep their order.
 pub(super) async fn turn<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) {
     let (env, queues) = (shard.env(), &shard.0.queues);

@@ -228,6 +228,23 @@ async fn back_pressure<E: NetEnv>(env: E, listener: E::Listener) {
     assert_eq!(read, all.len());
 }
 
+/// A write to a peer that has closed its half and does not read waits, and does not spin.
+async fn half_closed_readers<E: NetEnv>(env: E, listener: E::Listener) {
+    let (near, far) = pair(&env, &listener).await;
+    near.shutdown(Shutdown::Write);
+    let (all, mut polls) = (vec![0; 40 * MIB], 0);
+    let mut writes = Box::pin(write(&far, &all));
+    or(async { _ = (&mut writes).await }, pause(&env, 200)).await;
+    let counted = std::future::poll_fn(|cx| {
+        polls += 1;
+        writes.as_mut().poll(cx).map(drop)
+    });
+    or(counted, pause(&env, 300)).await;
+    assert!(polls < 30, "{polls}");
+    let (written, _) = zip(writes, read_exact(&near, all.len())).await;
+    written.unwrap();
+}
+
 /// A read that is given up has taken nothing.
 async fn dropped_reads<E: NetEnv>(env: E, listener: E::Listener) {
     const MESSAGES: usize = 4_000;
@@ -380,6 +397,7 @@ mod sim {
 
     suite! { on_a_node:
         full_duplex gathered_writes half_close endings_release_readers reset back_pressure
+        half_closed_readers
         dropped_reads refused many_connections lanes_in_order
     }
 }
@@ -401,6 +419,7 @@ mod epoll {
 
     suite! { on_a_shard:
         full_duplex gathered_writes half_close endings_release_readers reset back_pressure
+        half_closed_readers
         dropped_reads refused many_connections lanes_in_order
     }
 }
@@ -424,6 +443,7 @@ mod uring {
 
     suite! { on_a_shard:
         full_duplex gathered_writes half_close endings_release_readers reset back_pressure
+        half_closed_readers
         dropped_reads refused many_connections lanes_in_order
     }
 

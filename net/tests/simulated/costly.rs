@@ -78,7 +78,7 @@ fn a_topic_that_is_too_costly_for_the_ordinary_cleaner_is_compacted_all_the_same
         builder.push(&NewRecord { timestamp: Timestamp(1), key, value, headers: &[] }).unwrap();
         builder.build().expect("it is a batch")
     };
-    let (zeros, plain) = (batch(Codec::Zstd, 16 << 20), batch(Codec::None, 900_000));
+    let (zeros, plain) = (batch(Codec::Zstd, 1 << 20), batch(Codec::None, 900_000));
     Broker::start(1, 1, &[]).client(async |client| {
         let on = client.connect().await;
         create(&on, 1, &[("cleanup.policy", "compact"), ("segment.bytes", "1048576")]).await;

@@ -10,12 +10,14 @@ use engine::batch::{BatchBuilder, Codec, NewRecord};
 use engine::env::Env;
 use engine::env::sim::End;
 use engine::ids::{BrokerId, Offset, TopicPartition};
+use engine::log::{Bounds, Log, Shared};
 use futures_lite::future;
 use net::env::sim::SimNet;
 use net::replica::VERSION;
 use net::wire::ErrorCode;
 use net::wire::fetch::{FetchRequest, FetchResponse, ReplicaState, RequestPartition, RequestTopic};
 use net::wire::produce::{LeaderIdAndEpoch, NodeEndpoint, ProduceResponse};
+use replication::Partition;
 
 #[path = "replicas/log_dirs.rs"]
 mod log_dirs;
@@ -674,9 +676,29 @@ fn a_leader_without_followers_leaves_room_for_the_records_of_others() {
         while world.produce(&mut link, id, 1, &value).await.is_ok() {
             taken += value.len() as u64;
         }
-        assert!((CAPACITY / 128..CAPACITY / 32).contains(&taken), "{taken}");
+        assert!((CAPACITY / 8..CAPACITY / 4).contains(&taken), "{taken}");
         world.net.heal();
         world.settle(&[id]).await;
         world.produce(&mut link, id, 1, &value).await.expect("all is committed");
+    });
+}
+
+#[test]
+fn a_log_that_is_opened_again_knows_what_was_committed() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let ids = world.create(1).await;
+        produce_to_all(&world, &ids, -1, b"first").await;
+        world.settle(&ids).await;
+        let leader = world.leader(ids[0]).expect("there is one");
+        let partition = world.partition(leader, ids[0]).expect("open");
+        let (log, committed) = (partition.log(), partition.high_watermark());
+        assert!(committed > log.start());
+        partition.close().await.expect("a healthy device");
+        let (env, shared) = (world.machine(leader).env(), Shared::new(Bounds::default()));
+        let (log, _) =
+            Log::open(&env, log.dir(), ids[0], log.config(), &shared).await.expect("it opens");
+        let again = Partition::open(&env, log, leader, Default::default(), &Default::default());
+        assert_eq!(again.high_watermark(), committed);
     });
 }

@@ -1,12 +1,16 @@
 //! The partitions of a shard that have something to send. The code that sends proposals and runs
 //! fetch streams waits here, and checks only these partitions.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use engine::ids::TopicPartition;
 use engine::wait::{Turn, Turns, Watch};
+
+use super::uncommitted::OfShard;
 
 /// Most followers of a shard that move their log's start at a time.
 const DELETING_MAX: u64 = 8;
@@ -20,26 +24,35 @@ struct Inner {
     /// Raised with each notice.
     count: Watch,
     deleting: Turns,
-    /// The bytes that the shard's leaders have above their high watermarks.
-    uncommitted: Rc<Cell<u64>>,
+    uncommitted: Rc<OfShard>,
 }
 
 impl Default for Notices {
     fn default() -> Notices {
-        let deleting = Turns::new(DELETING_MAX);
-        let (noted, uncommitted) = Default::default();
-        Notices(Rc::new(Inner { noted, count: Watch::new(0), deleting, uncommitted }))
+        Notices::new(Arc::default())
     }
 }
 
 impl Notices {
+    /// The list of one shard. All shards of a broker get the same counter, which begins at zero.
+    pub fn new(uncommitted_mib: Arc<AtomicU64>) -> Notices {
+        let deleting = Turns::new(DELETING_MAX);
+        let uncommitted = Rc::new(OfShard::new(uncommitted_mib));
+        Notices(Rc::new(Inner {
+            noted: RefCell::default(),
+            count: Watch::new(0),
+            deleting,
+            uncommitted,
+        }))
+    }
+
     pub(super) fn note(&self, id: TopicPartition) {
         if self.0.noted.borrow_mut().insert(id) {
             self.0.count.raise(self.0.count.value() + 1);
         }
     }
 
-    pub(super) fn uncommitted(&self) -> Rc<Cell<u64>> {
+    pub(super) fn uncommitted(&self) -> Rc<OfShard> {
         self.0.uncommitted.clone()
     }
 

@@ -1,32 +1,59 @@
-//! Keeps a leader's uncommitted bytes to a small part of its disk's free space.
+//! Keeps a broker's uncommitted bytes to a part of its disk's free space.
 //!
 //! Retention deletes only committed records, and a record is committed only when followers have room for it.
 //! If each broker's disk were full of its own uncommitted records, none could ever make room.
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::ids::Offset;
 
-/// The uncommitted bytes of a shard and of the partition count this many times against the free space.
-/// One partition stops at a 64th. Its own bytes count twice, so that those that keep up go on.
-const WEIGHT: u64 = 32;
+/// The broker's uncommitted bytes count this many times against the free space: its peers have as many.
+const WEIGHT: u64 = 3;
+/// A partition with less than this part of the free space uncommitted goes on, whatever others have.
+const SMALL_PART: u64 = 4_096;
+
+/// The bytes that the leaders of one shard have above their high watermarks.
+pub(super) struct OfShard {
+    bytes: Cell<u64>,
+    /// The sum over all shards, in whole mebibytes, so that they seldom write to it.
+    mib_of_broker: Arc<AtomicU64>,
+}
+
+impl OfShard {
+    pub fn new(mib_of_broker: Arc<AtomicU64>) -> OfShard {
+        OfShard { bytes: Cell::new(0), mib_of_broker }
+    }
+
+    fn exchange(&self, old: u64, new: u64) {
+        let before = self.bytes.replace(self.bytes.get() + new - old);
+        let more = (self.bytes.get() >> 20).wrapping_sub(before >> 20);
+        if more != 0 {
+            self.mib_of_broker.fetch_add(more, Ordering::Relaxed);
+        }
+    }
+}
 
 /// An estimate of the bytes that a leader has appended above its high watermark.
 pub(super) struct Uncommitted {
     bytes: Cell<u64>,
     high_watermark: Cell<Offset>,
-    of_shard: Rc<Cell<u64>>,
+    of_shard: Rc<OfShard>,
 }
 
 impl Uncommitted {
-    pub fn new(of_shard: Rc<Cell<u64>>) -> Uncommitted {
+    pub fn new(of_shard: Rc<OfShard>) -> Uncommitted {
         Uncommitted { bytes: Cell::new(0), high_watermark: Cell::new(Offset::ZERO), of_shard }
     }
 
-    /// Whether another batch may follow. One is always taken.
+    /// Whether another batch may follow. The partition's own bytes count once more, so that the one
+    /// that is furthest ahead stops first.
     pub fn fits(&self, free_bytes: u64) -> bool {
-        self.bytes.get() == 0 || (self.of_shard.get() + self.bytes.get()) * WEIGHT <= free_bytes
+        let of_broker = || self.of_shard.mib_of_broker.load(Ordering::Relaxed) << 20;
+        self.bytes.get() <= free_bytes / SMALL_PART
+            || of_broker() * WEIGHT + self.bytes.get() <= free_bytes
     }
 
     pub fn on_append(&self, bytes: usize) {
@@ -49,7 +76,7 @@ impl Uncommitted {
     }
 
     fn set(&self, bytes: u64) {
-        self.of_shard.update(|sum| sum + bytes - self.bytes.replace(bytes));
+        self.of_shard.exchange(self.bytes.replace(bytes), bytes);
     }
 }
 
