@@ -57,6 +57,23 @@ def trial_strangers():
     node.kill()
 
 
+def trial_users_on_the_listener_of_peers():
+    (node,) = cluster("peers", 1, "SASL_PLAINTEXT", {"shards": 1, "shard.queued.bytes.max": 8 << 20})
+
+    def is_read(client):
+        client.socket.settimeout(3)
+        try:
+            client.socket.sendall(pack(">i", 41 << 20) + bytes(40 << 20))
+        except OSError:
+            return False
+        return True
+
+    clients = [node.login("alice", "REPLICATION") for _ in range(6)]
+    assert not all(map(is_read, clients))
+    yield "a user who is no node has a client's part of the memory there"
+    node.kill()
+
+
 def rate_of(quota, clients, use):
     """Uses two and a half seconds of a quota, by all clients in turn and without a pause. The first second is the burst."""
     begun, used = time.monotonic(), 0

@@ -4,9 +4,12 @@ import http.server
 import json
 import os
 import re
+import select
+import signal
 import threading
 import time
 from base64 import urlsafe_b64encode
+from struct import pack
 
 from .client import CLOSED, ILLEGAL_STATE, LOGIN_FAILED, PASSWORDS, TOPIC_DENIED, UNSUPPORTED_MECHANISM, WRITE, outcome
 from .node import WORK, Node, equal, openssl, wait_for
@@ -128,6 +131,34 @@ class Keys(http.server.SimpleHTTPRequestHandler):
 
     def log_message(self, *_):
         pass
+
+
+def trial_forged_tokens():
+    (WORK / "forged.json").write_text(json.dumps({"keys": [{"kty": "RSA", "kid": "one", "n": encoded(b"\xff" * 256), "e": "AQAB"}]}))
+    node = Node("forged", {"CLIENT": "SASL_PLAINTEXT"}, {
+        "shards": 1,
+        "sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER",
+        "sasl.oauthbearer.jwks.endpoint.url": f"file://{WORK}/forged.json",
+        "sasl.oauthbearer.expected.audience": "kafka",
+        "sasl.oauthbearer.expected.issuer": "issuer",
+    }).start().ready()
+    token = f"n,,\1auth=Bearer {encoded({'alg': 'RS256', 'slow': [[[]]] * 1900})}.e30.AA\1\1".encode()
+    user, crowd, ready = node.login(), [node.connect(source="127.0.0.2") for _ in range(200)], select.epoll()
+    for client in crowd:
+        client.handshake("OAUTHBEARER")
+    # The node finds all requests at once, the user's last. The kernel lists the responses in their order.
+    node.process.send_signal(signal.SIGSTOP)
+    for client in [*crowd, user]:
+        ready.register(client.socket, select.EPOLLIN | select.EPOLLONESHOT)
+        client.socket.sendall(client.frame(18, 0, b"") if client is user else client.frame(36, 1, pack(">i", len(token)) + token))
+    node.process.send_signal(signal.SIGCONT)
+    order = []
+    while user.socket.fileno() not in order:
+        order += [fd for fd, _ in ready.poll(30) or [(user.socket.fileno(), 0)]]
+    ahead = order.index(user.socket.fileno())
+    assert ahead < len(crowd) // 2, ahead
+    yield f"a user waits for {ahead} of {len(crowd)} forged tokens"
+    node.kill()
 
 
 def trial_sessions():

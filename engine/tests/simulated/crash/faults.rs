@@ -269,6 +269,8 @@ fn fill_in(seed: u64, world: World) -> Kept {
         life.append_one().map(drop)
     });
     lived.expect("nobody ends the node")?;
+    // A fault that has not struck yet belongs to this life (seed 1,218). The capacity stays.
+    disk.heal();
     world.note_durable();
     world.after(if random.chance(1, 2) { End::Kill } else { End::PowerCut })
 }
