@@ -128,7 +128,7 @@ pub trait Footprint: Machine {
         hard: &'s Self::Hard,
         soft: &'s Self::Soft,
     ) -> impl Iterator<Item = (&'s str, usize)>;
-    /// The key of a request that has [growth](Footprint::growth).
+    /// The key of a request of a kind that may have [growth](Footprint::growth).
     fn key(request: &Self::Request) -> &str;
     /// The bytes that a request would add: none if it only uses state that is there.
     fn growth(hard: &Self::Hard, soft: &Self::Soft, request: &Self::Request) -> usize;

@@ -60,6 +60,10 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     fn is_relayed(_request: &Self::Request) -> bool {
         false
     }
+    /// Whether a request makes its sender the only user of its key.
+    fn takes_over(_request: &Self::Request) -> bool {
+        false
+    }
     /// The bytes that a request has to write because of its own length.
     fn carries(_request: &Self::Request) -> usize {
         0
@@ -272,11 +276,17 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
     let (mut tenant, mut debtor) = (tenant, tenant);
+    if M::takes_over(&request) {
+        memory::take_over::<E, M>(shard, id, tenant, &request);
+    }
     if M::is_relayed(&request) {
-        // The sender may be a broker, whose few places for such calls must not wait for one client.
-        let owner = memory::owner::<E, M>(shard, id, &request);
-        tenant = owner.unwrap_or(tenant);
-        debtor = owner.unwrap_or_else(|| Tenant::of_key(M::key(&request)));
+        if tenant == Tenant::BROKER {
+            // The other broker does not say who its client is.
+            let owner = memory::owner::<E, M>(shard, id, &request);
+            tenant = owner.unwrap_or_else(|| Tenant::of_key(""));
+            debtor = owner.unwrap_or_else(|| Tenant::of_key(M::key(&request)));
+        }
+        // A broker has few places for such calls, so none waits.
         if M::writes(&request) && writes::is_in_debt(shard, debtor) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }

@@ -75,11 +75,9 @@ pub struct Replica {
     role: Role,
     /// The high watermark while there is no role, and until a role has its own.
     ///
-    /// It is not stored on the device, because no decision depends on it. Logs are truncated by
-    /// epoch only, and the committed end follows from the durable ends of the in-sync replicas.
-    /// After a restart it begins at the log start and recovers with the other replicas' first
-    /// promises (at once if there are none). The price: if a broker returns alone to a partition
-    /// whose `min.insync.replicas` is 2, consumers see nothing until a second broker returns.
+    /// No decision depends on storing it: logs are truncated by epoch only, and the committed end follows
+    /// from the durable ends of the in-sync replicas. After a restart it begins at the value in the log's
+    /// checkpoint. A broker that returns alone, below `min.insync.replicas`, serves records up to there.
     high_watermark: Offset,
 }
 

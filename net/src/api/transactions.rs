@@ -22,6 +22,7 @@ use super::groups::ENTRIES_MAX;
 use super::producers;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::hosted::groups::OFFSETS_TOPIC;
 use crate::hosted::transactions::TRANSACTIONS_TOPIC;
@@ -175,9 +176,8 @@ async fn add<E: NetEnv>(
         verify_only: transaction.verify_only,
     };
     let request = Request::AddPartitions(vec![add]);
-    match ask::<E, Transactions>(shard, context.tenant(), transaction.transactional_id, request)
-        .await
-    {
+    let tenant = if version < BATCHED_VERSION_MIN { context.tenant() } else { Tenant::BROKER };
+    match ask::<E, Transactions>(shard, tenant, transaction.transactional_id, request).await {
         Ok(Reply::PartitionsAdded(all)) => match all.into_iter().next().expect("one was asked").1 {
             Ok(missing) => Added::But(missing),
             Err(fault) => {

@@ -17,6 +17,8 @@ use engine::batch::{
 use engine::env::Queue;
 use engine::ids::TopicPartition;
 use engine::log::{AppendError, Aside};
+use engine::time::Instant;
+use futures_lite::future;
 use replication::partition::{Guard, Refused};
 use replication::{Acks, Partition, Ticket};
 
@@ -171,12 +173,7 @@ impl Appending {
         while self.is_held_up || !self.begin(shard).await {
             let part = &self.call.parts[self.appended.len()];
             let until = *until.get_or_insert_with(|| shard.env().now().after(AHEAD_WAIT_MAX));
-            while shard.0.partitions.opened(part.id).is_some_and(|it| has_to_wait(&it))
-                && shard.env().now() < until
-            {
-                shard.env().sleep_until(shard.env().now().after(AHEAD_PAUSE)).await;
-            }
-            let done = Box::pin(aside(shard, &self.call, part, &mut self.inflatable)).await;
+            let done = Box::pin(aside(shard, &self.call, part, &mut self.inflatable, until)).await;
             self.appended.push(done);
             self.is_held_up = false;
         }
@@ -184,9 +181,10 @@ impl Appending {
     }
 }
 
-/// Longest wait of a request for followers that are too far behind, and the pause between two looks.
+/// Longest wait of a request for followers that are too far behind, and the pause between two looks
+/// while the high watermark stands still.
 const AHEAD_WAIT_MAX: Duration = Duration::from_secs(5);
-const AHEAD_PAUSE: Duration = Duration::from_millis(5);
+const AHEAD_PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether a batch would be refused now, and followers may soon change that. A producer without
 /// acknowledgements or idempotence is better slowed down than refused.
@@ -276,12 +274,13 @@ fn in_turn<E: NetEnv>(
     Some(ticket)
 }
 
-/// The same on another thread, however long it takes.
+/// The same on another thread, however long it takes. It waits for followers at most `until` then.
 async fn aside<E: NetEnv>(
     shard: &Shard<E>,
     call: &ProduceCall,
     part: &Part,
     inflatable: &mut u64,
+    until: Instant,
 ) -> Result<Ticket, Failure> {
     let Target { partition, rules, how } = target(shard, call, part)?;
     let (sent, mut left) = (Sent(call.frame.clone(), part.range.clone()), *inflatable);
@@ -294,6 +293,16 @@ async fn aside<E: NetEnv>(
         let is_long = bytes > RECOMPRESSED_SOON_BYTES_MAX;
         let kind = if is_long { Aside::Long } else { Aside::Pack };
         kept = queued(shard, call.tenant, kind, move || kept.recompress(how, &rules)).await?;
+    }
+    let env = shard.env();
+    while has_to_wait(&partition) && env.now() < until {
+        let (watch, pause) = (partition.watch(), env.sleep_until(env.now().after(AHEAD_PAUSE)));
+        let moved = async {
+            if watch.reach(watch.value() + 1).await.is_err() {
+                future::pending().await
+            }
+        };
+        future::or(moved, pause).await;
     }
     append(shard, &partition, &kept.batch(), call, part.guard)
 }

@@ -20,7 +20,7 @@ use engine::ids::TopicPartition;
 
 use super::Hosted;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
+use crate::broker::shares::{CORRECTION_MAX, Tenant};
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
@@ -46,7 +46,7 @@ fn charge(owners: &mut Vec<Owner>, tenant: Tenant, bytes: usize) {
         return owner.charged += bytes;
     }
     let mut new = Owner { tenant, counted: 0, charged: bytes };
-    if owners.len() == OWNERS_MAX {
+    if owners.len() >= OWNERS_MAX {
         owners.sort_by_key(|it| Reverse(it.counted + it.charged));
         new.counted = owners.pop().map_or(0, |smallest| smallest.counted);
     }
@@ -55,9 +55,14 @@ fn charge(owners: &mut Vec<Owner>, tenant: Tenant, bytes: usize) {
 }
 
 /// The key has `bytes` now. Growth goes to the clients that were charged, and any other change to all.
-fn settle(owners: &mut [Owner], bytes: usize) {
+fn settle(owners: &mut Vec<Owner>, bytes: usize) {
     let sum = |of: fn(&Owner) -> usize| owners.iter().map(of).sum::<usize>();
-    let (counted, charged) = (sum(|it| it.counted), sum(|it| it.charged));
+    let (mut counted, charged) = (sum(|it| it.counted), sum(|it| it.charged));
+    if counted == 0 && bytes > charged * CORRECTION_MAX as usize {
+        // The key was loaded from the log, and nobody knows who made it so large.
+        counted = bytes - charged;
+        owners.push(Owner { tenant: Tenant::BROKER, counted, charged: 0 });
+    }
     let part = |all: usize, some: usize, of: usize| {
         (all as u128 * some as u128 / of.max(1) as u128) as usize
     };
@@ -78,7 +83,20 @@ pub(super) fn owner<E: NetEnv, M: Hosted<E>>(
 ) -> Option<Tenant> {
     let all = M::host(shard).owners.borrow();
     let owners = all.get(&id)?.get(&hash(M::key(request)))?;
-    owners.iter().max_by_key(|it| it.counted + it.charged).map(|it| it.tenant)
+    let clients = owners.iter().filter(|it| it.tenant != Tenant::BROKER);
+    clients.max_by_key(|it| it.counted + it.charged).map(|it| it.tenant)
+}
+
+/// Passes all of a request's key to its sender.
+pub(super) fn take_over<E: NetEnv, M: Hosted<E>>(
+    shard: &Shard<E>,
+    id: TopicPartition,
+    tenant: Tenant,
+    request: &M::Request,
+) {
+    let mut all = M::host(shard).owners.borrow_mut();
+    let owners = all.get_mut(&id).and_then(|all| all.get_mut(&hash(M::key(request))));
+    owners.into_iter().flatten().for_each(|owner| owner.tenant = tenant);
 }
 
 fn hash(key: &str) -> u64 {
@@ -214,7 +232,10 @@ fn one_client_parks_half_of_the_requests_that_may_wait() {
 #[test]
 fn a_key_counts_for_the_clients_that_made_it_grow() {
     let [maker, other] = ["a", "b"].map(Tenant::of_key);
-    let mut owners = Vec::new();
+    let (mut owners, mut loaded) = (Vec::new(), Vec::new());
+    charge(&mut loaded, maker, 10);
+    settle(&mut loaded, 1_000);
+    assert_eq!((loaded[0].counted, loaded[1].counted), (10, 990));
     let mut count = |tenant, charged, bytes| {
         charge(&mut owners, tenant, charged);
         settle(&mut owners, bytes);

@@ -49,6 +49,10 @@ impl<E: NetEnv> Hosted<E> for Transactions {
         shard.transactions()
     }
 
+    fn takes_over(request: &Request) -> bool {
+        matches!(request, Request::InitProducerId(_))
+    }
+
     fn is_relayed(request: &Request) -> bool {
         matches!(request, Request::AddPartitions(_))
     }
