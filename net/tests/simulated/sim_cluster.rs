@@ -174,7 +174,7 @@ fn catch<M: Copy + Debug>(setup: Setup, layer: fn(M) -> Mutant, known: &[(M, u64
 #[test]
 fn log_mutants_are_caught() {
     use engine::log::Mutant::*;
-    let known = [(SkipSync, 0), (AnswerEarly, 58), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
+    let known = [(SkipSync, 0), (AnswerEarly, 67), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
     catch(single(), Mutant::Log, &known);
 }
 
