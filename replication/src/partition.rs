@@ -35,8 +35,8 @@ pub mod notices;
 pub mod replicate;
 pub mod ticket;
 pub mod transactions;
-pub mod uncommitted;
-mod verifications;
+mod uncommitted;
+pub mod verifications;
 
 pub use notices::Notices;
 pub use replicate::{Accepted, FollowNews};

@@ -160,7 +160,7 @@ impl<E: Env> Control<E> {
         inner.driver.enqueue(request)?.reply().await
     }
 
-    /// The last of a volume is for registrations, elections and deletions: without them nobody could make
+    /// The last of a volume is for registrations, failovers and deletions: without them nobody could make
     /// room. A few short changes pass as well, such as a retention or a quota.
     async fn has_space_for(&self, request: &Request) -> bool {
         let may_repair = match request {
