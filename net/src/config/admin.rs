@@ -46,6 +46,8 @@ pub struct BalanceConfig {
     pub throttle_bytes: u64,
     /// Most replicas that move at once.
     pub moves_max: usize,
+    /// No move fills a disk beyond this, in percent of its volume.
+    pub fill_percent_max: u8,
 }
 
 /// `balance.mode`.
@@ -67,6 +69,7 @@ impl Default for BalanceConfig {
             threshold_percent: 10,
             throttle_bytes: 50 << 20,
             moves_max: 4,
+            fill_percent_max: 85,
         }
     }
 }
@@ -188,4 +191,13 @@ pub(super) const MOVES: Setting = row(
     "replicas",
     "Most replicas that the balancer moves at once.",
     Apply::Number(|config, n| config.balance.moves_max = n as usize),
+);
+
+pub(super) const FILL: Setting = row(
+    "balance.fill.percent.max",
+    Values::Number(1, 100),
+    "85",
+    "percent",
+    "The balancer fills no disk beyond this.",
+    Apply::Number(|config, n| config.balance.fill_percent_max = n as u8),
 );

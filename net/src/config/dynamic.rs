@@ -21,10 +21,11 @@ pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// Rows of [`settings::SETTINGS`] that change at any time.
-const OF_THE_TABLE: [&str; 12] = [
+const OF_THE_TABLE: [&str; 13] = [
     admin::INTERVAL.name,
     admin::BALANCE.name,
     admin::MOVES.name,
+    admin::FILL.name,
     admin::THRESHOLD.name,
     admin::THROTTLE.name,
     "log.cleaner.backoff.ms",

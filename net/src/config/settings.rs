@@ -161,6 +161,7 @@ pub static SETTINGS: &[Setting] = &[
     admin::THRESHOLD,
     admin::THROTTLE,
     admin::MOVES,
+    admin::FILL,
     row(
         "broker.rack",
         Values::Text,

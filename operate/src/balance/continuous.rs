@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use net::config::admin::{BalanceConfig, BalanceMode};
 use net::process::Node;
 
+use super::layout::FillMax;
 use super::observe::{self, Sample};
 use super::plan::{Move, Plan};
 use super::{BalanceError, execute, throttle};
@@ -66,6 +67,7 @@ fn round(
 ) -> Result<(), BalanceError> {
     let admin = &mut Admin::new(Target::of_node(node)?);
     let (mut layout, earlier) = (observe::layout(admin)?, sample.take());
+    layout.fill_max = FillMax(config.fill_percent_max);
     if config.mode == BalanceMode::On {
         throttle::restore(admin, &layout)?;
     }

@@ -43,8 +43,8 @@ pub fn plan_undo(mut layout: Layout, id: i32) -> Plan {
     layout.brokers.entry(id).and_modify(|broker| broker.is_cordoned = false);
     let mut plan = Plan::new(layout);
     for topic in plan.after.partitions.chunk_by_mut(|a, b| a.topic == b.topic) {
-        let brokers = plan.before.brokers.clone();
-        let mut part = Plan::new(Layout { brokers, partitions: topic.to_vec() });
+        let (brokers, fill_max) = (plan.before.brokers.clone(), plan.before.fill_max);
+        let mut part = Plan::new(Layout { brokers, partitions: topic.to_vec(), fill_max });
         part.spread_leaders(0.0, |it| it.on(id).is_some());
         topic.swap_with_slice(&mut part.after.partitions);
     }
@@ -69,9 +69,8 @@ pub fn blocker(
     } else if it.leader.is_none() {
         (false, "has no leader".into())
     } else if replicas {
-        let why = "has nowhere to go: each other broker has it, is drained, lacks room or would \
-                   worsen its racks; add a broker, or choose with `ringbolt cluster move`";
-        (true, why.into())
+        let remedy = "add a broker, or choose with `ringbolt cluster move`";
+        (true, format!("has nowhere to go: {}; {remedy}", obstacles(layout, it)))
     } else if factor <= needed {
         let remedy = "add a replica with `ringbolt cluster move`, or drain with --replicas";
         (true, format!("needs {needed} in sync (min.insync.replicas) of {factor} in all; {remedy}"))
@@ -86,6 +85,21 @@ pub fn blocker(
         return None;
     };
     Some(Blocker { why: format!("{it} {why}"), is_lasting })
+}
+
+/// Why the brokers that lack a partition cannot take it.
+fn obstacles(layout: &Layout, it: &Partition) -> String {
+    let others = layout.brokers.iter().filter(|(id, _)| it.on(**id).is_none());
+    let each = Vec::from_iter(others.map(|(id, broker)| {
+        if broker.is_cordoned {
+            format!("broker {id} is drained")
+        } else if broker.disks.iter().all(|disk| disk.room(layout.fill_max) <= it.bytes) {
+            format!("it would fill broker {id} beyond {}", layout.fill_max)
+        } else {
+            format!("broker {id} would worsen its racks")
+        }
+    }));
+    if each.is_empty() { "every broker that is up has it".into() } else { each.join(", ") }
 }
 
 fn absent(layout: &Layout, ids: &[i32]) -> String {

@@ -109,7 +109,8 @@ pub(super) fn outdated(plan: &Plan, wave: &[Move<'_>], now: &Layout) -> Option<S
             let bytes = arriving.entry((copy.broker, copy.disk)).or_default();
             *bytes = bytes.saturating_add(it.bytes);
             let disks = now.disk(copy).zip(plan.before.disk(copy));
-            if !disks.is_some_and(|(now, then)| now.path == then.path && *bytes < now.room()) {
+            let max = plan.before.fill_max;
+            if !disks.is_some_and(|(now, then)| now.path == then.path && *bytes < now.room(max)) {
                 return Some(format!("the room on broker {}", copy.broker));
             }
         }

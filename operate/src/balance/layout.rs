@@ -3,10 +3,25 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use net::config::admin::BalanceConfig;
+
 use crate::admin::TopicPartition;
 
-/// No move fills a disk beyond this, in percent of its volume.
-pub const FILL_PERCENT_MAX: u64 = 85;
+/// No move fills a disk beyond this, in percent of its volume (`balance.fill.percent.max`, `--fill-max`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FillMax(pub u8);
+
+impl Default for FillMax {
+    fn default() -> FillMax {
+        FillMax(BalanceConfig::default().fill_percent_max)
+    }
+}
+
+impl fmt::Display for FillMax {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}% (see --fill-max)", self.0)
+    }
+}
 
 /// Brokers and partitions at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -15,6 +30,8 @@ pub struct Layout {
     pub brokers: BTreeMap<i32, Broker>,
     /// All partitions, sorted by topic and index.
     pub partitions: Vec<Partition>,
+    /// The limit for plans on this layout.
+    pub fill_max: FillMax,
 }
 
 /// A broker that answers.
@@ -46,8 +63,8 @@ impl Disk {
     }
 
     /// Bytes that may move here. A disk of unknown size takes none.
-    pub fn room(&self) -> u64 {
-        (self.total / 100 * FILL_PERCENT_MAX).saturating_sub(self.used)
+    pub fn room(&self, max: FillMax) -> u64 {
+        (self.total / 100 * u64::from(max.0)).saturating_sub(self.used)
     }
 }
 

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::layout::{Disk, FILL_PERCENT_MAX, Layout, Partition, Replica};
+use super::layout::{Disk, Layout, Partition, Replica};
 use super::scales::Scales;
 
 /// Sizes matter less where the average broker holds fewer bytes than this.
@@ -175,7 +175,7 @@ impl Plan {
                     "broker {id} is unknown, down or drained; choose from {open:?}"
                 ));
             }
-            let full = || format!("it would fill broker {id} beyond {FILL_PERCENT_MAX}%");
+            let full = || format!("it would fill broker {id} beyond {}", self.before.fill_max);
             replicas.push(self.place(at, id).ok_or_else(full)?);
         }
         let it = &mut self.after.partitions[at];
@@ -195,8 +195,9 @@ impl Plan {
         let disk = paths.iter().position(|one| *one == path.trim_end_matches('/'));
         let disk =
             disk.ok_or_else(|| format!("broker {broker} works with {}", paths.join(", ")))?;
-        if it.replicas[slot].disk != Some(disk) && disks[disk].room() <= it.bytes {
-            return Err(format!("it would fill {path} beyond {FILL_PERCENT_MAX}%"));
+        let max = self.before.fill_max;
+        if it.replicas[slot].disk != Some(disk) && disks[disk].room(max) <= it.bytes {
+            return Err(format!("it would fill {path} beyond {max}"));
         }
         self.put(at, slot, Replica { broker, disk: Some(disk) });
         Ok(())
@@ -224,7 +225,8 @@ impl Plan {
     fn emptiest(&self, broker: i32, bytes: u64) -> Option<Replica> {
         let (now, then) = (self.before.brokers.get(&broker)?, self.after.brokers.get(&broker)?);
         let needs = |disk| self.arriving.get(&(broker, disk)).unwrap_or(&0).saturating_add(bytes);
-        let fit = (0..now.disks.len()).filter(|&disk| needs(disk) < now.disks[disk].room());
+        let room = |disk: usize| now.disks[disk].room(self.before.fill_max);
+        let fit = (0..now.disks.len()).filter(|&disk| needs(disk) < room(disk));
         let disk = fit.min_by(|a, b| then.disks[*a].fill().total_cmp(&then.disks[*b].fill()))?;
         Some(Replica { broker, disk: Some(disk) })
     }

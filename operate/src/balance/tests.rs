@@ -6,7 +6,7 @@ use engine::env::sim::{Random, Stream};
 
 use super::drain::{self, Blocker};
 use super::execute::{self, ELECTIONS_MAX, STALL_MAX};
-use super::layout::{Broker, Disk, FILL_PERCENT_MAX, Layout, Partition, Replica};
+use super::layout::{Broker, Disk, FillMax, Layout, Partition, Replica};
 use super::plan::Plan;
 use super::throttle;
 
@@ -15,7 +15,7 @@ const GIB: u64 = 1 << 30;
 fn brokers(count: i32) -> Layout {
     let disks = vec![Disk { path: "/d".into(), total: 1 << 50, used: 0 }];
     let brokers = (0..count).map(|id| (id, Broker { disks: disks.clone(), ..Broker::default() }));
-    Layout { brokers: brokers.collect(), partitions: Vec::new() }
+    Layout { brokers: brokers.collect(), ..Layout::default() }
 }
 
 /// Adds a partition on the first disk of each of `ids`.
@@ -70,7 +70,7 @@ fn assert_safe(plan: &Plan, seed: u64) {
             assert!(peak.is_open(copy.broker), "seed {seed}: onto a drained broker");
             let disk = &mut peak.brokers.get_mut(&copy.broker).unwrap().disks[copy.disk.unwrap()];
             disk.used += step.to.bytes;
-            assert!(disk.used * 100 <= disk.total * FILL_PERCENT_MAX, "seed {seed}: {disk:?}");
+            assert!(disk.used * 100 <= disk.total * 85, "seed {seed}: {disk:?}");
         }
     }
 }
@@ -190,6 +190,19 @@ fn a_stop_is_safe_only_with_enough_others_in_sync() {
     layout.partitions[0].isr = vec![1, 0];
     assert_eq!(lasting(&layout, 2), Some(false));
     assert_eq!(layout.trouble().unwrap(), "t-0 is not in sync on broker 2");
+}
+
+#[test]
+fn a_drain_names_the_full_disk_and_the_operator_may_raise_the_limit() {
+    let mut layout = brokers(2);
+    add(&mut layout, &[0], GIB, 0);
+    layout.brokers.get_mut(&1).unwrap().disks[0].used = (1 << 50) / 100 * 90;
+    let plan = drain::plan(layout.clone(), 0, true);
+    let why = drain::blocker(&plan.after, &plan.after.partitions[0], 0, 1, true).unwrap().why;
+    assert!(why.contains("it would fill broker 1 beyond 85% (see --fill-max)"), "{why}");
+    let plan = drain::plan(Layout { fill_max: FillMax(91), ..layout.clone() }, 0, true);
+    assert_eq!(plan.after.partitions[0].brokers(), [1]);
+    assert_eq!(execute::outdated(&plan, &plan.moves(), &layout), None);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::output::{self, Confirm, Format};
 use super::{Connection, Outcome};
 use crate::admin::Admin;
-use crate::balance::layout::{Layout, Partition};
+use crate::balance::layout::{FillMax, Layout, Partition};
 use crate::balance::observe::{self, Sample};
 use crate::balance::plan::{Move, Plan};
 use crate::balance::{BalanceError, execute, throttle};
@@ -28,6 +28,9 @@ pub(super) struct Pace {
     /// Most replicas that move at once
     #[arg(long, default_value_t = 4, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1000))]
     moves_max: u16,
+    /// No move fills a disk beyond this
+    #[arg(long, default_value_t = FillMax::default().0, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
+    fill_max: u8,
     #[command(flatten)]
     pub confirm: Confirm,
 }
@@ -118,12 +121,17 @@ impl MoveOne {
 }
 
 impl Pace {
+    /// The cluster now, with the operator's limit for its disks.
+    pub fn layout(&self, admin: &mut Admin) -> Outcome<Layout> {
+        Ok(Layout { fill_max: FillMax(self.fill_max), ..observe::layout(admin)? })
+    }
+
     /// Waits for the wave of an interrupted run, and takes back its throttles.
     fn resume(&self, admin: &mut Admin) -> Outcome<Layout> {
         let (began, mut has_told) = (Instant::now(), false);
         output::progress("waiting", |_| {
             loop {
-                let layout = observe::layout(admin)?;
+                let layout = self.layout(admin)?;
                 if self.dry_run || !throttle::restore(admin, &layout)? {
                     return Ok(layout);
                 } else if !std::mem::replace(&mut has_told, true) {

@@ -9,7 +9,7 @@ use super::{Connection, Outcome, output};
 use crate::admin::Admin;
 use crate::balance::drain::{self, Blocker};
 use crate::balance::layout::Layout;
-use crate::balance::{BalanceError, execute, observe, throttle};
+use crate::balance::{BalanceError, execute, throttle};
 use crate::units;
 
 /// Blockers that are listed for people.
@@ -35,7 +35,7 @@ pub(super) struct Drain {
 impl Drain {
     pub(super) fn run(self, connection: &Connection) -> Outcome {
         let (admin, id) = (&mut connection.admin()?, self.id);
-        let layout = observe::layout(admin)?;
+        let layout = self.pace.layout(admin)?;
         let is_up = layout.brokers.contains_key(&id);
         if admin.cluster()?.broker(id).is_none() && layout.share(id).replicas == 0 {
             return Err(format!(
@@ -92,7 +92,7 @@ impl Drain {
                 return Ok(drain::blockers(admin, &plan.before, self.id, self.replicas)?);
             }
             match self.pace.execute(admin, &plan, false) {
-                Ok(()) | Err(BalanceError::Changed(_)) => layout = observe::layout(admin)?,
+                Ok(()) | Err(BalanceError::Changed(_)) => layout = self.pace.layout(admin)?,
                 Err(error) => return Err(error.into()),
             }
         }
@@ -106,7 +106,7 @@ impl Drain {
     ) -> Outcome<Vec<Blocker>> {
         let (mut since, mut told) = (None, String::new());
         loop {
-            let layout = observe::layout(admin)?;
+            let layout = self.pace.layout(admin)?;
             let blockers = look(admin, layout)?;
             let since = *since.get_or_insert_with(Instant::now);
             if blockers.first().is_none_or(|it| it.is_lasting) || since.elapsed() >= self.wait {
@@ -135,7 +135,7 @@ impl Drain {
                 Ok(Vec::from_iter((!now.is_open(id)).then(|| marked.clone())))
             })?;
         }
-        let plan = drain::plan_undo(observe::layout(admin)?, id);
+        let plan = drain::plan_undo(self.pace.layout(admin)?, id);
         connection.show(&as_json(&plan), as_text(&plan))?;
         if self.pace.dry_run {
             return Ok(());
