@@ -167,7 +167,7 @@ pub trait Env: Clone + 'static {
     fn turn(&self) -> impl Future<Output = ()>;
     /// Runs work that would stall the shard for more than a turn on one of its blocking threads.
     /// Those threads also wait for devices: see [`crate::log::Shared::aside`]. Started work runs to
-    /// its end, even if the caller stops waiting.
+    /// its end, even if the caller stops waiting: see [`crate::wait::Turn::apart`].
     fn apart<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

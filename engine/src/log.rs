@@ -159,8 +159,7 @@ impl<E: Env> Shared<E> {
         kind: Aside,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let _turn = self.aside[kind as usize].take().await;
-        env.apart(work).await
+        self.aside[kind as usize].take().await.apart(env, work).await
     }
 
     /// The shard's journal, if there is one.

@@ -9,6 +9,8 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
+use crate::env::{Env, Queue};
+
 /// A number that only rises, and the tasks that wait for it to reach theirs.
 ///
 /// It can be *closed*, after which nothing more will be reached: waiters get [`Closed`].
@@ -244,6 +246,27 @@ impl Turns {
     }
 }
 
+impl Turn {
+    /// Spends the turn on work for a blocking thread. That work cannot be cancelled, so the turn lasts
+    /// until its end, even if the caller stops waiting. Callers that leave would take all threads otherwise.
+    pub async fn apart<E: Env, T: Send + 'static>(
+        self,
+        env: &E,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let done = Rc::new((Watch::new(0), Cell::new(None)));
+        let (its_env, its_done) = (env.clone(), done.clone());
+        env.spawn(Queue::Request, async move {
+            its_done.1.set(Some(its_env.apart(work).await));
+            its_done.0.raise(1);
+            drop(self);
+        });
+        // This watch is never closed.
+        let _ = done.0.reach(1).await;
+        done.1.take().expect("it is set before the watch rises")
+    }
+}
+
 impl Drop for Turn {
     fn drop(&mut self) {
         let TurnsState { now, left, .. } = &*self.of.0;
@@ -276,6 +299,21 @@ mod tests {
             let _third = poll_once(waiting).await.expect("there is room");
             assert!(poll_once(turns.take()).await.is_none());
         });
+    }
+
+    #[test]
+    fn a_turn_lasts_as_long_as_its_work() {
+        let sim = crate::env::sim::Sim::new(1);
+        let (node, turns, (worked, has_worked)) =
+            (sim.node(), Turns::new(1), std::sync::mpsc::channel());
+        let env = node.env();
+        let ended = node.run(async {
+            let left = poll_once(turns.take().await.apart(&env, move || worked.send(()))).await;
+            assert!(left.is_none());
+            turns.take().await;
+            has_worked.try_recv()
+        });
+        assert_eq!(ended, Some(Ok(())));
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! A reader of DER (X.690), for key stores and for the names in certificates. It verifies no signature:
-//! rustls has checked a peer's certificate before it gets here.
+//! rustls does that.
 
 pub const BOOLEAN: u8 = 0x01;
 pub const INTEGER: u8 = 0x02;

@@ -4,6 +4,7 @@
 //! others. rustls alone would let each certificate of the store do that, so a client whose own certificate
 //! is there could sign one for a super user.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -18,6 +19,26 @@ use rustls::{
 };
 
 use crate::certificate::Certificate;
+
+/// Most certificates that a peer may send behind its own, as in Java (`jdk.tls.maxCertificateChainLength`).
+const CHAIN_MAX: usize = 9;
+/// The same if some of them have the same subject. The search for a path tries these in every order:
+/// four took up to 70 ms, eight 3 s.
+const AMBIGUOUS_CHAIN_MAX: usize = 4;
+
+/// Refuses a chain in which the search for a path could take long.
+fn check_length(chain: &[CertificateDer<'_>]) -> Result<(), Error> {
+    let subjects = chain.iter().filter_map(|der| Some(Certificate::parse(der).ok()?.subject));
+    if chain.len() <= AMBIGUOUS_CHAIN_MAX
+        || (chain.len() <= CHAIN_MAX && BTreeSet::from_iter(subjects).len() == chain.len())
+    {
+        return Ok(());
+    }
+    Err(Error::General(format!(
+        "the chain has {} issuers; at most {CHAIN_MAX} are allowed, or {AMBIGUOUS_CHAIN_MAX} if subjects repeat",
+        chain.len()
+    )))
+}
 
 /// The content of a trust store.
 #[derive(Debug)]
@@ -98,6 +119,7 @@ impl ServerCertVerifier for Servers {
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(own)?;
         if !self.trusted.holds(own, now) {
+            check_length(chain)?;
             let Trusted { authorities, algorithms, .. } = &self.trusted;
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
@@ -155,7 +177,10 @@ impl ClientCertVerifier for Clients {
     ) -> Result<ClientCertVerified, Error> {
         match &self.chains {
             _ if self.trusted.holds(own, now) => Ok(ClientCertVerified::assertion()),
-            Some(chains) => chains.verify_client_cert(own, chain, now),
+            Some(chains) => {
+                check_length(chain)?;
+                chains.verify_client_cert(own, chain, now)
+            }
             None => Err(CertificateError::UnknownIssuer.into()),
         }
     }

@@ -213,10 +213,10 @@ impl<E: Env> Inner<E> {
             }
         }
         // Take the turn first, so that only one copy exists however many tasks wait.
-        let _turn = self.shared.aside[Aside::Look as usize].take().await;
+        let turn = self.shared.aside[Aside::Look as usize].take().await;
         let bytes = batch.bytes().to_vec();
         let look = move || look(&Batch::first(&bytes).expect("it was one"), STORED_BYTES_MAX);
-        self.env.apart(look).await
+        turn.apart(&self.env, look).await
     }
 }
 

@@ -121,9 +121,9 @@ async fn apart<E: NetEnv, T: Send + 'static>(
     step: impl FnOnce() -> T + Send + 'static,
 ) -> (T, Duration) {
     let env = shard.env();
-    let _turn = shard.searches().steps.take().await;
+    let turn = shard.searches().steps.take().await;
     let begun = env.now();
-    let done = env.apart(step).await;
+    let done = turn.apart(env, step).await;
     (done, env.now().since(begun))
 }
 

@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::io::{self, IoSlice, Read, Write};
 
 use engine::env::Region;
+use engine::wait::Turn;
 use security::rustls;
 
 use crate::env::{NetEnv, Stream};
@@ -45,7 +46,7 @@ impl<E: NetEnv> Channel<E> {
         &self,
         env: &E,
         mut tls: Tls,
-        turn: impl AsyncFn() -> T,
+        turn: impl AsyncFn() -> (T, Turn),
     ) -> io::Result<Tls> {
         let (mut total, mut outcome) = (0, Ok(()));
         loop {
@@ -64,7 +65,7 @@ impl<E: NetEnv> Channel<E> {
             if total > HANDSHAKE_BYTES_MAX {
                 return Err(invalid(format!("the handshake exceeds {HANDSHAKE_BYTES_MAX} bytes")));
             }
-            let _turn = turn().await;
+            let (_place, turn) = turn().await;
             let step = move || {
                 let (mut rest, mut outcome) = (&bytes[..read], Ok(()));
                 while !rest.is_empty() && outcome.is_ok() {
@@ -72,7 +73,7 @@ impl<E: NetEnv> Channel<E> {
                 }
                 (tls, outcome)
             };
-            (tls, outcome) = env.apart(step).await;
+            (tls, outcome) = turn.apart(env, step).await;
         }
     }
 

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::time::Instant;
+use engine::wait::Turns;
 use futures_lite::{FutureExt, future};
 use security::zeroize::Zeroizing;
 use security::{Connector, sasl};
@@ -92,7 +93,8 @@ impl<E: NetEnv> Link<E> {
     async fn secure(&mut self, connector: &Connector, address: &str) -> Result<(), LinkError> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         if let Some(tls) = connector.tls(host.trim_matches(['[', ']']))? {
-            let tls = self.stream.handshake(&self.env, tls.into(), async || ()).await?;
+            let at_once = async || ((), Turns::default().take().await);
+            let tls = self.stream.handshake(&self.env, tls.into(), at_once).await?;
             self.stream.set_tls(Some(tls));
         }
         match connector.sasl() {

@@ -61,6 +61,21 @@ def trial_certificates():
     assert "User:guest-alice from" in node.log.read_text()
     yield "mutual TLS and mapping rules"
 
+    issuers = ["ca"]
+    for number in range(5):
+        openssl(f"req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -keyout sub{number}.key -out sub{number}.crt "
+                f"-subj /CN=sub{number} -CA {issuers[-1]}.crt -CAkey {issuers[-1]}.key -addext keyUsage=keyCertSign")
+        issuers.append(f"sub{number}")
+    for number in range(5):
+        certificate(f"other{number}", by=None)
+    others = [f"other{number}" for number in range(5)]
+    for by, chain, wanted in [("sub4", issuers[::-1] + others[:3], 0), ("sub4", issuers[::-1] + others[:4], CLOSED),
+                              ("sub0", ["sub0"] * 4, 0), ("sub0", ["sub0"] * 5, CLOSED)]:
+        identity = certificate("chained", "/OU=staff/CN=Alice", by=by)
+        identity.write_text(identity.read_text() + "".join((WORK / f"{name}.crt").read_text() for name in chain))
+        equal((chain, outcome(lambda: node.connect("MUTUAL", tls(identity)).produce("t"))), (chain, wanted))
+    yield "a chain has at most nine issuers, or four if their subjects repeat"
+
     shown = lambda: node.connect("RELOADED").socket.getpeercert()["subject"][0][0][1]
     before = len(node.log.read_text())
     keystore.write_text(keystore.read_text()[:300])
