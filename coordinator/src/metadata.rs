@@ -149,10 +149,10 @@ impl<E: Env> Metadata<E> {
         self.0.quorum.status()
     }
 
-    /// Whether this node receives new entries. A node that waits for its vote or has lost it does
-    /// not, so its metadata stays unchanged.
-    pub fn belongs(&self) -> bool {
-        self.0.quorum.belongs()
+    /// Whether this node receives new entries. A node that waits for its vote, has lost it or has a
+    /// full device does not, so its metadata stays unchanged.
+    pub fn gets_entries(&self) -> bool {
+        self.0.quorum.gets_entries()
     }
 
     /// Changes the voters in one step; on the leader only. An even number is refused.

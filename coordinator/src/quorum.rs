@@ -238,6 +238,7 @@ impl<E: Env> Found<E> {
         let owner = Owner { me, cluster: options.cluster.as_deref() };
         let (facts, created) = Facts::open(env, dir, owner, mutant).await?;
         let snapshots = Snapshots::new(env, dir, mutant);
+        snapshots.discard().await?;
         let newest = snapshots.newest().await?;
         let log = Entries::open(env, &dir.join("log"), &facts, world, mutant).await?;
         let from = newest.as_ref().map_or(0, |newest| end_of(&newest.meta));
@@ -309,6 +310,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             raft: raft.clone(),
             peers: peers.clone(),
             log: log.clone(),
+            snapshots: snapshots.clone(),
+            is_full: Cell::new(false),
             incoming: RefCell::default(),
         };
         let quorum = Quorum(Rc::new(Inner {
@@ -496,9 +499,10 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         })
     }
 
-    /// Whether less than a quarter of the volume's [reserve](engine::env::Space::reserved_bytes) is free.
+    /// Whether less than a quarter of the volume's [reserve](engine::env::Space::reserved_bytes) is free:
+    /// here, or on so many followers that no majority has room.
     pub async fn is_short_of_space(&self) -> bool {
-        self.0.log.is_short_of_space().await
+        self.0.log.is_short_of_space().await || self.0.peers.needs_a_full_one()
     }
 
     /// Appends one entry, if this node leads in `term`. Returns when the entry is committed and

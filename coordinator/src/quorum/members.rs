@@ -147,13 +147,18 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     }
 
     /// Whether this node is given the log: it votes, or is on its way to a vote.
-    pub fn belongs(&self) -> bool {
+    fn belongs(&self) -> bool {
         let (me, newest) = (self.0.options.me, self.0.peers.newest());
         let sets = newest.get_joint_config();
         let votes = |set: &BTreeSet<BrokerId>| set.contains(&me);
         // While the voters change, the last set is the new one.
         let learns = newest.get_node(&me).is_some() && !sets.iter().any(votes);
         sets.last().is_some_and(votes) || learns
+    }
+
+    /// Whether this node gets new entries: it is given the log, and its device has room for them.
+    pub fn gets_entries(&self) -> bool {
+        self.belongs() && (!self.0.receiving.is_full.get() || self.leader() == Some(self.me()))
     }
 
     /// Whether directories became known that do not stand in the membership yet.

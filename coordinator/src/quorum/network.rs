@@ -15,11 +15,11 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-use super::layout::{EntryV1, LogIdV1, SnapshotMetaV1, VoteV1};
+use super::layout::{EntryV1, LogIdV1, SnapshotMetaV1, VoteV1, after_seal};
 use super::outbox::Outbox;
 use super::peers::Peers;
 use super::types::{LogId, Payload, Types, Vote, Voter};
-use super::wire::{AskBodyV1, Refusal, ReplyBodyV1, ReplyV1, VoteAskV1};
+use super::wire::{AskBodyV1, Refusal, ReplyBodyV1, ReplyV1, SHORT_OF_SPACE, VoteAskV1};
 
 type Trouble = RPCError<Types>;
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, Rc<[u8]>>;
@@ -98,6 +98,9 @@ impl<E: Env> Line<E> {
         if reply.body.number() > self.peers.number() {
             // Its response would raise this quorum to the terms of another.
             return Err(unreachable(Refusal::OtherQuorum));
+        }
+        if reply.body == ReplyBodyV1::Appended {
+            self.peers.on_appended(self.to, after_seal(&bytes) != [SHORT_OF_SPACE]);
         }
         Ok(reply.body)
     }

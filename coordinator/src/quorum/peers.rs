@@ -16,6 +16,7 @@ use std::rc::Rc;
 
 use engine::env::Env;
 use engine::ids::BrokerId;
+use engine::time::Instant;
 use engine::wait::{Gate, Pass, Watch};
 use futures_lite::future;
 
@@ -55,6 +56,8 @@ struct Inner<E: Env> {
     stir: Watch,
     /// Where others say that they listen.
     endpoints: RefCell<BTreeMap<BrokerId, String>>,
+    /// When each follower last said that it has room; `None`: it is short of space.
+    room: RefCell<BTreeMap<BrokerId, Option<Instant>>>,
     /// Whether a peer knows this run.
     is_known: Cell<bool>,
     /// Messages from other controllers that openraft has not answered yet.
@@ -92,6 +95,7 @@ impl<E: Env> Peers<E> {
             welcomes: Watch::new(0),
             stir: Watch::new(0),
             endpoints: RefCell::default(),
+            room: RefCell::default(),
             is_known: Cell::new(false),
             answering: Gate::default(),
             founding: Cell::new(false),
@@ -333,6 +337,24 @@ impl<E: Env> Peers<E> {
             to_directory: self.directory(to).map(|directory| directory.0),
             body,
         }
+    }
+
+    /// A follower has answered an append.
+    pub fn on_appended(&self, id: BrokerId, has_room: bool) {
+        self.0.room.borrow_mut().insert(id, has_room.then(|| self.0.env.now()));
+    }
+
+    /// Whether this leader cannot commit without a follower that is short of space.
+    pub fn needs_a_full_one(&self) -> bool {
+        let (room, now) = (self.0.room.borrow(), self.0.env.now());
+        if room.values().all(Option::is_some) {
+            return false;
+        }
+        let is_recent = |at: Instant| now.since(at) < 2 * self.0.options.election_timeout;
+        let has_room =
+            |id| id == self.0.me || room.get(&id).is_some_and(|at| at.is_some_and(is_recent));
+        let voters = Vec::from_iter(self.newest().voter_ids().map(has_room));
+        voters.iter().filter(|it| **it).count() <= voters.len() / 2
     }
 
     /// A response that carries this node's identity.

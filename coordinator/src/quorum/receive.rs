@@ -1,10 +1,10 @@
 //! Checks messages from the other controllers, hands them to openraft and answers them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 
-use engine::env::Env;
+use engine::env::{Env, Trouble};
 use engine::ids::BrokerId;
 use openraft::errors::RaftError;
 use openraft::raft::{
@@ -17,15 +17,18 @@ use super::layout::{EntryV1, LogIdV1, SnapshotMetaV1, VoteV1};
 use super::log::Entries;
 use super::memory::Memory;
 use super::peers::Peers;
-use super::snapshots::SNAPSHOT_BYTES_MAX;
+use super::snapshots::{SNAPSHOT_BYTES_MAX, Snapshots};
 use super::types::{Directory, Entry, LogId, SnapshotMeta, Types, Vote};
-use super::wire::{AskBodyV1, AskV1, RefusalV1, ReplyBodyV1, VoteAskV1};
+use super::wire::{AskBodyV1, AskV1, RefusalV1, ReplyBodyV1, SHORT_OF_SPACE, VoteAskV1};
 
 /// Where messages arrive.
 pub(super) struct Receiving<E: Env, S: Memory> {
     pub raft: Raft<E, S>,
     pub peers: Peers<E>,
     pub log: Entries<E>,
+    pub snapshots: Snapshots<E>,
+    /// The device had no room for the last entries or snapshot that the leader sent.
+    pub is_full: Cell<bool>,
     /// The snapshot that is coming in, piece by piece.
     pub incoming: RefCell<Option<Incoming>>,
 }
@@ -52,7 +55,10 @@ impl<E: Env, S: Memory> Receiving<E, S> {
                 Ok(Ok(())) => self.answer(ask).await.unwrap_or_else(ReplyBodyV1::Refused),
             },
         };
-        self.peers.reply(body).encode()
+        let is_short = body == ReplyBodyV1::Appended && self.log.is_short_of_space().await;
+        let mut reply = self.peers.reply(body).encode();
+        reply.extend(is_short.then_some(SHORT_OF_SPACE));
+        reply
     }
 
     async fn answer(&self, ask: AskV1) -> Result<ReplyBodyV1, RefusalV1> {
@@ -111,14 +117,8 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         ask: AppendEntriesRequest<Types>,
         bytes: u64,
     ) -> Result<ReplyBodyV1, RefusalV1> {
-        if !ask.entries.is_empty()
-            && let Err(error) = self.log.reserve(bytes).await
-        {
-            // Openraft would take a full device for a broken one.
-            return Err(match error.kind() {
-                io::ErrorKind::StorageFull => RefusalV1::NoSpace,
-                _ => RefusalV1::Ended(error.to_string()),
-            });
+        if !ask.entries.is_empty() {
+            self.has_room(self.log.reserve(bytes).await)?;
         }
         let answer = self.raft.append_entries(ask).await.map_err(ended)?;
         Ok(match answer {
@@ -131,8 +131,23 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         })
     }
 
+    /// Takes note of an attempt to make room. Openraft would take a full device for a broken one.
+    fn has_room(&self, made: io::Result<()>) -> Result<(), RefusalV1> {
+        self.is_full.set(made.as_ref().is_err_and(|error| Trouble::of(error) == Trouble::Full));
+        made.map_err(|error| match self.is_full.get() {
+            true => RefusalV1::NoSpace,
+            false => RefusalV1::Ended(error.to_string()),
+        })
+    }
+
     /// Takes a piece of a snapshot; with the last one it is installed.
     async fn take_piece(&self, piece: Incoming, at: u64) -> Result<ReplyBodyV1, RefusalV1> {
+        // The leader tries again and again, and need not send all of it each time.
+        if at == 0
+            && let Err(error) = self.snapshots.check_room(piece.total).await
+        {
+            self.has_room(Err(error))?;
+        }
         let whole = {
             let mut incoming = self.incoming.borrow_mut();
             if at == 0 && piece.total <= SNAPSHOT_BYTES_MAX {
@@ -157,9 +172,12 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         };
         let meta = SnapshotMeta::try_from(whole.meta).map_err(RefusalV1::Unreadable)?;
         let body: Rc<[u8]> = whole.bytes.into();
+        self.has_room(self.snapshots.receive(&meta, &body).await)?;
         let snapshot = openraft::Snapshot { meta, snapshot: body };
         let installed = self.raft.install_full_snapshot(Vote::from(whole.vote), snapshot).await;
         let installed = installed.map_err(|fatal| RefusalV1::Ended(fatal.to_string()))?;
+        // Openraft ignores a snapshot that brings nothing new.
+        self.snapshots.discard().await.map_err(|error| RefusalV1::Ended(error.to_string()))?;
         Ok(ReplyBodyV1::Installed { vote: VoteV1::from(&installed.vote) })
     }
 }

@@ -28,6 +28,8 @@ use super::types::SnapshotMeta;
 const PREFIX: &str = "snapshot.";
 /// The name of one that is being written.
 const UNFINISHED: &str = "unfinished-snapshot";
+/// The name of one that came from the leader, until it is installed.
+const RECEIVED: &str = "received-snapshot";
 const MAGIC: &[u8; 8] = b"RBquorum";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 32;
@@ -50,8 +52,8 @@ impl<E: Env> Clone for Snapshots<E> {
 struct Inner<E: Env> {
     env: E,
     dir: PathBuf,
-    /// One write at a time: a local snapshot and one from the leader use the same temporary name.
-    writing: Lock<()>,
+    /// One write at a time. It has the snapshot that is whole in [`RECEIVED`].
+    writing: Lock<Option<SnapshotMeta>>,
     mutant: Option<Mutant>,
 }
 
@@ -70,7 +72,7 @@ pub(super) fn end_of(meta: &SnapshotMeta) -> u64 {
 impl<E: Env> Snapshots<E> {
     /// The snapshots in `dir`, which must exist.
     pub fn new(env: &E, dir: &Path, mutant: Option<Mutant>) -> Snapshots<E> {
-        let (env, dir, writing) = (env.clone(), dir.to_owned(), Lock::new(()));
+        let (env, dir, writing) = (env.clone(), dir.to_owned(), Lock::new(None));
         Snapshots(Rc::new(Inner { env, dir, writing, mutant }))
     }
 
@@ -115,18 +117,56 @@ impl<E: Env> Snapshots<E> {
 
     /// Writes one so that it survives power loss, and removes all but the newest.
     pub async fn save(&self, meta: &SnapshotMeta, body: &[u8]) -> io::Result<()> {
-        let bytes = encode(meta, body);
-        let _writing = self.0.writing.lock().await;
+        let mut received = self.0.writing.lock().await;
         let (env, dir) = (&self.0.env, &self.0.dir);
         let path = self.path(end_of(meta));
         if self.0.mutant == Some(Mutant::SnapshotInPlace) {
-            return self.write(&path, &bytes, false).await;
+            return self.write(&path, &encode(meta, body), false).await;
         }
-        let unfinished = dir.join(UNFINISHED);
-        self.write(&unfinished, &bytes, true).await?;
-        env.rename(&unfinished, &path).await?;
+        let whole = match received.take_if(|it| it == meta) {
+            Some(_) => dir.join(RECEIVED),
+            None => self.write_beside(UNFINISHED, &encode(meta, body)).await?,
+        };
+        env.rename(&whole, &path).await?;
         patiently(env, async || env.sync_dir(dir).await).await?;
         self.prune().await
+    }
+
+    /// Fails with [`io::ErrorKind::StorageFull`] if the device has no room for so many bytes now.
+    pub async fn check_room(&self, bytes: u64) -> io::Result<()> {
+        match self.0.env.space(&self.0.dir).await {
+            Ok(space) if space.usable_bytes < bytes => Err(io::ErrorKind::StorageFull.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes the leader's snapshot ahead, so that [`Snapshots::save`] needs no room for it.
+    pub async fn receive(&self, meta: &SnapshotMeta, body: &[u8]) -> io::Result<()> {
+        let mut received = self.0.writing.lock().await;
+        if received.as_ref() != Some(meta) {
+            *received = None;
+            self.write_beside(RECEIVED, &encode(meta, body)).await?;
+            *received = Some(meta.clone());
+        }
+        Ok(())
+    }
+
+    /// Removes the files of snapshots that were not finished or not installed.
+    pub async fn discard(&self) -> io::Result<()> {
+        let mut received = self.0.writing.lock().await;
+        *received = None;
+        self.0.env.remove_if_there(&self.0.dir.join(UNFINISHED)).await?;
+        self.0.env.remove_if_there(&self.0.dir.join(RECEIVED)).await
+    }
+
+    /// Writes and syncs a temporary file. A part of it would only take the last of a full device.
+    async fn write_beside(&self, name: &str, bytes: &[u8]) -> io::Result<PathBuf> {
+        let path = self.0.dir.join(name);
+        let written = self.write(&path, bytes, true).await;
+        if written.is_err() {
+            let _ = self.0.env.remove_if_there(&path).await;
+        }
+        written.map(|()| path)
     }
 
     /// Waits until none is being written.

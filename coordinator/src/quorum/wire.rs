@@ -16,6 +16,8 @@ use super::types::Directory;
 const ASK_MAGIC: &[u8; 4] = b"RBqa";
 const REPLY_MAGIC: &[u8; 4] = b"RBqr";
 const VERSION: u32 = 1;
+/// Follows the response to an append if the sender's volume is nearly full. Older releases ignore it.
+pub(super) const SHORT_OF_SPACE: u8 = 1;
 
 /// A request.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]

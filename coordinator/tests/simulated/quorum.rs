@@ -130,6 +130,45 @@ fn whoever_is_cut_off() {
 }
 
 #[test]
+fn a_voter_without_room_for_a_snapshot_says_so_and_goes_on_later() {
+    kit::each_seed(4, |seed| {
+        let cluster = Cluster::new(seed, 3, None);
+        cluster.heal();
+        cluster.settle();
+        let at = (cluster.leader().expect("one leads") + 1) % 3;
+        let node = &cluster.places[at].node;
+        node.end(End::Kill);
+        cluster.sim.run_for(Duration::from_secs(3));
+        node.disk().set_capacity(Some(node.disk().used()));
+        cluster.start(at);
+        cluster.sim.run_for(Duration::from_secs(3));
+        let voter = cluster.voter(at).expect("OpensAfterACrash");
+        assert_eq!((voter.leading(), voter.gets_entries()), (Ok(None), false));
+        node.disk().set_capacity(None);
+        cluster.settle();
+        assert!(voter.gets_entries());
+    });
+}
+
+#[test]
+fn a_leader_knows_when_no_majority_has_room() {
+    let cluster = Cluster::new(1, 3, None);
+    cluster.heal();
+    cluster.settle();
+    let at = cluster.leader().expect("one leads");
+    let is_short = |full: usize| {
+        for other in 1..3 {
+            let disk = cluster.places[(at + other) % 3].node.disk();
+            disk.set_capacity((other <= full).then(|| disk.used()));
+        }
+        cluster.sim.run_for(Duration::from_millis(300));
+        let leader = cluster.voter(at).expect("it runs");
+        cluster.ask(at, async move { leader.is_short_of_space().await })
+    };
+    assert_eq!([0, 1, 2, 0].map(is_short), [false, false, true, false]);
+}
+
+#[test]
 fn the_same_seed_is_the_same_run() {
     for seed in [3, 17, 1234] {
         assert_eq!(run(seed, 3, None), run(seed, 3, None));

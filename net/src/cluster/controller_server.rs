@@ -370,7 +370,7 @@ impl<E: NetEnv> Server<E> {
         let Some(from) = Offset::from_wire(request.from) else {
             return error(ErrorCode::InvalidRequest);
         };
-        if !self.metadata.belongs() {
+        if !self.metadata.gets_entries() {
             return error(ErrorCode::CoordinatorNotAvailable);
         }
         let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);

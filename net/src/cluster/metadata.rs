@@ -219,7 +219,7 @@ async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
         (Observer::default(), None, inner.env.random() as usize);
     let mut unreadable = None;
     while stopping.value() == 0 && !inner.seen_offset.is_closed() {
-        if let Some(own) = inner.voter.as_ref().filter(|own| own.belongs()) {
+        if let Some(own) = inner.voter.as_ref().filter(|own| own.gets_entries()) {
             if own.image().offset() >= inner.seen.borrow().offset() {
                 inner.seen.replace(Arc::new(Image::empty()));
                 (observer, link) = (Observer::default(), None);

@@ -8,6 +8,9 @@ use coordinator::image::Image;
 use engine::env::sim::End;
 use engine::ids::BrokerId;
 use net::hosted::groups::OFFSETS_TOPIC;
+use net::wire::alter_configs::{
+    Change, ChangedEntry, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, SET,
+};
 use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
 use net::wire::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
@@ -204,5 +207,42 @@ fn a_wrong_clock_forgets_no_committed_offsets() {
         // Offsets are kept for 7 days, and looked through every 10 minutes.
         world.sim.sleep(Duration::from_secs(11 * 60)).await;
         assert_eq!(committed(&world.line_to(id).await).await, 5);
+    });
+}
+
+/// Writes about 1 KB of metadata. The broker answers when it has seen them itself, which may
+/// take one long poll.
+async fn change(line: &Line, round: usize) -> ErrorCode {
+    let value = Vec::from_iter((0..100).map(|at| format!("{round}:{}", 10_000 + at))).join(",");
+    let name = "leader.replication.throttled.replicas";
+    let configs = vec![ChangedEntry { name, config_operation: SET, value: Some(&value) }].into();
+    let resources = vec![Change { resource_type: 2, resource_name: "t", configs }].into();
+    let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+    let answer = good(line.call_within(Duration::from_secs(10), &request, 1).await);
+    let response: IncrementalAlterConfigsResponse<'_> = good(answer.read());
+    response.responses.first().expect("one topic").error_code
+}
+
+#[test]
+fn brokers_leave_a_controller_whose_disk_is_full() {
+    let world = world();
+    (1..=3).for_each(|id| world.begin_broker(id));
+    world.sim.run_until(async {
+        world.until("three brokers", |image| (1..=3).all(|id| is_up(image, id))).await;
+        let lines = [world.line_to(1).await, world.line_to(2).await, world.line_to(3).await];
+        assert_eq!(create(&lines[0], "t", 3).await, ErrorCode::None);
+        let mut passed = 0;
+        for machine in world.machines.iter().filter(|machine| machine.role == Role::Coordinator) {
+            let disk = machine.node.disk();
+            disk.set_capacity(Some(disk.used()));
+            let mut round = 0;
+            while round < 450 && change(&lines[round % 3], round).await == ErrorCode::None {
+                round += 1;
+            }
+            passed += round / 450;
+            disk.set_capacity(None);
+            world.sim.sleep(Duration::from_secs(5)).await;
+        }
+        assert!(passed >= 2, "only the active controller refuses changes, but {passed} passed");
     });
 }
