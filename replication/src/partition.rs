@@ -214,10 +214,7 @@ impl<E: Env> Partition<E> {
                 return Err(AppendError::NoSpace.into());
             }
             let appended = log.append(batch, epoch)?;
-            // Coordinators may use the reserve, and wait for each commit.
-            if log.config().reserve_percent == 100
-                && self.0.replica.borrow().leader().is_some_and(Leader::has_followers)
-            {
+            if self.may_run_ahead() {
                 self.0.uncommitted.on_append(batch.size());
             }
             Ok(appended)
@@ -263,7 +260,15 @@ impl<E: Env> Partition<E> {
     /// Whether batches are refused until followers catch up, because the disk has too little room for
     /// more uncommitted records.
     pub fn is_too_far_ahead(&self) -> bool {
-        self.0.log.free_bytes().is_some_and(|free| !self.0.uncommitted.fits(free))
+        let is_followed = || self.admits(Acks::All).is_ok();
+        self.0.log.free_bytes().is_some_and(|free| !self.0.uncommitted.fits(free, is_followed))
+            && self.may_run_ahead()
+    }
+
+    /// Whether its uncommitted bytes count. Coordinators may use the reserve, and wait for each commit.
+    fn may_run_ahead(&self) -> bool {
+        self.0.log.config().reserve_percent == 100
+            && self.0.replica.borrow().leader().is_some_and(Leader::has_followers)
     }
 
     /// The underlying log.

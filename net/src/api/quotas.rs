@@ -98,7 +98,8 @@ impl RequestContext<'_> {
         let quota = self.policy.image.cluster().quotas().find(user, client, kind)?;
         let owner = (kind as u8, quota.by_user.then_some(user), quota.by_client.then_some(client));
         let burst = if kind == Kind::ControllerMutations { MUTATIONS_BURST } else { BURST };
-        Some(Meter::new(owner, quota.value, burst))
+        let meter = Meter::new(owner, quota.value, burst);
+        Some(if quota.by_client { meter.among((kind as u8, self.tenant())) } else { meter })
     }
 
     /// Charges the creation or deletion of partitions.

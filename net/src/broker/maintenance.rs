@@ -126,7 +126,8 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
             log.retain().await
         });
     env.spawn(Queue::Background, retain);
-    // A separate task: the others may wait for a descriptor that this one releases.
+    // A separate task: the others may wait for a descriptor that this one releases. It does not hurry
+    // when descriptors run out: that gave the files of quiet clients to the one that had taken all others.
     let rest =
         look_after(shard.clone(), options.maintain_every, Watch::default(), async |partition| {
             partition.log().rest();
@@ -199,7 +200,7 @@ async fn compact<E: NetEnv>(
         };
         future::or(stopping, shard.env().sleep_until(next)).await;
         more = false;
-        costly.borrow_mut().retain(|&topic, _| shard.image().topic_by_id(topic).is_some());
+        costly.borrow_mut().retain(|_, &mut id| shard.0.partitions.opened(id).is_some());
         for (id, partition) in shard.0.partitions.all() {
             if shard.0.phase.stopping.value() > 0 {
                 return;

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use engine::time::Instant;
 
-/// Most counters of single clients. Beyond that, new clients with the same rate share one counter.
+/// Most counters of single clients. Beyond that, new clients share a counter with their [group](Meter::among).
+/// Beyond twice as many, all new clients with the same rate share one.
 const COUNTERS_MAX: usize = 100_000;
 /// How often counters that are paid off are removed.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -24,6 +25,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Meter {
     key: u64,
+    group: u64,
     /// Units that the client may use in a second; above zero.
     pub per_second: f64,
     burst: Duration,
@@ -32,10 +34,20 @@ pub struct Meter {
 impl Meter {
     /// The meter of `owner`, which may be ahead of its rate by `burst`. A changed rate starts a new counter.
     pub fn new(owner: impl Hash, per_second: f64, burst: Duration) -> Meter {
-        let mut hasher = DefaultHasher::new();
-        (owner, per_second.to_bits()).hash(&mut hasher);
-        Meter { key: hasher.finish(), per_second, burst }
+        let key = key(owner, per_second);
+        Meter { key, group: key, per_second, burst }
     }
+
+    /// Its owner is one of any number that `group` can invent. Only that group pays for doing so.
+    pub fn among(self, group: impl Hash) -> Meter {
+        Meter { group: key(group, self.per_second), ..self }
+    }
+}
+
+fn key(owner: impl Hash, per_second: f64) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (owner, per_second.to_bits()).hash(&mut hasher);
+    hasher.finish()
 }
 
 /// The counters of one broker.
@@ -66,10 +78,10 @@ impl Usage {
             paid_at.retain(|_, at| *at > now);
             *swept_at = now;
         }
-        let has_own = paid_at.len() < COUNTERS_MAX || paid_at.contains_key(&meter.key);
-        let at = paid_at
-            .entry(if has_own { meter.key } else { meter.per_second.to_bits() })
-            .or_default();
+        let keys = [(meter.key, COUNTERS_MAX), (meter.group, 2 * COUNTERS_MAX)].into_iter();
+        let mut open = keys.filter(|(key, max)| paid_at.len() < *max || paid_at.contains_key(key));
+        let key = open.next().map_or(meter.per_second.to_bits(), |(key, _)| key);
+        let at = paid_at.entry(key).or_default();
         let cost = Duration::try_from_secs_f64(units / meter.per_second).unwrap_or(Duration::MAX);
         *at = now.max(*at).after(cost);
         at.since(now.after(meter.burst))
@@ -120,12 +132,16 @@ mod tests {
     }
 
     #[test]
-    fn invented_names_share_one_counter_at_the_limit() {
+    fn invented_names_share_a_counter_with_their_inventor_only() {
         let usage = Usage::default();
-        let charge = |name| usage.charge(Meter::new(name, 1.0, SECOND), 1.0, Instant::ZERO);
-        assert!((0..=COUNTERS_MAX).all(|name| charge(name).is_zero()));
-        assert_eq!(charge(COUNTERS_MAX + 1), SECOND);
-        assert_eq!(usage.lock().paid_at.len(), COUNTERS_MAX + 1);
+        let charge = |name, group| {
+            usage.charge(Meter::new(name, 1.0, SECOND).among((group, 0u8)), 1.0, Instant::ZERO)
+        };
+        assert!((0..=COUNTERS_MAX).all(|name| charge(name, 0).is_zero()));
+        assert_eq!(charge(usize::MAX, 0), SECOND);
+        assert!((1..=COUNTERS_MAX).all(|group| charge(usize::MAX, group).is_zero()));
+        assert_eq!(charge(usize::MAX, usize::MAX), SECOND);
+        assert_eq!(usage.lock().paid_at.len(), 2 * COUNTERS_MAX + 1);
     }
 
     #[test]

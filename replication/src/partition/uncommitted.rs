@@ -12,7 +12,8 @@ use engine::ids::Offset;
 
 /// The broker's uncommitted bytes count this many times against the free space: its peers have as many.
 const WEIGHT: u64 = 3;
-/// A partition with less than this part of the free space uncommitted goes on, whatever others have.
+/// A partition with less than this part of the free space uncommitted goes on beyond that, until
+/// the broker has as much as is free. Thousands of such partitions would fill the disk otherwise.
 const SMALL_PART: u64 = 4_096;
 
 /// The bytes that the leaders of one shard have above their high watermarks.
@@ -49,11 +50,16 @@ impl Uncommitted {
     }
 
     /// Whether another batch may follow. The partition's own bytes count once more, so that the one
-    /// that is furthest ahead stops first.
-    pub fn fits(&self, free_bytes: u64) -> bool {
-        let of_broker = || self.of_shard.mib_of_broker.load(Ordering::Relaxed) << 20;
-        self.bytes.get() <= free_bytes / SMALL_PART
-            || of_broker() * WEIGHT + self.bytes.get() <= free_bytes
+    /// that is furthest ahead stops first. A partition that `is_followed` by enough replicas may always
+    /// have one batch under way: the backlog of others is not its fault.
+    pub fn fits(&self, free_bytes: u64, is_followed: impl FnOnce() -> bool) -> bool {
+        let of_broker = self.of_shard.mib_of_broker.load(Ordering::Relaxed) << 20;
+        match self.bytes.get() {
+            own if own <= free_bytes / SMALL_PART => {
+                of_broker <= free_bytes || (own == 0 && is_followed())
+            }
+            own => of_broker * WEIGHT + own <= free_bytes,
+        }
     }
 
     pub fn on_append(&self, bytes: usize) {
@@ -84,4 +90,19 @@ impl Drop for Uncommitted {
     fn drop(&mut self) {
         self.clear();
     }
+}
+
+#[test]
+fn thousands_of_partitions_leave_half_of_the_disk() {
+    const DISK: u64 = 1 << 30;
+    let (of_shard, mut free) = (Rc::new(OfShard::new(Arc::default())), DISK);
+    let all = Vec::from_iter((0..10_000).map(|_| Uncommitted::new(of_shard.clone())));
+    for partition in &all {
+        if free > 0 && partition.fits(free, || false) {
+            partition.on_append(1 << 20);
+            free -= 1 << 20;
+        }
+    }
+    assert_eq!(free, DISK / 2 - (1 << 20));
+    assert!(all[9_999].fits(free, || true) && !all[0].fits(free, || true));
 }
