@@ -205,3 +205,26 @@ fn timestamps_alone_make_only_so_many_small_segments() {
     })
     .expect("it runs");
 }
+
+#[test]
+fn a_move_keeps_few_segments_open() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let config = LogConfig { segment_bytes: 1, ..LogConfig::default() };
+        let shared = Shared::new(Bounds { old_files_max: 8, ..Bounds::default() });
+        let log = open(&env, 0, config, &shared).await;
+        for _ in 0..400 {
+            append(&log, Timestamp(1), 0..1);
+            log.flush().await.expect("a healthy device");
+            env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        }
+        assert!(node.disk().files().iter().filter(|name| name.ends_with(".log")).count() >= 400);
+        node.disk().set_open_files_max(100);
+        let to = Path::new("/more/t/0");
+        let mut moving = log.begin_moving(to, Default::default()).await.expect("a healthy device");
+        moving.catch_up().await.expect("enough descriptors");
+    })
+    .expect("it runs");
+}

@@ -678,8 +678,8 @@ fn a_leader_without_followers_leaves_room_for_the_records_of_others() {
         }
         assert!((CAPACITY / 8..CAPACITY / 4).contains(&taken), "{taken}");
         world.net.heal();
+        world.produce(&mut link, id, 1, &value).await.expect("it waits for the followers");
         world.settle(&[id]).await;
-        world.produce(&mut link, id, 1, &value).await.expect("all is committed");
     });
 }
 

@@ -128,6 +128,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_thread_that_all_requests_share_reads_no_form() {
+        let parsed = Request::parse(b"GET /?a=b HTTP/1.1\r\n\r\n", ([127, 0, 0, 1], 1).into());
+        assert!(parsed.ok().flatten().expect("it is whole").fields.get().is_none());
+    }
+
+    #[test]
     fn a_request_is_whole_or_awaited_or_refused() {
         let field = |text: &str| {
             let parsed = Request::parse(text.as_bytes(), ([127, 0, 0, 1], 1).into());

@@ -67,3 +67,22 @@ fn a_disk_that_topics_have_filled_can_be_repaired() {
     set(client, (2, "t"), "retention.ms", "1000");
     until("retention makes room", || write(client, 900_000).ok());
 }
+
+#[test]
+fn topics_leave_the_last_inodes_to_groups() {
+    let place = tempfile::tempdir().expect("a directory");
+    let script = format!("mount -o remount,nr_inodes=6400 '{}'", place.path().display());
+    let Some(broker) = on_small_disk(place.path(), &script) else { return };
+    let client = &mut broker.client();
+    create(client, "t");
+    produce(client, "t", "fits", -1);
+    let inside = format!("/proc/{}/root{}", broker.child.id(), place.path().display());
+    let filler = |n: usize| format!("{inside}/{n}");
+    let count = (0..10_000).take_while(|n| std::fs::File::create(filler(*n)).is_ok()).count();
+    assert!((6_000..6_400).contains(&count), "{count}");
+    (0..190).for_each(|n| std::fs::remove_file(filler(n)).expect("it is there"));
+    // A new segment makes the broker look at the volume.
+    until("a refusal", || offer(client, "t", (Timestamp(10 * 86_400_000), &[0; 1_000]), -1).err());
+    find_groups(client);
+    commit(client, "g", "t", 1, "in the reserve");
+}

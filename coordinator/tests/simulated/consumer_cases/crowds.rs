@@ -261,3 +261,49 @@ fn a_string_that_a_heartbeat_omits_pays_for_no_other() {
     f.beat(beat).unwrap();
     assert!((LONG..=charged).contains(&(bytes(&f) - before)));
 }
+
+/// Processor time of some work in milliseconds, give or take a tick. A busy machine does not change it.
+fn cost(work: impl FnOnce()) -> u64 {
+    let so_far = || {
+        let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
+        text.split(' ').next().and_then(|it| it.parse::<u64>().ok()).expect("nanoseconds")
+    };
+    let before = so_far();
+    work();
+    (so_far() - before) / 1_000_000
+}
+
+/// Commits 10,000 partitions of a topic that nobody is subscribed to.
+fn commit_many(f: &mut Fixture, member: &str, generation: i32) {
+    let all = (0..10_000).map(|partition| OffsetOf { partition, ..OffsetOf::default() });
+    let (group, member, topics) = ("g".into(), member.into(), vec![("u".into(), all.collect())]);
+    let commit = CommitOffsets { group, member, generation, topics, ..CommitOffsets::default() };
+    assert_eq!(f.g.commit_with(commit), None);
+}
+
+#[test]
+fn a_commit_looks_for_its_member_once() {
+    let [short, long] = [2, LONG].map(|width| {
+        let (mut f, name) = (Fixture::new(), |n: usize| format!("{n:0width$}"));
+        let epoch = (0..40).fold(0, |_, n| f.beat(joining(&name(n))).unwrap().epoch);
+        cost(|| (0..3).for_each(|_| commit_many(&mut f, &name(39), epoch)))
+    });
+    assert!(long < 2 * short + 30, "{long} ms against {short} ms");
+}
+
+#[test]
+fn expiry_reads_the_subscriptions_once_for_many_offsets() {
+    let [few, many] = [1, 2_000].map(|members| {
+        let (offsets_retention, offsets_retention_check) = (Duration::ZERO, Duration::from_secs(1));
+        let config =
+            GroupConfig { offsets_retention, offsets_retention_check, ..Default::default() };
+        let mut f = Fixture::with(config);
+        let epoch = f.beat(joining("a")).unwrap().epoch;
+        commit_many(&mut f, "a", epoch);
+        (1..members).for_each(|n| drop(f.beat(joining(&n.to_string())).unwrap()));
+        let cost = cost(|| f.g.pass_ms(2_000));
+        assert_eq!(f.g.fetch("u", 9_999), None);
+        cost
+    });
+    assert!(many < 2 * few + 60, "{many} ms against {few} ms");
+}
