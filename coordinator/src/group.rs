@@ -177,7 +177,12 @@ impl Machine for Groups {
                 let describe = |name| consumers::describe(seen, name);
                 let size =
                     |(_, group): &(String, Result<consumer::describe::Described, GroupFault>)| {
-                        group.as_ref().map_or(0, consumer::describe::Described::size)
+                        match group {
+                            Ok(group) => group.size(),
+                            // Finding that out has cost as much as a full answer.
+                            Err(GroupFault::AnswerFull) => ANSWER_BYTES_MAX,
+                            Err(_) => 0,
+                        }
                     };
                 let full = |name| (name, Err(GroupFault::AnswerFull));
                 Reply::ConsumersDescribed(until_full(names, describe, size, full))

@@ -410,7 +410,9 @@ pub(super) fn describe(
     name: String,
 ) -> (String, Result<consumer::describe::Described, GroupFault>) {
     let described = check_name(&name).and_then(|()| match seen.hard.groups.get(&name) {
-        Some(Group::Consumer(group)) => Ok(group.describe(&seen.config.consumer)),
+        Some(Group::Consumer(group)) => {
+            group.describe(&seen.config.consumer).ok_or(GroupFault::AnswerFull)
+        }
         Some(Group::Classic(_)) => Err(GroupFault::OtherType),
         None => Err(GroupFault::GroupIdNotFound),
     });

@@ -9,7 +9,7 @@ use super::classic::member::{self, Member};
 use super::classic::subscription::read_topics;
 use super::config::RECORDS_BYTES_MAX;
 use super::consumer::ConsumerGroup;
-use super::consumer::names::GROUP_NAMES_MAX;
+use super::consumer::names::{GROUP_NAMES_MAX, stored_bytes};
 use super::consumer::patterns::{Amount, MACHINE_MAX};
 use super::consumer::records::MemberValue;
 use super::consumer::topics::Topics;
@@ -137,12 +137,13 @@ fn conversion(live: &Live) -> usize {
     bytes.min(RECORDS_BYTES_MAX) / 4 * ASSIGNED_BYTES
 }
 
-/// Without the topics, which members share.
+/// Members share their topics in memory, but the log has them once for each, and a load reads them all.
 fn consumer_member(it: &MemberValue) -> usize {
     let protocols = it.classic.iter().flat_map(|classic| &classic.protocols);
     let metadata: usize = protocols.clone().map(|(name, bytes)| name.len() + bytes.len()).sum();
     MEMBER_BYTES
         + len(&it.pattern)
+        + it.topics.bytes()
         + protocols.count() * PROTOCOL_BYTES
         + METADATA_WEIGHT * (metadata + it.client_id.len() + len(&it.instance) + len(&it.rack))
 }
@@ -205,7 +206,10 @@ fn heartbeat(
     let known = member.map(|it| [it.client_id.len(), len(&it.instance), len(&it.rack)]);
     let own = member.map_or(MEMBER_BYTES + beat.member.len(), |_| 0)
         + METADATA_WEIGHT * longer(strings, known.unwrap_or_default())
-        + len(&beat.pattern).saturating_sub(member.map_or(0, |it| len(&it.pattern)));
+        + longer(
+            [len(&beat.pattern), stored_bytes(beat.topics.iter().flatten())],
+            member.map_or([0, 0], |it| [len(&it.pattern), it.topics.bytes()]),
+        );
     // The members of a group mostly want the same.
     let like = member.or_else(|| Some(group?.members().next()?.1));
     let assigned = |name: &String| topics.by_name(name).map_or(0, |(_, count)| count as usize);

@@ -241,7 +241,7 @@ fn a_subscription_that_is_padded_with_duplicates_is_charged() {
         let response = hostile.call_in(&request, 1).unwrap();
         response.error_code.is_none().then_some(response.member_epoch).ok_or(response.error_code)
     };
-    let epochs: Vec<_> = (0..12).map(|member| subscribe(member, 0, None).unwrap()).collect();
-    let mut codes = (0..12).map(|member| subscribe(member, epochs[member], Some(member)));
+    let epochs: Vec<_> = (0..3).map(|member| subscribe(member, 0, None).unwrap()).collect();
+    let mut codes = (0..3).map(|member| subscribe(member, epochs[member], Some(member)));
     assert_eq!(codes.find_map(Result::err), Some(ErrorCode::PolicyViolation));
 }

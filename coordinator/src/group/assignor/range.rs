@@ -18,25 +18,29 @@ pub(super) fn assign(
         let member = &members[*at];
         (member.instance.is_none(), member.instance, member.id)
     });
+    let mut assigned = vec![Partitions::new(); members.len()];
+    let mut deal = |topic: TopicId, subscribers: &[usize]| {
+        let len = i32::try_from(subscribers.len()).expect("a group is smaller");
+        let (least, odd) = (topics[&topic] / len, topics[&topic] % len);
+        let mut next = 0;
+        // Subscribers beyond the number of partitions get none.
+        for (rank, at) in (0..topics[&topic]).zip(subscribers) {
+            let end = next + least + i32::from(rank < odd);
+            assigned[*at].insert(topic, (next..end).map(PartitionIndex).collect());
+            next = end;
+        }
+    };
+    // No limit holds for members × topics if all subscribe alike, so nothing may cost that much.
+    if subscribed.windows(2).all(|pair| pair[0] == pair[1]) {
+        subscribed.iter().take(1).flat_map(|all| all.iter()).for_each(|topic| deal(*topic, &order));
+        return assigned;
+    }
     let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for at in order {
         for topic in subscribed[at].iter() {
             subscribers.entry(*topic).or_default().push(at);
         }
     }
-
-    let mut assigned = vec![Partitions::new(); members.len()];
-    for (topic, subscribers) in subscribers {
-        let len = i32::try_from(subscribers.len()).expect("a group is smaller");
-        let (least, odd) = (topics[&topic] / len, topics[&topic] % len);
-        let mut next = 0;
-        for (rank, at) in (0..).zip(subscribers) {
-            let end = next + least + i32::from(rank < odd);
-            if next < end {
-                assigned[at].insert(topic, (next..end).map(PartitionIndex).collect());
-            }
-            next = end;
-        }
-    }
+    subscribers.iter().for_each(|(topic, subscribers)| deal(*topic, subscribers));
     assigned
 }

@@ -53,52 +53,64 @@ const ENTRY_BYTES: usize = 24;
 
 /// Most subscribed names in one description. Members share their lists, and a description repeats them.
 pub const NAMES_MAX: usize = 250_000;
+/// Most bytes of those names.
+pub const NAMES_BYTES_MAX: usize = 16 << 20;
+/// Most bytes of one description.
+pub const BYTES_MAX: usize = 48 << 20;
+
+impl DescribedMember {
+    fn size(&self) -> usize {
+        let assigned = |all: &Partitions| {
+            all.values().map(|partitions| (partitions.len() + 1) * ENTRY_BYTES).sum::<usize>()
+        };
+        let others = [&self.instance, &self.rack, &self.pattern].into_iter().flatten();
+        let texts = self.id.len() + self.client_id.len() + self.client_host.len();
+        let texts = texts + others.map(String::len).sum::<usize>();
+        let topics = self.topics.iter().map(|topic| topic.len() + ENTRY_BYTES).sum::<usize>();
+        let partitions = assigned(&self.assignment) + assigned(&self.target);
+        size_of::<DescribedMember>() + texts + topics + partitions
+    }
+}
 
 impl Described {
     /// About how many bytes it takes.
     pub fn size(&self) -> usize {
-        let assigned = |all: &Partitions| {
-            all.values().map(|partitions| (partitions.len() + 1) * ENTRY_BYTES).sum::<usize>()
-        };
-        let member = |one: &DescribedMember| {
-            let others = [&one.instance, &one.rack, &one.pattern].into_iter().flatten();
-            let texts = one.id.len() + one.client_id.len() + one.client_host.len();
-            let texts = texts + others.map(String::len).sum::<usize>();
-            let topics = one.topics.iter().map(|topic| topic.len() + ENTRY_BYTES).sum::<usize>();
-            let partitions = assigned(&one.assignment) + assigned(&one.target);
-            size_of::<DescribedMember>() + texts + topics + partitions
-        };
-        self.members.iter().map(member).sum()
+        self.members.iter().map(DescribedMember::size).sum()
     }
 }
 
 impl ConsumerGroup {
-    /// Describes the whole group. Members beyond [`NAMES_MAX`] are shown without their subscriptions.
-    pub fn describe(&self, config: &ConsumerConfig) -> Described {
-        let mut names = 0;
+    /// Describes the whole group. Members beyond [`NAMES_MAX`] or [`NAMES_BYTES_MAX`] are shown without
+    /// their subscriptions. `None`: it takes more than [`BYTES_MAX`] even so.
+    pub fn describe(&self, config: &ConsumerConfig) -> Option<Described> {
+        let (mut names, mut names_bytes, mut room) = (0, 0, BYTES_MAX);
         let describe = |(id, value): (&std::rc::Rc<str>, &std::rc::Rc<MemberValue>)| {
             let current = self.current(id);
             names += value.topics.len();
-            DescribedMember {
+            names_bytes += value.topics.bytes();
+            let has_names = names <= NAMES_MAX && names_bytes <= NAMES_BYTES_MAX;
+            let member = DescribedMember {
                 id: id.to_string(),
                 instance: value.instance.as_deref().map(String::from),
                 rack: value.rack.clone(),
                 client_id: value.client_id.clone(),
                 client_host: value.client_host.clone(),
                 epoch: current.epoch,
-                topics: if names <= NAMES_MAX { (*value.topics).clone() } else { BTreeSet::new() },
+                topics: if has_names { (*value.topics).clone() } else { BTreeSet::new() },
                 pattern: value.pattern.as_deref().map(String::from),
                 is_classic: value.classic.is_some(),
                 assignment: current.partitions(),
                 target: (*self.target(id)).clone(),
-            }
+            };
+            room = room.checked_sub(member.size())?;
+            Some(member)
         };
-        Described {
+        Some(Described {
             state: self.state().name(),
             epoch: self.epoch,
             assignment_epoch: self.target_epoch,
             assignor: self.assignor(config).name(),
-            members: self.members().map(describe).collect(),
-        }
+            members: self.members().map(describe).collect::<Option<_>>()?,
+        })
     }
 }

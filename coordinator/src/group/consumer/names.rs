@@ -21,7 +21,20 @@ pub const GROUP_WISHES_MAX: usize = 250_000;
 #[derive(Clone, Debug)]
 pub struct Names {
     hash: u64,
+    bytes: usize,
     all: Rc<BTreeSet<String>>,
+}
+
+impl Names {
+    /// The bytes that they take in each member's record, and in each member's description.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+/// The bytes of a list of names in a record: each has its length in front.
+pub fn stored_bytes<'n>(names: impl IntoIterator<Item = &'n String>) -> usize {
+    names.into_iter().map(|name| name.len() + 1).sum()
 }
 
 impl FromIterator<String> for Names {
@@ -29,7 +42,7 @@ impl FromIterator<String> for Names {
         let all: BTreeSet<String> = names.into_iter().collect();
         let mut hasher = DefaultHasher::new();
         all.hash(&mut hasher);
-        Names { hash: hasher.finish(), all: Rc::new(all) }
+        Names { hash: hasher.finish(), bytes: stored_bytes(&all), all: Rc::new(all) }
     }
 }
 

@@ -1,13 +1,16 @@
 //! Consumer groups that are made to cost much: many members, long names, many topics.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator::group::Groups;
+use coordinator::group::assignor::{Assignor, Consumer};
 use coordinator::group::config::MEMBERS_MAX;
 use coordinator::group::consumer::names::GROUP_WISHES_MAX;
 use coordinator::group::consumer::records::{Change, GroupValue};
-use coordinator::group::consumer::{self, ConsumerGroup, DEPARTURE_BYTES_MAX};
+use coordinator::group::consumer::{self, ConsumerGroup, DEPARTURE_BYTES_MAX, describe};
 use coordinator::machine::Footprint;
+use engine::ids::TopicId;
 
 use super::*;
 
@@ -306,4 +309,52 @@ fn expiry_reads_the_subscriptions_once_for_many_offsets() {
         cost
     });
     assert!(many < 2 * few + 60, "{many} ms against {few} ms");
+}
+
+#[test]
+fn members_that_subscribe_alike_cost_the_range_assignor_no_more_than_the_other() {
+    let topics =
+        BTreeMap::from_iter((1..=5_000u128).map(|n| (TopicId::from_bytes(n.to_be_bytes()), 1)));
+    let (ids, wanted) =
+        (Vec::from_iter((0..2_000).map(|n| n.to_string())), topics.keys().copied().collect());
+    let before = Partitions::new();
+    let member = |id| Consumer { id, instance: None, topics: &wanted, before: &before };
+    let members = Vec::from_iter(ids.iter().map(|id| member(id)));
+    let [uniform, range] = Assignor::ALL.map(|it| cost(|| drop(it.assign(&members, &topics))));
+    assert!(range < 2 * uniform + 60, "{range} ms against {uniform} ms");
+}
+
+#[test]
+fn a_list_that_members_share_counts_for_each_and_is_described_only_so_often() {
+    const LIST: usize = 30 * (LONG + 1);
+    let mut f = Fixture::new();
+    let topics = Some(Vec::from_iter((0..30).map(|n| format!("{n:0LONG$}"))));
+    for n in 0..20 {
+        let beat = Beat { topics: topics.clone(), ..joining(&n.to_string()) };
+        let request =
+            ConsumerHeartbeat { group: "g".into(), beat: beat.clone(), topics: View::default() };
+        let charged =
+            Groups::growth(&f.g.hard, &f.g.soft, &Request::ConsumerHeartbeat(request.into()));
+        let before = bytes(&f);
+        f.beat(beat).unwrap();
+        assert!((LIST..=charged).contains(&(bytes(&f) - before)));
+    }
+    let with_names =
+        f.describe().unwrap().members.iter().filter(|it| !it.topics.is_empty()).count();
+    assert_eq!(with_names, describe::NAMES_BYTES_MAX / LIST);
+}
+
+#[test]
+fn a_description_stops_at_its_limit() {
+    let mut f = Fixture::with(GroupConfig::default());
+    let long = |n: usize| Beat {
+        rack: Some("r".repeat(LONG)),
+        client_id: "c".repeat(LONG),
+        ..joining(&n.to_string())
+    };
+    let few = describe::BYTES_MAX / (2 * LONG + 1_000);
+    (0..few).for_each(|n| drop(f.beat(long(n)).unwrap()));
+    assert_eq!(f.describe().unwrap().members.len(), few);
+    (few..few + 20).for_each(|n| drop(f.beat(long(n)).unwrap()));
+    assert_eq!(f.describe().err(), Some(GroupFault::AnswerFull));
 }

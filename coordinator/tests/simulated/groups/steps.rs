@@ -323,11 +323,15 @@ fn the_assignor_that_most_prefer_is_used() {
         ..joining(member)
     };
     fixture.beat(both("a", "range")).expect("it joins");
-    assert_eq!(fixture.group().describe(&fixture.config).assignor, "range");
+    assert_eq!(fixture.group().describe(&fixture.config).unwrap().assignor, "range");
     fixture.beat(both("b", "uniform")).expect("it joins");
-    assert_eq!(fixture.group().describe(&fixture.config).assignor, "uniform", "the broker's first");
+    assert_eq!(
+        fixture.group().describe(&fixture.config).unwrap().assignor,
+        "uniform",
+        "the broker's first"
+    );
     fixture.beat(both("c", "range")).expect("it joins");
-    let described = fixture.group().describe(&fixture.config);
+    let described = fixture.group().describe(&fixture.config).unwrap();
     assert_eq!((described.assignor, described.state, described.epoch), ("range", "Reconciling", 3));
     assert_eq!((described.assignment_epoch, described.members.len()), (3, 3));
     let c = &described.members[2];
