@@ -161,7 +161,7 @@ fn offer(
     (timestamp, value): (Timestamp, &[u8]),
     acks: i16,
 ) -> Result<i64, ErrorCode> {
-    let mut builder = BatchBuilder::new(1 << 20);
+    let mut builder = BatchBuilder::new(value.len() as u32 + 1_000);
     let record = NewRecord { timestamp, key: None, value: Some(value), headers: &[] };
     builder.push(&record).expect("it has room");
     let batch = builder.build().expect("uncompressed");

@@ -76,6 +76,16 @@ impl<E: Env> Cursor<E> {
         Header::peek(rest).is_ok_and(|header| header.size() <= rest.len())
     }
 
+    /// The header at the present position, if one stands there. Nothing has checked it yet.
+    pub async fn peek(&mut self) -> io::Result<Option<&Header>> {
+        if self.end.saturating_sub(self.pos) < HEADER_BYTES as u64 {
+            return Ok(None);
+        }
+        let have = self.need(HEADER_BYTES).await?;
+        let (_, read) = self.chunk.as_ref().expect("just read");
+        Ok(Header::peek(&read[have]).ok())
+    }
+
     /// Takes the batch at the present position and moves behind it. Does not move on `Bad`.
     pub async fn next(&mut self) -> io::Result<Step> {
         let left = usize::try_from(self.end.saturating_sub(self.pos)).unwrap_or(usize::MAX);

@@ -7,10 +7,13 @@ use std::rc::Rc;
 use super::cursor::{Cursor, Found, Step};
 use super::holes::Holes;
 use super::{Inner, Log, Mutant};
-use crate::batch::RecordFault;
+use crate::batch::{Header, RecordFault};
 use crate::env::{Env, Slice};
 use crate::ids::Offset;
 use crate::segment::Segment;
+
+/// Longest batch that a short read passes on the way to its offset, in bytes. The index leads past longer ones.
+const SKIPPED_BYTES_MAX: usize = crate::segment::index::INTERVAL_BYTES_MAX as usize;
 
 /// The result of a read: whole batches in offset order. The first may begin before the requested
 /// offset (clients skip ahead). None reaches the bound.
@@ -46,7 +49,7 @@ pub struct Limit {
     /// Exclusive: no batch that reaches this offset (the high watermark, for consumers).
     pub bound: Offset,
     /// Give the first batch even if it alone exceeds `bytes_max` (KIP-74), so that a reader can
-    /// always make progress.
+    /// always make progress. Without this, a read costs about `bytes_max`, however long the batches are.
     pub at_least_one: bool,
 }
 
@@ -133,6 +136,17 @@ impl<E: Env> Walk<E> {
         self.ahead.is_some() || self.cursor.has_next()
     }
 
+    /// Whether the next batch is not in memory, and is too long to be worth reading for `bytes_max` from `from`.
+    async fn is_before_long(&mut self, from: Offset, bytes_max: usize) -> io::Result<bool> {
+        if self.has_next() {
+            return Ok(false);
+        }
+        Ok(self.cursor.peek().await?.is_some_and(|next| {
+            let is_wanted = next.last_offset() >= from;
+            next.size() > if is_wanted { bytes_max } else { bytes_max.max(SKIPPED_BYTES_MAX) }
+        }))
+    }
+
     /// Offset of the next batch, or where the hole before it begins.
     pub fn at(&self) -> Offset {
         self.at
@@ -184,6 +198,15 @@ impl<E: Env> Inner<E> {
             if chunk.bytes > limit.bytes_max / 2 && !walk.has_next() {
                 return Ok(true);
             }
+            let is_owed = chunk.bytes == 0 && limit.at_least_one;
+            let left = limit.bytes_max.saturating_sub(chunk.bytes);
+            if !is_owed {
+                match walk.is_before_long(from, left).await {
+                    Ok(false) => {}
+                    Err(error) if chunk.bytes == 0 => return Err(error.into()),
+                    _ => return Ok(true),
+                }
+            }
             let found = match self.step(&mut walk).await {
                 Ok(Some(found)) => found,
                 Ok(None) => return Ok(false),
@@ -198,7 +221,7 @@ impl<E: Env> Inner<E> {
                 continue;
             }
             let over = chunk.bytes + len > limit.bytes_max;
-            if last >= limit.bound || (over && !(chunk.bytes == 0 && limit.at_least_one)) {
+            if last >= limit.bound || (over && !is_owed) {
                 return Ok(true);
             }
             chunk.push(found.read.part(found.range), last.plus(1));
@@ -234,6 +257,11 @@ impl<E: Env> Inner<E> {
         };
         let mut walk = self.walk_in_steps(segment, pos.into(), at, first_bytes).await?;
         if self.shared.bounds.has(Mutant::TrustIndex) {
+            return Ok(walk);
+        }
+        // The caller may not want a long batch. If it does, it checks it.
+        let is_long = |next: &Header| next.size() > first_bytes.max(SKIPPED_BYTES_MAX);
+        if walk.cursor.peek().await?.is_some_and(|next| next.base_offset() == at && is_long(next)) {
             return Ok(walk);
         }
         match walk.cursor.next().await? {

@@ -31,6 +31,7 @@ use crate::broker::fetch_session::{Key, Plan, Reported, TopicKey, Want};
 use crate::broker::partitions::Unavailable;
 use crate::broker::read::{self, Fault, Found, Growth, ReadPart, ReadSpec};
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
 use crate::transport::budget::{self, Account, Held};
@@ -57,6 +58,7 @@ const PARTITION_BYTES: usize = size_of::<((Key, Want), Part)>();
 
 /// A Fetch in progress.
 pub struct Fetch {
+    tenant: Tenant,
     version: i16,
     correlation_id: i32,
     max_wait: Duration,
@@ -121,6 +123,7 @@ pub async fn start<E: NetEnv>(
     }
     let bytes_max = shard.options().broker.fetch_bytes_max.min(context.quotas().fetch_bytes_max());
     Fetch {
+        tenant: context.tenant(),
         version: context.version,
         correlation_id: context.correlation_id,
         max_wait: deadline::patience(request.max_wait_ms),
@@ -311,9 +314,9 @@ impl Fetch {
         let wanted: Vec<_> = plan.wants.iter().enumerate().map(find).collect();
         let specs: Vec<_> = wanted.iter().flatten().copied().collect();
         // The owners read at the same time, and the memory was reserved only once.
-        let share = bytes_max / owners(shard, &specs);
+        let (tenant, share) = (self.tenant, bytes_max / owners(shard, &specs));
         let read = async move |shard: &Shard<E>, specs: Vec<ReadSpec>| {
-            read::read(shard, &specs, share).await
+            read::read(shard, tenant, &specs, share).await
         };
         let mut found = shard.scatter(specs, |spec| spec.id, read).await.into_iter();
         let part = |wanted: Result<ReadSpec, ErrorCode>| match wanted {

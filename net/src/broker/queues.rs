@@ -37,6 +37,8 @@ pub enum Work {
     Long(i16),
     /// A search by time in a partition of this shard.
     Lookup,
+    /// Reading a batch that is longer than its Fetch asks for.
+    Oversized,
     /// A JoinGroup or SyncGroup, by a hash of its member. Each response copies the member's state.
     Member(u64),
     /// Matching a regular expression.
@@ -60,7 +62,7 @@ impl Work {
     fn at_once_max(self) -> u64 {
         match self {
             Work::Decide | Work::Describe | Work::Search | Work::Lookup | Work::Aside(_) => 1,
-            Work::Pace | Work::Handshake | Work::Login | Work::Rewrite => 1,
+            Work::Pace | Work::Handshake | Work::Login | Work::Rewrite | Work::Oversized => 1,
             // A member's second request ends its first one.
             Work::Member(_) => 2,
             Work::Gather(_) => 4,

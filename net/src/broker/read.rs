@@ -6,15 +6,22 @@ use std::time::Duration;
 use engine::env::Piece;
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::log::{Aborted, ReadError, Span};
+use engine::time::Instant;
 use engine::wait;
 use futures_lite::future;
 use replication::Isolation;
 use replication::leader::EpochMismatch;
 
+use crate::broker::deadline::in_time;
 use crate::broker::partitions::Unavailable;
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::transport::budget::Held;
+
+/// Longest wait of a Fetch behind its client's other reads of batches that exceed their limit.
+const OVERSIZED_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The parameters for reading one partition.
 #[derive(Clone, Copy, Debug)]
@@ -96,22 +103,46 @@ pub struct Growth {
 }
 
 /// Reads partitions of this shard, in this order, up to about `bytes_max` in all. The first batch found is
-/// always given.
+/// given even if it is longer, unless memory is short or `tenant` has asked for too many such batches.
 pub async fn read<E: NetEnv>(
     shard: &Shard<E>,
+    tenant: Tenant,
     specs: &[ReadSpec],
     bytes_max: usize,
 ) -> Vec<ReadPart> {
-    let mut taken = 0;
+    let (mut taken, mut until) = (0, None);
     let mut parts = Vec::with_capacity(specs.len());
     for spec in specs {
         let left = bytes_max.saturating_sub(taken);
-        let part = read_one(shard, spec, left.min(spec.bytes_max), taken == 0).await;
+        let left = left.min(spec.bytes_max);
+        let mut part = read_one(shard, spec, left, false).await;
+        if taken == 0 && part.has_more(spec) {
+            let until = *until.get_or_insert_with(|| shard.env().now().after(OVERSIZED_WAIT_MAX));
+            part =
+                Box::pin(read_oversized(shard, (tenant, until), spec, left)).await.unwrap_or(part);
+        }
         taken += part.read.as_ref().map_or(0, |found| found.bytes);
         parts.push(part);
         shard.env().turn().await;
     }
     parts
+}
+
+/// Reads a first batch of any length. No Fetch has reserved memory or time for that, so the reads of a
+/// client take turns. `None`: it has to ask again.
+async fn read_oversized<E: NetEnv>(
+    shard: &Shard<E>,
+    (tenant, until): (Tenant, Instant),
+    spec: &ReadSpec,
+    bytes_max: usize,
+) -> Option<ReadPart> {
+    if shard.env().now() >= until {
+        return None;
+    }
+    let _place = in_time(shard, Some(until), shard.0.queues.enter(tenant, Work::Oversized)).await?;
+    let part = read_one(shard, spec, bytes_max, true).await;
+    shard.env().turn().await;
+    Some(part)
 }
 
 async fn read_one<E: NetEnv>(
@@ -180,6 +211,15 @@ async fn read_one<E: NetEnv>(
 }
 
 impl ReadPart {
+    /// Whether nothing was read, although there are records that the client may see.
+    fn has_more(&self, spec: &ReadSpec) -> bool {
+        let end = match spec.isolation {
+            Isolation::Uncommitted => self.high_watermark,
+            Isolation::Committed => self.last_stable,
+        };
+        spec.from < end && matches!(self.read, Ok(Found { bytes: 0, diverging: None, .. }))
+    }
+
     fn unavailable(why: Unavailable) -> ReadPart {
         let nothing = Offset::ZERO;
         ReadPart {

@@ -240,3 +240,36 @@ fn a_crowd_of_short_requests_that_take_long_keeps_nobody_waiting() {
     }
     assert!(between >= 10, "only {between} answers came between those to the crowd");
 }
+
+#[test]
+fn short_fetches_of_a_long_batch_keep_nobody_waiting() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
+    let mut good = broker.client();
+    create(&mut good, "t");
+    find_groups(&mut good);
+    configure(&mut good, "t", &[("max.message.bytes", "20000000")]);
+    produce(&mut good, "t", "short", -1);
+    produce_bytes(&mut good, "t", &vec![1; 16 * MIB], -1);
+    let fetch = |offsets: &[i64]| {
+        let at = |&fetch_offset| fetch::RequestPartition {
+            fetch_offset,
+            partition_max_bytes: 1,
+            ..Default::default()
+        };
+        let partitions = offsets.iter().map(at).collect();
+        let topics = vec![fetch::RequestTopic { topic: "t", partitions, ..Default::default() }];
+        FetchRequest { max_bytes: 1_000, topics: topics.into(), ..Default::default() }
+    };
+    let response = good.call_in(&fetch(&[1]), 11).expect("an answer");
+    let partition = response.topics.first().and_then(|it| it.partitions.first()).expect("one");
+    assert!(partition.records.is_some_and(|it| it.bytes().len() > 16 * MIB), "a reader gets on");
+    // The long batch is the first that is found, or it follows a short one.
+    for offsets in [&[1; 20][..], &[0, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]] {
+        let frame = encode_request(&fetch(offsets), 11, 1, None).into_bytes();
+        let mut crowd = Vec::from_iter((0..300).map(|_| connect(&broker)));
+        crowd.iter_mut().for_each(|stream| stream.write_all(&frame).expect("it reads"));
+        let wait = typical_wait(&mut good);
+        assert!(wait < 4 * TYPICAL_WAIT_MAX, "{wait:?}");
+    }
+}
