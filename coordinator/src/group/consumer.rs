@@ -80,6 +80,8 @@ pub struct ConsumerGroup {
     currents: BTreeMap<Rc<str>, Rc<Current>>,
     targets: BTreeMap<Rc<str>, Rc<Partitions>>,
     patterns: BTreeMap<Rc<str>, Rc<PatternValue>>,
+    /// How many members subscribe to each regular expression. Follows from `members`.
+    pattern_users: BTreeMap<Rc<str>, usize>,
     /// By `group.instance.id`, which member it is. Follows from `members`.
     instances: BTreeMap<Rc<str>, Rc<str>>,
     /// How many members own or are revoking each partition. Derived from `currents`. At most one,
@@ -159,6 +161,14 @@ impl ConsumerGroup {
             && let Some(like) = self.members.values().find(|other| other.topics == member.topics)
         {
             Rc::make_mut(member).topics = like.topics.clone();
+        }
+        if let Some(text) = self.members.get(id).and_then(|member| member.pattern.clone())
+            && let Some(count @ 2..) = self.pattern_users.remove(&text)
+        {
+            self.pattern_users.insert(text, count - 1);
+        }
+        if let Some(text) = value.as_ref().and_then(|member| member.pattern.clone()) {
+            *self.pattern_users.entry(text).or_default() += 1;
         }
         let before = self.members.get(id).and_then(|member| member.instance.clone());
         if let Some(instance) = before
@@ -262,9 +272,7 @@ impl ConsumerGroup {
 
     /// All topics that members subscribe to.
     pub fn subscribed(&self) -> std::collections::BTreeSet<&str> {
-        let used: std::collections::BTreeSet<_> =
-            self.members.values().flat_map(|member| &member.pattern).collect();
-        let matched = used.into_iter().filter_map(|text| self.patterns.get(text));
+        let matched = self.pattern_users.keys().filter_map(|text| self.patterns.get(text));
         let named = self.lists().into_iter().flat_map(|list| list.iter().map(|name| &name[..]));
         named
             .chain(matched.flat_map(|pattern| pattern.topics.iter().map(|name| &name[..])))

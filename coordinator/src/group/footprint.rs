@@ -31,22 +31,40 @@ const PROTOCOL_BYTES: usize = 256;
 const ASSIGNMENT_BYTES: usize = 256;
 /// A subscription takes several times its length once its names are read.
 const METADATA_WEIGHT: usize = 4;
+/// A group's name of up to this many bytes is part of the weights above.
+const SHORT_NAME_BYTES: usize = 255;
+
+/// The charge for a long group name, for each offset. The name is stored once, but each record has it.
+fn name_per_offset(name: &str) -> usize {
+    name.len().saturating_sub(SHORT_NAME_BYTES)
+}
+
+/// The same for each member, which has three records, or a timer that is found by comparing the name.
+fn name_per_member(name: &str) -> usize {
+    3 * name_per_offset(name)
+}
 
 impl Footprint for Groups {
     fn sizes<'s>(hard: &'s Hard, soft: &'s Soft) -> impl Iterator<Item = (&'s str, usize)> {
         let stored = hard.groups.iter().map(|(name, group)| {
+            let each = name_per_member(name);
             let own = match group {
                 Group::Classic(value) => value
-                    .map_or(0, |it| stored_group(it))
-                    .max(soft.live.get(name).map_or(0, classic_group)),
+                    .map_or(0, |it| stored_group(it) + it.members.len() * each)
+                    .max(soft.live.get(name).map_or(0, |live| classic_group(live, each))),
                 Group::Consumer(group) => {
-                    consumer_group(group) + patterns(group.patterns(), soft.patterns_of_all)
+                    consumer_group(group)
+                        + group.members().len() * each
+                        + patterns(group.patterns(), soft.patterns_of_all)
                 }
             };
             (&**name, listed(name) + own)
         });
-        let weigh = |each| move |(name, count, bytes)| (name, count * each + bytes);
-        let offsets = hard.offsets.sizes().map(weigh(OFFSET_BYTES));
+        let weigh = |each: usize| {
+            move |(name, count, bytes): (&'s str, usize, usize)| (name, count * each + bytes)
+        };
+        let offsets =
+            hard.offsets.sizes().map(move |it| weigh(OFFSET_BYTES + name_per_offset(it.0))(it));
         stored.chain(offsets).chain(hard.pending.sizes().map(weigh(PENDING_BYTES)))
     }
 
@@ -124,10 +142,13 @@ fn patterns(some: Amount, all: Amount) -> usize {
         + upper(some.names, all.names, MACHINE_MAX.names)
 }
 
-fn classic_group(live: &Live) -> usize {
+fn classic_group(live: &Live, each: usize) -> usize {
     let members = live.members().values().map(|it| classic_member(it) + assignment(&it.assignment));
     let (pending, protocol_type) = live.pending_and_type();
-    members.sum::<usize>() + pending * MEMBER_BYTES + LISTED_WEIGHT * protocol_type.len()
+    members.sum::<usize>()
+        + pending * MEMBER_BYTES
+        + (live.members().len() + pending) * each
+        + LISTED_WEIGHT * protocol_type.len()
 }
 
 /// The growth of a classic group that becomes a consumer group: its assignments and subscriptions are
@@ -173,7 +194,7 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
     };
     let known = classic.or_else(converted);
     let (protocols, strings) = known.unwrap_or_default();
-    let own = known.map_or(MEMBER_BYTES, |_| 0)
+    let own = known.map_or(MEMBER_BYTES + name_per_member(&join.group), |_| 0)
         + offered(join.protocols.len(), member::bytes(&join.protocols)).saturating_sub(protocols)
         + METADATA_WEIGHT * longer([join.client_id.len(), len(&join.instance)], strings);
     let known_type = live.map_or(0, |live| live.pending_and_type().1.len());
@@ -198,13 +219,13 @@ fn heartbeat(
     soft: &Soft,
     ConsumerHeartbeat { group, beat, topics }: &ConsumerHeartbeat,
 ) -> usize {
-    let life = soft.consumers.get(&**group);
+    let (life, each) = (soft.consumers.get(&**group), name_per_member(group));
     let group = consumers::find(hard, group).map(|(_, group)| group);
     let due = group.zip(life).map_or(0, |(group, life)| group.untargeted(life, topics));
     let member = group.and_then(|group| group.member(&beat.member));
     let strings = [beat.client_id.len(), len(&beat.instance), len(&beat.rack)];
     let known = member.map(|it| [it.client_id.len(), len(&it.instance), len(&it.rack)]);
-    let own = member.map_or(MEMBER_BYTES + beat.member.len(), |_| 0)
+    let own = member.map_or(MEMBER_BYTES + each + beat.member.len(), |_| 0)
         + METADATA_WEIGHT * longer(strings, known.unwrap_or_default())
         + longer(
             [len(&beat.pattern), stored_bytes(beat.topics.iter().flatten())],
@@ -244,7 +265,7 @@ fn commit(hard: &Hard, commit: &CommitOffsets) -> usize {
     each.map(|(topic, one)| match committed(topic, one.partition) {
         _ if commit.transactional => PENDING_BYTES + commit.group.len() + len(&one.metadata),
         Some(old) => len(&one.metadata).saturating_sub(old.metadata().len().max(METADATA_BYTES)),
-        None => OFFSET_BYTES + len(&one.metadata),
+        None => OFFSET_BYTES + name_per_offset(&commit.group) + len(&one.metadata),
     })
     .sum()
 }

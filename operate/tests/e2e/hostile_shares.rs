@@ -172,13 +172,19 @@ fn join(
 #[test]
 fn timers_and_stored_generations_hide_no_memory() {
     let data = tempfile::tempdir().expect("a directory");
-    let (broker, mut hostile) = with_8_megabytes(data.path());
+    let broker = Broker::start_with(data.path(), &[("RINGBOLT_OFFSETS_TOPIC_NUM_PARTITIONS", "1")]);
+    let mut hostile = broker.client();
+    create(&mut hostile, "t");
+    find_groups(&mut hostile);
+    commit(&mut hostile, "old", "t", 1, "");
     let before = broker.resident_bytes();
     for at in 0..2_000 {
         let group = format!("{:x<32000}", at % 2);
         assert_eq!(join(&mut hostile, 4, (&group, ""), b"").0, ErrorCode::MemberIdRequired);
     }
     assert!(broker.resident_bytes() < before + (32 << 20));
+    let data = tempfile::tempdir().expect("a directory");
+    let (_broker, mut hostile) = with_8_megabytes(data.path());
     // Each round leaves metadata that only the last assigned generation still has.
     let mut groups = (0..).map(|group| group.to_string());
     let rounds = [(); 4].map(|()| {

@@ -14,7 +14,7 @@ use net::wire::heartbeat::HeartbeatRequest;
 use net::wire::list_offsets::{self, ListOffsetsRequest};
 use net::wire::message::Float;
 
-use super::hostile::{MIB, connect};
+use super::hostile::{MIB, connect, raise_descriptors};
 use super::hostile_answers::{create_with, find_groups};
 use super::*;
 
@@ -242,12 +242,12 @@ fn a_crowd_of_short_requests_that_take_long_keeps_nobody_waiting() {
 }
 
 #[test]
-fn short_fetches_of_a_long_batch_keep_nobody_waiting() {
+fn short_fetches_of_a_long_batch_cost_little() {
+    raise_descriptors();
     let data = tempfile::tempdir().expect("a directory");
     let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
     let mut good = broker.client();
     create(&mut good, "t");
-    find_groups(&mut good);
     configure(&mut good, "t", &[("max.message.bytes", "20000000")]);
     produce(&mut good, "t", "short", -1);
     produce_bytes(&mut good, "t", &vec![1; 16 * MIB], -1);
@@ -267,9 +267,12 @@ fn short_fetches_of_a_long_batch_keep_nobody_waiting() {
     // The long batch is the first that is found, or it follows a short one.
     for offsets in [&[1; 20][..], &[0, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]] {
         let frame = encode_request(&fetch(offsets), 11, 1, None).into_bytes();
-        let mut crowd = Vec::from_iter((0..300).map(|_| connect(&broker)));
+        let mut crowd = Vec::from_iter((0..600).map(|_| connect(&broker)));
+        let before = broker.processor_time();
         crowd.iter_mut().for_each(|stream| stream.write_all(&frame).expect("it reads"));
-        let wait = typical_wait(&mut good);
-        assert!(wait < 4 * TYPICAL_WAIT_MAX, "{wait:?}");
+        crowd.iter_mut().for_each(|stream| drop(stream.read(&mut [0])));
+        let took = broker.processor_time() - before;
+        println!("{took:?}");
+        assert!(took < Duration::from_millis(1_500), "{took:?}");
     }
 }

@@ -1,6 +1,5 @@
 //! A pending change: the group as it will be once the records so far are applied.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -133,7 +132,7 @@ impl<'a> PendingGroup<'a> {
     /// Deletes a pattern's resolved topics if no member uses the pattern any more.
     fn drop_pattern(&mut self, text: Option<Rc<str>>) {
         let Some(text) = text else { return };
-        let is_used = self.group().members().any(|(_, m)| m.pattern.as_ref() == Some(&text));
+        let is_used = self.group().pattern_users.contains_key(&text);
         if !is_used && self.group().patterns.contains_key(&text) {
             self.put(Change::Pattern(text, None));
         }
@@ -142,9 +141,7 @@ impl<'a> PendingGroup<'a> {
     /// Stores the known matches of the members' patterns, as far as there is room. `has_news`: topics
     /// or matches have changed since the last call.
     fn resolve_patterns(&mut self, soft: &mut Soft, has_news: bool) {
-        let patterns = self.group().members().filter_map(|(_, member)| member.pattern.clone());
-        let used: BTreeSet<Rc<str>> = patterns.collect();
-        for text in used {
+        for text in Vec::from_iter(self.group().pattern_users.keys().cloned()) {
             let Some(Found { version, topics: Ok(topics) }) = self.inputs.topics.matching(&text)
             else {
                 continue;

@@ -64,15 +64,18 @@ impl ConsumerGroup {
     /// The sum that [`GROUP_WISHES_MAX`](super::names::GROUP_WISHES_MAX) bounds; with `grown`, as if
     /// that pattern stood for so many topics. Names count whether their topics exist yet or not.
     pub(super) fn wishes(&self, grown: Option<(&str, usize)>) -> usize {
-        let all = self.members.values().map(|member| (&member.topics, member.pattern.as_deref()));
-        if all.clone().zip(all.clone().skip(1)).all(|(one, next)| one == next) {
+        let lists = self.members.values().map(|member| &member.topics);
+        if self.pattern_users.values().all(|users| *users == self.members.len())
+            && lists.clone().zip(lists.clone().skip(1)).all(|(one, next)| one == next)
+        {
             return 0;
         }
         let matched = |text: &str| match grown {
             Some((pattern, count)) if pattern == text => count,
             _ => self.patterns.get(text).map_or(0, |pattern| pattern.topics.len()),
         };
-        all.map(|(names, pattern)| names.len() + pattern.map_or(0, matched)).sum()
+        let by_pattern = self.pattern_users.iter().map(|(text, users)| users * matched(text));
+        lists.map(|names| names.len()).chain(by_pattern).sum()
     }
 
     /// A hash of the existing subscribed topics and their partitions. Compared only with other

@@ -358,3 +358,41 @@ fn a_description_stops_at_its_limit() {
     (few..few + 20).for_each(|n| drop(f.beat(long(n)).unwrap()));
     assert_eq!(f.describe().err(), Some(GroupFault::AnswerFull));
 }
+
+#[test]
+fn a_long_group_name_counts_for_each_member_and_offset() {
+    let (mut f, group) = (Fixture::new(), "g".repeat(LONG));
+    let mut grows = |request: Request, least: usize| {
+        let (before, charged) = (bytes(&f), Groups::growth(&f.g.hard, &f.g.soft, &request));
+        f.g.ask(request);
+        assert!(charged.min(bytes(&f) - before) >= least * (LONG - 255));
+    };
+    for n in 0..3 {
+        let offset = OffsetOf { partition: n, ..OffsetOf::default() };
+        let topics = vec![("t".into(), vec![offset])];
+        let commit =
+            CommitOffsets { group: group.clone(), generation: -1, topics, ..Default::default() };
+        grows(Request::CommitOffsets(commit), 1);
+        grows(Request::Join(Join { group: format!("{group}1"), ..fixed(&n.to_string()) }), 3);
+        let (beat, topics) = (joining(&n.to_string()), View::default());
+        let beat = ConsumerHeartbeat { group: format!("{group}2"), beat, topics };
+        grows(Request::ConsumerHeartbeat(beat.into()), 3);
+    }
+}
+
+#[test]
+fn a_leaver_does_not_compare_its_expression_with_that_of_each_member() {
+    let [short, long] = [1, 4_000].map(|length| {
+        let mut f = Fixture::with(GroupConfig::default());
+        let ids = |kind| (0..800).map(move |n| format!("{kind}{n}"));
+        for kind in ["a", "b"] {
+            let pattern = format!("(?x){}{kind}", " ".repeat(length));
+            ids(kind).for_each(|id| drop(f.beat(matching(&id, &pattern)).unwrap()));
+        }
+        let leavers = ids("b").map(|member| Leaver { member, ..Leaver::default() }).collect();
+        let cost = cost(|| drop(f.g.leave(leavers)));
+        assert_eq!(group(&f, "g").pattern_texts().count(), 1);
+        cost
+    });
+    assert!(long < 2 * short + 30, "{long} ms against {short} ms");
+}
