@@ -13,7 +13,7 @@
 //! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
 //! device says no), `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
 //! elsewhere), [`truncation`] (taking back the end), [`read`], [`time`] (lookups by timestamp),
-//! [`transactions`], `cursor` (walking a file), [`recovery`] (open after a crash),
+//! [`transactions`], `cursor` (walking a file), `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
 //! on purpose).
@@ -50,6 +50,7 @@ pub mod truncation;
 mod checkpoints;
 mod cursor;
 mod disk;
+mod files;
 mod holes;
 mod index_file;
 mod swap;
@@ -70,6 +71,7 @@ pub use truncation::TruncateError;
 pub(crate) use syncs::Mark;
 
 use checkpoints::CheckpointState;
+use files::{Claim, OpenFiles};
 use holes::Holes;
 use syncs::Reached;
 
@@ -94,6 +96,8 @@ pub struct Bounds {
     pub span_bytes_min: u64,
     /// Most files that all logs of a shard keep open only for readers.
     pub old_files_max: usize,
+    /// Most logs of a shard that keep a file open because they are written to; at least 1.
+    pub written_files_max: usize,
     /// A mutant, to test the crash test; `None` everywhere else.
     pub mutant: Option<Mutant>,
 }
@@ -111,6 +115,7 @@ impl Default for Bounds {
             unflushed_bytes_max: 64 << 20,
             span_bytes_min: 48 << 10,
             old_files_max: 512,
+            written_files_max: usize::MAX,
             mutant: None,
         }
     }
@@ -135,8 +140,7 @@ pub struct Shared<E: Env> {
     journal: Rc<OnceCell<Journal<E>>>,
     /// Work on other threads, by [`Aside`].
     aside: Rc<[Turns; 3]>,
-    /// The segments that readers have opened, oldest first.
-    opened: Rc<RefCell<VecDeque<Weak<Segment<E>>>>>,
+    files: Rc<OpenFiles<E>>,
     /// Limits.
     pub bounds: Bounds,
 }
@@ -144,8 +148,8 @@ pub struct Shared<E: Env> {
 impl<E: Env> Shared<E> {
     /// For logs that flush their own segments, until a journal is set.
     pub fn new(bounds: Bounds) -> Shared<E> {
-        let (disk, journal, aside, opened) = Default::default();
-        Shared { disk, journal, aside, opened, bounds }
+        let (disk, journal, aside, files) = Default::default();
+        Shared { disk, journal, aside, files, bounds }
     }
 
     /// Runs work on another thread, such as scanning a batch that would stall the shard
@@ -198,6 +202,8 @@ pub(crate) struct Inner<E: Env> {
     pub checkpoint_turns: Turns,
     /// See [`Log::committed`].
     pub committed: Cell<Offset>,
+    /// Present while it may keep its active segment open for writes.
+    pub claim: RefCell<Option<Claim<E>>>,
     /// Tracks the tasks that work for this log.
     pub gate: Gate,
     /// A handle for those tasks.

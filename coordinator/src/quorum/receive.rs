@@ -172,7 +172,10 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         };
         let meta = SnapshotMeta::try_from(whole.meta).map_err(RefusalV1::Unreadable)?;
         let body: Rc<[u8]> = whole.bytes.into();
-        self.has_room(self.snapshots.receive(&meta, &body).await)?;
+        // After any other error openraft writes the snapshot again, and ends if the device has failed.
+        if self.has_room(self.snapshots.receive(&meta, &body).await) == Err(RefusalV1::NoSpace) {
+            return Err(RefusalV1::NoSpace);
+        }
         let snapshot = openraft::Snapshot { meta, snapshot: body };
         let installed = self.raft.install_full_snapshot(Vote::from(whole.vote), snapshot).await;
         let installed = installed.map_err(|fatal| RefusalV1::Ended(fatal.to_string()))?;

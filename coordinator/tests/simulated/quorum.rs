@@ -12,7 +12,7 @@ use std::time::Duration;
 use cluster::Cluster;
 use coordinator::quorum::types::Voter;
 use coordinator::quorum::{ChangeError, Mutant, Refusal, Status};
-use engine::env::sim::{End, seeds};
+use engine::env::sim::{End, Fault, OpKind, seeds};
 
 use crate::kit;
 
@@ -147,6 +147,27 @@ fn a_voter_without_room_for_a_snapshot_says_so_and_goes_on_later() {
         node.disk().set_capacity(None);
         cluster.settle();
         assert!(voter.gets_entries());
+    });
+}
+
+#[test]
+fn a_voter_whose_device_fails_under_a_snapshot_ends() {
+    kit::each_seed(4, |seed| {
+        let cluster = Cluster::new(seed, 3, None);
+        cluster.heal();
+        cluster.settle();
+        let at = (cluster.leader().expect("one leads") + 1) % 3;
+        let node = &cluster.places[at].node;
+        node.end(End::Kill);
+        cluster.sim.run_for(Duration::from_secs(3));
+        node.disk().set_capacity(Some(node.disk().used()));
+        cluster.start(at);
+        cluster.sim.run_for(Duration::from_secs(3));
+        let voter = cluster.voter(at).expect("OpensAfterACrash");
+        node.disk().fail(Fault::eio(OpKind::Put));
+        node.disk().set_capacity(None);
+        cluster.sim.run_for(Duration::from_secs(3));
+        assert!(voter.leading().is_err(), "it must not go on with old metadata");
     });
 }
 

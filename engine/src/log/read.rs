@@ -290,19 +290,6 @@ impl<E: Env> Inner<E> {
         self.walk_in_steps(segment, pos, at, 64 << 10).await
     }
 
-    /// A segment's file. A shard may have more segments than the process has descriptors, so this closes
-    /// the one that was opened for reading longest ago. Its readers keep the file.
-    pub(super) fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
-        if !segment.is_open() {
-            let mut opened = self.shared.opened.borrow_mut();
-            opened.push_back(Rc::downgrade(segment));
-            if opened.len() > self.shared.bounds.old_files_max {
-                opened.pop_front().and_then(|oldest| oldest.upgrade()).inspect(|it| it.close());
-            }
-        }
-        segment.file(&self.env, &self.dir)
-    }
-
     async fn walk_in_steps(
         &self,
         segment: &Rc<Segment<E>>,

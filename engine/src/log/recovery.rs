@@ -191,6 +191,7 @@ impl<E: Env> Log<E> {
             checkpoint: checkpoint.into(),
             committed: committed.into(),
             checkpoint_turns: Turns::default(),
+            claim: None.into(),
             gate: Gate::default(),
             me: me.clone(),
         }));

@@ -143,6 +143,9 @@ impl<E: Env> Log<E> {
             state.segments.iter().cloned().collect()
         };
         idle.iter().for_each(|segment| segment.rest());
+        if !idle.last().is_some_and(|active| active.is_open()) {
+            self.0.claim.take();
+        }
     }
 }
 

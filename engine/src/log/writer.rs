@@ -97,7 +97,7 @@ impl<E: Env> Inner<E> {
         }
         let (last, at) = run.last().expect("there is a first one");
         let end = at.base_offset.plus(u64::from(last.last_offset_delta()) + 1);
-        let file = segment.file(&self.env, &self.dir)?;
+        let file = self.file_to_write(segment)?;
         // A marker may go further, so that open transactions can end.
         let are_markers = run.iter().all(|(batch, _)| batch.attributes().is_control());
         let kept = state.config.reserve_percent / if are_markers { 2 } else { 1 };
@@ -149,6 +149,8 @@ impl<E: Env> Inner<E> {
         }
         let segment = Segment::new(state.end, 0);
         segment.create(&self.env, &self.dir)?;
+        // Retention rolls logs that nobody writes to.
+        segment.close();
         *segment.index.borrow_mut() = Some(Index::new(state.config.index_interval_bytes));
         state.segments.push_back(segment);
         self.shared.disk.look_again();

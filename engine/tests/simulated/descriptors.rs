@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord, check_trusted};
 use engine::config::LogConfig;
@@ -12,6 +13,7 @@ use engine::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use engine::journal::{Journal, Limits};
 use engine::log::{Bounds, Log, Shared};
 use engine::time::Timestamp;
+use futures_lite::future::poll_once;
 
 pub async fn open(
     env: &SimEnv,
@@ -107,4 +109,40 @@ fn logs_that_are_not_in_use_hold_no_descriptor() {
         }
     })
     .expect("it runs");
+}
+
+#[test]
+fn more_logs_are_written_to_than_there_are_descriptors() {
+    const LOGS: i32 = 60;
+    for seed in 0..20 {
+        let sim = Sim::new(seed);
+        let node = sim.node();
+        node.disk().set_open_files_max(LOGS as usize / 3);
+        let env = node.env();
+        node.run(async {
+            let shared = Shared::new(Bounds { written_files_max: 4, ..Bounds::default() });
+            let config = LogConfig { flush_messages: u64::MAX, ..LogConfig::default() };
+            let mut logs = Vec::new();
+            for index in 0..LOGS {
+                logs.push(open(&env, index, config.clone(), &shared).await);
+            }
+            let (busy, others) = logs.split_first().expect("there are many");
+            for log in others.iter().cycle().take(3 * others.len()) {
+                // A writer that leaves must not leave a file open.
+                if seed % 2 == 0 {
+                    poll_once(log.claim_file()).await;
+                    env.sleep_until(env.now().after(Duration::from_millis(100))).await;
+                }
+                log.claim_file().await;
+                append(log, 1);
+                busy.claim_file().await;
+                append(busy, 1);
+                append(busy, 1);
+            }
+            assert_eq!(busy.counters().syncs, 0, "a busy log keeps its file");
+            let unsynced = logs.iter().filter(|log| log.synced().value() < log.end().value());
+            assert!(unsynced.count() <= 4, "a file is flushed before it is closed");
+        })
+        .expect("it runs");
+    }
 }

@@ -94,7 +94,7 @@ impl World {
             unflushed_bytes_max: random.between(1_000, 50_000),
             span_bytes_min: 1,
             old_files_max: 2,
-            mutant: None,
+            ..Bounds::default()
         };
         let shared = Shared::new(bounds);
         if random.chance(3, 4) {

@@ -243,6 +243,7 @@ fn in_turn<E: NetEnv>(
     let (queues, begun) = (&shard.0.queues, shard.env().now());
     if Header::peek(bytes).is_ok_and(|header| !header.may_fit_a_turn())
         || has_to_wait(&partition)
+        || !partition.log().may_keep_file()
         || !queues.may_check(call.tenant, begun)
     {
         return None;
@@ -303,6 +304,10 @@ async fn aside<E: NetEnv>(
             }
         };
         future::or(moved, pause).await;
+    }
+    if !partition.log().may_keep_file() {
+        let _place = shard.0.queues.enter(call.tenant, Work::Claim).await;
+        partition.log().claim_file().await;
     }
     append(shard, &partition, &kept.batch(), call, part.guard)
 }

@@ -102,6 +102,11 @@ pub(crate) struct Stores<E: Env> {
 
 impl<E: Env> Stores<E> {
     pub fn new(dirs: Arc<LogDirs>, bounds: Bounds) -> Stores<E> {
+        // The directories divide the shard's open files.
+        let part = |files: usize| (files / dirs.all.len()).max(1);
+        let (old_files_max, written_files_max) =
+            (part(bounds.old_files_max), part(bounds.written_files_max));
+        let bounds = Bounds { old_files_max, written_files_max, ..bounds };
         let shared = dirs.all.iter().map(|_| Shared::new(bounds)).collect();
         Stores {
             dirs,

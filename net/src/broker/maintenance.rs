@@ -126,8 +126,7 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
             log.retain().await
         });
     env.spawn(Queue::Background, retain);
-    // A separate task: the others may wait for a descriptor that this one releases. It does not hurry
-    // when descriptors run out: that gave the files of quiet clients to the one that had taken all others.
+    // A separate task: the others may wait for a descriptor that this one releases.
     let rest =
         look_after(shard.clone(), options.maintain_every, Watch::default(), async |partition| {
             partition.log().rest();

@@ -141,15 +141,17 @@ impl Options {
     pub fn new(resolved: Resolved, cluster: ClusterId, shards: usize) -> Options {
         let settings = resolved.shown().collect();
         let broker = resolved.config;
+        let (descriptors, bounds) = (descriptors(shards), Bounds::default());
+        let old_files_max = bounds.old_files_max.min(descriptors / 16);
         Options {
             me: broker.node_id,
             data: broker.data_dir.clone(),
             dirs: Arc::new(LogDirs::new(vec![LogDir::new(&broker.data_dir, false)])),
             log: broker.log.clone(),
             limits: broker.engine,
-            bounds: Bounds::default(),
+            bounds: Bounds { old_files_max, written_files_max: descriptors / 8 * 3, ..bounds },
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
-            connections_max: connections_max(shards),
+            connections_max: (descriptors / 2).clamp(1, CONNECTIONS_MAX),
             fetch_sessions_max: broker.fetch_sessions_max.div_ceil(shards),
             journal: journal::Limits::default(),
             maintain_every: Duration::from_millis(broker.engine.checkpoint_ms),
@@ -179,11 +181,11 @@ const DECIDING_MAX: u64 = 8;
 /// Most connections of one shard; each costs a descriptor and about 20 KiB.
 const CONNECTIONS_MAX: usize = 8_000;
 
-/// Most connections of each shard: half of the process's descriptors are for the logs.
-fn connections_max(shards: usize) -> usize {
+/// A shard's share of the process's descriptors. Connections may take half of it, logs that are written
+/// to three eighths, and logs that are read a sixteenth.
+fn descriptors(shards: usize) -> usize {
     let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
-    let share = usize::try_from(limit / 2).unwrap_or(usize::MAX) / shards;
-    share.clamp(1, CONNECTIONS_MAX)
+    usize::try_from(limit).unwrap_or(usize::MAX) / shards
 }
 
 /// Sends a request to the controller; lives on shard 0.

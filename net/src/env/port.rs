@@ -118,7 +118,7 @@ struct Dealer {
     to: Vec<LaneTx<Accepted>>,
     /// The shard that gets the next connection.
     next: usize,
-    /// Whether the last attempt found no descriptor; this is logged once.
+    /// Whether the last attempt found no descriptor, or no shard with room; this is logged once.
     starved: bool,
 }
 
@@ -129,10 +129,11 @@ impl Dealer {
             env.turn().await;
             let outcome = match self.port.accept() {
                 Ok(accepted) => {
-                    if std::mem::take(&mut self.starved) {
+                    if !self.deal(accepted) {
+                        self.starve(&env, io::Error::other("no shard has room for one")).await;
+                    } else if std::mem::take(&mut self.starved) {
                         tracing::info!(port = %self.local, "accepting connections again");
                     }
-                    self.deal(accepted);
                     continue;
                 }
                 Err(error) => self.recover(&env, error).await,
@@ -145,17 +146,17 @@ impl Dealer {
     }
 
     /// Gives a connection to the next shard that has room. If every shard has [`LANE_LEN_MAX`]
-    /// pending, the connection is closed.
-    fn deal(&mut self, mut accepted: Accepted) {
+    /// pending, the connection is closed, and the result is `false`.
+    fn deal(&mut self, mut accepted: Accepted) -> bool {
         for _ in 0..self.to.len() {
             let shard = self.next;
             self.next = (shard + 1) % self.to.len();
             accepted = match self.to[shard].try_send(accepted) {
-                Ok(()) => return,
+                Ok(()) => return true,
                 Err(Refused::Full(back) | Refused::Closed(back)) => back,
             };
         }
-        tracing::warn!(port = %self.local, peer = %accepted.1, "no shard takes connections");
+        false
     }
 
     /// Waits until `accept` can be retried. Returns the error if it is permanent.

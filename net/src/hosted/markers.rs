@@ -295,6 +295,7 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
         Ok(partition) => partition,
         Err(error) => return errors::of_unavailable(&error),
     };
+    partition.log().claim_file().await;
     if !partition.log().with_producers(|all| all.knows(marker.producer)) {
         shard.0.producers.on_marker();
     }

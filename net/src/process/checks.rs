@@ -34,7 +34,7 @@ const MEMLOCK_MIN_BYTES: u64 = 512 << 10;
 /// Memory that one shard registers with its three rings, if allowed.
 const MEMLOCK_SHARD_BYTES: u64 = 3 * (256 << 10);
 
-/// Below this a broker with a thousand partitions runs out of descriptors.
+/// Below this a broker with many partitions has to close files that it is writing to, and is slow.
 const OPEN_FILES_WANTED: u64 = 65_536;
 
 /// Why the broker does not start.

@@ -105,6 +105,22 @@ fn replicas_become_even_whatever_happens_to_their_connections() {
 }
 
 #[test]
+fn leaders_and_followers_write_to_more_partitions_than_they_have_descriptors() {
+    each_seed(5, |seed| {
+        let world = World::new(seed, |options| options.bounds.written_files_max = 3);
+        world.sim.run_until(async {
+            let ids = world.create(90).await;
+            world.settle(&ids).await;
+            BROKERS.iter().for_each(|&id| world.machine(id).disk().set_open_files_max(25));
+            for value in [b"one", b"two"] {
+                produce_to_all(&world, &ids, -1, value).await;
+            }
+            assert!(ids.iter().all(|&id| world.isr(id).len() == 3));
+        });
+    });
+}
+
+#[test]
 fn the_same_seed_is_the_same_story() {
     assert_eq!(story(3), story(3));
     assert_ne!(story(3), story(4));

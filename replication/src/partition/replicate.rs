@@ -202,6 +202,7 @@ impl<E: Env> Partition<E> {
             self.0.tell();
             self.delete_with_leader(answer);
         }
+        self.log().claim_file().await;
         let mut appending = self.0.append_replicated(bytes);
         if let Appending::Straddling(base) = appending {
             // Nothing is lost: the log is empty.

@@ -255,6 +255,10 @@ impl Machine {
         options.journal.part_bytes = numbers.block_bytes as u64 * 4;
         options.journal.batch_bytes_max = numbers.block_bytes;
         options.bounds.checkpoint_bytes = numbers.checkpoint_bytes;
+        // In one run of four, logs take their open files from each other.
+        if numbers.checkpoint_bytes.is_multiple_of(4) {
+            options.bounds.written_files_max = 2;
+        }
         options.maintain_every = numbers.maintain_every;
         options.retain_every = numbers.maintain_every;
         let broker = &mut options.broker;

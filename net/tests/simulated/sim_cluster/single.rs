@@ -73,6 +73,9 @@ impl Limits {
         options.retain_every = options.maintain_every;
         options.requests_in_flight_max = random.between(2, 6) as usize;
         options.fetch_sessions_max = random.between(1, 4) as usize;
+        if random.chance(1, 3) {
+            options.bounds.written_files_max = random.between(1, 4) as usize;
+        }
         // So few and so little that connections have to make way at times.
         options.broker.shard_queued_bytes_max = random.between(600_000, 2_000_000) as usize;
         options.connections_max = random.between(60, 200) as usize;

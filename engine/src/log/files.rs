@@ -1,0 +1,150 @@
+//! Bounds the files that the logs of a shard keep open. A shard may have more logs than the process
+//! has descriptors.
+//!
+//! A file that was only read can be closed at once. A file that was written must be flushed first:
+//! the system may forget a failed write-back when the last descriptor is closed. So a log that is
+//! written to holds a *claim*, and [`Bounds::written_files_max`] limits the claims. A writer that finds
+//! none free takes that of a quiet log, and waits for that log's flush ([`Log::claim_file`]).
+//!
+//! [`Bounds::written_files_max`]: super::Bounds::written_files_max
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::rc::{Rc, Weak};
+
+use super::{Inner, Log};
+use crate::env::{Env, Queue};
+use crate::segment::Segment;
+use crate::wait::Turns;
+
+/// Most logs that are flushed at a time to give up their claims.
+const CLOSING_MAX: u64 = 8;
+/// Most logs that one search for a quiet log passes over.
+const SPARED_MAX: usize = 64;
+
+/// The open files of the logs that share a device.
+pub(super) struct OpenFiles<E: Env> {
+    /// The segments that readers have opened, oldest first.
+    read: RefCell<VecDeque<Weak<Segment<E>>>>,
+    /// The logs with a claim, by its number: oldest first.
+    claims: RefCell<BTreeMap<u64, Weak<Inner<E>>>>,
+    next_claim: Cell<u64>,
+    closing: Turns,
+}
+
+impl<E: Env> Default for OpenFiles<E> {
+    fn default() -> OpenFiles<E> {
+        let (read, claims, next_claim) = Default::default();
+        OpenFiles { read, claims, next_claim, closing: Turns::new(CLOSING_MAX) }
+    }
+}
+
+/// A log's right to keep its active segment open. Dropping gives it back.
+pub(crate) struct Claim<E: Env> {
+    of: Rc<OpenFiles<E>>,
+    number: u64,
+    /// Writes since the claim was made or spared, up to 255.
+    writes: u8,
+}
+
+impl<E: Env> Drop for Claim<E> {
+    fn drop(&mut self) {
+        self.of.claims.borrow_mut().remove(&self.number);
+    }
+}
+
+impl<E: Env> Log<E> {
+    /// Whether an append stays within the shard's limit of open files. If not, call
+    /// [`Log::claim_file`] first.
+    pub fn may_keep_file(&self) -> bool {
+        let shared = &self.0.shared;
+        self.0.claim.borrow().is_some()
+            || shared.files.claims.borrow().len() < shared.bounds.written_files_max
+    }
+
+    /// Waits until an append stays within the shard's limit of open files: about one flush of another
+    /// log. An append without this call succeeds, too, and the next caller pays for it.
+    pub async fn claim_file(&self) {
+        if !self.may_keep_file() {
+            // Boxed: every append would carry its memory otherwise.
+            Box::pin(self.0.take_claim()).await;
+        }
+    }
+}
+
+impl<E: Env> Inner<E> {
+    async fn take_claim(&self) {
+        let turn = Rc::new(self.shared.files.closing.take().await);
+        if self.claim.borrow().is_none() {
+            self.renew_claim();
+        }
+        // Not until all fit: other writers may add claims as fast as this one takes them.
+        for _ in 0..2 {
+            let Some(quiet) = self.surplus() else { return };
+            quiet.claim.take();
+            let (log, turn) = (quiet.clone(), turn.clone());
+            let close = async move {
+                // A flush that fails has failed the log already.
+                let _ = log.flush_files().await;
+                if log.claim.borrow().is_none() {
+                    log.state.borrow().active().close();
+                }
+                drop(turn);
+            };
+            quiet.complete(Queue::Storage, close).await;
+        }
+    }
+
+    /// The log that should give up its claim, if there are too many. One that was written to again
+    /// gets a second chance.
+    fn surplus(&self) -> Option<Rc<Inner<E>>> {
+        let claims = &self.shared.files.claims;
+        if claims.borrow().len() <= self.shared.bounds.written_files_max {
+            return None;
+        }
+        let oldest = || claims.borrow().values().next().and_then(Weak::upgrade);
+        for _ in 0..SPARED_MAX {
+            let log = oldest()?;
+            let is_busy = log.claim.borrow().as_ref().is_some_and(|claim| claim.writes > 1);
+            if !is_busy && !std::ptr::eq(&*log, self) {
+                return Some(log);
+            }
+            log.renew_claim();
+        }
+        oldest()
+    }
+
+    /// Makes this log's claim the newest.
+    fn renew_claim(&self) {
+        let of = self.shared.files.clone();
+        let number = of.next_claim.replace(of.next_claim.get() + 1);
+        of.claims.borrow_mut().insert(number, self.me.clone());
+        self.claim.replace(Some(Claim { of, number, writes: 0 }));
+    }
+
+    /// The active segment's file, for a write.
+    pub(super) fn file_to_write(&self, active: &Segment<E>) -> io::Result<Rc<E::File>> {
+        let file = active.file(&self.env, &self.dir)?;
+        if self.claim.borrow().is_none() {
+            self.renew_claim();
+        }
+        if let Some(claim) = &mut *self.claim.borrow_mut() {
+            claim.writes = claim.writes.saturating_add(1);
+        }
+        Ok(file)
+    }
+
+    /// A segment's file, for a read. It closes the one that was opened for reading longest ago, whose
+    /// readers keep the file.
+    pub(super) fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
+        if !segment.is_open() {
+            let mut read = self.shared.files.read.borrow_mut();
+            read.push_back(Rc::downgrade(segment));
+            if read.len() > self.shared.bounds.old_files_max {
+                read.pop_front().and_then(|oldest| oldest.upgrade()).inspect(|it| it.close());
+            }
+        }
+        segment.file(&self.env, &self.dir)
+    }
+}
