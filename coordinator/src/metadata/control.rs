@@ -142,7 +142,8 @@ impl<E: Env> Control<E> {
             in_flight: RefCell::default(),
             repairs: Cell::new(0),
         }));
-        env.spawn(Queue::Request, control.clone().run());
+        // It decides on heartbeats, so it must not wait behind the clients of a broker in this process.
+        env.spawn(Queue::Replication, control.clone().run());
         control
     }
 

@@ -23,6 +23,7 @@ use crate::time::{Clock, Instant, Timestamp};
 
 mod epoll;
 mod file;
+mod line;
 #[cfg(test)]
 mod tests;
 mod threads;
@@ -31,6 +32,7 @@ pub mod uring;
 mod write_back;
 
 pub use file::{DEVICES, Devices, RealFile};
+use line::Line;
 use threads::Startup;
 pub use threads::{ShardOptions, Shards, StartError, run, start_shards};
 use timers::Timers;
@@ -47,7 +49,7 @@ const BLOCKING_THREADS: usize = 8;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Runtime {
     /// tokio on epoll. No container forbids it, and it needs a quarter less processor time. Timers are
-    /// accurate to a millisecond, and tasks of all queues take turns.
+    /// accurate to a millisecond. Busy tasks of [`Queue::Request`] and [`Queue::Background`] wait in line.
     #[default]
     Epoll,
     /// glommio on io_uring: see [`uring`]. Each [`Queue`] has a share of the core.
@@ -98,7 +100,7 @@ struct Shard {
 
 /// The state that each event loop needs for its tasks.
 enum Tasks {
-    Epoll(Rc<Timers>),
+    Epoll(Rc<Timers>, Rc<Line>),
     Uring(uring::Queues),
 }
 
@@ -106,7 +108,7 @@ impl RealEnv {
     /// Creates the environment of the event loop that runs on this thread.
     fn new(startup: Startup) -> RealEnv {
         let tasks = match startup.runtime {
-            Runtime::Epoll => Tasks::Epoll(Rc::default()),
+            Runtime::Epoll => Tasks::Epoll(Rc::default(), Rc::default()),
             Runtime::Uring => Tasks::Uring(uring::Queues::new()),
         };
         let (clock, volumes, turn) =
@@ -137,7 +139,7 @@ impl RealEnv {
     fn spawn_boxed(&self, queue: Queue, task: Pin<Box<dyn Future<Output = ()>>>) {
         let task = Tracked::new(self.activity().clone(), task);
         match &self.0.tasks {
-            Tasks::Epoll(_) => drop(tokio::task::spawn_local(task)),
+            Tasks::Epoll(..) => drop(tokio::task::spawn_local(line::watched(queue, task))),
             Tasks::Uring(queues) => queues.spawn(queue, task),
         }
     }
@@ -146,7 +148,7 @@ impl RealEnv {
     fn is_turn_due(&self) -> bool {
         let ((seen, since), now) = (self.0.turn.get(), self.now());
         let turns = match self.0.tasks {
-            Tasks::Epoll(_) => epoll::sleeps(),
+            Tasks::Epoll(..) => epoll::sleeps(),
             Tasks::Uring(_) => uring::run_time(),
         };
         if turns != seen {
@@ -155,11 +157,16 @@ impl RealEnv {
         turns == seen && now.since(since) >= TURN_BUDGET
     }
 
-    /// Waits until the loop has looked at sockets and timers. A task of its own does that, because both
-    /// kinds of yield end at their second poll, and the caller's task may be polled for another reason.
+    /// How long the present budget has lasted.
+    fn worked(&self) -> Duration {
+        self.now().since(self.0.turn.get().1)
+    }
+
+    /// Waits until the loop has looked at sockets and timers.
     async fn give_way(&self) {
-        match self.0.tasks {
-            Tasks::Epoll(_) => drop(tokio::task::spawn_local(tokio::task::yield_now()).await),
+        match &self.0.tasks {
+            Tasks::Epoll(_, line) => line.give_way(self).await,
+            // A task of its own: a yield ends at its second poll, whatever the reason for that.
             Tasks::Uring(_) => glommio::spawn_local(uring::sleep(uring::TURN_TIMER)).await,
         }
         self.0.turn.set((self.0.turn.get().0, self.now()));
@@ -199,7 +206,7 @@ impl Env for RealEnv {
         let (origin, wait) = (self.0.startup.origin, at.since(self.now()));
         match &self.0.tasks {
             _ if wait.is_zero() => {}
-            Tasks::Epoll(timers) => timers.wait(at, move || since(origin)).await,
+            Tasks::Epoll(timers, _) => timers.wait(at, move || since(origin)).await,
             Tasks::Uring(_) => uring::sleep(wait).await,
         }
     }

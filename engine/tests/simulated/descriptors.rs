@@ -124,7 +124,7 @@ fn more_logs_are_written_to_than_there_are_descriptors() {
             let config = LogConfig { flush_messages: u64::MAX, ..LogConfig::default() };
             let mut logs = Vec::new();
             for index in 0..LOGS {
-                logs.push(open(&env, index, config.clone(), &shared).await);
+                logs.push(open(&env, index, config, &shared).await);
             }
             let (busy, others) = logs.split_first().expect("there are many");
             for log in others.iter().cycle().take(3 * others.len()) {

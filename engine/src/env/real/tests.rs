@@ -49,3 +49,88 @@ fn no_two_starts_are_bound_to_one_processor() {
         shards.join();
     }
 }
+
+/// Works for so long without waiting.
+fn spin(env: &RealEnv, time: Duration) {
+    let until = env.now().after(time);
+    while env.now() < until {}
+}
+
+/// Starts tasks that never wait. Returns the pieces of work that each has done.
+fn crowd(env: &RealEnv, tasks: usize, piece: Duration) -> Rc<[Cell<u64>]> {
+    let done: Rc<[Cell<u64>]> = (0..tasks).map(|_| Cell::new(0)).collect();
+    for task in 0..tasks {
+        let (its, done) = (env.clone(), done.clone());
+        env.spawn(Queue::Request, async move {
+            loop {
+                spin(&its, piece);
+                done[task].update(|done| done + 1);
+                its.turn().await;
+            }
+        });
+    }
+    done
+}
+
+/// The median of the pieces that the crowd does while another task waits for four short timers in a row.
+async fn pieces_in_between(env: &RealEnv, done: &[Cell<u64>]) -> u64 {
+    let sum = || done.iter().map(Cell::get).sum::<u64>();
+    // Each has used up the budgets that it gets before it has to wait in line.
+    while done.iter().any(|done| done.get() < 5) {
+        env.sleep_until(env.now().after(Duration::from_millis(10))).await;
+    }
+    let mut counts = Vec::new();
+    for _ in 0..5 {
+        let before = sum();
+        for _ in 0..4 {
+            env.sleep_until(env.now().after(Duration::from_micros(1))).await;
+        }
+        counts.push(sum() - before);
+    }
+    counts.sort_unstable();
+    counts[2]
+}
+
+#[test]
+fn a_crowd_of_busy_tasks_delays_another_by_few_budgets() {
+    let pieces = run(Runtime::Epoll, async |env| {
+        pieces_in_between(&env, &crowd(&env, 300, TURN_BUDGET)).await
+    });
+    assert!(pieces.as_ref().is_ok_and(|pieces| *pieces < 100), "{pieces:?}");
+}
+
+#[test]
+fn a_task_rests_after_long_work() {
+    run(Runtime::Epoll, async |env| {
+        let (begun, piece) = (env.now(), Duration::from_millis(25));
+        let done = crowd(&env, 1, piece);
+        let mut looks = 0;
+        while done[0].get() < 10 {
+            tokio::task::yield_now().await;
+            looks += 1;
+        }
+        assert!(looks > 50, "{looks} looks at sockets in {:?}", env.now().since(begun));
+    })
+    .unwrap();
+}
+
+#[test]
+fn the_line_moves_while_other_tasks_use_up_every_budget() {
+    run(Runtime::Epoll, async |env| {
+        let (in_line, other) = (crowd(&env, 16, TURN_BUDGET), Rc::new(Cell::new(0)));
+        let (its, count) = (env.clone(), other.clone());
+        env.spawn(Queue::Replication, async move {
+            loop {
+                spin(&its, 16 * TURN_BUDGET);
+                count.update(|count| count + 1);
+                its.turn().await;
+            }
+        });
+        while other.get() < 40 {
+            env.sleep_until(env.now().after(Duration::from_millis(10))).await;
+        }
+        let pieces: u64 = in_line.iter().map(Cell::get).sum();
+        assert!(pieces > 2 * 16 + 2 * other.get(), "{pieces} beside {}", other.get());
+    })
+    .unwrap();
+}
