@@ -21,12 +21,13 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::ops::Bound;
 use std::rc::Rc;
 
 use engine::ids::{Offset, ProducerId};
 use engine::time::Instant;
 
-use crate::machine::{Machine, Observed, Outcome, Stored, Token};
+use crate::machine::{Machine, Observed, Outcome, Token};
 use crate::runtime;
 use classic::Live;
 use classic::context::ClassicContext;
@@ -92,11 +93,22 @@ pub struct Soft {
     patterns_of_all: Amount,
     timers: Timers,
     sweep: Sweep,
+    /// The last group that [`Machine::begin`] has taken up, while more may follow.
+    taken_up: Option<Rc<str>>,
 }
 
 /// Longest name in a request, such as a group's, in bytes. The name still fits in the log with a
 /// suffix appended.
 pub const NAME_BYTES_MAX: usize = STRING_BYTES_MAX - 64;
+
+/// Longest name of a protocol or protocol type, in bytes. Each member's response copies both, and
+/// finding a member's metadata compares the names. Known clients use fewer than 30.
+pub const PROTOCOL_NAME_BYTES_MAX: usize = 255;
+
+/// One step of [`Machine::begin`] ends after so many members: some milliseconds.
+const TAKEN_UP_MAX: usize = 4_096;
+/// So many bytes of metadata take as long as a member.
+const MEMBER_BYTES: usize = 128;
 
 /// Most protocols that a member of a classic group offers. Consumers offer one per assignor.
 /// Selecting a protocol scans all protocols of all members.
@@ -119,19 +131,36 @@ impl Machine for Groups {
     type Effect = Infallible;
 
     fn begin(seen: Observed<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
-        soft.sweep.begin(seen.config, seen.at.now, &mut soft.timers);
-        for (name, group) in seen.hard.groups.iter() {
+        let from = soft.taken_up.take();
+        if from.is_none() {
+            soft.sweep.begin(seen.config, seen.at.now, &mut soft.timers);
+        }
+        let mut members = 0;
+        let from = from.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        for (name, group) in seen.hard.groups.iter_from(from) {
             match group {
                 Group::Classic(Some(value)) if !value.members.is_empty() => {
                     let mut live = Live::from_value(value);
                     let mut context = context(seen, name.clone(), &mut soft.timers, out);
                     live.take_up(&mut context, value.leader.is_some());
+                    members += value.members.len() + live.members_bytes() / MEMBER_BYTES;
                     soft.live.insert(name.clone(), live);
                 }
                 Group::Classic(_) => {}
-                Group::Consumer(group) => consumers::take_up(seen, soft, name, group),
+                Group::Consumer(group) => {
+                    members += group.members().len();
+                    consumers::take_up(seen, soft, name, group);
+                }
+            }
+            if members >= TAKEN_UP_MAX {
+                soft.taken_up = Some(name.clone());
+                return;
             }
         }
+    }
+
+    fn is_beginning(soft: &Soft) -> bool {
+        soft.taken_up.is_some()
     }
 
     fn writes(request: &Request) -> bool {
@@ -246,47 +275,23 @@ impl Machine for Groups {
         out.reply(from, reply);
     }
 
+    /// One alarm; the others stay due. Each may look at all members of its group, or fill a batch.
     fn expire(seen: Observed<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
-        /// Most alarms of one turn; the others stay due. Each may look at all members of its group.
-        const ALARMS_MAX: usize = 256;
-        let (mut counted, mut bytes) = (0, 0);
-        for _ in 0..ALARMS_MAX {
-            for (key, value) in out.records[counted..].iter().map(Stored::store) {
-                bytes += key.iter().chain(&value).map(Vec::len).sum::<usize>();
-            }
-            counted = out.records.len();
-            if bytes >= seen.config.records_bytes_max {
-                // The batch is full. The other alarms stay due.
-                return;
-            }
-            let Some(alarm) = soft.timers.due(seen.at.now) else { return };
-            let name = match &alarm {
-                Alarm::Sweep => {
-                    // This runs alone: it reads the hard state, which nothing else may have changed
-                    // in the same turn.
-                    if out.records.is_empty() && out.replies.is_empty() {
-                        sweep::step(seen, soft, &mut out.records);
-                    } else {
-                        soft.timers.set(Alarm::Sweep, seen.at.now);
-                    }
-                    return;
-                }
-                Alarm::Consumer(name) => {
-                    consumers::on_alarm(seen, soft, name, out);
-                    continue;
-                }
-                Alarm::Join(name) | Alarm::Sync(name) | Alarm::Session(name, _) => name.clone(),
-            };
-            let Some(live) = soft.live.get_mut(&name) else { continue };
-            let mut context = context(seen, name.clone(), &mut soft.timers, out);
-            match &alarm {
-                Alarm::Join(_) => live.on_join_alarm(&mut context),
-                Alarm::Sync(_) => live.on_sync_alarm(&mut context),
-                Alarm::Session(_, member) => live.on_session_alarm(&mut context, member),
-                Alarm::Sweep | Alarm::Consumer(_) => unreachable!("handled above"),
-            }
-            soft.tidy(&name);
+        let Some(alarm) = soft.timers.due(seen.at.now) else { return };
+        let name = match &alarm {
+            Alarm::Sweep => return sweep::step(seen, soft, &mut out.records),
+            Alarm::Consumer(name) => return consumers::on_alarm(seen, soft, name, out),
+            Alarm::Join(name) | Alarm::Sync(name) | Alarm::Session(name, _) => name.clone(),
+        };
+        let Some(live) = soft.live.get_mut(&name) else { return };
+        let mut context = context(seen, name.clone(), &mut soft.timers, out);
+        match &alarm {
+            Alarm::Join(_) => live.on_join_alarm(&mut context),
+            Alarm::Sync(_) => live.on_sync_alarm(&mut context),
+            Alarm::Session(_, member) => live.on_session_alarm(&mut context, member),
+            Alarm::Sweep | Alarm::Consumer(_) => unreachable!("handled above"),
         }
+        soft.tidy(&name);
     }
 
     fn deadline(soft: &Soft) -> Option<Instant> {
@@ -408,11 +413,10 @@ fn check_join(seen: Observed<'_, Groups>, join: &Join) -> Result<(), GroupFault>
     if !bounds.contains(&join.session_ms.into()) {
         return Err(GroupFault::InvalidSessionTimeout);
     }
-    let names =
-        [&join.group, &join.member, &join.client_id, &join.client_host, &join.protocol_type];
+    let names = [&join.group, &join.member, &join.client_id, &join.client_host];
     let protocols = join.protocols.iter().map(|protocol| &protocol.name);
-    let mut all = names.into_iter().chain(&join.instance).chain(protocols);
-    let is_long = all.any(|name| name.len() > NAME_BYTES_MAX)
+    let is_long = names.into_iter().chain(&join.instance).any(|name| name.len() > NAME_BYTES_MAX)
+        || protocols.chain([&join.protocol_type]).any(|name| name.len() > PROTOCOL_NAME_BYTES_MAX)
         || join.protocols.len() > PROTOCOLS_MAX
         || classic::member::bytes(&join.protocols) > PROTOCOLS_BYTES_MAX;
     if is_long { Err(GroupFault::InvalidRequest) } else { Ok(()) }

@@ -63,8 +63,13 @@ pub trait Machine: Sized + 'static {
     type Effect: 'static;
 
     /// Sets up new soft state from the hard state, before any decision. Called once for each soft
-    /// state. Emits again the effects that may not have finished. By default does nothing.
+    /// state, and again while it [is beginning](Machine::is_beginning). Emits again the effects that may not have finished. By default does nothing.
     fn begin(_seen: Observed<'_, Self>, _soft: &mut Self::Soft, _out: &mut Outcome<Self>) {}
+
+    /// Whether [`Machine::begin`] has done only a step of its work, because all of it would stall the shard.
+    fn is_beginning(_soft: &Self::Soft) -> bool {
+        false
+    }
 
     /// Whether deciding `request` may lead to records. If not, it is decided also while the log
     /// takes none.
@@ -93,7 +98,7 @@ pub trait Machine: Sized + 'static {
         out: &mut Outcome<Self>,
     );
 
-    /// Handles the deadlines that are due by `seen.at.now`.
+    /// Handles deadlines that are due by `seen.at.now`: at least one. The driver calls again for the rest.
     fn expire(seen: Observed<'_, Self>, soft: &mut Self::Soft, out: &mut Outcome<Self>);
 
     /// When [`Machine::expire`] wants to be called next, if at all.

@@ -184,6 +184,10 @@ impl<E: Env, M: Machine> Runtime<E, M> {
             // Check before the machine decides, because a refused append discards its soft state.
             inner.journal.admits_part(part)?;
         }
+        inner.driver.begin(&mut inner.writer())?;
+        if inner.driver.is_beginning() {
+            return Err(RequestError::Loading);
+        }
         let waiting = inner.driver.decide(&mut Writer { inner, part }, request)?;
         waiting.reply().await
     }
@@ -328,6 +332,14 @@ const RETRY: Duration = Duration::from_millis(500);
 async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
     let begun = inner.env.now();
     let replayed = inner.replay().await;
+    // A failure here is retried before the next request.
+    while replayed.is_ok()
+        && !inner.driver.has_ended()
+        && inner.driver.begin(&mut inner.writer()).is_ok()
+        && inner.driver.is_beginning()
+    {
+        inner.env.turn().await;
+    }
     inner.replaying.set(false);
     inner.replays.raise(inner.replays.value() + 1);
     match replayed {
@@ -344,8 +356,6 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
             let took = inner.env.now().since(begun);
             let of = std::any::type_name::<M>().rsplit("::").next();
             tracing::info!(of, epoch = %inner.journal.epoch(), bytes, ?took, "a coordinator has loaded a partition");
-            // A failure here is retried before the next request.
-            let _ = inner.driver.begin(&mut inner.writer());
         }
     }
 }
@@ -367,6 +377,7 @@ async fn keep_time<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
     let Inner { env, driver, .. } = &*inner;
     while !driver.has_ended() {
         let deadline = match driver.has_begun() || inner.replaying.get() {
+            true if driver.is_beginning() => Some(env.now()),
             true => driver.deadline(),
             false => Some(env.now().after(RETRY)),
         };
@@ -375,7 +386,7 @@ async fn keep_time<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
             if inner.expire().is_err() {
                 env.sleep_until(env.now().after(RETRY)).await;
             }
-            // More may be due than one batch held.
+            // More may be due.
             env.turn().await;
         }
     }

@@ -24,6 +24,7 @@ use context::ClassicContext;
 use member::Member;
 use members::Members;
 use pending::PendingIds;
+use subscription::Subscribed;
 
 pub mod context;
 pub mod join;
@@ -83,7 +84,7 @@ pub struct Live {
     /// Members that have not asked for this generation's assignment yet.
     pending_sync: BTreeSet<Rc<str>>,
     /// The topics that the members consume in the current generation; `None`: unknown.
-    subscribed: Option<BTreeSet<String>>,
+    subscribed: Option<Subscribed>,
     /// Set while a group that was empty waits for more members.
     first: Option<First>,
 }

@@ -438,6 +438,10 @@ impl Fetched {
             };
             topic.len() + all.iter().map(metadata).sum::<usize>()
         };
+        if self.topics == Err(GroupFault::OffsetMetadataTooLarge) {
+            // Finding that out has cost more than a full answer.
+            return ANSWER_BYTES_MAX;
+        }
         self.group.len() + self.topics.iter().flatten().map(partitions).sum::<usize>()
     }
 }

@@ -156,9 +156,9 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         }
     }
 
-    /// Sets the soft state up if it is new. After an error it is new again.
+    /// Sets the soft state up if it is new, or does the next step of that. After an error it is new again.
     pub fn begin(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
-        if std::mem::replace(&mut self.state.borrow_mut().begun, true) {
+        if std::mem::replace(&mut self.state.borrow_mut().begun, true) && !self.is_beginning() {
             return Ok(());
         }
         self.act(log, M::begin).inspect_err(|_| {
@@ -169,6 +169,10 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
 
     pub fn with_soft<T>(&self, look: impl FnOnce(&M::Soft) -> T) -> T {
         look(&self.state.borrow().soft)
+    }
+
+    pub fn is_beginning(&self) -> bool {
+        M::is_beginning(&self.state.borrow().soft)
     }
 
     pub fn has_begun(&self) -> bool {
@@ -183,7 +187,7 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     /// Runs the timers that are due. After an error the soft state may refer to refused records.
     pub fn expire(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
         self.begin(log)?;
-        self.act(log, M::expire)
+        if self.is_beginning() { Ok(()) } else { self.act(log, M::expire) }
     }
 
     /// Sleeps until `deadline` and returns true. Returns false earlier if a request is queued, the

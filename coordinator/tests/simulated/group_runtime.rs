@@ -27,7 +27,7 @@ use replication::config::ReplicationConfig;
 use replication::partition::{Notices, Partition};
 use replication::role::{Assignment, Change, PartitionEpoch};
 
-use crate::groups::alone::consumer;
+use crate::groups::alone::{consumer, consumer_of};
 use crate::kit;
 
 const ME: BrokerId = BrokerId(1);
@@ -161,6 +161,44 @@ fn leaderships_that_end_at_once_leave_nothing_behind() {
         runtime.loaded().await;
         runtime.request(commit(1)).await.unwrap();
     });
+}
+
+#[test]
+fn a_member_is_never_unknown_while_large_groups_are_taken_up() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let partition = partition(&env).await;
+        _ = partition.assign(leadership(ME, 1, 1, &[ME])).await;
+        let first = lead(&env, &partition);
+        first.loaded().await;
+        let join = Join { takes_member_id: false, ..consumer_of(&["topic"; 80_000]) };
+        let mut beat = Heartbeat::default();
+        for group in ["a", "b", "c"].map(String::from) {
+            let join = Join { group: group.clone(), session_ms: 60_000, ..join.clone() };
+            let joined = first.request(Request::Join(join)).await.unwrap().reply;
+            let Reply::Joined(Joined { member, .. }) = joined else { panic!("{joined:?}") };
+            beat = Heartbeat { group, member, generation: 1, ..Heartbeat::default() };
+            let (group, member) = (beat.group.clone(), beat.member.clone());
+            let sync = Sync { group, member, generation: 1, ..Sync::default() };
+            first.request(Request::Sync(sync)).await.unwrap();
+        }
+        let last_lives = async |runtime: &Runtime<SimEnv, Groups>| loop {
+            match runtime.request(Request::Heartbeat(beat.clone())).await {
+                Err(RequestError::Loading) => pause(&env, 1).await,
+                answer => break assert_eq!(answer.unwrap().reply, Reply::Heartbeat(Ok(()))),
+            }
+        };
+        _ = partition.assign(leadership(ME, 2, 2, &[ME])).await;
+        let second = lead(&env, &partition);
+        last_lives(&second).await;
+        // A decision that the log refuses drops the soft state, and that is taken up anew.
+        node.disk().set_capacity(Some(0));
+        assert!(second.request(commit_to(&"g".repeat(30_000), 1)).await.is_err());
+        last_lives(&second).await;
+    })
+    .expect("it runs");
 }
 
 #[test]

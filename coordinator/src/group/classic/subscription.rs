@@ -2,14 +2,14 @@
 //! reads. Kafka: `ClassicGroup.computeSubscribedTopics`.
 
 use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 
 use super::{CONSUMER, Live};
 use crate::group::records::RecordError;
 use crate::group::records::bytes::Reader;
 
 /// Most topics that are looked at when a generation begins, in all subscriptions that differ: some
-/// ten milliseconds.
+/// milliseconds.
 pub const SUBSCRIBED_MAX: usize = 100_000;
 
 /// A digest of a subscription. It is equal for members that name the same topics.
@@ -33,18 +33,33 @@ impl Topics {
     }
 }
 
+/// A set of topics, by the hashes of their names. A client that forces a collision only keeps its own
+/// group's offsets for longer.
+#[derive(Default)]
+pub(super) struct Subscribed(Vec<u64>);
+
+impl Subscribed {
+    pub(super) fn contains(&self, topic: &str) -> bool {
+        self.0.binary_search(&hash_of(topic)).is_ok()
+    }
+}
+
+fn hash_of(topic: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(topic)
+}
+
 impl Live {
     /// The topics of all members in the generation's protocol. `None` if the members are not
     /// consumers, a subscription is unreadable, or there are too many topics.
-    pub(super) fn subscriptions(&self) -> Option<BTreeSet<String>> {
+    pub(super) fn subscriptions(&self) -> Option<Subscribed> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;
         }
         if self.members.is_empty() {
-            return Some(BTreeSet::new());
+            return Some(Subscribed::default());
         }
         let protocol = self.protocol.as_deref()?;
-        let (mut topics, mut seen, mut looks) = (BTreeSet::new(), BTreeSet::new(), 0);
+        let (mut topics, mut seen, mut looks) = (Vec::new(), BTreeSet::new(), 0);
         for (id, member) in self.members.iter() {
             let Some(own) = member.topics(protocol) else {
                 tracing::warn!(%id, "the subscription of a member cannot be read");
@@ -59,9 +74,12 @@ impl Live {
                 return None;
             }
             let said = read_topics(member.metadata(Some(protocol))).ok()?;
-            topics.extend(said.flatten().map(String::from));
+            topics.extend(said.flatten().map(hash_of));
         }
-        Some(topics)
+        topics.sort_unstable();
+        topics.dedup();
+        topics.shrink_to_fit();
+        Some(Subscribed(topics))
     }
 }
 

@@ -237,19 +237,21 @@ fn absent_static_members_count_towards_the_limit() {
 
 #[test]
 fn a_long_protocol_name_counts_in_descriptions_and_in_a_stored_generation() {
+    use coordinator::group::PROTOCOL_NAME_BYTES_MAX;
     let mut f = Fixture::new();
-    let protocols = vec![Protocol { name: "p".repeat(LONG), metadata: Vec::new() }];
+    let protocols =
+        vec![Protocol { name: "p".repeat(PROTOCOL_NAME_BYTES_MAX), metadata: Vec::new() }];
     let join = |n: usize| Join { protocols: protocols.clone(), ..fixed(&n.to_string()) };
     let tokens = Vec::from_iter((0..20).map(|n| f.g.join(join(n))));
     f.g.pass_ms(7_000);
     let generation = f.g.joined(tokens[0]).unwrap().generation.unwrap();
     f.g.sync(&generation.leader, generation.id, &[]);
-    assert!(f.g.describe("g").size() > LONG);
+    assert!(f.g.describe("g").size() > PROTOCOL_NAME_BYTES_MAX);
     let leaver = |n: usize| Leaver { instance: Some(n.to_string()), ..Leaver::default() };
     f.g.leave((1..20).map(leaver).collect());
     let before = bytes(&f);
     f.g.fail_over();
-    assert!((20 * LONG..=before).contains(&bytes(&f)));
+    assert!((20 * PROTOCOL_NAME_BYTES_MAX..=before).contains(&bytes(&f)));
 }
 
 #[test]

@@ -33,7 +33,7 @@ impl Alone {
         alone
     }
 
-    fn act(&mut self, act: impl FnOnce(Observed<'_, Groups>, &mut Soft, &mut Outcome<Groups>)) {
+    pub fn act(&mut self, act: impl FnOnce(Observed<'_, Groups>, &mut Soft, &mut Outcome<Groups>)) {
         let mut out = Outcome::default();
         let at = self.at();
         let seen = Observed { hard: &self.hard, config: &self.config, at };

@@ -136,12 +136,14 @@ pub fn one_owner(clients: &[Client], counts: impl Fn(&Client, Partition) -> bool
     }
 }
 
-/// Whether the group would accept the client's commit for a partition.
+/// Whether the group would accept the client's commit for a partition. A static member that
+/// [was absent](Client::was_absent) does not count: the classic protocol cannot tell.
 pub fn may_commit(group: Group<'_>, client: &Client, (topic, index): Partition) -> bool {
     let (id, epoch) = (&client.id, client.epoch);
     match group {
         Group::Classic(value) => value.is_some_and(|value| {
-            value.generation == epoch && value.members.iter().any(|member| member.id == *id)
+            let is_member = value.members.iter().any(|member| member.id == *id);
+            value.generation == epoch && is_member && !client.was_absent
         }),
         Group::Consumer(group) => {
             group.check_commit(id, epoch, false).is_ok()

@@ -81,6 +81,9 @@ pub struct Client {
     revoked_at: Option<u64>,
     /// It sends heartbeats instead of SyncGroup.
     pub skips_sync: bool,
+    /// A classic group began a generation without this static member, and it has not synced since. The
+    /// leader went by its older metadata, as in Kafka, and may have given its partitions away.
+    pub was_absent: bool,
     /// A commit of an earlier generation that another thread has not sent yet.
     late: Option<CommitOffsets>,
     /// The request in flight is that commit.
@@ -134,7 +137,7 @@ impl Client {
         self.mode = Mode::Joining;
         self.use_only(BTreeSet::new());
         self.target.clear();
-        self.told = None;
+        (self.told, self.was_absent) = (None, false);
     }
 
     fn use_only(&mut self, owned: BTreeSet<Partition>) {
@@ -450,6 +453,8 @@ impl Client {
         let client = &mut world.clients[at];
         match joined.generation {
             Ok(generation) => {
+                let has_missed = !generation.leader.is_empty() && generation.id > client.epoch + 1;
+                client.was_absent |= client.instance.is_some() && has_missed;
                 client.id = joined.member;
                 client.epoch = generation.id;
                 client.mode = Mode::Syncing;
@@ -473,6 +478,7 @@ impl Client {
         let has = read_assignment(&synced.assignment);
         let gave_up = !client.owned.is_subset(&has);
         client.use_only(has);
+        client.was_absent = false;
         // A member that gave something up joins again at once.
         client.mode = if gave_up { Mode::Joining } else { Mode::Stable };
         world.wake(at, 5);
