@@ -23,13 +23,18 @@ use crate::records::Record;
 /// Bytes that one partition may take in a list of throttled replicas.
 const LISTED_BYTES_MAX: usize = 64;
 
-/// Most bytes of present values in the topics that one request changes. Checking them takes some 100 ms.
-const STORED_BYTES_MAX: usize = 2 << 20;
+/// Most bytes of long values that one request brings, or finds in the topics that it changes. Checking
+/// them takes some 100 ms.
+const CHECKED_BYTES_MAX: usize = 2 << 20;
+/// A longer value is long. The number of settings in a request bounds the time for the others.
+const SHORT_BYTES_MAX: usize = 32;
 
 /// The bytes that one request may still add to the settings of topics and groups.
 pub(super) struct SettingsRoom {
     left: usize,
     max: usize,
+    /// The bytes of long values so far.
+    checked: usize,
 }
 
 impl SettingsRoom {
@@ -43,7 +48,19 @@ impl SettingsRoom {
     }
 
     fn up_to(seen: Observed<'_, Controller>, max: usize) -> SettingsRoom {
-        SettingsRoom { left: max.saturating_sub(seen.hard.settings_bytes()), max }
+        SettingsRoom { left: max.saturating_sub(seen.hard.settings_bytes()), max, checked: 0 }
+    }
+
+    /// Takes the time for checking these values.
+    pub fn check<'v>(&mut self, values: impl Iterator<Item = &'v String>) -> Result<(), Refusal> {
+        let long: usize = values.map(String::len).filter(|len| *len > SHORT_BYTES_MAX).sum();
+        if self.checked + long > CHECKED_BYTES_MAX {
+            let message =
+                format!("One request may change {CHECKED_BYTES_MAX} bytes of long settings.");
+            return Err(Refusal::new(Why::LimitReached, message));
+        }
+        self.checked += long;
+        Ok(())
     }
 
     /// Takes the growth from `before` to `after`, for the [`settings_bytes`] under `key`.
@@ -88,12 +105,10 @@ pub(super) fn alter(
     validate_only: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
-    let (mut room, mut bytes) = (STORED_BYTES_MAX, SettingsRoom::of_topics(seen));
+    let mut bytes = SettingsRoom::of_topics(seen);
     each(changes, |change| {
         let stored = seen.hard.topic(&change.name).into_iter().flat_map(|it| it.overrides.values());
-        room = room.checked_sub(stored.map(String::len).sum()).ok_or_else(|| {
-            Refusal::new(Why::LimitReached, "These topics have too many settings for one request.")
-        })?;
+        bytes.check(stored.chain(change.change.values()))?;
         let record = alter_topic(seen, change, &mut bytes)?;
         if !validate_only && let Some(record) = record {
             follow(seen, &record, records);
@@ -111,6 +126,8 @@ pub(super) fn alter_groups(
     let (most, there) = (seen.config.configured_groups_max, seen.hard.configured_group_count());
     let (mut room, mut bytes) = (most.saturating_sub(there), SettingsRoom::of_groups(seen));
     each(changes, |change| {
+        let stored = seen.hard.group_overrides(&change.name).into_iter().flat_map(|it| it.values());
+        bytes.check(stored.chain(change.change.values()))?;
         let record = alter_group(seen, change, &mut room, &mut bytes)?;
         if !validate_only && let Some(record) = record {
             follow_brokers(seen, &record, records);
@@ -279,6 +296,18 @@ fn check_mentions<'a>(
     }
     let message = format!("Null value not supported for : {}", nulls.join(", "));
     Err(Refusal::new(Why::RequestInvalid, message))
+}
+
+impl Change {
+    /// The values that it brings.
+    fn values(&self) -> impl Iterator<Item = &String> {
+        let (wanted, edits) = match self {
+            Change::Replace(wanted) => (&wanted[..], &[][..]),
+            Change::Edit(edits) => (&[][..], &edits[..]),
+        };
+        let wanted = wanted.iter().filter_map(|(_, value)| value.as_ref());
+        wanted.chain(edits.iter().filter_map(|(_, edit)| edit.value()))
+    }
 }
 
 impl Edit {

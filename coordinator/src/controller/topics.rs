@@ -141,6 +141,7 @@ fn create_one(
         let message = format!("Topic '{}' collides with existing topic: {other}", new.name);
         return Err(Refusal::new(Why::TopicNameInvalid, message));
     }
+    taking.settings.check(new.overrides.iter().filter_map(|(_, value)| value.as_ref()))?;
     let overrides = configs::of_new_topic(seen, &new.overrides)?;
     let placed = place_new(taking, &new, random)?;
     if !is_internal(&new.name) {

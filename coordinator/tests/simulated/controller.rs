@@ -537,3 +537,24 @@ fn settings_of_topics_and_groups_share_one_limit_of_bytes() {
     c.delete(vec![by_name("a")]);
     assert_eq!(c.cluster.settings_bytes(), 20 + 50 + 30 + 30 + of_broker(1).len());
 }
+
+#[test]
+fn one_request_checks_two_mebibytes_of_long_settings() {
+    let mut c = Alone::with_brokers(1);
+    let (name, list) = ("leader.replication.throttled.replicas", "1:1,".repeat(256));
+    let overrides = vec![(name.to_string(), Some(list.clone()))];
+    let names = Vec::from_iter((0..2_049).map(|number| format!("t{number}")));
+    let new = |name: &String| NewTopic { overrides: overrides.clone(), ..topic(name, 1, 1) };
+    let made = c.create(names.iter().map(new).collect());
+    assert_eq!(made.iter().position(|(_, made)| made.is_err()), Some(2_048));
+    let change = Change::Edit(vec![(name.into(), Edit::Append(Some(list)))]);
+    let of = |name| ConfigChange { name: format!("no-{name}"), change: change.clone() };
+    let (all, validate_only) = (Vec::from_iter(names.iter().map(of)), true);
+    for request in [
+        Request::AlterConfigs { topics: all.clone(), validate_only },
+        Request::AlterGroupConfigs { groups: all, validate_only },
+    ] {
+        let reply = format!("{:?}", c.ask(request));
+        assert_eq!(reply.matches("LimitReached").count(), 1);
+    }
+}

@@ -13,6 +13,7 @@ use coordinator::controller::{CreatedTopic, Heartbeat, NewTopic, Refusal, Reply,
 use coordinator::image::Image;
 use coordinator::metadata::{Metadata, Opened};
 use coordinator::runtime::RequestError;
+use engine::config::{SETTINGS, Setting};
 use engine::env::Env;
 use engine::env::sim::{Cut, End, Fault, Node, OpKind, Side, Sim, SimEnv, seeds};
 use engine::ids::{BrokerEpoch, BrokerId, Offset, TopicId};
@@ -346,17 +347,11 @@ fn a_request_that_is_too_large_does_not_keep_a_dead_broker_alive() {
         let (metadata, _) =
             Metadata::open(&env, Path::new(DIR), BrokerId(1), config).await.unwrap();
         register(&metadata, &Shown::default()).await.unwrap();
-        let overrides = vec![(
-            "leader.replication.throttled.replicas".into(),
-            Some("1:1,".repeat(255) + "1:1"),
-        )];
+        let padded = |it: &Setting| (it.name.to_owned(), Some(format!("{:32}", it.default)));
+        let overrides: Vec<_> = SETTINGS.iter().map(padded).collect();
         let new =
             |n| NewTopic { overrides: overrides.clone(), ..topic(&format!("{n:0>249}"), 1, 1) };
-        let mut topics: Vec<_> = (0..10_000).map(new).collect();
-        for new in &mut topics {
-            new.overrides
-                .push(("follower.replication.throttled.replicas".into(), overrides[0].1.clone()));
-        }
+        let topics = (0..10_000).map(new).collect();
         // A session lasts 1.5 s.
         env.sleep_until(env.now().after(Duration::from_secs(1))).await;
         let refused =
@@ -385,8 +380,10 @@ fn a_controller_starts_and_deletes_without_room_for_its_next_segment() {
         let value = Some("1:1,".repeat(255) + "1:1");
         let overrides = vec![("leader.replication.throttled.replicas".into(), value)];
         let new = |n| NewTopic { overrides: overrides.clone(), ..topic(&name(n), 1, 1) };
-        let topics = (0..3_300).map(new).collect();
-        metadata.request(Request::CreateTopics { topics, validate_only: false }).await.unwrap();
+        for first in [0, 1_650] {
+            let topics = (first..first + 1_650).map(new).collect();
+            metadata.request(Request::CreateTopics { topics, validate_only: false }).await.unwrap();
+        }
     });
     assert!(node.disk().used() > 4 << 20, "the segment is complete");
     node.disk().set_capacity(Some(node.disk().used() + (64 << 10)));

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use coordinator::cluster::{Broker, Endpoint};
-use coordinator::controller::Refusal;
 pub(crate) use coordinator::controller::is_internal;
+use coordinator::controller::{Refusal, TOPIC_NAME_BYTES_MAX};
 use coordinator::image::Image;
 use engine::env::Queue;
 use engine::ids::{PartitionIndex, TopicPartition};
@@ -80,12 +80,16 @@ pub(super) struct Cost(usize);
 
 /// Most bytes that one request may expand to before the controller sees it.
 const COST_MAX: usize = 64 << 20;
+/// A name that no topic can have counts so many times. Requests, replies and messages all repeat it, and
+/// the limit on entries does not bound that.
+const OVERLONG_WEIGHT: usize = 32;
 
 impl Cost {
     /// Adds one entry with this name and number of brokers. Returns whether the request is still
     /// within the limit. A client that exceeds it loses its connection.
     pub fn affords(&mut self, name: &str, brokers: usize) -> bool {
-        self.0 = self.0.saturating_add(name.len() + brokers.saturating_mul(4) + 64);
+        let weight = if name.len() > TOPIC_NAME_BYTES_MAX { OVERLONG_WEIGHT } else { 1 };
+        self.0 = self.0.saturating_add(name.len() * weight + brokers.saturating_mul(4) + 64);
         self.0 <= COST_MAX
     }
 }

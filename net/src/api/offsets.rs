@@ -6,6 +6,7 @@
 //! and tiered storage (no offset is ever tiered or pending upload).
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
@@ -228,9 +229,13 @@ pub async fn delete_records<E: NetEnv>(
     // `None`: the owning shard is queried.
     let mut answers = Vec::new();
     let mut asks = Vec::new();
+    // A topic may be named many times, and its settings are text.
+    let mut kept = BTreeMap::new();
     for topic in request.topics.iter() {
         let denied = context.authorize(Operation::Delete, Resource::Topic(topic.name)).err();
-        let is_kept = image.topic(topic.name).is_some_and(|topic| !shard.log_config(topic).deletes);
+        let is_kept = image.topic(topic.name).is_some_and(|topic| {
+            *kept.entry(topic.id).or_insert_with(|| !shard.log_config(topic).deletes)
+        });
         for partition in topic.partitions.iter() {
             let found = admin::led(shard, &image, topic.name, partition.partition_index);
             let to = Offset::from_wire(partition.offset);

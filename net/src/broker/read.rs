@@ -110,10 +110,11 @@ pub async fn read<E: NetEnv>(
     specs: &[ReadSpec],
     bytes_max: usize,
 ) -> Vec<ReadPart> {
-    let (mut taken, mut until) = (0, None);
+    // `wasted`: the limits of reads that found only a longer batch. They have cost as much as full ones.
+    let (mut taken, mut wasted, mut until) = (0, 0, None);
     let mut parts = Vec::with_capacity(specs.len());
     for spec in specs {
-        let left = bytes_max.saturating_sub(taken);
+        let left = bytes_max.saturating_sub(taken + wasted);
         let left = left.min(spec.bytes_max);
         let mut part = read_one(shard, spec, left, false).await;
         if taken == 0 && part.has_more(spec) {
@@ -121,6 +122,7 @@ pub async fn read<E: NetEnv>(
             part =
                 Box::pin(read_oversized(shard, (tenant, until), spec, left)).await.unwrap_or(part);
         }
+        wasted += if part.has_more(spec) { left } else { 0 };
         taken += part.read.as_ref().map_or(0, |found| found.bytes);
         parts.push(part);
         shard.env().turn().await;

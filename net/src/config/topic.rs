@@ -8,6 +8,8 @@ use engine::config::{self, EngineLimits, LogConfig, LogOverrides};
 pub fn overrides(topic: &Topic) -> LogOverrides {
     let mut overrides = LogOverrides::default();
     for (name, text) in &topic.overrides {
+        // The type only says that such a list is there, and the list may be long.
+        let text = if name.ends_with(".throttled.replicas") { "" } else { text };
         match config::parse(name, text) {
             Ok(change) => overrides.apply(change),
             Err(error) => tracing::warn!(topic = %topic.name, %error, "a setting is ignored"),

@@ -4,20 +4,22 @@ use std::time::Duration;
 
 use engine::batch::{Batch, BatchBuilder, Codec, NewRecord};
 use engine::time::Timestamp;
-use net::wire::ErrorCode;
 use net::wire::alter_configs::{
     Change, ChangedEntry, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, SET,
 };
 use net::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic as NewTopic,
 };
+use net::wire::delete_records::{self, DeleteRecordsRequest};
 use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use net::wire::describe_configs::RESOURCE_TOPIC;
+use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 use net::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
+use net::wire::{ErrorCode, encode_request};
 
 use crate::broker::{Broker, Connection};
 use crate::consumer_groups::find;
@@ -141,4 +143,73 @@ fn the_last_of_a_disk_is_for_deletions_and_a_few_repairs() {
     });
     broker.leave_free(100);
     broker.client(async |client| assert!(create(&client.connect().await, "u").await));
+}
+
+#[test]
+fn reads_that_find_only_a_longer_batch_use_up_a_fetch() {
+    Broker::start(1, 1, &[]).client(async |client| {
+        let on = client.connect().await;
+        create(&on, 5, &[]).await;
+        for (partition, bytes) in [(0, 10), (1, 3_000), (2, 3_000), (3, 3_000), (4, 10)] {
+            let mut builder = BatchBuilder::new(1 << 20);
+            let value = vec![1; bytes];
+            builder.push(&NewRecord { value: Some(&value), ..Default::default() }).expect("room");
+            let frame = produce(partition, &builder.build().expect("uncompressed"));
+            assert_eq!(base_of(&on.exchange(&frame).await.expect("an answer")), 0);
+        }
+        for (max_bytes, expected) in [(7_000, 2), (6_000, 1)] {
+            let of = |partition| fetch::RequestPartition {
+                partition,
+                partition_max_bytes: 2_000,
+                ..Default::default()
+            };
+            let partitions = (0..5).map(of).collect();
+            let topics = vec![fetch::RequestTopic { topic: "t", partitions, ..Default::default() }];
+            let request = FetchRequest { max_bytes, topics: topics.into(), ..Default::default() };
+            let answer = on.call(&request, 11).await;
+            let response: FetchResponse<'_> = answer.read();
+            let partitions = response.topics.first().expect("one").partitions;
+            let served = partitions.iter().filter_map(|it| it.records);
+            assert_eq!(served.filter(|records| !records.bytes().is_empty()).count(), expected);
+        }
+    });
+}
+
+#[test]
+fn a_name_that_no_topic_can_have_is_not_copied_for_many_partitions() {
+    Broker::start(1, 1, &[]).client(async |client| {
+        for (bytes, count, is_served) in
+            [(249, 10_000, true), (6_000, 9, true), (6_000, 999, false)]
+        {
+            let name = "t".repeat(bytes);
+            let topics = vec![TopicPartitions { topic: &name, partitions: (0..count).collect() }];
+            let request =
+                ElectLeadersRequest { topic_partitions: Some(topics.into()), ..Default::default() };
+            let frame = encode_request(&request, 2, 1, None).into_bytes();
+            assert_eq!(client.connect().await.exchange(&frame).await.is_some(), is_served);
+        }
+    });
+}
+
+#[test]
+fn the_settings_of_a_topic_are_read_once_for_a_request() {
+    Broker::start(1, 1, &[]).client(async |client| {
+        let on = client.connect().await;
+        let (list, padded) = ("1:1,".repeat(250), format!("{:0>1000}", 1));
+        let lists = ["leader", "follower"].map(|of| format!("{of}.replication.throttled.replicas"));
+        let settings = [(&*lists[0], &*list), (&lists[1], &list), ("flush.ms", &padded)];
+        create(&on, 1, &settings).await;
+        let took = async |name| {
+            let topics = vec![delete_records::RequestTopic { name, ..Default::default() }; 100_000];
+            let request = DeleteRecordsRequest { topics: topics.into(), ..Default::default() };
+            let begun = std::time::Instant::now();
+            on.call(&request, 2).await;
+            begun.elapsed()
+        };
+        let mut ratios = Vec::new();
+        for _ in 0..3 {
+            ratios.push(took("t").await.div_duration_f64(took("u").await));
+        }
+        assert!(ratios.iter().any(|ratio| *ratio < 4.0), "{ratios:?} times an unknown topic");
+    });
 }

@@ -5,6 +5,7 @@
 //! principal. A check allocates nothing. Copies share their nodes; a change copies one path.
 
 use core::net::IpAddr;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{
@@ -41,8 +42,51 @@ struct Node {
     /// The byte that leads to `children[0]`.
     lowest: u8,
     children: Vec<Option<Arc<Node>>>,
-    prefixed: Vec<Rule>,
-    literal: Vec<Rule>,
+    prefixed: Rules,
+    literal: Rules,
+}
+
+/// Rules in order, in chunks: a change moves the rules of one chunk. No chunk is empty.
+#[derive(Clone, Debug, Default)]
+struct Rules(Vec<Vec<Rule>>);
+
+/// Most rules of a chunk.
+const CHUNK_RULES_MAX: usize = 256;
+
+impl Rules {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The chunk and the place in it of the first rule that is not `before`, or of the end.
+    fn find(&self, before: impl Fn(&Rule) -> bool) -> (usize, usize) {
+        let Some((_, others)) = self.0.split_last() else { return (0, 0) };
+        let chunk = others.partition_point(|chunk| chunk.last().is_some_and(&before));
+        (chunk, self.0[chunk].partition_point(before))
+    }
+
+    /// The rules of the principals with this hash.
+    fn of(&self, hash: u32) -> impl Iterator<Item = &Rule> {
+        let (chunk, at) = self.find(|rule| rule.principal < hash);
+        self.0[chunk..].iter().flatten().skip(at).take_while(move |rule| rule.principal == hash)
+    }
+
+    /// Calls `change` with the chunk that `acl` belongs to, and its place there.
+    fn change(&mut self, acl: &Acl, change: impl FnOnce(&mut Vec<Rule>, usize)) {
+        let key = (hash(&acl.principal), acl);
+        let (chunk, at) = self.find(|rule| (rule.principal, &*rule.acl) < key);
+        if self.is_empty() {
+            self.0 = vec![Vec::new()];
+        }
+        let rules = &mut self.0[chunk];
+        change(rules, at);
+        if rules.is_empty() {
+            self.0.remove(chunk);
+        } else if rules.len() > CHUNK_RULES_MAX {
+            let upper = rules.split_off(CHUNK_RULES_MAX / 2);
+            self.0.insert(chunk + 1, upper);
+        }
+    }
 }
 
 /// All that a check needs of a rule. Reading the [`Acl`] would cost two more cache misses.
@@ -196,7 +240,7 @@ impl Acls {
         }
     }
 
-    /// Calls `change` with the list that `acl` belongs to, and its place there.
+    /// Calls `change` with the chunk that `acl` belongs to, and its place there.
     fn change(&mut self, acl: &Acl, change: impl FnOnce(&mut Vec<Rule>, usize)) {
         let (name, pattern) = place(acl);
         Node::change(&mut self.trees[acl.resource_type as usize], name.as_bytes(), |node| {
@@ -204,9 +248,7 @@ impl Acls {
                 PatternType::Literal => &mut node.literal,
                 PatternType::Prefixed => &mut node.prefixed,
             };
-            let key = (hash(&acl.principal), acl);
-            let at = rules.partition_point(|rule| (rule.principal, &*rule.acl) < key);
-            change(rules, at);
+            rules.change(acl, change);
         });
     }
 
@@ -226,8 +268,14 @@ impl Acls {
     pub fn allows_any_topic(&self, principal: &str, host: IpAddr, operation: Operation) -> bool {
         let topic = ResourceType::Topic;
         let own = self.of(Some(principal)).chain(self.of(Some(EVERY_USER)));
-        own.filter(|acl| acl.resource_type == topic && acl.concerns(operation)).any(|acl| {
-            matches!(self.walk(principal, host, operation, topic, place(acl)), Decision::Allowed(_))
+        let allows = |acl: &&Acl| {
+            (acl.resource_type, acl.permission) == (topic, Permission::Allow)
+                && acl.concerns(operation)
+                && Host::parse(&acl.host).contains(host.to_canonical())
+        };
+        let mut tried = BTreeSet::new();
+        own.filter(allows).map(place).filter(|place| tried.insert(*place)).any(|place| {
+            matches!(self.walk(principal, host, operation, topic, place), Decision::Allowed(_))
         })
     }
 
@@ -242,13 +290,12 @@ impl Acls {
     ) -> Decision<'a> {
         let (hash, host) = (hash(principal), host.to_canonical());
         let mut decision = Decision::NoAcl;
-        let mut consult = |rules: &'a [Rule]| {
+        let mut consult = |rules: &'a Rules| {
             if let Decision::NoAcl = decision {
                 decision = Decision::NoMatch;
             }
-            let own = &rules[rules.partition_point(|rule| rule.principal < hash)..];
-            for (rules, hash) in [(rules, 0), (own, hash)] {
-                for rule in rules.iter().take_while(|rule| rule.principal == hash) {
+            for hash in [0, hash] {
+                for rule in rules.of(hash) {
                     let acl = &*rule.acl;
                     if rule.host.contains(host)
                         && rule.operations & 1 << operation as u32 != 0

@@ -109,3 +109,31 @@ fn the_index_decides_as_a_plain_list_does() {
     list.iter().for_each(|acl| acls.remove(acl));
     assert_eq!(format!("{acls:?}"), format!("{:?}", Acls::default()), "no node is left");
 }
+
+#[test]
+fn a_resource_may_have_many_rules() {
+    let rule = |user: u32, host: u32| Acl {
+        principal: format!("User:{user}"),
+        resource_type: ResourceType::Topic,
+        name: "t".into(),
+        pattern: PatternType::Literal,
+        host: core::net::Ipv4Addr::from_bits(host).to_string(),
+        operation: Write,
+        permission: Permission::Allow,
+    };
+    // One user has more rules than a chunk holds.
+    let pairs = Vec::from_iter((0..1_000).flat_map(|number| [(number + 1, 1), (0, number)]));
+    let mut acls = Acls::default();
+    pairs.iter().for_each(|&(user, host)| acls.insert(&rule(user, host)));
+    let allows = |acls: &Acls, user: u32, host: u32| {
+        let (user, host) = (format!("User:{user}"), core::net::Ipv4Addr::from_bits(host).into());
+        matches!(acls.decide(&user, host, Write, Resource::Topic("t")), Decision::Allowed(_))
+    };
+    assert!(pairs.iter().all(|&(user, host)| allows(&acls, user, host)));
+    for &(user, host) in &pairs {
+        assert!(allows(&acls, user, host));
+        acls.remove(&rule(user, host));
+        assert!(!allows(&acls, user, host));
+    }
+    assert_eq!(format!("{acls:?}"), format!("{:?}", Acls::default()), "no node is left");
+}
