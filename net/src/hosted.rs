@@ -246,10 +246,10 @@ async fn ask_for<E: NetEnv, M: Hosted<E>>(
     if owner == shard.0.index {
         return serve::<E, M>(shard, tenant, id, request).await;
     }
-    shard
-        .call(owner, async move |shard| serve::<E, M>(shard, tenant, id, request).await)
-        .answer()
-        .await
+    let there = async move |shard: &Shard<E>| {
+        shard.0.queues.paced(shard.env(), tenant, serve::<E, M>(shard, tenant, id, request)).await
+    };
+    shard.call(owner, there).answer().await
 }
 
 /// The machine of one partition of this shard.

@@ -204,7 +204,12 @@ fn plan<E: NetEnv>(
 impl Fetch {
     /// About how many bytes it takes while it waits.
     pub fn size(&self) -> usize {
-        self.plan.as_ref().map_or(0, |plan| plan.wants.len() * PARTITION_BYTES)
+        self.partitions() * PARTITION_BYTES
+    }
+
+    /// How many partitions it reads, with those of its session.
+    pub fn partitions(&self) -> usize {
+        self.plan.as_ref().map_or(0, |plan| plan.wants.len())
     }
 
     /// Reads, waits if there is too little data, and responds. `account` counts the connection's

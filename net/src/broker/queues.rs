@@ -5,15 +5,20 @@
 //!
 //! The shard's time is divided likewise. After a handler that has kept the shard for long, the next
 //! handler of the same client waits until the shard has looked at its sockets ([`Queues::pace`]).
+//! That holds on the shard of the connection, and on each shard that coordinates for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
 use std::time::Duration;
 
 use engine::env::Env;
 use engine::log::Aside;
 use engine::time::Instant;
 use engine::wait::{Turn, Turns};
+use futures_lite::future::poll_once;
 
 use crate::broker::shares::Tenant;
 
@@ -113,7 +118,7 @@ impl Queues {
     }
 
     /// Notes that a handler of the client has run for so long without waiting.
-    pub fn ran(&self, tenant: Tenant, took: Duration) {
+    fn ran(&self, tenant: Tenant, took: Duration) {
         if took > RUN_MAX {
             let mut slow = self.slow.borrow_mut();
             if slow.len() >= SLOW_MAX {
@@ -148,6 +153,57 @@ impl Queues {
                 env.turn().await;
                 self.slow.borrow_mut().remove(&tenant);
             }
+        }
+    }
+
+    /// Runs a handler, and notes whether it is slow. Call [`Queues::pace`] first.
+    pub async fn timed<T>(
+        &self,
+        env: &impl Env,
+        tenant: Tenant,
+        mut work: Pin<&mut (impl Future<Output = T> + ?Sized)>,
+    ) -> T {
+        poll_fn(|cx| {
+            let (begun, polled) = (env.now(), work.as_mut().poll(cx));
+            self.ran(tenant, env.now().since(begun));
+            polled
+        })
+        .await
+    }
+
+    /// Runs a handler after [`Queues::pace`]. The broker's own work is not paced.
+    pub async fn paced<T>(
+        &self,
+        env: &impl Env,
+        tenant: Tenant,
+        work: impl Future<Output = T>,
+    ) -> T {
+        if tenant == Tenant::BROKER {
+            return work.await;
+        }
+        self.pace(env, tenant).await;
+        self.timed(env, tenant, pin!(work)).await
+    }
+
+    /// Paces each step of a handler, because one event may wake thousands. The handler must not hold a
+    /// turn that other clients wait for.
+    pub async fn paced_in_steps<T>(
+        &self,
+        env: &impl Env,
+        tenant: Tenant,
+        mut work: Pin<&mut (dyn Future<Output = T> + '_)>,
+    ) -> T {
+        loop {
+            if let Some(done) = self.paced(env, tenant, poll_once(work.as_mut())).await {
+                return done;
+            }
+            // Until the task is woken: `work` has its waker.
+            let mut is_woken = false;
+            poll_fn(|_| match std::mem::replace(&mut is_woken, true) {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            })
+            .await;
         }
     }
 }

@@ -134,10 +134,11 @@ pub async fn commit_in_transaction<E: NetEnv>(
     if owner == shard.0.index {
         return commit_here(shard, location.partition, by, commit).await;
     }
-    shard
-        .call(owner, async move |shard| commit_here(shard, location.partition, by, commit).await)
-        .answer()
-        .await
+    let there = async move |shard: &Shard<E>| {
+        let (tenant, id) = (by.tenant, location.partition);
+        shard.0.queues.paced(shard.env(), tenant, commit_here(shard, id, by, commit)).await
+    };
+    shard.call(owner, there).answer().await
 }
 
 /// The same on the shard of the group: the partition of `__consumer_offsets` is part of the

@@ -16,6 +16,7 @@
 //! to other shards, reads once more and answers. A waiting JoinGroup is dropped without a response,
 //! and so is a request that still waits in its queue.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -54,6 +55,8 @@ use crate::wire::{DecodeErrorKind, Message, Outgoing, Reader, RequestHeader};
 
 /// Responses that are ready together leave in one write, up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
+/// Most topics and partitions of a Produce or Fetch that is never paced: some 50 µs of work.
+const NARROW_ENTRIES_MAX: usize = 128;
 /// Longest request that needs no place in its client's queue, in bytes.
 const SHORT_BYTES_MAX: usize = 2 << 10;
 /// Longest wait in that queue: half of the clients' default `request.timeout.ms`.
@@ -80,6 +83,8 @@ pub(super) struct Started<E: NetEnv> {
     /// The end of its last timed stage.
     since: Instant,
     quotas: Quotas,
+    /// Its client, if it is a Produce or Fetch that has to be paced.
+    wide: Option<Tenant>,
 }
 
 impl<E: NetEnv> Started<E> {
@@ -151,17 +156,34 @@ impl<E: NetEnv> Connection<E> {
         let quotas = self.throttle(&header, client, frame.len()).await?;
         let policy = Policy::new(shard.options(), shard.image());
         let context = RequestContext::new(&header, client, &policy, received_at);
+        let wide = Cell::new(None);
+        let count = |entries: usize| {
+            if entries > NARROW_ENTRIES_MAX && !self.is_peer.get() {
+                wide.set(Some(context.tenant()));
+            }
+            wide.get()
+        };
         let handle = pin!(async {
             Ok(match key {
                 ProduceRequest::KEY => {
                     let request = ProduceRequest::decode(&mut body, version)?;
-                    let produce =
-                        produce::start(shard, context, self.number, &frame, &request).await;
+                    let wide = count(request.topics.iter().map(|it| 1 + it.partitions.len()).sum());
+                    let start = pin!(produce::start(shard, context, self.number, &frame, &request));
+                    let produce = self.paced(wide, start).await;
                     let held = self.account.hold(produce.size());
                     Pending::Produce(produce, held)
                 }
                 FetchRequest::KEY => {
-                    self.start_fetch(context, &FetchRequest::decode(&mut body, version)?).await
+                    let request = FetchRequest::decode(&mut body, version)?;
+                    let wanted = request.topics.iter().map(|it| 1 + it.partitions.len());
+                    let gone = request.forgotten_topics.iter().map(|it| 1 + it.partitions.len());
+                    let wide = count(wanted.chain(gone).sum());
+                    let pending = self.paced(wide, pin!(self.start_fetch(context, &request))).await;
+                    if let Pending::Fetch(fetch, _) = &pending {
+                        // Those of its session count, too.
+                        count(fetch.partitions());
+                    }
+                    pending
                 }
                 _ => {
                     self.last_other.set(self.started.value() + 1);
@@ -175,7 +197,31 @@ impl<E: NetEnv> Connection<E> {
             Pending::Other(..) => received_at,
             _ => shard.took(key, Stage::Local, received_at),
         };
-        Ok(Started { pending, key, since, quotas })
+        Ok(Started { pending, key, since, quotas, wide: wide.get() })
+    }
+
+    /// Starts a Produce or Fetch. A wide one waits behind its client's other slow work.
+    async fn paced<T>(&self, wide: Option<Tenant>, work: Pin<&mut impl Future<Output = T>>) -> T {
+        match wide {
+            None => work.await,
+            // Boxed: every connection would carry its memory otherwise.
+            Some(tenant) => {
+                Box::pin(self.shard.0.queues.paced(self.shard.env(), tenant, work)).await
+            }
+        }
+    }
+
+    /// Finishes a Produce or Fetch. A wide one waits likewise, before each step.
+    async fn paced_in_steps<T>(
+        &self,
+        wide: Option<Tenant>,
+        work: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
+        let (env, queues) = (self.shard.env(), &self.shard.0.queues);
+        match wide {
+            None => work.await,
+            Some(tenant) => Box::pin(queues.paced_in_steps(env, tenant, work)).await,
+        }
     }
 
     /// Waits until the client's earlier requests are paid off, and charges the `bytes` of a Produce.
@@ -270,20 +316,21 @@ impl<E: NetEnv> Connection<E> {
         let shard = &self.shard;
         while self.started.reach(self.answered.value() + 1).await.is_ok() {
             let next = self.queue.borrow_mut().pop_front();
-            let Started { pending, key, mut since, quotas } =
+            let Started { pending, key, mut since, quotas, wide } =
                 next.expect("a started request is queued");
             self.times.waits.set(Some(since));
             let response = match pending {
                 Pending::Produce(..) => {
                     let count =
-                        self.answer_produces(Started { pending, key, since, quotas }).await?;
+                        self.answer_produces(Started { pending, key, since, quotas, wide }).await?;
                     self.answered.raise(self.answered.value() + count);
                     continue;
                 }
                 Pending::Fetch(fetch, _held) => {
                     let finish =
                         pin!(fetch.finish(shard, &self.listener.name, (&self.account, &self.left)));
-                    Some(self.timed(&quotas, finish).await)
+                    let finish = pin!(self.timed(&quotas, finish));
+                    Some(self.paced_in_steps(wide, finish).await)
                 }
                 Pending::Replica(request) => Some(request.finish(shard).await),
                 Pending::Other(frame, client) => {
@@ -311,10 +358,15 @@ impl<E: NetEnv> Connection<E> {
         let (key, mut ready, mut next) = (first.key, first.since, Some(first));
         let mut ended = Ok(());
         while let Some(Started {
-            pending: Pending::Produce(produce, _held), since, quotas, ..
+            pending: Pending::Produce(produce, _held),
+            since,
+            quotas,
+            wide,
+            ..
         }) = next.take()
         {
-            let finished = produce.finish(&self.shard, &self.listener.name, &self.refusals).await;
+            let finish = pin!(produce.finish(&self.shard, &self.listener.name, &self.refusals));
+            let finished = self.paced_in_steps(wide, finish).await;
             (ready, count) = (self.shard.took(key, Stage::Remote, since), count + 1);
             match finished {
                 Ok(Some(response)) if !self.takes(response.len()) => {
@@ -374,12 +426,8 @@ impl<E: NetEnv> Connection<E> {
         }
         let policy = Policy::new(self.shard.options(), self.shard.image());
         let context = RequestContext::new(&header, client, &policy, received_at);
-        let mut handler = pin!(dispatch(&self.shard, context, body));
-        let handled = poll_fn(|cx| {
-            let (begun, polled) = (env.now(), handler.as_mut().poll(cx));
-            queues.ran(tenant, env.now().since(begun));
-            polled.map(Some)
-        });
+        let handler = pin!(dispatch(&self.shard, context, body));
+        let handled = async { Some(queues.timed(env, tenant, handler).await) };
         let left = async {
             if handling != Handling::Waits {
                 future::pending::<()>().await;

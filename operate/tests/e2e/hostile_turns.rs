@@ -212,6 +212,20 @@ fn expressions_that_are_hard_to_compare_keep_nobody_waiting() {
     assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
 }
 
+/// How many answers a client gets until all of the crowd have one. Their order tells, not their times.
+fn answers_between(good: &mut Client, mut crowd: Vec<std::net::TcpStream>) -> usize {
+    let mut between = 0;
+    while !crowd.is_empty() {
+        // A narrow Produce does not wait in the host's queue.
+        good.call_in(&ProduceRequest { acks: 1, ..Default::default() }, 9).expect("an answer");
+        crowd.retain(|stream| {
+            stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0])).is_err()
+        });
+        between += 1;
+    }
+    between
+}
+
 #[test]
 fn a_crowd_of_short_requests_that_take_long_keeps_nobody_waiting() {
     const CROWD: usize = 200;
@@ -229,15 +243,7 @@ fn a_crowd_of_short_requests_that_take_long_keeps_nobody_waiting() {
     let describe = encode_request(&DescribeClientQuotasRequest::default(), 1, 1, None).into_bytes();
     let mut crowd: Vec<_> = (0..CROWD).map(|_| connect(&broker)).collect();
     crowd.iter_mut().for_each(|stream| stream.write_all(&describe).expect("it reads"));
-    // The order of the answers tells, not their times. A Produce does not wait in the host's queue.
-    let mut between = 0;
-    while !crowd.is_empty() {
-        good.call_in(&ProduceRequest { acks: 1, ..Default::default() }, 9).expect("an answer");
-        crowd.retain(|stream| {
-            stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0])).is_err()
-        });
-        between += 1;
-    }
+    let between = answers_between(&mut good, crowd);
     assert!(between >= 10, "only {between} answers came between those to the crowd");
 }
 
@@ -275,4 +281,25 @@ fn short_fetches_of_a_long_batch_cost_little() {
         println!("{took:?}");
         assert!(took < Duration::from_millis(1_500), "{took:?}");
     }
+}
+
+#[test]
+fn a_crowd_of_wide_produces_keeps_nobody_waiting() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
+    let mut good = broker.client();
+    create(&mut good, "t");
+    let of = |index| produce::RequestPartition { index, ..Default::default() };
+    let partitions = (1..20_000).map(of).collect();
+    let topics = vec![produce::RequestTopic { name: "t", partitions, ..Default::default() }];
+    let request = ProduceRequest { acks: 1, topics: topics.into(), ..Default::default() };
+    let frame = encode_request(&request, 8, 1, None).into_bytes();
+    let (most, last) = frame.split_at(frame.len() - 1);
+    let mut crowd = Vec::from_iter((0..200).map(|_| connect(&broker)));
+    for part in [most, last] {
+        std::thread::sleep(Duration::from_millis(300));
+        crowd.iter_mut().for_each(|stream| stream.write_all(part).expect("it reads"));
+    }
+    let between = answers_between(&mut good, crowd);
+    assert!(between >= 10, "only {between} answers came between those to the crowd");
 }
