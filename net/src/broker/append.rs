@@ -289,6 +289,12 @@ async fn aside<E: NetEnv>(
     let (kept, left) = queued(shard, call.tenant, Aside::Look, look).await;
     let inflated = std::mem::replace(inflatable, left) - left;
     let mut kept = kept?;
+    if let Some(how) = how {
+        let bytes = inflated.max(part.range.len() as u64);
+        let is_long = bytes > RECOMPRESSED_SOON_BYTES_MAX;
+        let kind = if is_long { Aside::Long } else { Aside::Pack };
+        kept = queued(shard, call.tenant, kind, move || kept.recompress(how, &rules)).await?;
+    }
     let env = shard.env();
     while has_to_wait(&partition) && env.now() < until {
         let (watch, pause) = (partition.watch(), env.sleep_until(env.now().after(AHEAD_PAUSE)));
@@ -302,13 +308,6 @@ async fn aside<E: NetEnv>(
     if !partition.log().may_keep_file() {
         let _place = shard.0.queues.enter(call.tenant, Work::Claim).await;
         partition.log().claim_file().await;
-    }
-    // After the waits: the new batch may be far longer than the request, which alone is counted.
-    if let Some(how) = how {
-        let bytes = inflated.max(part.range.len() as u64);
-        let is_long = bytes > RECOMPRESSED_SOON_BYTES_MAX;
-        let kind = if is_long { Aside::Long } else { Aside::Pack };
-        kept = queued(shard, call.tenant, kind, move || kept.recompress(how, &rules)).await?;
     }
     append(shard, &partition, &kept.batch(), call, part.guard)
 }

@@ -20,6 +20,10 @@ use engine::wait::Watch;
 
 use crate::env::{LaneReceive, LaneSend, NetEnv, Refused};
 
+/// The queue of the tasks that serve the lanes. They work for all clients, so they must not wait in line
+/// like one connection.
+const LANES: Queue = Queue::Storage;
+
 /// Crosses a lane: a call or an answer, with the number under which the answer is awaited.
 pub struct Numbered<T> {
     number: u64,
@@ -95,7 +99,7 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
         for (from, lane) in calls.from.into_iter().enumerate() {
             let Some(lane) = lane else { continue };
             let (mesh, serve, env2) = (mesh.clone(), serve.clone(), env.clone());
-            env.spawn(Queue::Request, async move {
+            env.spawn(LANES, async move {
                 while let Some(Numbered { number, value }) = lane.recv().await {
                     let Some(value) = value else {
                         let call = mesh.0.forgettable.borrow_mut().remove(&(from, number));
@@ -113,7 +117,7 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
         }
         for lane in answers.from.into_iter().flatten() {
             let mesh = mesh.clone();
-            env.spawn(Queue::Request, async move {
+            env.spawn(LANES, async move {
                 while let Some(Numbered { number, value }) = lane.recv().await {
                     mesh.on_answer(number, value.expect("answers are never empty"));
                 }
@@ -195,7 +199,7 @@ impl<E: NetEnv, T: Send + 'static> Outbox<E, T> {
             return;
         }
         let inner = keep();
-        env.spawn(Queue::Request, async move {
+        env.spawn(LANES, async move {
             let outbox = find(&inner)[to].as_ref().expect("seen before");
             loop {
                 let Some(value) = outbox.waiting.borrow_mut().pop_front() else { break };
