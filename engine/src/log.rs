@@ -650,8 +650,14 @@ impl<E: Env> State<E> {
     }
 
     /// Whether the batch needs a new segment instead of going to `pos` in the active one (Kafka's
-    /// `LogSegment.shouldRoll`).
-    fn must_roll(&self, pos: u64, batch: &Checked<'_>, base: Offset, now: Timestamp) -> bool {
+    /// `LogSegment.shouldRoll`). Its age counts only if it `ages`.
+    fn must_roll(
+        &self,
+        pos: u64,
+        batch: &Checked<'_>,
+        base: Offset,
+        (now, ages): (Timestamp, bool),
+    ) -> bool {
         if pos == 0 {
             return false;
         }
@@ -662,7 +668,8 @@ impl<E: Env> State<E> {
         let latest = if batch.max_timestamp().0 >= 0 { batch.max_timestamp() } else { now };
         // One roll at a time: a client whose timestamps roll the log with each batch must not use
         // up a descriptor per batch.
-        let old = !self.has_rolled()
+        let old = ages
+            && !self.has_rolled()
             && active.first_timestamp.get().is_some_and(|first| {
                 latest.millis_since(first) > self.config.segment_ms_of(active.base, first)
             });

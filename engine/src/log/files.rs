@@ -20,6 +20,8 @@ use crate::wait::Turns;
 
 /// Most logs that are flushed at a time to give up their claims.
 const CLOSING_MAX: u64 = 8;
+/// So many flushes may always run before segments cease to end for their age.
+const ROLLING_MIN: usize = 4;
 /// Most logs that one search for a quiet log passes over.
 const SPARED_MAX: usize = 64;
 
@@ -31,12 +33,14 @@ pub(super) struct OpenFiles<E: Env> {
     claims: RefCell<BTreeMap<u64, Weak<Inner<E>>>>,
     next_claim: Cell<u64>,
     closing: Turns,
+    /// Each running flush holds a clone.
+    pub flushes: Rc<()>,
 }
 
 impl<E: Env> Default for OpenFiles<E> {
     fn default() -> OpenFiles<E> {
-        let (read, claims, next_claim) = Default::default();
-        OpenFiles { read, claims, next_claim, closing: Turns::new(CLOSING_MAX) }
+        let (read, claims, next_claim, flushes) = Default::default();
+        OpenFiles { read, claims, next_claim, flushes, closing: Turns::new(CLOSING_MAX) }
     }
 }
 
@@ -74,6 +78,13 @@ impl<E: Env> Log<E> {
 }
 
 impl<E: Env> Inner<E> {
+    /// Whether a segment may end for its age now. It keeps its file until it is flushed, beside the new
+    /// one, and a client's timestamps could end one in each log at once.
+    pub(super) fn may_roll_for_age(&self) -> bool {
+        let flushes = Rc::strong_count(&self.shared.files.flushes) - 1;
+        flushes < (self.shared.bounds.written_files_max / 16).max(ROLLING_MIN)
+    }
+
     async fn take_claim(&self) {
         let turn = Rc::new(self.shared.files.closing.take().await);
         if self.claim.borrow().is_none() {

@@ -139,7 +139,7 @@ impl<E: Env> Inner<E> {
         state.sync_wanted = state.put_bytes;
         if !std::mem::replace(&mut state.syncing, true) {
             drop(state);
-            self.start(Queue::Storage, sync(self.strong()));
+            self.start(Queue::Storage, sync(self.strong(), self.shared.files.flushes.clone()));
         }
     }
 
@@ -206,10 +206,14 @@ impl<E: Env> Inner<E> {
         for segment in segments.iter().rev().filter(|segment| segment.dirty.replace(false)) {
             self.patient_file(segment).await?.sync().await?;
         }
+        let ended =
+            Vec::from_iter(segments.into_iter().filter(|segment| segment.base < mark.active));
+        // Now: syncing the names waits for a descriptor, and these files may hold the last ones.
+        ended.iter().for_each(|segment| segment.close());
         if rolled {
             self.sync_names().await?;
         }
-        Ok(segments.into_iter().filter(|segment| segment.base < mark.active).collect())
+        Ok(ended)
     }
 
     /// These segments have a successor and are on the device. A checkpoint records that, so any
@@ -232,7 +236,7 @@ impl<E: Env> Inner<E> {
 }
 
 /// Flushes once, and again while that is due. Exactly one runs per log: `State::syncing`.
-async fn sync<E: Env>(log: Rc<Inner<E>>) {
+async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
     loop {
         let mark = log.mark();
         let skips = log.shared.bounds.has(Mutant::SkipSync);

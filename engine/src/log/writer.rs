@@ -54,10 +54,10 @@ impl<E: Env> Inner<E> {
         state: &mut State<E>,
         batches: &[(&Checked<'_>, Stamp)],
     ) -> Result<(), PutError> {
-        let now = self.env.wall();
+        let (now, ages) = (self.env.wall(), self.may_roll_for_age());
         let mut rest = batches;
         while let [(first, at), ..] = rest {
-            if state.must_roll(state.active().size.get(), first, at.base_offset, now) {
+            if state.must_roll(state.active().size.get(), first, at.base_offset, (now, ages)) {
                 self.roll(state)?;
             }
             let segment = state.active().clone();
@@ -65,8 +65,8 @@ impl<E: Env> Inner<E> {
             let (mut count, mut len) = (0, 0);
             while let Some((batch, at)) = rest.get(count) {
                 let (pos, together) = (segment.size.get() + len as u64, len + batch.size());
-                let joins =
-                    together <= PUT_BYTES_MAX && !state.must_roll(pos, batch, at.base_offset, now);
+                let joins = together <= PUT_BYTES_MAX
+                    && !state.must_roll(pos, batch, at.base_offset, (now, ages));
                 if count > 0 && !joins {
                     break;
                 }

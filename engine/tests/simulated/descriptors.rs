@@ -146,3 +146,31 @@ fn more_logs_are_written_to_than_there_are_descriptors() {
         .expect("it runs");
     }
 }
+
+#[test]
+fn logs_that_all_roll_at_once_get_on_with_few_descriptors() {
+    const LOGS: usize = 32;
+    // Room for the claims and the rolls; or for no name to be synced while both files are open.
+    for (spare, rolled) in [(8, LOGS), (1, 1)] {
+        let sim = Sim::new(1);
+        let node = sim.node();
+        let env = node.env();
+        node.run(async {
+            let shared = Shared::new(Bounds { written_files_max: LOGS, ..Bounds::default() });
+            let config = LogConfig { segment_ms: 1, ..LogConfig::default() };
+            let mut logs = Vec::new();
+            for index in 0..LOGS {
+                logs.push(open(&env, index as i32, config, &shared).await);
+                append(&logs[index], 0);
+                logs[index].flush().await.expect("a healthy disk");
+            }
+            env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+            node.disk().set_open_files_max(LOGS + spare);
+            logs[..rolled].iter().for_each(|log| append(log, 10));
+            env.sleep_until(env.now().after(Duration::from_secs(10))).await;
+            assert!(logs.iter().all(|log| log.synced().value() == log.end().value()));
+            assert!(segments(&node) > LOGS);
+        })
+        .expect("it runs");
+    }
+}
