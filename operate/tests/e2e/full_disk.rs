@@ -71,7 +71,9 @@ fn a_disk_that_topics_have_filled_can_be_repaired() {
 #[test]
 fn topics_leave_the_last_inodes_to_groups() {
     let place = tempfile::tempdir().expect("a directory");
-    let script = format!("mount -o remount,nr_inodes=6400 '{}'", place.path().display());
+    // Groups may use 100 inodes of this reserve, and each of their partitions takes two.
+    let few = "export RINGBOLT_OFFSETS_TOPIC_NUM_PARTITIONS=10";
+    let script = format!("{few}; mount -o remount,nr_inodes=6400 '{}'", place.path().display());
     let Some(broker) = on_small_disk(place.path(), &script) else { return };
     let client = &mut broker.client();
     create(client, "t");
