@@ -172,9 +172,12 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         };
         let meta = SnapshotMeta::try_from(whole.meta).map_err(RefusalV1::Unreadable)?;
         let body: Rc<[u8]> = whole.bytes.into();
-        // After any other error openraft writes the snapshot again, and ends if the device has failed.
-        if self.has_room(self.snapshots.receive(&meta, &body).await) == Err(RefusalV1::NoSpace) {
-            return Err(RefusalV1::NoSpace);
+        match self.has_room(self.snapshots.receive(&meta, &body).await) {
+            // Openraft writes a new file from memory, and ends if the device fails again.
+            Err(RefusalV1::Ended(error)) => {
+                tracing::error!(error, "the leader's snapshot was not written");
+            }
+            written => written?,
         }
         let snapshot = openraft::Snapshot { meta, snapshot: body };
         let installed = self.raft.install_full_snapshot(Vote::from(whole.vote), snapshot).await;
