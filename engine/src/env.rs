@@ -165,6 +165,13 @@ pub trait Env: Clone + 'static {
     /// (500 µs) since the last one; otherwise returns at once. Every loop that can stay ready
     /// calls it. Why it is needed: see [`real::uring`].
     fn turn(&self) -> impl Future<Output = ()>;
+    /// Names the client that the calling task works for. Busy tasks of one tenant share one part of
+    /// the shard's time. A new task has tenant 0, the broker itself. The simulator ignores it.
+    fn set_tenant(&self, _tenant: u64) {}
+    /// The tenant of the calling task.
+    fn tenant(&self) -> u64 {
+        0
+    }
     /// Runs work that would stall the shard for more than a turn on one of its blocking threads.
     /// Those threads also wait for devices: see [`crate::log::Shared::aside`]. Started work runs to
     /// its end, even if the caller stops waiting: see [`crate::wait::Turn::apart`].

@@ -13,8 +13,9 @@
 //! Memory is bounded. Each connection has a limit on requests and on bytes, and all connections of
 //! a shard draw from one [`Budget`](crate::transport::budget::Budget). Large requests and responses
 //! wait for the budget. Small requests never do, so no client can block the heartbeats of others.
-//! No frame is read while too many appended bytes of this shard wait for the device. The only
-//! back-pressure is to stop reading the socket.
+//! No frame is read while too many appended bytes of this shard wait for the device. While another shard
+//! is behind with this one's calls, a connection has one request at a time. The only back-pressure is to
+//! stop reading the socket.
 //!
 //! When a client disconnects (`Connection::left`), its long polls and joins end at once. The broker
 //! still carries out its requests, unless they wait behind costly ones.
@@ -33,10 +34,10 @@ use engine::time::Instant;
 use engine::wait::{Pass, Watch};
 use futures_lite::{FutureExt, future};
 
-use crate::api::context::{Listener, Policy};
+use crate::api::context::{Client, Listener, Policy};
 use crate::api::refusals::Refusals;
 use crate::broker::shard::Shard;
-use crate::broker::shares::host_of;
+use crate::broker::shares::{Tenant, host_of};
 use crate::broker::usage::Counted;
 use crate::env::{NetEnv, Stream};
 use crate::metrics::Stage;
@@ -73,6 +74,8 @@ pub(crate) struct Connection<E: NetEnv> {
     is_stranger: Cell<bool>,
     /// Whether it has authenticated as another broker. Anybody else has a client's limits.
     is_peer: Cell<bool>,
+    /// The client that both tasks work for.
+    tenant: Cell<Tenant>,
     /// Whether the guard has closed it.
     is_ended: Cell<bool>,
     /// Its place among `max.connections`. Other brokers need none.
@@ -155,6 +158,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         listener: authentication.client().listener.clone(),
         is_stranger: Cell::new(authentication.is_stranger()),
         is_peer: Cell::new(false),
+        tenant: Cell::new(Tenant::BROKER),
         is_ended: Cell::new(false),
         counted: Cell::new(counted),
         queue: RefCell::new(VecDeque::new()),
@@ -240,9 +244,8 @@ impl<E: NetEnv> Connection<E> {
         self.unless_stopping(future::or(ended, handshake).boxed_local()).await?;
         loop {
             self.is_stranger.set(authentication.is_stranger());
-            if self.started.value() == 0 && !self.is_stranger.get() {
-                let policy = Policy::new(self.shard.options(), self.shard.image());
-                self.is_peer.set(policy.is_peer(authentication.client()));
+            if self.started.value() == 0 {
+                self.identify(authentication.client());
             }
             inbox.limit(authentication.frame_bytes_max(bytes_max));
             self.admit().await?;
@@ -276,6 +279,17 @@ impl<E: NetEnv> Connection<E> {
         }
     }
 
+    /// Finds out whether the peer is another broker, and which tenant it is otherwise.
+    fn identify(&self, client: &Client) {
+        let policy = Policy::new(self.shard.options(), self.shard.image());
+        self.is_peer.set(!self.is_stranger.get() && policy.is_peer(client));
+        self.tenant.set(match self.is_peer.get() {
+            true => Tenant::BROKER,
+            false => Tenant::of(&client.principal, client.peer.ip()),
+        });
+        self.tenant.get().adopt_task(self.shard.env());
+    }
+
     /// Waits until the connection may take another request. The first request is always admitted.
     async fn admit(&self) -> Result<(), End> {
         let options = self.shard.options();
@@ -284,8 +298,9 @@ impl<E: NetEnv> Connection<E> {
             let (started, answered) = (self.started.value(), self.answered.value());
             let is_short = budget.left_for(&self.account) == 0 && !self.may_follow();
             let is_rich = self.account.held() > options.broker.connection_queued_bytes_max;
+            let is_congested = || self.shard.mesh().is_congested() && !self.may_follow();
             let full = started - answered >= options.requests_in_flight_max as u64
-                || (started > answered && (is_rich || is_short));
+                || (started > answered && (is_rich || is_short || is_congested()));
             if !full {
                 break;
             }

@@ -45,11 +45,11 @@ const TURN_BUDGET: Duration = Duration::from_micros(500);
 /// journal and short calls.
 const BLOCKING_THREADS: usize = 8;
 
-/// The event loop of a shard.
+/// The event loop of a shard. On both, busy tasks of [`Queue::Request`] and [`Queue::Background`] wait in line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Runtime {
     /// tokio on epoll. No container forbids it, and it needs a quarter less processor time. Timers are
-    /// accurate to a millisecond. Busy tasks of [`Queue::Request`] and [`Queue::Background`] wait in line.
+    /// accurate to a millisecond.
     #[default]
     Epoll,
     /// glommio on io_uring: see [`uring`]. Each [`Queue`] has a share of the core.
@@ -91,6 +91,7 @@ pub struct RealEnv(Rc<Shard>);
 struct Shard {
     startup: Startup,
     tasks: Tasks,
+    line: Rc<Line>,
     clock: Cell<Clock>,
     /// The loop's count of its turns when [`Env::turn`] last saw it change, and when that was.
     turn: Cell<(u64, Instant)>,
@@ -100,7 +101,7 @@ struct Shard {
 
 /// The state that each event loop needs for its tasks.
 enum Tasks {
-    Epoll(Rc<Timers>, Rc<Line>),
+    Epoll(Rc<Timers>),
     Uring(uring::Queues),
 }
 
@@ -108,12 +109,12 @@ impl RealEnv {
     /// Creates the environment of the event loop that runs on this thread.
     fn new(startup: Startup) -> RealEnv {
         let tasks = match startup.runtime {
-            Runtime::Epoll => Tasks::Epoll(Rc::default(), Rc::default()),
+            Runtime::Epoll => Tasks::Epoll(Rc::default()),
             Runtime::Uring => Tasks::Uring(uring::Queues::new()),
         };
         let (clock, volumes, turn) =
             (Cell::default(), RefCell::default(), (0, Instant::ZERO).into());
-        RealEnv(Rc::new(Shard { startup, tasks, clock, turn, volumes }))
+        RealEnv(Rc::new(Shard { startup, tasks, line: Rc::default(), clock, turn, volumes }))
     }
 
     /// Which shard this is, `0..shards`.
@@ -137,9 +138,13 @@ impl RealEnv {
     }
 
     fn spawn_boxed(&self, queue: Queue, task: Pin<Box<dyn Future<Output = ()>>>) {
-        let task = Tracked::new(self.activity().clone(), task);
+        self.launch(queue, line::watched(queue, Tracked::new(self.activity().clone(), task)));
+    }
+
+    /// Gives a task to the event loop as it is.
+    fn launch(&self, queue: Queue, task: impl Future<Output = ()> + 'static) {
         match &self.0.tasks {
-            Tasks::Epoll(..) => drop(tokio::task::spawn_local(line::watched(queue, task))),
+            Tasks::Epoll(..) => drop(tokio::task::spawn_local(task)),
             Tasks::Uring(queues) => queues.spawn(queue, task),
         }
     }
@@ -164,11 +169,7 @@ impl RealEnv {
 
     /// Waits until the loop has looked at sockets and timers.
     async fn give_way(&self) {
-        match &self.0.tasks {
-            Tasks::Epoll(_, line) => line.give_way(self).await,
-            // A task of its own: a yield ends at its second poll, whatever the reason for that.
-            Tasks::Uring(_) => glommio::spawn_local(uring::sleep(uring::TURN_TIMER)).await,
-        }
+        self.0.line.give_way(self).await;
         self.0.turn.set((self.0.turn.get().0, self.now()));
     }
 
@@ -206,7 +207,7 @@ impl Env for RealEnv {
         let (origin, wait) = (self.0.startup.origin, at.since(self.now()));
         match &self.0.tasks {
             _ if wait.is_zero() => {}
-            Tasks::Epoll(timers, _) => timers.wait(at, move || since(origin)).await,
+            Tasks::Epoll(timers) => timers.wait(at, move || since(origin)).await,
             Tasks::Uring(_) => uring::sleep(wait).await,
         }
     }
@@ -220,6 +221,14 @@ impl Env for RealEnv {
             // Boxed, or a timer would be part of every future that takes turns.
             Box::pin(self.give_way()).await;
         }
+    }
+
+    fn tenant(&self) -> u64 {
+        line::tenant()
+    }
+
+    fn set_tenant(&self, tenant: u64) {
+        line::set_tenant(tenant);
     }
 
     async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {

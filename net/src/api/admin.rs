@@ -19,6 +19,7 @@ use crate::broker::errors;
 use crate::broker::partitions::Unavailable;
 use crate::broker::query::{Query, QueryResult};
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
@@ -66,7 +67,9 @@ pub(super) async fn carry_out<E: NetEnv>(
     let told = Rc::new(Cell::new(None));
     let done = Watch::new(0);
     let (asking, tell, finish) = (shard.clone(), told.clone(), done.clone());
+    let tenant = Tenant::of_task(shard.env());
     shard.env().spawn(Queue::Request, async move {
+        tenant.adopt_task(asking.env());
         tell.set(Some(asking.ask(asks).await));
         finish.raise(1);
     });

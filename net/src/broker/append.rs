@@ -410,6 +410,7 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
     shard.0.lines.0.borrow_mut().insert(connection, VecDeque::new());
     let of = shard.clone();
     shard.env().spawn(Queue::Request, async move {
+        appending.call.tenant.adopt_task(of.env());
         let mut next = Some((appending, reply));
         while let Some((appending, reply)) = next {
             open_all(&of, appending.call.parts.iter().map(|part| part.id)).await;

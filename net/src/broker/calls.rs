@@ -18,6 +18,7 @@ use futures_lite::future::{self, BoxedLocal};
 
 use crate::broker::mesh::{self, Answering, Ends, Mesh};
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 
 /// A call on its lane.
@@ -104,17 +105,18 @@ impl<E: NetEnv> Shard<E> {
         self.others().map(|to| self.call_now(to, work.clone())).collect()
     }
 
-    /// Runs `work` on another shard, as a task of its own.
+    /// Runs `work` on another shard, as a task of its own. That task has the caller's tenant.
     pub fn call<T: Send + 'static>(
         &self,
         to: usize,
         work: impl AsyncFnOnce(&Shard<E>) -> T + Send + 'static,
     ) -> Awaited<E, T> {
-        self.call_in_order(to, async |shard, reply| {
-            shard
-                .env()
-                .clone()
-                .spawn(Queue::Request, async move { reply.send(work(&shard).await) });
+        let tenant = Tenant::of_task(self.env());
+        self.call_in_order(to, async move |shard, reply| {
+            shard.env().clone().spawn(Queue::Request, async move {
+                tenant.adopt_task(shard.env());
+                reply.send(work(&shard).await);
+            });
         })
     }
 

@@ -6,8 +6,8 @@
 //! there ends at once ([`Answering::forgotten`]).
 //!
 //! A full lane never blocks a task that holds a resource. Messages that do not fit stay in the
-//! sender's outbox, which a pump empties. Admission bounds the outbox: a connection has a bounded
-//! number of requests in flight, and each makes one call per shard.
+//! sender's outbox, which a pump empties. Admission bounds the outbox: meanwhile a connection starts a
+//! request only if it has no other ([`Mesh::is_congested`]), and each makes one call per shard.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -141,6 +141,11 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
     /// Calls of others that are served and can be forgotten.
     pub fn forgettable(&self) -> usize {
         self.0.forgettable.borrow().len()
+    }
+
+    /// Whether calls wait because the lane to another shard is full.
+    pub fn is_congested(&self) -> bool {
+        self.0.calls.iter().flatten().any(|outbox| outbox.pumping.get())
     }
 
     /// Calls whose answers are still awaited.
@@ -317,7 +322,9 @@ mod tests {
             sim.run_until(async {
                 // More than the lanes hold.
                 let calls: Vec<_> = (0..20).map(|n| shards[0].call(&env, 1, n)).collect();
+                assert!(shards[0].is_congested() && !shards[1].is_congested());
                 env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+                assert!(!shards[0].is_congested());
                 assert_eq!((shards[0].outstanding(), shards[1].forgettable()), (10, 10));
                 for (number, mut call) in calls.into_iter().enumerate() {
                     if number.is_multiple_of(2) {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, Ipv6Addr};
 
+use engine::env::Env;
 use security::Principal;
 
 /// Most clients with an account of their own. Further ones share one.
@@ -33,6 +34,16 @@ impl Tenant {
             name => name.hash(&mut hasher),
         }
         Tenant(hasher.finish())
+    }
+
+    /// The tenant that the calling task works for.
+    pub fn of_task(env: &impl Env) -> Tenant {
+        Tenant(env.tenant())
+    }
+
+    /// From now on the calling task works for this tenant, and shares its part of the shard's time.
+    pub fn adopt_task(self, env: &impl Env) {
+        env.set_tenant(self.0);
     }
 
     /// Stands for the unknown client that uses a transactional id.

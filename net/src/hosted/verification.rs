@@ -34,6 +34,9 @@ const AGAIN: Duration = Duration::from_millis(5);
 /// … for so long; then the client tries again (`add.partitions.to.txn.retry.backoff.max.ms`).
 const AGAIN_MAX: Duration = Duration::from_millis(100);
 
+/// Most partitions that are checked without giving way.
+const LOOKS_IN_TURN_MAX: usize = 128;
+
 /// The facts that a partition leader needs about a transactional batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Begin {
@@ -191,6 +194,9 @@ pub(crate) async fn look<E: NetEnv>(shard: &Shard<E>, begins: &[Begin]) -> Vec<F
                 .map_err(|refused| errors::of_refused(&refused)),
             Err(error) => Err(errors::of_unavailable(&error)),
         });
+        if found.len().is_multiple_of(LOOKS_IN_TURN_MAX) {
+            shard.env().turn().await;
+        }
     }
     found
 }

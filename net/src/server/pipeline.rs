@@ -319,6 +319,7 @@ impl<E: NetEnv> Connection<E> {
             let Started { pending, key, mut since, quotas, wide } =
                 next.expect("a started request is queued");
             self.times.waits.set(Some(since));
+            self.tenant.get().adopt_task(shard.env());
             let response = match pending {
                 Pending::Produce(..) => {
                     let count =

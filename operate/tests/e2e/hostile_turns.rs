@@ -303,3 +303,41 @@ fn a_crowd_of_wide_produces_keeps_nobody_waiting() {
     let between = answers_between(&mut good, crowd);
     assert!(between >= 10, "only {between} answers came between those to the crowd");
 }
+
+#[test]
+fn a_host_with_one_connection_gets_as_much_time_as_one_with_many() {
+    const WIDE: i32 = 1_000;
+    raise_descriptors();
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
+    let mut good = broker.client_elsewhere();
+    create_with(&mut good, "t", PARTITIONS);
+    create_with(&mut good, "wide", WIDE);
+    let batch = empty_records(1);
+    let part = |index| produce::RequestPartition { index, records: Some(Records::Here(&batch)) };
+    let topic = |name, all: std::ops::Range<i32>| produce::RequestTopic {
+        name,
+        partitions: all.map(part).collect(),
+        ..Default::default()
+    };
+    let request =
+        |acks, topics: Vec<_>| ProduceRequest { acks, topics: topics.into(), ..Default::default() };
+    let mine = request(1, vec![topic("t", 0..1), topic("wide", 0..WIDE), topic("t", 1..2)]);
+    good.call_in(&mine, 9).expect("an answer");
+    let frames = encode_request(&request(0, vec![topic("t", 0..PARTITIONS)]), 9, 1, None);
+    let frames = frames.into_bytes().repeat(100);
+    for _ in 0..100 {
+        let (mut stream, frames) = (connect(&broker), frames.clone());
+        std::thread::spawn(move || while stream.write_all(&frames).is_ok() {});
+    }
+    // The crowd writes to all its partitions alike, so two offsets tell how much it wrote in between.
+    let mut between = Vec::from_iter((0..5).map(|_| {
+        let response = good.call_in(&mine, 9).expect("an answer");
+        let firsts = response.topics.iter().filter_map(|topic| topic.partitions.first());
+        let offsets = Vec::from_iter(firsts.map(|partition| partition.base_offset));
+        (offsets[2] - offsets[0]) * i64::from(PARTITIONS)
+    }));
+    between.sort_unstable();
+    println!("{between:?}");
+    assert!((1..20 * i64::from(WIDE)).contains(&between[2]), "{between:?}");
+}

@@ -1,17 +1,22 @@
-//! Busy tasks wait in line on the epoll loop.
+//! Busy tasks wait in line.
 //!
-//! tokio runs all ready tasks in turn. With a thousand busy ones it looks at sockets and timers once in a
+//! An event loop runs all ready tasks in turn. With a thousand busy ones it looks at sockets and timers once in a
 //! thousand budgets, and a heartbeat needs several looks. So a task that gives way twice in a row waits in
 //! a line. Between two looks the line gets one budget, and as many more as the other tasks have used. Tasks
 //! that mostly wait, and those of [`Queue::Replication`] and [`Queue::Storage`], never enter it.
+//!
+//! The line has a place for each tenant ([`Env::set_tenant`]), and serves the places in turn. So a client with
+//! a thousand busy connections delays the next budget of another client by one budget.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
 use std::future::{Future, poll_fn};
+use std::ops::Bound;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::{RealEnv, TURN_BUDGET};
+use super::{RealEnv, Runtime, TURN_BUDGET, uring};
 use crate::env::{Env, Queue};
 use crate::wait::Watch;
 
@@ -26,6 +31,8 @@ const RELEASED_MAX: u64 = 32;
 /// The facts about the task that is being polled.
 #[derive(Clone, Copy, Default)]
 struct Polled {
+    /// See [`Env::set_tenant`].
+    tenant: u64,
     /// Its queue may be delayed.
     may_wait: bool,
     /// Its last poll ended because it gave way.
@@ -42,28 +49,39 @@ thread_local! {
     static SPENT: Cell<Duration> = Cell::default();
 }
 
-/// The tasks that wait for their next budget, first come first served.
+/// The tasks that wait for their next budget.
 #[derive(Default)]
 pub(super) struct Line {
-    /// The last number that was given out.
-    last: Cell<u64>,
-    /// The last number that may proceed.
-    released: Watch,
+    /// By tenant, first come first served. A task proceeds when its watch is raised. No entry is empty.
+    waiting: RefCell<BTreeMap<u64, VecDeque<Watch>>>,
+    /// The tenant that was served last.
+    served: Cell<u64>,
     /// A task is releasing the others.
     is_moving: Cell<bool>,
 }
 
-/// Keeps track of whether `task` is busy.
+/// The tenant of the task that is being polled.
+pub(super) fn tenant() -> u64 {
+    POLLED.get().tenant
+}
+
+pub(super) fn set_tenant(tenant: u64) {
+    POLLED.set(Polled { tenant, ..POLLED.get() });
+}
+
+/// Keeps track of the tenant of `task`, and of whether it is busy.
 pub(super) fn watched(
     queue: Queue,
     mut task: impl Future<Output = ()> + Unpin,
 ) -> impl Future<Output = ()> {
-    let (may_wait, mut is_busy) = (matches!(queue, Queue::Request | Queue::Background), false);
+    let may_wait = matches!(queue, Queue::Request | Queue::Background);
+    let mut before = Polled { may_wait, ..Polled::default() };
     poll_fn(move |cx| {
-        POLLED.set(Polled { may_wait, is_busy, ..Polled::default() });
+        // glommio may poll a new task inside its parent's poll.
+        let parent = POLLED.replace(before);
         let polled = Pin::new(&mut task).poll(cx);
-        let Polled { gives_way, released, .. } = POLLED.take();
-        is_busy = gives_way;
+        let Polled { tenant, gives_way, released, .. } = POLLED.replace(parent);
+        before = Polled { tenant, is_busy: gives_way, ..before };
         if let Some(released) = released {
             SPENT.set(SPENT.get() + released.elapsed());
         }
@@ -74,19 +92,19 @@ pub(super) fn watched(
 impl Line {
     /// Waits until the loop has looked at sockets and timers, and it is this task's turn again.
     pub(super) async fn give_way(self: &Rc<Line>, env: &RealEnv) {
-        let Polled { may_wait, is_busy, .. } = POLLED.get();
+        let Polled { tenant, may_wait, is_busy, .. } = POLLED.get();
         let mut waiting = pin!(async {
             if !(may_wait && is_busy) {
                 look(env, may_wait).await;
                 return;
             }
-            self.last.update(|last| last + 1);
-            let number = self.last.get();
+            let released = Watch::new(0);
+            self.waiting.borrow_mut().entry(tenant).or_default().push_back(released.clone());
             if !self.is_moving.replace(true) {
-                tokio::task::spawn_local(self.clone().release(env.clone()));
+                env.launch(Queue::Request, self.clone().release(env.clone()));
             }
             // This watch is never closed.
-            let _ = self.released.reach(number).await;
+            let _ = released.reach(1).await;
             POLLED.set(Polled { released: Some(Instant::now()), ..POLLED.get() });
         });
         poll_fn(|cx| {
@@ -103,17 +121,31 @@ impl Line {
     async fn release(self: Rc<Line>, env: RealEnv) {
         let mut since = env.now();
         SPENT.take();
-        while self.released.value() < self.last.get() {
+        while !self.waiting.borrow().is_empty() {
             let has_rested = look(&env, true).await;
             let others = env.now().since(since).saturating_sub(SPENT.take());
             let more = if has_rested { 0 } else { others.div_duration_f32(TURN_BUDGET) as u64 };
             let count = (1 + more).min(RELEASED_MAX);
-            self.released.raise((self.released.value() + count).min(self.last.get()));
+            (0..count).map_while(|_| self.next()).for_each(|released| released.raise(1));
             since = env.now();
             // Those tasks are ready, so they run before this one goes on.
             futures_lite::future::yield_now().await;
         }
         self.is_moving.set(false);
+    }
+
+    /// Takes the first task of the next tenant out of the line.
+    fn next(&self) -> Option<Watch> {
+        let mut waiting = self.waiting.borrow_mut();
+        let behind = waiting.range((Bound::Excluded(self.served.get()), Bound::Unbounded));
+        let (&tenant, _) = behind.chain(&*waiting).next()?;
+        self.served.set(tenant);
+        let tasks = waiting.get_mut(&tenant)?;
+        let first = tasks.pop_front();
+        if tasks.is_empty() {
+            waiting.remove(&tenant);
+        }
+        first
     }
 }
 
@@ -124,6 +156,9 @@ async fn look(env: &RealEnv, may_rest: bool) -> bool {
         env.sleep_until(env.now().after(REST)).await;
     }
     // A task of its own: a yield ends at its second poll, whatever the reason for that.
-    drop(tokio::task::spawn_local(tokio::task::yield_now()).await);
+    match env.runtime() {
+        Runtime::Epoll => drop(tokio::task::spawn_local(tokio::task::yield_now()).await),
+        Runtime::Uring => glommio::spawn_local(uring::sleep(uring::TURN_TIMER)).await,
+    }
     rests
 }

@@ -56,12 +56,13 @@ fn spin(env: &RealEnv, time: Duration) {
     while env.now() < until {}
 }
 
-/// Starts tasks that never wait. Returns the pieces of work that each has done.
+/// Starts tasks of the caller's tenant that never wait. Returns the pieces of work that each has done.
 fn crowd(env: &RealEnv, tasks: usize, piece: Duration) -> Rc<[Cell<u64>]> {
     let done: Rc<[Cell<u64>]> = (0..tasks).map(|_| Cell::new(0)).collect();
     for task in 0..tasks {
-        let (its, done) = (env.clone(), done.clone());
+        let (its, done, tenant) = (env.clone(), done.clone(), env.tenant());
         env.spawn(Queue::Request, async move {
+            its.set_tenant(tenant);
             loop {
                 spin(&its, piece);
                 done[task].update(|done| done + 1);
@@ -93,10 +94,30 @@ async fn pieces_in_between(env: &RealEnv, done: &[Cell<u64>]) -> u64 {
 
 #[test]
 fn a_crowd_of_busy_tasks_delays_another_by_few_budgets() {
-    let pieces = run(Runtime::Epoll, async |env| {
-        pieces_in_between(&env, &crowd(&env, 300, TURN_BUDGET)).await
-    });
-    assert!(pieces.as_ref().is_ok_and(|pieces| *pieces < 100), "{pieces:?}");
+    for runtime in [Runtime::Epoll, Runtime::Uring] {
+        let pieces =
+            run(runtime, async |env| pieces_in_between(&env, &crowd(&env, 300, TURN_BUDGET)).await);
+        assert!(pieces.as_ref().is_ok_and(|pieces| *pieces < 100), "{runtime:?}: {pieces:?}");
+    }
+}
+
+#[test]
+fn a_tenant_with_one_busy_task_works_as_much_as_one_with_a_hundred() {
+    for runtime in [Runtime::Epoll, Runtime::Uring] {
+        let body = async |env: RealEnv| {
+            env.set_tenant(3);
+            let many = crowd(&env, 100, TURN_BUDGET);
+            env.set_tenant(7);
+            let one = crowd(&env, 1, TURN_BUDGET);
+            let sum = || many.iter().map(Cell::get).sum::<u64>();
+            while sum() < 1_000 {
+                env.sleep_until(env.now().after(Duration::from_millis(10))).await;
+            }
+            (one[0].get(), sum())
+        };
+        let (one, many) = run(runtime, body).unwrap();
+        assert!(one > many / 10, "{runtime:?}: {one} pieces beside {many}");
+    }
 }
 
 #[test]
