@@ -1,8 +1,8 @@
 //! All rules of a cluster, indexed for the check that each request pays.
 //!
 //! Each resource type has a radix tree of names. One walk along a resource's name passes all its
-//! prefixed rules and ends at its literal ones. The rules of a node are sorted by a hash of the
-//! principal. A check allocates nothing. Copies share their nodes; a change copies one path.
+//! prefixed rules and ends at its literal ones. The rules of a node are sorted by principal and
+//! network, so a check skips those of other users and hosts. It allocates nothing. Copies share their nodes; a change copies one path.
 
 use core::net::IpAddr;
 use std::collections::BTreeSet;
@@ -65,16 +65,30 @@ impl Rules {
         (chunk, self.0[chunk].partition_point(before))
     }
 
-    /// The rules of the principals with this hash.
-    fn of(&self, hash: u32) -> impl Iterator<Item = &Rule> {
-        let (chunk, at) = self.find(|rule| rule.principal < hash);
-        self.0[chunk..].iter().flatten().skip(at).take_while(move |rule| rule.principal == hash)
+    /// Visits the rules that may apply to a client: one search for each length of network that the
+    /// principals with this hash have.
+    fn visit<'a>(&'a self, principal: u32, client: IpAddr, mut visit: impl FnMut(&'a Rule)) {
+        let mut key = Key { principal, bits: 0, network: 0 };
+        loop {
+            let (chunk, at) = self.find(|rule| rule.key < key);
+            let mut rules = self.0[chunk..].iter().flatten().skip(at);
+            let other = rules.find(|rule| {
+                if rule.key == key {
+                    visit(rule);
+                }
+                rule.key != key
+            });
+            let Some(other) = other.filter(|other| other.key.principal == principal) else {
+                return;
+            };
+            key = Key::new(principal, Host::Network(client, other.key.bits.max(key.bits + 1)));
+        }
     }
 
     /// Calls `change` with the chunk that `acl` belongs to, and its place there.
     fn change(&mut self, acl: &Acl, change: impl FnOnce(&mut Vec<Rule>, usize)) {
-        let key = (hash(&acl.principal), acl);
-        let (chunk, at) = self.find(|rule| (rule.principal, &*rule.acl) < key);
+        let key = (Key::of(acl), acl);
+        let (chunk, at) = self.find(|rule| (rule.key, &*rule.acl) < key);
         if self.is_empty() {
             self.0 = vec![Vec::new()];
         }
@@ -89,11 +103,39 @@ impl Rules {
     }
 }
 
+/// The place of a rule among those of its node. Rules with the same key may still differ in all three.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    /// See [`hash`].
+    principal: u32,
+    /// How many bits of the client's address count. 0 for any host, 129 for none.
+    bits: u8,
+    /// A hash of those bits.
+    network: u32,
+}
+
+impl Key {
+    fn new(principal: u32, host: Host) -> Key {
+        let (address, bits) = match host {
+            Host::Any => (0, 0),
+            Host::Network(IpAddr::V4(own), bits) => (u128::from(own.to_bits()) << 96, bits),
+            Host::Network(IpAddr::V6(own), bits) => (own.to_bits(), bits),
+            Host::None => (0, 129),
+        };
+        let network = address & !u128::MAX.checked_shr(bits.into()).unwrap_or(0);
+        let network = mix(mix(0, (network >> 64) as u64), network as u64);
+        Key { principal, bits, network: (network >> 32) as u32 }
+    }
+
+    fn of(acl: &Acl) -> Key {
+        Key::new(hash(&acl.principal), Host::parse(&acl.host))
+    }
+}
+
 /// All that a check needs of a rule. Reading the [`Acl`] would cost two more cache misses.
 #[derive(Clone, Debug)]
 struct Rule {
-    /// See [`hash`].
-    principal: u32,
+    key: Key,
     name: Arc<str>,
     /// A bit for each operation that it decides on, by the operation's code.
     operations: u32,
@@ -143,10 +185,12 @@ impl Acl {
     }
 }
 
+fn mix(hash: u64, word: u64) -> u64 {
+    (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
 /// 0 for [`EVERY_USER`] only, so that its rules come first. A collision costs one comparison.
 fn hash(principal: &str) -> u32 {
-    let mix =
-        |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let (words, rest) = principal.as_bytes().as_chunks();
     let last = match principal.as_bytes().last_chunk() {
         Some(last) => u64::from_le_bytes(*last),
@@ -221,7 +265,7 @@ impl Acls {
         let same = same.map(|(_, name)| name).filter(|name| ***name == *acl.principal);
         let operations = (0..32).filter_map(Operation::of_code).filter(|it| acl.concerns(*it));
         let rule = Rule {
-            principal: hash(&acl.principal),
+            key: Key::of(acl),
             name: same.cloned().unwrap_or_else(|| acl.principal.as_str().into()),
             operations: operations.map(|it| 1 << it as u32).sum(),
             permission: acl.permission,
@@ -295,7 +339,7 @@ impl Acls {
                 decision = Decision::NoMatch;
             }
             for hash in [0, hash] {
-                for rule in rules.of(hash) {
+                rules.visit(hash, host, |rule| {
                     let acl = &*rule.acl;
                     if rule.host.contains(host)
                         && rule.operations & 1 << operation as u32 != 0
@@ -307,7 +351,7 @@ impl Acls {
                             (Permission::Allow, _) => Decision::Allowed(acl),
                         };
                     }
-                }
+                });
             }
         };
         let (mut rest, mut next) = (name.as_bytes(), self.trees[kind as usize].as_deref());
@@ -338,5 +382,34 @@ fn place(acl: &Acl) -> (&str, PatternType) {
     match (&*acl.name, acl.pattern) {
         (WILDCARD, PatternType::Literal) => ("", PatternType::Prefixed),
         place => place,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::net::Ipv4Addr;
+
+    use super::*;
+
+    #[test]
+    fn a_check_reads_only_the_rules_for_its_host() {
+        let mut acls = Acls::default();
+        let networks = (0..3_000).flat_map(|number| [(number, 32), (number << 8, 24)]);
+        let hosts = networks.map(|(own, bits)| format!("{}/{bits}", Ipv4Addr::from_bits(own)));
+        for host in hosts.chain(["*", "nowhere", "::/64"].map(String::from)) {
+            acls.insert(&Acl {
+                principal: EVERY_USER.into(),
+                resource_type: ResourceType::Topic,
+                name: "t".into(),
+                pattern: PatternType::Literal,
+                host,
+                operation: Operation::Write,
+                permission: Permission::Allow,
+            });
+        }
+        let node = acls.trees[ResourceType::Topic as usize].as_ref().unwrap();
+        let mut read = Vec::new();
+        node.literal.visit(0, [0, 0, 7, 9].into(), |rule| read.push(&rule.acl.host));
+        assert_eq!(read, ["*", "0.0.7.0/24", "0.0.7.9/32"]);
     }
 }
