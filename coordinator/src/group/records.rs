@@ -34,7 +34,7 @@ pub enum Record {
 }
 
 /// The key of a committed offset.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OffsetKey {
     /// The group.
     pub group: String,

@@ -151,3 +151,34 @@ fn offsets_do_not_expire_while_a_transaction_is_about_to_change_them() {
     g.pass(Duration::from_secs(8 * 24 * 3600));
     assert_eq!(g.fetch("t", 0), None);
 }
+
+#[test]
+fn a_deleted_topic_leaves_nothing_pending() {
+    let mut g = Alone::new(GroupConfig::default());
+    let all =
+        || (0..1_500).map(|partition| OffsetOf { partition, ..OffsetOf::default() }).collect();
+    for (producer, group) in [(A, "f"), (B, "g")] {
+        let topics = vec![("t".into(), all()), ("u".into(), all())];
+        let offsets = CommitOffsets { group: group.into(), topics, ..commit_of("", -1, 0) };
+        commit(&mut g, producer, offsets).unwrap();
+    }
+    g.now(Request::ForgetTopics(vec!["t".into()]));
+    g.pass_ms(0);
+    // In the middle of the sweep.
+    end(&mut g, A, true);
+    g.pass_ms(1_000);
+    end(&mut g, B, true);
+    assert_eq!((g.fetch("t", 0), g.fetch("u", 0), g.hard.offsets.len()), (None, Some(0), 3_000));
+}
+
+#[test]
+fn a_deleted_offset_is_no_longer_pending() {
+    let mut g = Alone::new(GroupConfig::default());
+    let topics = vec![("u".into(), vec![OffsetOf::default()])];
+    g.commit_with(CommitOffsets { topics, transactional: false, ..commit_of("", -1, 0) });
+    commit(&mut g, A, commit_of("", -1, 5)).unwrap();
+    let delete = DeleteOffsets { group: "g".into(), topics: vec![("t".into(), vec![0])] };
+    g.now(Request::DeleteOffsets(delete));
+    end(&mut g, A, true);
+    assert_eq!(g.fetch("t", 0), None);
+}

@@ -137,7 +137,8 @@ pub(in crate::group) fn delete(
         return Err(GroupFault::NonEmptyGroup);
     }
     let mut outcomes = Vec::with_capacity(request.topics.len());
-    let offset = hard.offsets.lookup(&request.group);
+    let (offset, is_pending) =
+        (hard.offsets.lookup(&request.group), hard.pending.lookup(&request.group));
     let of_consumers = match group {
         Group::Consumer(members) => members.subscribed(),
         Group::Classic(_) => Default::default(),
@@ -149,7 +150,8 @@ pub(in crate::group) fn delete(
         };
         let fault = subscribed.then_some(GroupFault::GroupSubscribedToTopic);
         for &partition in &partitions {
-            if !subscribed && offset(&topic, partition).is_some() {
+            if !subscribed && (offset(&topic, partition).is_some() || is_pending(&topic, partition))
+            {
                 let bytes = request.group.len() + topic.len() + TOMBSTONE_BYTES;
                 room = room.checked_sub(bytes).ok_or(GroupFault::AnswerFull)?;
                 let group = request.group.clone();

@@ -3,8 +3,10 @@
 //! `OffsetMetadataManager.pendingTransactionalOffsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use engine::ids::{Offset, ProducerId};
+use engine::time::Timestamp;
 
 use crate::group::records::{OffsetKey, OffsetValue};
 
@@ -104,6 +106,29 @@ impl Pending {
     /// Whether an open transaction has committed offsets of this group.
     pub fn has_group(&self, group: &str) -> bool {
         self.groups.contains_key(group)
+    }
+
+    /// All pending offsets from `first` on, in order: group, topic, partition, and the earliest time at which
+    /// a transaction committed it.
+    pub(in crate::group) fn since<'a>(
+        &'a self,
+        first: &'a OffsetKey,
+    ) -> impl Iterator<Item = (&'a str, &'a str, i32, Timestamp)> {
+        let from = |name: &'a str| (Bound::Included(name), Bound::Unbounded);
+        self.groups.range::<str, _>(from(&first.group)).flat_map(move |(group, of_group)| {
+            let is_first = *group == first.group;
+            let topics =
+                of_group.topics.range::<str, _>(from(if is_first { &first.topic } else { "" }));
+            topics.flat_map(move |(topic, partitions)| {
+                let is_first = is_first && *topic == first.topic;
+                let partitions =
+                    partitions.range(if is_first { first.partition } else { i32::MIN }..);
+                partitions.filter_map(move |(partition, holders)| {
+                    let earliest = holders.values().map(|(_, value)| value.committed).min()?;
+                    Some((&**group, &**topic, *partition, earliest))
+                })
+            })
+        })
     }
 
     /// The partitions of a group whose offsets open transactions are about to change.

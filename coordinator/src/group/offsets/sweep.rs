@@ -35,6 +35,8 @@ pub struct Sweep {
 }
 
 struct Walk {
+    /// The pending offset to go on with. Those come first, because their transaction may commit them meanwhile.
+    pending: Option<OffsetKey>,
     /// The group to go on with, or the last one that is done.
     from: Bound<Rc<str>>,
     /// The offset of that group that was looked at last, if it is not done.
@@ -109,6 +111,7 @@ pub(in crate::group) fn step(
     let now = seen.at.now;
     let sweep = &mut soft.sweep;
     let mut walk = sweep.walk.take().unwrap_or_else(|| Walk {
+        pending: (!sweep.gone.is_empty()).then(OffsetKey::default),
         from: Bound::Unbounded,
         inside: None,
         stays: false,
@@ -140,6 +143,18 @@ impl Walk {
             tombstones: TOMBSTONES_MAX,
             bytes: seen.config.records_bytes_max,
         };
+        if let Some(first) = self.pending.take() {
+            for (group, topic, partition, committed) in seen.hard.pending.since(&first) {
+                let key = || OffsetKey { group: group.into(), topic: topic.into(), partition };
+                let goes = self.is_gone(topic, committed);
+                if !room.look() || (goes && !room.take(group.len() + topic.len() + TOMBSTONE_BYTES))
+                {
+                    self.pending = Some(key());
+                    return false;
+                }
+                records.extend(goes.then(|| Record::Offset(key(), None)));
+            }
+        }
         let from = self.from.clone();
         let from = from.as_ref().map(|name| &**name);
         for (name, group) in seen.hard.groups.iter_from(from) {
@@ -161,6 +176,11 @@ impl Walk {
         true
     }
 
+    /// Whether an offset that was `committed` then belongs to a deleted topic.
+    fn is_gone(&self, topic: &str, committed: Timestamp) -> bool {
+        self.gone.get(topic).is_some_and(|deleted| committed <= *deleted)
+    }
+
     /// Sweeps one group. Returns whether it finished.
     fn look_at(
         &mut self,
@@ -179,7 +199,7 @@ impl Walk {
             Life::Consumer(group) => names.get_or_init(|| group.subscribed()).contains(topic),
         };
         for (topic, partition, committed) in seen.hard.offsets.of_group_after(name, after) {
-            let is_gone = self.gone.get(&**topic).is_some_and(|when| committed.committed <= *when);
+            let is_gone = self.is_gone(topic, committed.committed);
             let expires = self.expire && life.is_old(seen, committed) && !is_subscribed(topic);
             let goes = is_gone || (expires && !is_pending(topic, partition));
             if !room.look() || (goes && !room.take(name.len() + topic.len() + TOMBSTONE_BYTES)) {
