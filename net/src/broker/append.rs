@@ -289,14 +289,26 @@ async fn aside<E: NetEnv>(
     let (kept, left) = queued(shard, call.tenant, Aside::Look, look).await;
     let inflated = std::mem::replace(inflatable, left) - left;
     let mut kept = kept?;
+    let mut _copy = None;
     if let Some(how) = how {
         let bytes = inflated.max(part.range.len() as u64);
         let is_long = bytes > RECOMPRESSED_SOON_BYTES_MAX;
         let kind = if is_long { Aside::Long } else { Aside::Pack };
+        // The copy may be much longer than the request, and no budget counts it. So few copies wait.
+        wait_for_followers(shard.env(), &partition, until).await;
+        _copy = Some(shard.0.queues.enter(call.tenant, Work::Copy(kind)).await);
         kept = queued(shard, call.tenant, kind, move || kept.recompress(how, &rules)).await?;
     }
-    let env = shard.env();
-    while has_to_wait(&partition) && env.now() < until {
+    wait_for_followers(shard.env(), &partition, until).await;
+    if !partition.log().may_keep_file() {
+        let _place = shard.0.queues.enter(call.tenant, Work::Claim).await;
+        partition.log().claim_file().await;
+    }
+    append(shard, &partition, &kept.batch(), call, part.guard)
+}
+
+async fn wait_for_followers<E: NetEnv>(env: &E, partition: &Partition<E>, until: Instant) {
+    while has_to_wait(partition) && env.now() < until {
         let (watch, pause) = (partition.watch(), env.sleep_until(env.now().after(AHEAD_PAUSE)));
         let moved = async {
             if watch.reach(watch.value() + 1).await.is_err() {
@@ -305,11 +317,6 @@ async fn aside<E: NetEnv>(
         };
         future::or(moved, pause).await;
     }
-    if !partition.log().may_keep_file() {
-        let _place = shard.0.queues.enter(call.tenant, Work::Claim).await;
-        partition.log().claim_file().await;
-    }
-    append(shard, &partition, &kept.batch(), call, part.guard)
 }
 
 /// Runs work on another thread, behind this client's earlier work of that kind.

@@ -52,6 +52,8 @@ pub enum Work {
     Describe,
     /// A batch on another thread.
     Aside(Aside),
+    /// Holding a recompressed batch until it is appended.
+    Copy(Aside),
     /// Waiting for another log to give up its open file.
     Claim,
     /// The start of any handler after a slow one.
@@ -72,7 +74,7 @@ impl Work {
             Work::Pace | Work::Handshake | Work::Login | Work::Rewrite | Work::Oversized => 1,
             // A member's second request ends its first one.
             Work::Member(_) => 2,
-            Work::Gather(_) | Work::Claim => 4,
+            Work::Gather(_) | Work::Claim | Work::Copy(_) => 4,
             Work::Long(_) => 16,
         }
     }
