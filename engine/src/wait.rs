@@ -215,12 +215,39 @@ struct TurnsState {
     now: Watch,
     /// Numbers of the tasks that left before their turn.
     left: RefCell<BTreeSet<u64>>,
+    /// All tasks that ask work for one client.
+    is_private: bool,
+}
+
+/// The shared [`Turns`] that a task has or waits for. Tasks of other clients may wait behind it, so a
+/// scheduler must not delay it for its own client's sake (priority inheritance).
+#[derive(Default)]
+pub(crate) struct Claims(Option<Rc<()>>);
+
+thread_local! {
+    /// The claims of the task that is being polled. Each of its turns has a clone.
+    static CLAIMS: RefCell<Option<Rc<()>>> = const { RefCell::new(None) };
+}
+
+impl Claims {
+    pub fn is_any(&self) -> bool {
+        self.0.as_ref().is_some_and(|claims| Rc::strong_count(claims) > 1)
+    }
+
+    /// Adds the turns that `poll` asks for.
+    pub fn during<T>(&mut self, poll: impl FnOnce() -> T) -> T {
+        let outer = CLAIMS.replace(self.0.take());
+        let polled = poll();
+        self.0 = CLAIMS.replace(outer);
+        polled
+    }
 }
 
 /// One of the [`Turns`]; the next one begins when it is dropped.
 pub struct Turn {
     of: Turns,
     number: u64,
+    _claim: Option<Rc<()>>,
 }
 
 impl Turns {
@@ -231,6 +258,13 @@ impl Turns {
         turns
     }
 
+    /// The same for tasks that all work for one client. They get no precedence over its other tasks.
+    pub fn private(at_once: u64) -> Turns {
+        let state = TurnsState { is_private: true, ..TurnsState::default() };
+        state.now.raise(at_once - 1);
+        Turns(Rc::new(state))
+    }
+
     /// Whether a task would get its turn at once.
     pub fn is_free(&self) -> bool {
         self.0.next.get() <= self.0.now.value()
@@ -239,7 +273,8 @@ impl Turns {
     /// Waits for the next free turn.
     pub async fn take(&self) -> Turn {
         let number = self.0.next.replace(self.0.next.get() + 1);
-        let turn = Turn { of: self.clone(), number };
+        let claim = || CLAIMS.with_borrow_mut(|claims| claims.get_or_insert_default().clone());
+        let turn = Turn { of: self.clone(), number, _claim: (!self.0.is_private).then(claim) };
         // This watch is never closed.
         let _ = self.0.now.reach(number).await;
         turn

@@ -45,7 +45,7 @@ const TURN_BUDGET: Duration = Duration::from_micros(500);
 /// journal and short calls.
 const BLOCKING_THREADS: usize = 8;
 
-/// The event loop of a shard. On both, busy tasks of [`Queue::Request`] and [`Queue::Background`] wait in line.
+/// The event loop of a shard. On both, tasks of [`Queue::Request`] and [`Queue::Background`] may wait in line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Runtime {
     /// tokio on epoll. No container forbids it, and it needs a quarter less processor time. Timers are
@@ -91,7 +91,7 @@ pub struct RealEnv(Rc<Shard>);
 struct Shard {
     startup: Startup,
     tasks: Tasks,
-    line: Rc<Line>,
+    line: Line,
     clock: Cell<Clock>,
     /// The loop's count of its turns when [`Env::turn`] last saw it change, and when that was.
     turn: Cell<(u64, Instant)>,
@@ -114,7 +114,7 @@ impl RealEnv {
         };
         let (clock, volumes, turn) =
             (Cell::default(), RefCell::default(), (0, Instant::ZERO).into());
-        RealEnv(Rc::new(Shard { startup, tasks, line: Rc::default(), clock, turn, volumes }))
+        RealEnv(Rc::new(Shard { startup, tasks, line: Line::default(), clock, turn, volumes }))
     }
 
     /// Which shard this is, `0..shards`.
@@ -138,7 +138,8 @@ impl RealEnv {
     }
 
     fn spawn_boxed(&self, queue: Queue, task: Pin<Box<dyn Future<Output = ()>>>) {
-        self.launch(queue, line::watched(queue, Tracked::new(self.activity().clone(), task)));
+        let task = Tracked::new(self.activity().clone(), task);
+        self.launch(queue, line::watched(self.clone(), queue, task));
     }
 
     /// Gives a task to the event loop as it is.
@@ -169,8 +170,15 @@ impl RealEnv {
 
     /// Waits until the loop has looked at sockets and timers.
     async fn give_way(&self) {
-        self.0.line.give_way(self).await;
-        self.0.turn.set((self.0.turn.get().0, self.now()));
+        line::give_way(self).await;
+        self.begin_budget();
+    }
+
+    /// Begins a new budget, and returns the time.
+    fn begin_budget(&self) -> Instant {
+        let now = self.now();
+        self.0.turn.set((self.0.turn.get().0, now));
+        now
     }
 
     /// Makes a call about a path on a blocking thread.

@@ -105,7 +105,7 @@ impl Queues {
         let mut place = Place { of: self, key: (tenant, work), turn: None };
         let turns = {
             let mut all = self.all.borrow_mut();
-            let new = || (Turns::new(work.at_once_max()), 0);
+            let new = || (Turns::private(work.at_once_max()), 0);
             let (turns, places) = all.entry(place.key).or_insert_with(new);
             *places += 1;
             turns.clone()

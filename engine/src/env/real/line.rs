@@ -1,61 +1,78 @@
-//! Busy tasks wait in line.
+//! When a shard has more work than time, its tasks wait in line.
 //!
-//! An event loop runs all ready tasks in turn. With a thousand busy ones it looks at sockets and timers once in a
-//! thousand budgets, and a heartbeat needs several looks. So a task that gives way twice in a row waits in
-//! a line. Between two looks the line gets one budget, and as many more as the other tasks have used. Tasks
-//! that mostly wait, and those of [`Queue::Replication`] and [`Queue::Storage`], never enter it.
+//! An event loop runs all ready tasks in turn. With a thousand of them a heartbeat waits for a thousand
+//! pieces of work, at each of its steps. So these tasks wait in a line before they are polled:
 //!
-//! The line has a place for each tenant ([`Env::set_tenant`]), and serves the places in turn. So a client with
-//! a thousand busy connections delays the next budget of another client by one budget.
+//! - a task that gives way twice in a row;
+//! - any task of a client, while more than [`READY_MAX`] tasks are ready.
+//!
+//! Between two looks at sockets and timers the line gets one budget, and as many more as the other tasks have
+//! used. Tasks of [`Queue::Replication`] and [`Queue::Storage`] never enter it.
+//!
+//! Each tenant ([`Env::set_tenant`]) has two places in the line, one for heavy tasks and one for light ones.
+//! The places get a budget in turn. So a client with a thousand busy connections delays a step of another
+//! client by two budgets. A task that others may wait for counts as the broker's own: see [`Claims`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::{Future, poll_fn};
 use std::ops::Bound;
 use std::pin::{Pin, pin};
-use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use futures_lite::future::yield_now;
 
 use super::{RealEnv, Runtime, TURN_BUDGET, uring};
 use crate::env::{Env, Queue};
-use crate::wait::Watch;
+use crate::wait::Claims;
 
 /// After work that has kept the shard for so long at once, busy tasks [rest](REST).
 const OVERRUN_MAX: Duration = Duration::from_millis(20);
 /// The time that other tasks then have for themselves: enough for some exchanges with other nodes.
 const REST: Duration = Duration::from_millis(5);
 
-/// Most tasks that the line releases between two looks.
-const RELEASED_MAX: u64 = 32;
+/// Most budgets that the line gets between two looks.
+const BUDGETS_MAX: u32 = 32;
+/// Most ready tasks beside which a client's task is polled at once. Those in the line count.
+const READY_MAX: u64 = 64;
+/// A task whose last poll took longer is heavy.
+const LIGHT_MAX: Duration = Duration::from_micros(100);
 
-/// The facts about the task that is being polled.
+/// The facts about a task.
 #[derive(Clone, Copy, Default)]
 struct Polled {
     /// See [`Env::set_tenant`].
     tenant: u64,
     /// Its queue may be delayed.
     may_wait: bool,
+    /// How often it has been polled.
+    polls: u64,
     /// Its last poll ended because it gave way.
     is_busy: bool,
     /// This one does.
     gives_way: bool,
-    /// When it left the line, if it did in this poll.
-    released: Option<Instant>,
+    /// It has to wait in line before its next poll.
+    must_wait: bool,
 }
 
 thread_local! {
+    /// The task that is being polled.
     static POLLED: Cell<Polled> = Cell::default();
-    /// The time that tasks have worked since they left the line.
-    static SPENT: Cell<Duration> = Cell::default();
 }
 
-/// The tasks that wait for their next budget.
+/// A tenant, and whether the place is that of its heavy tasks.
+type Place = (u64, bool);
+
+/// The tasks that wait to be polled.
 #[derive(Default)]
 pub(super) struct Line {
-    /// By tenant, first come first served. A task proceeds when its watch is raised. No entry is empty.
-    waiting: RefCell<BTreeMap<u64, VecDeque<Watch>>>,
-    /// The tenant that was served last.
-    served: Cell<u64>,
+    /// In each place, first come first served. No entry is empty.
+    waiting: RefCell<BTreeMap<Place, VecDeque<Waker>>>,
+    /// The place that was served last.
+    served: Cell<Place>,
+    /// The time that tasks from the line have worked since the last look.
+    spent: Cell<Duration>,
     /// A task is releasing the others.
     is_moving: Cell<bool>,
 }
@@ -69,81 +86,109 @@ pub(super) fn set_tenant(tenant: u64) {
     POLLED.set(Polled { tenant, ..POLLED.get() });
 }
 
-/// Keeps track of the tenant of `task`, and of whether it is busy.
+/// Polls `task` when it is its turn. The task must swallow wake-ups until its next poll, as a
+/// [`Tracked`](crate::env::activity::Tracked) does: only the line wakes a task that waits in it.
 pub(super) fn watched(
+    env: RealEnv,
     queue: Queue,
     mut task: impl Future<Output = ()> + Unpin,
 ) -> impl Future<Output = ()> {
     let may_wait = matches!(queue, Queue::Request | Queue::Background);
-    let mut before = Polled { may_wait, ..Polled::default() };
+    let (mut last, mut claims) = (Polled { may_wait, ..Polled::default() }, Claims::default());
+    let (mut is_in_line, mut is_heavy) = (false, false);
     poll_fn(move |cx| {
-        // glommio may poll a new task inside its parent's poll.
-        let parent = POLLED.replace(before);
-        let polled = Pin::new(&mut task).poll(cx);
-        let Polled { tenant, gives_way, released, .. } = POLLED.replace(parent);
-        before = Polled { tenant, is_busy: gives_way, ..before };
-        if let Some(released) = released {
-            SPENT.set(SPENT.get() + released.elapsed());
+        let (line, is_released) = (&env.0.line, std::mem::take(&mut is_in_line));
+        let tenant = if claims.is_any() { 0 } else { last.tenant };
+        let is_crowded = || tenant != 0 && env.activity().runnable() > READY_MAX;
+        if may_wait && !is_released && (last.must_wait || is_crowded()) {
+            line.enter(&env, (tenant, is_heavy), cx.waker().clone());
+            is_in_line = true;
+            return Poll::Pending;
         }
+        let begun = is_released.then(|| env.begin_budget());
+        let (polls, is_busy) = (last.polls + 1, last.gives_way);
+        // glommio may poll a new task inside its parent's poll.
+        let parent =
+            POLLED.replace(Polled { polls, is_busy, gives_way: false, must_wait: false, ..last });
+        let polled = claims.during(|| Pin::new(&mut task).poll(cx));
+        last = POLLED.replace(parent);
+        let took = begun.map_or(Duration::ZERO, |begun| env.now().since(begun));
+        line.spent.update(|spent| spent + took);
+        is_heavy = last.gives_way || took > LIGHT_MAX;
         polled
     })
 }
 
-impl Line {
-    /// Waits until the loop has looked at sockets and timers, and it is this task's turn again.
-    pub(super) async fn give_way(self: &Rc<Line>, env: &RealEnv) {
-        let Polled { tenant, may_wait, is_busy, .. } = POLLED.get();
-        let mut waiting = pin!(async {
-            if !(may_wait && is_busy) {
-                look(env, may_wait).await;
-                return;
-            }
-            let released = Watch::new(0);
-            self.waiting.borrow_mut().entry(tenant).or_default().push_back(released.clone());
-            if !self.is_moving.replace(true) {
-                env.launch(Queue::Request, self.clone().release(env.clone()));
-            }
-            // This watch is never closed.
-            let _ = released.reach(1).await;
-            POLLED.set(Polled { released: Some(Instant::now()), ..POLLED.get() });
-        });
-        poll_fn(|cx| {
-            let polled = waiting.as_mut().poll(cx);
-            if polled.is_pending() {
-                POLLED.set(Polled { gives_way: true, ..POLLED.get() });
-            }
-            polled
-        })
-        .await;
-    }
-
-    /// Releases the tasks in turn. It waits for none of them: a future may be left unpolled.
-    async fn release(self: Rc<Line>, env: RealEnv) {
-        let mut since = env.now();
-        SPENT.take();
-        while !self.waiting.borrow().is_empty() {
-            let has_rested = look(&env, true).await;
-            let others = env.now().since(since).saturating_sub(SPENT.take());
-            let more = if has_rested { 0 } else { others.div_duration_f32(TURN_BUDGET) as u64 };
-            let count = (1 + more).min(RELEASED_MAX);
-            (0..count).map_while(|_| self.next()).for_each(|released| released.raise(1));
-            since = env.now();
-            // Those tasks are ready, so they run before this one goes on.
-            futures_lite::future::yield_now().await;
+/// Waits until the loop has looked at sockets and timers, or it is this task's turn in the line.
+pub(super) async fn give_way(env: &RealEnv) {
+    let Polled { may_wait, is_busy, polls, .. } = POLLED.get();
+    let must_wait = may_wait && is_busy;
+    let mut looked = pin!(look(env, may_wait));
+    poll_fn(|cx| {
+        let task = POLLED.get();
+        match must_wait {
+            // Not at this future's second poll, which may be a part of the same poll of the task.
+            true if task.polls != polls => return Poll::Ready(()),
+            true => cx.waker().wake_by_ref(),
+            false if looked.as_mut().poll(cx).is_ready() => return Poll::Ready(()),
+            false => {}
         }
-        self.is_moving.set(false);
+        POLLED.set(Polled { gives_way: true, must_wait, ..task });
+        Poll::Pending
+    })
+    .await;
+}
+
+impl Line {
+    fn enter(&self, env: &RealEnv, place: Place, task: Waker) {
+        self.waiting.borrow_mut().entry(place).or_default().push_back(task);
+        if !self.is_moving.replace(true) {
+            let env = env.clone();
+            env.clone().launch(Queue::Request, async move { env.0.line.release(&env).await });
+        }
     }
 
-    /// Takes the first task of the next tenant out of the line.
-    fn next(&self) -> Option<Watch> {
-        let mut waiting = self.waiting.borrow_mut();
+    /// Releases the tasks one by one, until none is left.
+    async fn release(&self, env: &RealEnv) {
+        let mut since = env.now();
+        loop {
+            let has_rested = look(env, true).await;
+            let others = env.now().since(since).saturating_sub(self.spent.take());
+            if self.waiting.borrow().is_empty() {
+                return self.is_moving.set(false);
+            }
+            let more = if has_rested { Duration::ZERO } else { others };
+            let allowed = (TURN_BUDGET + more).min(BUDGETS_MAX * TURN_BUDGET);
+            since = env.now();
+            // Half a budget more is not worth the wait of the other tasks.
+            while self.spent.get() + TURN_BUDGET / 2 < allowed
+                && let Some(place) = self.next_place()
+            {
+                let until = self.spent.get() + TURN_BUDGET;
+                while self.spent.get() < until
+                    && let Some(task) = self.take(place)
+                {
+                    // That task is ready, so it runs before this one goes on.
+                    task.wake();
+                    yield_now().await;
+                }
+            }
+        }
+    }
+
+    fn next_place(&self) -> Option<Place> {
+        let waiting = self.waiting.borrow();
         let behind = waiting.range((Bound::Excluded(self.served.get()), Bound::Unbounded));
-        let (&tenant, _) = behind.chain(&*waiting).next()?;
-        self.served.set(tenant);
-        let tasks = waiting.get_mut(&tenant)?;
+        self.served.set(*behind.chain(&*waiting).next()?.0);
+        Some(self.served.get())
+    }
+
+    fn take(&self, place: Place) -> Option<Waker> {
+        let mut waiting = self.waiting.borrow_mut();
+        let tasks = waiting.get_mut(&place)?;
         let first = tasks.pop_front();
         if tasks.is_empty() {
-            waiting.remove(&tenant);
+            waiting.remove(&place);
         }
         first
     }

@@ -1,6 +1,7 @@
 //! The start of shards. `tests/real/contract.rs` tries their files, timers and tasks.
 
 use super::*;
+use crate::wait::{Turns, Watch};
 
 #[test]
 fn every_shard_gets_its_own_end_and_a_common_clock() {
@@ -154,4 +155,73 @@ fn the_line_moves_while_other_tasks_use_up_every_budget() {
         assert!(pieces > 2 * 16 + 2 * other.get(), "{pieces} beside {}", other.get());
     })
     .unwrap();
+}
+
+/// Starts tasks of tenant 3 that work for less than a budget, and then wait for a timer.
+fn modest_crowd(env: &RealEnv, tasks: usize) -> Rc<[Cell<u64>]> {
+    let done: Rc<[Cell<u64>]> = (0..tasks).map(|_| Cell::new(0)).collect();
+    for task in 0..tasks {
+        let (its, done) = (env.clone(), done.clone());
+        env.spawn(Queue::Request, async move {
+            its.set_tenant(3);
+            loop {
+                spin(&its, TURN_BUDGET / 2);
+                done[task].update(|done| done + 1);
+                its.sleep_until(its.now().after(Duration::from_millis(1))).await;
+            }
+        });
+    }
+    done
+}
+
+/// Runs `work` as a task of `tenant`.
+async fn as_task<T: 'static>(
+    env: &RealEnv,
+    tenant: u64,
+    work: impl Future<Output = T> + 'static,
+) -> T {
+    let done = Rc::new((Watch::new(0), Cell::new(None)));
+    let (its, its_done) = (env.clone(), done.clone());
+    env.spawn(Queue::Request, async move {
+        its.set_tenant(tenant);
+        its_done.1.set(Some(work.await));
+        its_done.0.raise(1);
+    });
+    done.0.reach(1).await.unwrap();
+    done.1.take().unwrap()
+}
+
+#[test]
+fn a_crowd_of_tasks_that_never_give_way_delays_another_by_few_budgets() {
+    for (runtime, tenant) in [(Runtime::Epoll, 0), (Runtime::Epoll, 7), (Runtime::Uring, 7)] {
+        let pieces = run(runtime, async |env| {
+            let (its, done) = (env.clone(), modest_crowd(&env, 600));
+            as_task(&env, tenant, async move { pieces_in_between(&its, &done).await }).await
+        });
+        assert!(pieces.as_ref().is_ok_and(|pieces| *pieces < 300), "{runtime:?}: {pieces:?}");
+    }
+}
+
+#[test]
+fn a_task_with_a_shared_turn_does_not_wait_behind_its_own_crowd() {
+    let pieces_beside = |turns: fn(u64) -> Turns| {
+        let body = async |env: RealEnv| {
+            env.set_tenant(3);
+            let (its, done) = (env.clone(), crowd(&env, 100, TURN_BUDGET));
+            let work = async move {
+                pieces_in_between(&its, &done).await;
+                let sum = || done.iter().map(Cell::get).sum::<u64>();
+                let (_turn, before) = (turns(1).take().await, sum());
+                for _ in 0..20 {
+                    spin(&its, TURN_BUDGET);
+                    its.turn().await;
+                }
+                sum() - before
+            };
+            as_task(&env, 3, work).await
+        };
+        run(Runtime::Epoll, body).unwrap()
+    };
+    let (shared, private) = (pieces_beside(Turns::new), pieces_beside(Turns::private));
+    assert!(4 * shared < private, "{shared} and {private}");
 }
