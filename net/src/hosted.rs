@@ -282,7 +282,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     if M::is_relayed(&request) {
         if tenant == Tenant::BROKER {
             // The other broker does not say who its client is.
-            let owner = memory::owner::<E, M>(shard, id, &request);
+            let owner = memory::owner::<E, M>(shard, id, M::key(&request));
             tenant = owner.unwrap_or_else(|| Tenant::of_key(""));
             debtor = owner.unwrap_or_else(|| Tenant::of_key(M::key(&request)));
         }

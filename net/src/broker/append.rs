@@ -300,11 +300,20 @@ async fn aside<E: NetEnv>(
         kept = queued(shard, call.tenant, kind, move || kept.recompress(how, &rules)).await?;
     }
     wait_for_followers(shard.env(), &partition, until).await;
+    claim_file(shard, call.tenant, &partition).await;
+    append(shard, &partition, &kept.batch(), call, part.guard)
+}
+
+/// Waits until the partition may keep a file open, behind few of the client's other claims.
+pub(crate) async fn claim_file<E: NetEnv>(
+    shard: &Shard<E>,
+    tenant: Tenant,
+    partition: &Partition<E>,
+) {
     if !partition.log().may_keep_file() {
-        let _place = shard.0.queues.enter(call.tenant, Work::Claim).await;
+        let _place = shard.0.queues.enter(tenant, Work::Claim).await;
         partition.log().claim_file().await;
     }
-    append(shard, &partition, &kept.batch(), call, part.guard)
 }
 
 async fn wait_for_followers<E: NetEnv>(env: &E, partition: &Partition<E>, until: Instant) {

@@ -15,6 +15,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use engine::env::Env;
+use engine::ids::BrokerId;
 use engine::log::Aside;
 use engine::time::Instant;
 use engine::wait::{Turn, Turns};
@@ -56,6 +57,10 @@ pub enum Work {
     Copy(Aside),
     /// Waiting for another log to give up its open file.
     Claim,
+    /// Writing the markers of a transaction to a few partitions of this leader.
+    Mark(BrokerId),
+    /// The same for many partitions.
+    MarkMany(BrokerId),
     /// The start of any handler after a slow one.
     Pace,
     /// A step of a TLS handshake.
@@ -75,7 +80,9 @@ impl Work {
             // A member's second request ends its first one.
             Work::Member(_) => 2,
             Work::Gather(_) | Work::Claim | Work::Copy(_) => 4,
-            Work::Long(_) => 16,
+            Work::Long(_) | Work::MarkMany(_) => 16,
+            // Both kinds leave other clients some of the calls to that leader.
+            Work::Mark(_) => 64,
         }
     }
 }

@@ -2,7 +2,8 @@
 //! retries until every partition has its marker, and the partition leaders' side.
 //!
 //! Kafka has a queue for each broker and one sender for all (`TransactionMarkerChannelManager`).
-//! Here each decision has its own task, which lives as long as the coordinator's leader epoch.
+//! Here each decision has its own task, which lives as long as the coordinator's leader epoch. It works for
+//! the client that owns the transactional id, and waits in that client's queues.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,17 +17,19 @@ use coordinator::transaction::request::{Decision, Request, WriteMarkers};
 use engine::ids::{
     BrokerId, LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, TopicPartition,
 };
-use engine::wait::Turns;
 use futures_lite::future;
 use replication::Marker;
 
 use super::groups::OFFSETS_TOPIC;
 use super::transactions::TRANSACTIONS_TOPIC;
-use super::{Hosted, ask_partition, machine};
+use super::{Hosted, ask_partition, machine, memory};
+use crate::broker::append;
 use crate::broker::concurrency::together;
 use crate::broker::deadline;
 use crate::broker::errors;
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 use crate::wire::write_txn_markers::{
@@ -39,8 +42,8 @@ const WRITE_MAX: Duration = Duration::from_secs(5);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Markers that a shard writes at once.
 const AT_ONCE_MAX: usize = 128;
-/// Most decisions with more partitions than that which a shard sends at once.
-const WIDE_AT_ONCE_MAX: u64 = 16;
+/// Most partitions of one leader that count as a few: see [`Work::Mark`].
+const FEW_MAX: usize = 16;
 /// Pause before partitions are tried again that did not take their marker; less where the cluster
 /// changes meanwhile. Twice as long after each try …
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -59,13 +62,8 @@ type Left = Vec<(Rc<str>, i32)>;
 /// A machine may repeat a decision in the same leader epoch. Two senders of one decision would do
 /// harm: if the client keeps its epoch, the slower sender's marker could end the client's next
 /// transaction.
-pub struct Sending(RefCell<BTreeSet<(LeaderEpoch, Decision)>>, Turns);
-
-impl Default for Sending {
-    fn default() -> Sending {
-        Sending(RefCell::default(), Turns::new(WIDE_AT_ONCE_MAX))
-    }
-}
+#[derive(Default)]
+pub struct Sending(RefCell<BTreeSet<(LeaderEpoch, Decision)>>);
 
 /// Sends a decision to all partitions of its transaction, then notifies the machine of `location`,
 /// which runs in leader epoch `epoch`. Ends with that epoch.
@@ -95,6 +93,10 @@ async fn send_once<E: NetEnv>(
         commit: effect.commit,
         bumped: effect.bumped,
     };
+    let owner =
+        memory::owner::<E, Transactions>(shard, location, &effect.decision.transactional_id);
+    let tenant = owner.unwrap_or_else(|| Tenant::of_key(""));
+    tenant.adopt_task(shard.env());
     let partitions = effect.partitions.into_iter();
     let mut left: Left = partitions
         .map(|(topic, all)| (Rc::<str>::from(topic), all))
@@ -103,12 +105,7 @@ async fn send_once<E: NetEnv>(
     let mut pause = PAUSE_MIN;
     loop {
         let seen = shard.0.metadata.image_offset.value();
-        let turn = match left.len() > AT_ONCE_MAX {
-            true => Some(shard.state::<Sending>().1.take().await),
-            false => None,
-        };
-        left = write_all(shard, &marker, left).await;
-        drop(turn);
+        left = write_all(shard, tenant, &marker, left).await;
         if left.is_empty() {
             let done = Request::MarkersWritten(effect.decision.clone());
             match ask_partition::<E, Transactions>(shard, location, done).await {
@@ -132,7 +129,12 @@ async fn send_once<E: NetEnv>(
 }
 
 /// Tries every partition once, all brokers at the same time; returns those to be tried again.
-async fn write_all<E: NetEnv>(shard: &Shard<E>, marker: &Marker, left: Left) -> Left {
+async fn write_all<E: NetEnv>(
+    shard: &Shard<E>,
+    tenant: Tenant,
+    marker: &Marker,
+    left: Left,
+) -> Left {
     let image = shard.image();
     let mut by_leader: BTreeMap<Option<BrokerId>, Left> = BTreeMap::new();
     for (topic, index) in left {
@@ -145,6 +147,8 @@ async fn write_all<E: NetEnv>(shard: &Shard<E>, marker: &Marker, left: Left) -> 
     let tries = by_leader.into_iter().map(|(leader, partitions)| {
         let (image, leader) = (&image, leader.expect("taken out above"));
         async move {
+            let work = if partitions.len() > FEW_MAX { Work::MarkMany } else { Work::Mark };
+            let _place = shard.0.queues.enter(tenant, work(leader)).await;
             let codes = match leader == shard.options().me {
                 true => write_here(shard, image, marker, &partitions).await,
                 false => write_there(shard, leader, marker, &partitions).await,
@@ -295,7 +299,7 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
         Ok(partition) => partition,
         Err(error) => return errors::of_unavailable(&error),
     };
-    partition.log().claim_file().await;
+    append::claim_file(shard, Tenant::of_task(shard.env()), &partition).await;
     if !partition.log().with_producers(|all| all.knows(marker.producer)) {
         shard.0.producers.on_marker();
     }

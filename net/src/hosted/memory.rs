@@ -75,14 +75,14 @@ fn settle(owners: &mut Vec<Owner>, bytes: usize) {
     }
 }
 
-/// The client that has most of a request's key, if any is known.
+/// The client that has most of a key, if any is known.
 pub(super) fn owner<E: NetEnv, M: Hosted<E>>(
     shard: &Shard<E>,
     id: TopicPartition,
-    request: &M::Request,
+    key: &str,
 ) -> Option<Tenant> {
     let all = M::host(shard).owners.borrow();
-    let owners = all.get(&id)?.get(&hash(M::key(request)))?;
+    let owners = all.get(&id)?.get(&hash(key))?;
     let clients = owners.iter().filter(|it| it.tenant != Tenant::BROKER);
     clients.max_by_key(|it| it.counted + it.charged).map(|it| it.tenant)
 }

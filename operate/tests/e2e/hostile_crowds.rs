@@ -1,9 +1,14 @@
 //! One client sends the same short request on many connections, and each request needs much memory.
 
+use net::wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
 use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
 use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::wire::encode_request;
+use net::wire::end_txn::EndTxnRequest;
+use net::wire::find_coordinator::FindCoordinatorRequest;
+use net::wire::init_producer_id::InitProducerIdRequest;
 
+use super::grow::until;
 use super::hostile::{MIB, connect, raise_descriptors};
 use super::hostile_answers::create_with;
 use super::*;
@@ -153,4 +158,45 @@ fn refused_verifications_do_not_stay_in_memory() {
     }
     let grown = broker.peak_bytes().saturating_sub(before);
     assert!(grown < GROWTH_MAX, "{} MiB more", grown / MIB);
+}
+
+#[test]
+fn transactions_that_end_together_write_their_markers_a_few_at_a_time() {
+    const PARTITIONS: i32 = 128;
+    const CROWD: usize = 1_000;
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    let mut client = broker.client();
+    create_with(&mut client, "t", PARTITIONS);
+    let find = FindCoordinatorRequest { key: "any", key_type: 1, ..Default::default() };
+    client.call_in(&find, 1).expect("an answer");
+    let ends = Vec::from_iter((0..CROWD).map(|number| {
+        let transactional_id = &*number.to_string();
+        let init = InitProducerIdRequest {
+            transactional_id: Some(transactional_id),
+            transaction_timeout_ms: 600_000,
+            ..Default::default()
+        };
+        let (producer_id, producer_epoch) = until("a producer id", || {
+            let it = client.call_in(&init, 1).expect("an answer");
+            (it.error_code == ErrorCode::None).then_some((it.producer_id, it.producer_epoch))
+        });
+        let topic = AddPartitionsToTxnTopic { name: "t", partitions: (0..PARTITIONS).collect() };
+        let add = AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: transactional_id,
+            v3_and_below_producer_id: producer_id,
+            v3_and_below_producer_epoch: producer_epoch,
+            v3_and_below_topics: vec![topic].into(),
+            ..Default::default()
+        };
+        client.call_in(&add, 1).expect("an answer");
+        let end = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: true };
+        encode_request(&end, 1, 1, None).into_bytes()
+    }));
+    let before = broker.peak_bytes();
+    stays_small(&broker, (1, CROWD), |at| ends[at].clone());
+    until("all markers", || (produce(&mut client, "t", "probe", 1) >= CROWD as i64).then_some(()));
+    let grown = broker.peak_bytes().saturating_sub(before);
+    println!("{} MiB more", grown / MIB);
+    assert!(grown < GROWTH_MAX / 2, "{} MiB more", grown / MIB);
 }
