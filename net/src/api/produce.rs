@@ -49,7 +49,8 @@ pub struct Produce<E: NetEnv> {
     version: i16,
     correlation_id: i32,
     acks: Acks,
-    timeout: Duration,
+    /// See [`ProduceCall::timeout`].
+    timeout: Option<Duration>,
     received_at: Instant,
     /// The length of the request.
     bytes: usize,
@@ -152,11 +153,12 @@ pub async fn start<E: NetEnv>(
         -1 => (Acks::All, None),
         _ => (Acks::All, Some((ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1 (all)"))),
     };
+    let timeout = (acks == Acks::All).then(|| deadline::wait(request.timeout_ms));
     let mut produce = Produce {
         version,
         correlation_id,
         acks,
-        timeout: deadline::wait(request.timeout_ms),
+        timeout,
         topics: Vec::with_capacity(request.topics.len()),
         own: None,
         received_at: context.received_at,
@@ -170,8 +172,15 @@ pub async fn start<E: NetEnv>(
     let own = shares.remove(&shard.0.index);
     let connection = (shard.0.index, connection);
     let tenant = context.tenant();
-    let call =
-        |parts| ProduceCall { connection, tenant, frame: frame.clone(), version, acks, parts };
+    let call = |parts| ProduceCall {
+        connection,
+        tenant,
+        frame: frame.clone(),
+        version,
+        acks,
+        timeout,
+        parts,
+    };
     for (owner, (places, parts)) in shares {
         let call = call(parts);
         let call = shard
@@ -301,8 +310,7 @@ impl<E: NetEnv> Produce<E> {
         listener: &str,
         refusals: &RefCell<Refusals>,
     ) -> Result<Option<Encoded>, ErrorCode> {
-        let deadline = shard.env().now().after(self.timeout);
-        let deadline = (self.acks == Acks::All).then_some(deadline);
+        let deadline = self.timeout.map(|timeout| shard.env().now().after(timeout));
         if let Some((places, appended)) = self.own.take() {
             for ((topic, partition), ticket) in places.into_iter().zip(appended.0) {
                 let outcome = in_time(shard, deadline, done(ticket)).await;
@@ -311,11 +319,7 @@ impl<E: NetEnv> Produce<E> {
             }
         }
         for (places, call) in std::mem::take(&mut self.calls) {
-            let outcomes = match in_time(shard, deadline, call.answer()).await {
-                Some(outcomes) => outcomes,
-                None => places.iter().map(|_| Err(Failure::TimedOut)).collect(),
-            };
-            for ((topic, partition), outcome) in places.into_iter().zip(outcomes) {
+            for ((topic, partition), outcome) in places.into_iter().zip(call.answer().await) {
                 self.topics[topic].partitions[partition].1 = Some(outcome);
             }
         }

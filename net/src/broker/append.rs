@@ -23,6 +23,7 @@ use replication::partition::{Guard, Refused};
 use replication::{Acks, Partition, Ticket};
 
 use crate::broker::calls::Reply;
+use crate::broker::deadline::in_time;
 use crate::broker::partitions::Unavailable;
 use crate::broker::producers;
 use crate::broker::queues::Work;
@@ -102,6 +103,11 @@ pub struct ProduceCall {
     pub version: i16,
     /// How many replicas must have them.
     pub acks: Acks,
+    /// How long the replicas may take once they are appended. `None`: no limit.
+    ///
+    /// The wait for the append has no limit, as in Kafka. A request that was answered before it would
+    /// leave its bytes behind, and make room for the next one.
+    pub timeout: Option<Duration>,
     /// The batches, in request order.
     pub parts: Vec<Part>,
 }
@@ -377,11 +383,17 @@ fn append<E: NetEnv>(
 }
 
 impl Appended {
-    /// Waits for all of them.
-    pub async fn done(self) -> Vec<Outcome> {
+    /// Waits for all of them, at most for `timeout`.
+    pub async fn done<E: NetEnv>(
+        self,
+        shard: &Shard<E>,
+        timeout: Option<Duration>,
+    ) -> Vec<Outcome> {
+        let deadline = timeout.map(|timeout| shard.env().now().after(timeout));
         let mut outcomes = Vec::with_capacity(self.0.len());
         for ticket in self.0 {
-            outcomes.push(done(ticket).await);
+            let outcome = in_time(shard, deadline, done(ticket)).await;
+            outcomes.push(outcome.unwrap_or(Err(Failure::TimedOut)));
         }
         outcomes
     }
@@ -421,7 +433,7 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
     let is_short = call.parts.len() <= IN_LANE_PARTS_MAX && call.parts.iter().all(is_open);
     let mut appending = Appending::new(shard, call);
     if is_short && appending.begin(shard).await {
-        return answer(shard, Appended(appending.appended), reply);
+        return answer(shard, Appended(appending.appended), appending.call.timeout, reply);
     }
     shard.0.lines.0.borrow_mut().insert(connection, VecDeque::new());
     let of = shard.clone();
@@ -430,7 +442,8 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
         let mut next = Some((appending, reply));
         while let Some((appending, reply)) = next {
             open_all(&of, appending.call.parts.iter().map(|part| part.id)).await;
-            answer(&of, appending.finish(&of).await, reply);
+            let timeout = appending.call.timeout;
+            answer(&of, appending.finish(&of).await, timeout, reply);
             let mut lines = of.0.lines.0.borrow_mut();
             let called = lines.get_mut(&connection).and_then(VecDeque::pop_front);
             if called.is_none() {
@@ -441,9 +454,15 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
     });
 }
 
-/// Replies when all batches are as durable as requested.
-fn answer<E: NetEnv>(shard: &Shard<E>, appended: Appended, reply: Reply<E, Vec<Outcome>>) {
+/// Replies when all batches are as durable as requested, or the timeout has expired.
+fn answer<E: NetEnv>(
+    shard: &Shard<E>,
+    appended: Appended,
+    timeout: Option<Duration>,
+    reply: Reply<E, Vec<Outcome>>,
+) {
+    let of = shard.clone();
     shard.env().spawn(Queue::Request, async move {
-        reply.send(appended.done().await);
+        reply.send(appended.done(&of, timeout).await);
     });
 }

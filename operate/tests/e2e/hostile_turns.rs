@@ -2,6 +2,8 @@
 //! expressions matched against thousands of names. Only the sender waits.
 
 use engine::batch::Codec;
+use engine::ids::{PartitionIndex, TopicPartition};
+use net::broker::shard::owner;
 use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
 use net::wire::client_quotas::{
     AlterClientQuotasRequest, Alteration, DescribeClientQuotasRequest, EntityPart, QuotaOp,
@@ -148,12 +150,10 @@ fn looking_for_a_time_among_them_keeps_nobody_waiting() {
     assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
 }
 
-#[test]
-fn records_that_are_compressed_anew_keep_nobody_waiting() {
-    let data = tempfile::tempdir().expect("a directory");
-    let (broker, mut good) = begin(data.path());
+/// Makes topic `t` recompress its batches. Returns a batch for which that takes seconds.
+fn hard_to_compress(client: &mut Client) -> Vec<u8> {
     configure(
-        &mut good,
+        client,
         "t",
         &[
             ("compression.type", "gzip"),
@@ -172,8 +172,14 @@ fn records_that_are_compressed_anew_keep_nobody_waiting() {
     let mut builder = BatchBuilder::new(8 << 20);
     let record = NewRecord { timestamp: Timestamp(1), value: Some(&value), ..Default::default() };
     builder.push(&record).expect("it has room");
-    let batch = builder.build().expect("it is a batch");
-    let frame = produce_to_all("t", &batch);
+    builder.build().expect("it is a batch")
+}
+
+#[test]
+fn records_that_are_compressed_anew_keep_nobody_waiting() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut good) = begin(data.path());
+    let frame = produce_to_all("t", &hard_to_compress(&mut good));
     hammer(&broker, move |_| frame.clone());
     let wait = typical_wait(&mut good);
     assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
@@ -340,4 +346,42 @@ fn a_host_with_one_connection_gets_as_much_time_as_one_with_many() {
     between.sort_unstable();
     println!("{between:?}");
     assert!((1..20 * i64::from(WIDE)).contains(&between[2]), "{between:?}");
+}
+
+#[test]
+fn a_produce_does_not_time_out_while_another_shard_still_holds_its_batch() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "2")]);
+    let mut client = broker.client();
+    create_with(&mut client, "t", 32);
+    let topic = super::grow::metadata(&mut client, |all| all.topics.first().expect("one").topic_id);
+    let (slow, quick) = (hard_to_compress(&mut client), empty_records(1));
+    let append = |client: &mut Client, index, batch: &[u8], acks| {
+        let partitions =
+            vec![produce::RequestPartition { index, records: Some(Records::Here(batch)) }];
+        let topic = produce::RequestTopic {
+            name: "t",
+            partitions: partitions.into(),
+            ..Default::default()
+        };
+        let request = ProduceRequest {
+            acks,
+            timeout_ms: 0,
+            topics: vec![topic].into(),
+            ..Default::default()
+        };
+        let response = client.call_in(&request, 9).expect("an answer");
+        response.topics.first().and_then(|it| it.partitions.first()).expect("one").base_offset
+    };
+    // The connection is on one of them.
+    for shard in 0..2 {
+        let id = |index| TopicPartition { topic, partition: PartitionIndex(index) };
+        let index = (0..32).find(|&index| owner(id(index), 2) == shard).expect("each has some");
+        append(&mut client, index, &slow, -1);
+        assert_eq!(
+            append(&mut broker.client(), index, &quick, 1),
+            1,
+            "the slow one is not there yet"
+        );
+    }
 }
