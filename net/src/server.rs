@@ -76,6 +76,8 @@ pub(crate) struct Connection<E: NetEnv> {
     is_peer: Cell<bool>,
     /// The client that both tasks work for.
     tenant: Cell<Tenant>,
+    /// Whether one of its two tasks has ended.
+    is_half_done: Cell<bool>,
     /// Whether the guard has closed it.
     is_ended: Cell<bool>,
     /// Its place among `max.connections`. Other brokers need none.
@@ -159,6 +161,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         is_stranger: Cell::new(authentication.is_stranger()),
         is_peer: Cell::new(false),
         tenant: Cell::new(Tenant::BROKER),
+        is_half_done: Cell::new(false),
         is_ended: Cell::new(false),
         counted: Cell::new(counted),
         queue: RefCell::new(VecDeque::new()),
@@ -190,8 +193,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         if !writer.has_moved.get() {
             writer.channel.socket.shutdown(Shutdown::Both);
         }
-        writer.shard.connections().leave(writer.number);
-        writer.shard.0.budget.look_again();
+        writer.end_task();
     });
     let end = connection.read_all(authentication, unhandled).await;
     if let Err(end) = end {
@@ -203,9 +205,18 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         }
     }
     connection.started.close();
+    connection.end_task();
 }
 
 impl<E: NetEnv> Connection<E> {
+    /// The connection counts until both tasks have ended, because either one keeps its descriptor.
+    fn end_task(&self) {
+        if self.is_half_done.replace(true) {
+            self.shard.connections().leave(self.number);
+        }
+        self.shard.0.budget.look_again();
+    }
+
     fn log(&self, end: &End) {
         let peer = self.channel.socket.peer();
         match end {

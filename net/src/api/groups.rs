@@ -38,12 +38,12 @@ async fn ask<E: NetEnv>(
 }
 
 /// Waits behind a member's earlier requests. A client without a member id has none.
-async fn enter<'s, E: NetEnv>(
-    shard: &'s Shard<E>,
+async fn enter<E: NetEnv>(
+    shard: &Shard<E>,
     context: RequestContext<'_>,
     group: &str,
     (instance, member): (Option<&str>, &str),
-) -> Option<Place<'s>> {
+) -> Option<Place> {
     if instance.is_none() && member.is_empty() {
         return None;
     }

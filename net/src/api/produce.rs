@@ -228,7 +228,8 @@ impl<E: NetEnv> Produce<E> {
 
     /// About how many bytes it takes while it waits.
     pub fn size(&self) -> usize {
-        let partition = size_of::<(i32, Option<Outcome>)>() + size_of::<Ticket>();
+        // Another shard may hold a part and a ticket for each.
+        let partition = size_of::<((i32, Option<Outcome>), Part, Result<Ticket, Failure>)>();
         let size =
             |of: &Topic| size_of::<Topic>() + of.name.len() + of.partitions.len() * partition;
         self.topics.iter().map(size).sum()

@@ -11,6 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -61,6 +62,10 @@ pub enum Work {
     Mark(BrokerId),
     /// The same for many partitions.
     MarkMany(BrokerId),
+    /// Asking this broker whether a transaction is open.
+    Confirm(BrokerId),
+    /// A wide Produce or Fetch for which the shard's budget has no room.
+    Overdraw,
     /// The start of any handler after a slow one.
     Pace,
     /// A step of a TLS handshake.
@@ -79,18 +84,22 @@ impl Work {
             Work::Pace | Work::Handshake | Work::Login | Work::Rewrite | Work::Oversized => 1,
             // A member's second request ends its first one.
             Work::Member(_) => 2,
-            Work::Gather(_) | Work::Claim | Work::Copy(_) => 4,
+            Work::Gather(_) | Work::Claim | Work::Copy(_) | Work::Overdraw => 4,
             Work::Long(_) | Work::MarkMany(_) => 16,
-            // Both kinds leave other clients some of the calls to that leader.
+            // With `MarkMany` these leave other clients some of the calls to that broker.
             Work::Mark(_) => 64,
+            Work::Confirm(_) => 32,
         }
     }
 }
 
+/// Each queue, and the number of its places.
+type All = RefCell<BTreeMap<(Tenant, Work), (Turns, usize)>>;
+
 /// The queues of one shard. A queue exists as long as somebody has a place in it.
 #[derive(Default)]
 pub struct Queues {
-    all: RefCell<BTreeMap<(Tenant, Work), (Turns, usize)>>,
+    all: Rc<All>,
     /// The clients that have had a slow handler, and have not given way since.
     slow: RefCell<BTreeSet<Tenant>>,
     /// For each client, the time that checking its batches has taken in the period.
@@ -100,16 +109,16 @@ pub struct Queues {
 }
 
 /// A place in a queue. The next request proceeds when it is dropped.
-pub struct Place<'q> {
-    of: &'q Queues,
+pub struct Place {
+    of: Rc<All>,
     key: (Tenant, Work),
     turn: Option<Turn>,
 }
 
 impl Queues {
     /// Waits until the client's earlier work of this kind has made room.
-    pub async fn enter(&self, tenant: Tenant, work: Work) -> Place<'_> {
-        let mut place = Place { of: self, key: (tenant, work), turn: None };
+    pub async fn enter(&self, tenant: Tenant, work: Work) -> Place {
+        let mut place = Place { of: self.all.clone(), key: (tenant, work), turn: None };
         let turns = {
             let mut all = self.all.borrow_mut();
             let new = || (Turns::private(work.at_once_max()), 0);
@@ -217,9 +226,9 @@ impl Queues {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Place {
     fn drop(&mut self) {
-        let mut all = self.of.all.borrow_mut();
+        let mut all = self.of.borrow_mut();
         let (_, places) = all.get_mut(&self.key).expect("a queue outlives its places");
         *places -= 1;
         if *places == 0 {
@@ -237,12 +246,12 @@ pub struct Handshakes {
 
 impl Handshakes {
     /// Waits for the host's earlier steps of SASL.
-    pub async fn login(&self, host: Tenant) -> Place<'_> {
+    pub async fn login(&self, host: Tenant) -> Place {
         self.hosts.enter(host, Work::Login).await
     }
 
     /// Waits for the thread, behind at most one step of each other host.
-    pub async fn turn(&self, host: Tenant) -> (Place<'_>, Turn) {
+    pub async fn turn(&self, host: Tenant) -> (Place, Turn) {
         (self.hosts.enter(host, Work::Handshake).await, self.thread.take().await)
     }
 }

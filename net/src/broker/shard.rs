@@ -459,7 +459,7 @@ impl<E: NetEnv> Shard<E> {
     }
 
     /// Waits until a long description may be built for this client.
-    pub(crate) async fn describing(&self, tenant: Tenant) -> (Place<'_>, Turn) {
+    pub(crate) async fn describing(&self, tenant: Tenant) -> (Place, Turn) {
         (self.0.queues.enter(tenant, Work::Describe).await, self.0.describing.take().await)
     }
 

@@ -14,7 +14,9 @@ use engine::env::Queue;
 use engine::ids::TopicPartition;
 
 use super::{Host, Hosted, InternalTopic, ask_for, locate, markers};
+use crate::broker::deadline::in_time;
 use crate::broker::errors;
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
@@ -95,6 +97,9 @@ pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missin
     let location = location.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let leader = location.leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     if leader != shard.options().me {
+        let entered = shard.0.queues.enter(ask.tenant, Work::Confirm(leader));
+        let place = in_time(shard, Some(shard.env().now().after(CONFIRM_MAX)), entered).await;
+        let _place = place.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         return confirm_there(shard, leader, &ask).await;
     }
     let add = AddPartitions {

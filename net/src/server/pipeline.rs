@@ -57,6 +57,8 @@ use crate::wire::{DecodeErrorKind, Message, Outgoing, Reader, RequestHeader};
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
 /// Most topics and partitions of a Produce or Fetch that is never paced: some 50 µs of work.
 const NARROW_ENTRIES_MAX: usize = 128;
+/// The memory of a wide request for each topic and partition while it starts, in bytes.
+const ENTRY_BYTES: usize = 160;
 /// Longest request that needs no place in its client's queue, in bytes.
 const SHORT_BYTES_MAX: usize = 2 << 10;
 /// Longest wait in that queue: half of the clients' default `request.timeout.ms`.
@@ -68,11 +70,18 @@ const ORPHAN_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// The work that is left of a started request.
 enum Pending<E: NetEnv> {
-    Produce(Produce<E>, Held),
-    Fetch(Fetch, Held),
+    Produce(Produce<E>, Memory),
+    Fetch(Fetch, Memory),
     Replica(ReplicaRequest<E>),
     /// All other handlers run when the requests ahead are answered, and see their changes.
     Other(Frame, Arc<Client>),
+}
+
+/// The memory of a Produce or Fetch besides its frame.
+struct Memory {
+    held: Held,
+    /// Its place among the requests that exceed the budget.
+    _overdrawn: Option<Box<Place>>,
 }
 
 /// A request between the reader and the writer.
@@ -164,21 +173,26 @@ impl<E: NetEnv> Connection<E> {
             wide.get()
         };
         let handle = pin!(async {
-            Ok(match key {
+            Ok::<_, End>(match key {
                 ProduceRequest::KEY => {
-                    let request = ProduceRequest::decode(&mut body, version)?;
-                    let wide = count(request.topics.iter().map(|it| 1 + it.partitions.len()).sum());
+                    let request = ProduceRequest::decode(&mut body, version).map_err(malformed)?;
+                    let entries = request.topics.iter().map(|it| 1 + it.partitions.len()).sum();
+                    let wide = count(entries);
+                    let mut memory = self.reserve(client, wide.map(|_| entries)).await?;
                     let start = pin!(produce::start(shard, context, self.number, &frame, &request));
                     let produce = self.paced(wide, start).await;
-                    let held = self.account.hold(produce.size());
-                    Pending::Produce(produce, held)
+                    memory.held.resize(produce.size());
+                    Pending::Produce(produce, memory)
                 }
                 FetchRequest::KEY => {
-                    let request = FetchRequest::decode(&mut body, version)?;
+                    let request = FetchRequest::decode(&mut body, version).map_err(malformed)?;
                     let wanted = request.topics.iter().map(|it| 1 + it.partitions.len());
                     let gone = request.forgotten_topics.iter().map(|it| 1 + it.partitions.len());
-                    let wide = count(wanted.chain(gone).sum());
-                    let pending = self.paced(wide, pin!(self.start_fetch(context, &request))).await;
+                    let entries = wanted.chain(gone).sum();
+                    let wide = count(entries);
+                    let memory = self.reserve(client, wide.map(|_| entries)).await?;
+                    let start = pin!(self.start_fetch(context, &request, memory));
+                    let pending = self.paced(wide, start).await;
                     if let Pending::Fetch(fetch, _) = &pending {
                         // Those of its session count, too.
                         count(fetch.partitions());
@@ -191,13 +205,25 @@ impl<E: NetEnv> Connection<E> {
                 }
             })
         });
-        let pending = self.timed(&quotas, handle).await.map_err(malformed)?;
+        let pending = self.timed(&quotas, handle).await?;
         shard.metrics().received(frame.len());
         let since = match pending {
             Pending::Other(..) => received_at,
             _ => shard.took(key, Stage::Local, received_at),
         };
         Ok(Started { pending, key, since, quotas, wide: wide.get() })
+    }
+
+    /// Counts the memory of a request with so many entries, if it is `wide`. It takes up to twenty times
+    /// its frame, and many may be half started at once. So only few of a client's exceed the budget.
+    async fn reserve(&self, client: &Client, wide: Option<usize>) -> Result<Memory, End> {
+        let bytes = wide.unwrap_or(0) * ENTRY_BYTES;
+        let fits = || bytes == 0 || bytes <= self.shard.0.budget.left_for(&self.account);
+        let mut place = None;
+        if !fits() {
+            place = Some(Box::new(Box::pin(self.enter(client, Work::Overdraw)).await?));
+        }
+        Ok(Memory { _overdrawn: place.filter(|_| !fits()), held: self.account.hold(bytes) })
     }
 
     /// Starts a Produce or Fetch. A wide one waits behind its client's other slow work.
@@ -280,6 +306,7 @@ impl<E: NetEnv> Connection<E> {
         &self,
         context: RequestContext<'_>,
         request: &FetchRequest<'_>,
+        mut memory: Memory,
     ) -> Pending<E> {
         if let Some(session) = self.follower_of(context, request) {
             let started =
@@ -287,8 +314,8 @@ impl<E: NetEnv> Connection<E> {
             return Pending::Replica(started.await);
         }
         let fetch = fetch::start(&self.shard, context, request, |bytes| self.takes(bytes)).await;
-        let held = self.account.hold(fetch.size());
-        Pending::Fetch(fetch, held)
+        memory.held.resize(fetch.size());
+        Pending::Fetch(fetch, memory)
     }
 
     /// The replication stream that a Fetch belongs to, if a follower has sent it.
@@ -443,7 +470,7 @@ impl<E: NetEnv> Connection<E> {
 
     /// Waits in the client's queue. A request that its client has given up must not run later: the client
     /// may have sent a newer change elsewhere.
-    async fn enter(&self, client: &Client, work: Work) -> Result<Place<'_>, End> {
+    async fn enter(&self, client: &Client, work: Work) -> Result<Place, End> {
         let tenant = Tenant::of(&client.principal, client.peer.ip());
         let entered = async { Ok(self.shard.0.queues.enter(tenant, work).await) };
         let left = async {

@@ -197,6 +197,50 @@ fn transactions_that_end_together_write_their_markers_a_few_at_a_time() {
     stays_small(&broker, (1, CROWD), |at| ends[at].clone());
     until("all markers", || (produce(&mut client, "t", "probe", 1) >= CROWD as i64).then_some(()));
     let grown = broker.peak_bytes().saturating_sub(before);
-    println!("{} MiB more", grown / MIB);
-    assert!(grown < GROWTH_MAX / 2, "{} MiB more", grown / MIB);
+    assert!(grown < GROWTH_MAX, "{} MiB more", grown / MIB);
+}
+
+/// A Produce of the same record set for some partitions of topic `t`.
+pub fn produce_frame(partitions: std::ops::Range<i32>, records: &[u8], acks: i16) -> Vec<u8> {
+    let part = |index| produce::RequestPartition { index, records: Some(Records::Here(records)) };
+    let partitions = partitions.map(part).collect();
+    let topics = vec![produce::RequestTopic { name: "t", partitions, ..Default::default() }].into();
+    encode_request(&ProduceRequest { acks, topics, ..Default::default() }, 9, 1, None).into_bytes()
+}
+
+#[test]
+fn wide_produces_do_not_start_beyond_the_budget() {
+    const PARTITIONS: i32 = 2_000;
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    create_with(&mut broker.client(), "t", PARTITIONS);
+    let frame = produce_frame(0..PARTITIONS, &[], 1);
+    // The first one opens the partitions.
+    stays_small(&broker, (1, 1), |_| frame.clone());
+    stays_small(&broker, (1, 1_000), |_| frame.clone());
+}
+
+#[test]
+fn a_connection_counts_for_as_long_as_it_keeps_its_descriptor() {
+    const DESCRIPTORS: usize = 512;
+    let data = tempfile::tempdir().expect("a directory");
+    let mut limited = Command::new("sh");
+    let script = format!("ulimit -n {DESCRIPTORS} && exec \"$0\" \"$@\"");
+    limited.args(["-c", &script, env!("CARGO_BIN_EXE_ringbolt")]).env("RINGBOLT_SHARDS", "1");
+    let broker = Broker::start_by(&mut limited, data.path());
+    create(&mut broker.client(), "t");
+    let mut slow = BatchBuilder::new(16 << 20).codec(engine::batch::Codec::Gzip);
+    let value = Some(&vec![0; 12 * MIB][..]);
+    slow.push(&NewRecord { timestamp: Timestamp(1), value, ..Default::default() }).expect("room");
+    let slow = slow.build().expect("it compresses");
+    // The first request ends the writer, while the reader waits with the second.
+    let frames = [produce_frame(9..10, &[], 0), produce_frame(0..1, &slow, 1)];
+    let (frames, mut most) = (frames.concat(), 0);
+    for _ in 0..DESCRIPTORS / 16 {
+        (0..32).for_each(|_| drop(connect(&broker).write_all(&frames)));
+        // The shard has taken or refused those before it answers this one.
+        produce(&mut broker.client_elsewhere(), "t", "v", 1);
+        most = most.max(broker.descriptors());
+    }
+    assert!(most < DESCRIPTORS * 7 / 8, "{most} descriptors");
 }

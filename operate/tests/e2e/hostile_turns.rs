@@ -150,7 +150,7 @@ fn looking_for_a_time_among_them_keeps_nobody_waiting() {
     assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
 }
 
-/// Makes topic `t` recompress its batches. Returns a batch for which that takes seconds.
+/// Makes topic `t` recompress its batches. Returns a batch for which that takes long.
 fn hard_to_compress(client: &mut Client) -> Vec<u8> {
     configure(
         client,
@@ -353,7 +353,7 @@ fn a_produce_does_not_time_out_while_another_shard_still_holds_its_batch() {
     let data = tempfile::tempdir().expect("a directory");
     let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "2")]);
     let mut client = broker.client();
-    create_with(&mut client, "t", 32);
+    create_with(&mut client, "t", 64);
     let topic = super::grow::metadata(&mut client, |all| all.topics.first().expect("one").topic_id);
     let (slow, quick) = (hard_to_compress(&mut client), empty_records(1));
     let append = |client: &mut Client, index, batch: &[u8], acks| {
@@ -376,7 +376,11 @@ fn a_produce_does_not_time_out_while_another_shard_still_holds_its_batch() {
     // The connection is on one of them.
     for shard in 0..2 {
         let id = |index| TopicPartition { topic, partition: PartitionIndex(index) };
-        let index = (0..32).find(|&index| owner(id(index), 2) == shard).expect("each has some");
+        let own = Vec::from_iter((0..64).filter(|&index| owner(id(index), 2) == shard));
+        // These are ahead of it for more than the shortest timeout.
+        let ahead = super::hostile_crowds::produce_frame(own[0]..own[0] + 1, &slow, 1);
+        (0..4).for_each(|_| connect(&broker).write_all(&ahead).expect("it reads"));
+        let index = own[1];
         append(&mut client, index, &slow, -1);
         assert_eq!(
             append(&mut broker.client(), index, &quick, 1),
