@@ -18,7 +18,7 @@
 //! stop reading the socket.
 //!
 //! When a client disconnects (`Connection::left`), its long polls and joins end at once. The broker
-//! still carries out its requests, unless they wait behind costly ones.
+//! still carries out its requests, unless they wait behind costly ones or for memory.
 //!
 //! [`pipeline`] has the stages that each request goes through.
 
@@ -28,6 +28,7 @@ use std::io;
 use std::net::Shutdown;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use engine::env::Queue;
 use engine::time::Instant;
@@ -186,6 +187,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         if let Err(end) = end {
             writer.log(&end);
             writer.answered.close();
+            writer.account.is_closed.store(true, Ordering::Relaxed);
         }
         // Free the memory of the requests that are still queued.
         writer.queue.borrow_mut().clear();
@@ -276,7 +278,9 @@ impl<E: NetEnv> Connection<E> {
                 self.move_to(to, detached, authentication, inbox.arrived_from(&frame));
                 return Ok(());
             }
+            self.times.starts.set(Some(self.times.asked.get()));
             let started = self.start(authentication.client(), frame).await?;
+            self.times.starts.set(None);
             let count = self.started.value();
             // The first request is always counted: it shows whether the peer is a follower.
             if count > 0 && count == self.answered.value() && inbox.is_empty() && started.is_ready()
@@ -336,7 +340,7 @@ impl<E: NetEnv> Connection<E> {
             if growth > 0 {
                 self.times.arrives(self.shard.env().now());
                 self.lacks_room.set(true);
-                self.room(growth).await;
+                self.room(growth).await?;
                 self.lacks_room.set(false);
             }
             let read = self.unless_stopping(self.channel.read(inbox.room())).await?;
@@ -356,17 +360,20 @@ impl<E: NetEnv> Connection<E> {
 
     /// Waits until a large request may grow by `bytes`. It never waits if no other connection holds
     /// memory. A follower's request never waits either: the others may be waiting only for its
-    /// acknowledgements.
-    async fn room(&self, bytes: usize) {
+    /// acknowledgements. The request of a client that has left is dropped rather than wait.
+    async fn room(&self, bytes: usize) -> Result<(), End> {
         let budget = &self.shard.0.budget;
         while budget.left_for(&self.account) < bytes
             && budget.held() > self.account.held()
             && !self.goes_on.get()
             && !self.may_follow()
-            && self.left.value() == 0
         {
+            if self.left.value() > 0 {
+                return Err(End::Closed);
+            }
             budget.change().await;
         }
+        Ok(())
     }
 
     /// Whether a response of this size may stay in memory until the client reads it.

@@ -15,6 +15,7 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
@@ -38,6 +39,7 @@ use crate::broker::shard::Shard;
 use crate::broker::topic_of;
 use crate::env::NetEnv;
 use crate::hosted::verification::{self, Verified};
+use crate::transport::budget::Account;
 use crate::transport::frame::Frame;
 use crate::wire::produce::{
     ProduceRequest, ProduceResponse, RecordError, RequestTopic, ResponsePartition, ResponseTopic,
@@ -125,11 +127,11 @@ fn unopened<'r, E: NetEnv>(
 }
 
 /// Forwards the batches of other shards and appends those of this shard. `connection` is the number
-/// of the request's connection.
+/// of the request's connection, and `account` its memory.
 pub async fn start<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
-    connection: u64,
+    (connection, account): (u64, &Arc<Account>),
     frame: &Frame,
     request: &ProduceRequest<'_>,
 ) -> Produce<E> {
@@ -174,6 +176,7 @@ pub async fn start<E: NetEnv>(
     let tenant = context.tenant();
     let call = |parts| ProduceCall {
         connection,
+        account: account.clone(),
         tenant,
         frame: frame.clone(),
         version,

@@ -4,10 +4,13 @@
 //! This usually takes one turn of the shard. A batch that takes longer, because it inflates to many
 //! bytes or needs recompression, is validated on another thread. Later batches of the same
 //! connection wait behind it, which keeps their order. Other connections do not wait ([`Lines`]).
+//! If the broker closes the connection meanwhile, it drops that batch and all later ones.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, Range};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine::batch::{
@@ -31,6 +34,7 @@ use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
+use crate::transport::budget::Account;
 use crate::transport::frame::Frame;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{ErrorCode, Message};
@@ -95,6 +99,8 @@ pub enum Failure {
 pub struct ProduceCall {
     /// The connection of the request: its shard, and its number on that shard.
     pub connection: (usize, u64),
+    /// That connection's memory.
+    pub account: Arc<Account>,
     /// Its client.
     pub tenant: Tenant,
     /// The request that contains the batches.
@@ -179,12 +185,26 @@ impl Appending {
         while self.is_held_up || !self.begin(shard).await {
             let part = &self.call.parts[self.appended.len()];
             let until = *until.get_or_insert_with(|| shard.env().now().after(AHEAD_WAIT_MAX));
-            let done = Box::pin(aside(shard, &self.call, part, &mut self.inflatable, until)).await;
+            let done = aside(shard, &self.call, part, &mut self.inflatable, until);
+            let done = Box::pin(future::or(dropped(shard.env(), &self.call.account), done)).await;
             self.appended.push(done);
             self.is_held_up = false;
         }
         Appended(self.appended)
     }
+}
+
+/// How often a batch that waits checks whether its connection was closed. That may be on another shard.
+const CLOSED_EVERY: Duration = Duration::from_millis(500);
+const CLOSED: Failure = Failure::Request(ErrorCode::RequestTimedOut, "the connection was closed");
+
+/// Gives a waiting batch up as soon as its connection is closed.
+async fn dropped<E: NetEnv>(env: &E, account: &Account) -> Result<Ticket, Failure> {
+    while !account.is_closed.load(Ordering::Relaxed) {
+        env.sleep_until(env.now().after(CLOSED_EVERY)).await;
+    }
+    account.has_dropped.store(true, Ordering::Relaxed);
+    Err(CLOSED)
 }
 
 /// Longest wait of a request for followers that are too far behind, and the pause between two looks
@@ -211,6 +231,9 @@ fn target<E: NetEnv>(
     call: &ProduceCall,
     part: &Part,
 ) -> Result<Target<E>, Failure> {
+    if call.account.has_dropped.load(Ordering::Relaxed) {
+        return Err(CLOSED);
+    }
     let partition = match shard.0.partitions.opened(part.id) {
         Some(partition) => partition,
         None => return Err(shard.0.partitions.why_not(shard, part.id).into()),

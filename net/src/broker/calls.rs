@@ -126,9 +126,11 @@ impl<E: NetEnv> Shard<E> {
         to: usize,
         wait: impl AsyncFnOnce(&Shard<E>) + Send + 'static,
     ) -> Awaited<E, ()> {
-        self.call_in_order(to, async |shard, reply| {
+        let tenant = Tenant::of_task(self.env());
+        self.call_in_order(to, async move |shard, reply| {
             let forgotten = reply.0.forgotten();
             shard.env().clone().spawn(Queue::Request, async move {
+                tenant.adopt_task(shard.env());
                 let answered = async {
                     wait(&shard).await;
                     reply.send(());

@@ -151,7 +151,7 @@ impl Options {
             limits: broker.engine,
             bounds: Bounds { old_files_max, written_files_max: descriptors / 8 * 3, ..bounds },
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
-            connections_max: (descriptors / 2).clamp(1, CONNECTIONS_MAX),
+            connections_max: (descriptors / 8 * 3).clamp(1, CONNECTIONS_MAX),
             fetch_sessions_max: broker.fetch_sessions_max.div_ceil(shards),
             journal: journal::Limits::default(),
             maintain_every: Duration::from_millis(broker.engine.checkpoint_ms),
@@ -181,8 +181,8 @@ const DECIDING_MAX: u64 = 8;
 /// Most connections of one shard; each costs a descriptor and about 20 KiB.
 const CONNECTIONS_MAX: usize = 8_000;
 
-/// A shard's share of the process's descriptors. Connections may take half of it, logs that are written
-/// to three eighths, and logs that are read a sixteenth.
+/// A shard's share of the process's descriptors. Connections may take three eighths, and a quarter more
+/// until the closed ones have ended. Logs that are written to may take three eighths, and those that are read a sixteenth.
 fn descriptors(shards: usize) -> usize {
     let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
     usize::try_from(limit).unwrap_or(usize::MAX) / shards

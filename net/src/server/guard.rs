@@ -3,13 +3,15 @@
 //!
 //! A connection may keep its memory until another one waits for it. Then the guard closes
 //! connections whose current request or response has taken longer than [`HOLD_MAX`], largest
-//! holders first. The request that has been arriving for longest may exceed the limit. So several
-//! large requests that each lack a little memory do not wait for each other.
+//! holders first. It spares hosts that hold little beside one that holds much. The request that has been
+//! arriving for longest may exceed the limit, unless its host exceeds it by a whole request already. So
+//! several large requests that each lack a little memory do not wait for each other.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Shutdown};
 use std::rc::{Rc, Weak};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine::time::Instant;
@@ -137,6 +139,8 @@ pub(super) struct Times {
     pub active: Cell<Instant>,
     /// When a large request began to arrive.
     arrives: Cell<Option<Instant>>,
+    /// When the reader began to start a request.
+    pub starts: Cell<Option<Instant>>,
     /// When the oldest request began to wait for its response.
     pub waits: Cell<Option<Instant>>,
     /// When the broker began to send a response.
@@ -151,6 +155,7 @@ impl Times {
             asked,
             active: Cell::new(now),
             arrives: nothing(),
+            starts: nothing(),
             waits: nothing(),
             sends: nothing(),
         }
@@ -170,7 +175,10 @@ impl Times {
 
     /// When the oldest current activity began.
     fn since(&self) -> Option<Instant> {
-        [&self.arrives, &self.waits, &self.sends].into_iter().filter_map(Cell::get).min()
+        [&self.arrives, &self.starts, &self.waits, &self.sends]
+            .into_iter()
+            .filter_map(Cell::get)
+            .min()
     }
 }
 
@@ -191,6 +199,7 @@ impl<E: NetEnv> Connection<E> {
             false => tracing::debug!(%peer, "connection closed: {why}"),
         }
         self.left.raise(1);
+        self.account.is_closed.store(true, Ordering::Relaxed);
         self.channel.socket.shutdown(Shutdown::Both);
     }
 
@@ -259,6 +268,7 @@ fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) 
         one.times.since().is_some_and(|since| now.since(since) >= HOLD_MAX)
             && held >= HELD_BYTES_MIN
             && !one.may_follow()
+            && !one.shard.0.budget.is_bystander(&one.account)
     };
     let mut late: Vec<_> = all.iter().filter(is_late).collect();
     late.sort_by_key(|connection| std::cmp::Reverse(connection.account.held()));
@@ -275,7 +285,9 @@ fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) 
     let mut arriving = Vec::new();
     for one in all.iter().filter(|one| one.left.value() == 0) {
         let goes_on = one.goes_on.take() && one.account.held() >= HELD_BYTES_MIN;
-        if goes_on || one.lacks_room.get() {
+        let host_max =
+            one.shard.0.budget.bytes_max() + one.shard.options().broker.request_bytes_max;
+        if goes_on || one.lacks_room.get() && one.account.held_by_host() < host_max {
             arriving.push(((!goes_on, one.times.arrives.get()), one));
         }
     }

@@ -179,7 +179,13 @@ impl<E: NetEnv> Connection<E> {
                     let entries = request.topics.iter().map(|it| 1 + it.partitions.len()).sum();
                     let wide = count(entries);
                     let mut memory = self.reserve(client, wide.map(|_| entries)).await?;
-                    let start = pin!(produce::start(shard, context, self.number, &frame, &request));
+                    let start = pin!(produce::start(
+                        shard,
+                        context,
+                        (self.number, &self.account),
+                        &frame,
+                        &request
+                    ));
                     let produce = self.paced(wide, start).await;
                     memory.held.resize(produce.size());
                     Pending::Produce(produce, memory)

@@ -12,7 +12,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use std::time::Duration;
@@ -49,6 +49,10 @@ pub struct Account {
     own: AtomicUsize,
     host: Arc<AtomicUsize>,
     shard: Arc<AtomicUsize>,
+    /// The connection was closed, and its batches should free their memory rather than wait.
+    pub is_closed: AtomicBool,
+    /// One of them has done so. No later one may be appended, which would leave a gap.
+    pub has_dropped: AtomicBool,
 }
 
 /// A number of held bytes. They count until this value is dropped, on any shard.
@@ -71,7 +75,8 @@ impl Budget {
         let known = hosts.entry(host).or_default();
         let host = known.upgrade().unwrap_or_default();
         *known = Arc::downgrade(&host);
-        Arc::new(Account { own: AtomicUsize::new(0), host, shard: self.held.clone() })
+        let (own, is_closed, has_dropped) = Default::default();
+        Arc::new(Account { own, host, shard: self.held.clone(), is_closed, has_dropped })
     }
 
     /// About how many accounts a host has.
@@ -109,6 +114,15 @@ impl Budget {
             return self.left();
         }
         self.left().max((self.bytes_max / 4).saturating_sub(self.held().saturating_sub(most)))
+    }
+
+    /// Whether the connection's host holds little, while another one holds most of the limit. Closing
+    /// it would help nobody.
+    pub fn is_bystander(&self, account: &Account) -> bool {
+        let most = self.largest.borrow().load(Ordering::Relaxed);
+        most > self.bytes_max / 2
+            && !Arc::ptr_eq(&account.host, &self.largest.borrow())
+            && self.held().saturating_sub(most) < self.bytes_max / 8
     }
 
     /// Whether a response of this size may wait for its reader. If not, it is not sent, and its
@@ -161,6 +175,11 @@ impl Account {
         self.own.load(Ordering::Relaxed)
     }
 
+    /// Bytes that are held for all connections of its host.
+    pub fn held_by_host(&self) -> usize {
+        self.host.load(Ordering::Relaxed)
+    }
+
     /// Counts `bytes` more as held.
     pub fn hold(self: &Arc<Account>, bytes: usize) -> Held {
         let mut held = Held { account: self.clone(), bytes: 0 };
@@ -203,7 +222,10 @@ mod tests {
         assert_eq!([&greedy[1], &one].map(|account| budget.left_for(account)), [0, 25]);
         let some = one.hold(20);
         assert_eq!([&greedy[1], &other].map(|account| budget.left_for(account)), [0, 5]);
-        drop((all, some, one, other));
+        assert!(!budget.is_bystander(&one) && !budget.is_bystander(&greedy[1]));
+        drop(some);
+        assert!(budget.is_bystander(&one) && !budget.is_bystander(&greedy[1]));
+        drop((all, one, other));
         budget.forget_hosts();
         assert_eq!(budget.hosts.borrow().len(), 1);
     }

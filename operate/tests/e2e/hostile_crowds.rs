@@ -1,5 +1,6 @@
 //! One client sends the same short request on many connections, and each request needs much memory.
 
+use engine::batch::Codec;
 use net::wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
 use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
 use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
@@ -200,6 +201,16 @@ fn transactions_that_end_together_write_their_markers_a_few_at_a_time() {
     assert!(grown < GROWTH_MAX, "{} MiB more", grown / MIB);
 }
 
+/// A short batch that inflates to 12 MiB.
+pub fn zeros(codec: Codec) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(16 << 20).codec(codec);
+    let value = Some(&vec![0; 12 * MIB][..]);
+    builder
+        .push(&NewRecord { timestamp: Timestamp(1), value, ..Default::default() })
+        .expect("room");
+    builder.build().expect("it compresses")
+}
+
 /// A Produce of the same record set for some partitions of topic `t`.
 pub fn produce_frame(partitions: std::ops::Range<i32>, records: &[u8], acks: i16) -> Vec<u8> {
     let part = |index| produce::RequestPartition { index, records: Some(Records::Here(records)) };
@@ -229,12 +240,8 @@ fn a_connection_counts_for_as_long_as_it_keeps_its_descriptor() {
     limited.args(["-c", &script, env!("CARGO_BIN_EXE_ringbolt")]).env("RINGBOLT_SHARDS", "1");
     let broker = Broker::start_by(&mut limited, data.path());
     create(&mut broker.client(), "t");
-    let mut slow = BatchBuilder::new(16 << 20).codec(engine::batch::Codec::Gzip);
-    let value = Some(&vec![0; 12 * MIB][..]);
-    slow.push(&NewRecord { timestamp: Timestamp(1), value, ..Default::default() }).expect("room");
-    let slow = slow.build().expect("it compresses");
     // The first request ends the writer, while the reader waits with the second.
-    let frames = [produce_frame(9..10, &[], 0), produce_frame(0..1, &slow, 1)];
+    let frames = [produce_frame(9..10, &[], 0), produce_frame(0..1, &zeros(Codec::Gzip), 1)];
     let (frames, mut most) = (frames.concat(), 0);
     for _ in 0..DESCRIPTORS / 16 {
         (0..32).for_each(|_| drop(connect(&broker).write_all(&frames)));

@@ -18,6 +18,7 @@ use net::wire::message::Float;
 
 use super::hostile::{MIB, connect, raise_descriptors};
 use super::hostile_answers::{create_with, find_groups};
+use super::hostile_crowds::{produce_frame, zeros};
 use super::*;
 
 /// How long a client may typically wait beside all that. A shard is one thread, and everybody's
@@ -378,7 +379,7 @@ fn a_produce_does_not_time_out_while_another_shard_still_holds_its_batch() {
         let id = |index| TopicPartition { topic, partition: PartitionIndex(index) };
         let own = Vec::from_iter((0..64).filter(|&index| owner(id(index), 2) == shard));
         // These are ahead of it for more than the shortest timeout.
-        let ahead = super::hostile_crowds::produce_frame(own[0]..own[0] + 1, &slow, 1);
+        let ahead = produce_frame(own[0]..own[0] + 1, &slow, 1);
         (0..4).for_each(|_| connect(&broker).write_all(&ahead).expect("it reads"));
         let index = own[1];
         append(&mut client, index, &slow, -1);
@@ -388,4 +389,24 @@ fn a_produce_does_not_time_out_while_another_shard_still_holds_its_batch() {
             "the slow one is not there yet"
         );
     }
+}
+
+#[test]
+fn the_waiting_batches_of_a_closed_connection_are_dropped() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
+    let mut client = broker.client();
+    create_with(&mut client, "t", 9);
+    let slow = hard_to_compress(&mut client);
+    let mut ahead = [(); 8].map(|()| connect(&broker));
+    for (index, stream) in (1..).zip(&mut ahead) {
+        stream.write_all(&produce_frame(index..index + 1, &slow, 1)).expect("it reads");
+    }
+    // The first request fails, which closes the connection. The second one waits for a thread.
+    let waits = produce_frame(0..1, &zeros(Codec::Zstd), 1);
+    let behind = produce_frame(0..1, &empty_records(1), 1);
+    let frames = [produce_frame(99..100, &[], 0), waits, behind].concat();
+    connect(&broker).write_all(&frames).expect("it reads");
+    ahead.iter_mut().for_each(|stream| stream.read_exact(&mut [0]).expect("an answer"));
+    assert_eq!(produce_bytes(&mut client, "t", &vec![0; 3 * MIB], 1), 0);
 }
