@@ -9,6 +9,8 @@
 //!
 //! Pure: no clock, no randomness, no IO. Time and random words come with each [`Moment`].
 
+use std::ops::Bound;
+
 use engine::ids::{Offset, ProducerId};
 use engine::time::{Instant, Timestamp};
 
@@ -127,11 +129,12 @@ pub trait Machine: Sized + 'static {
 
 /// A machine whose state grows as its clients wish. Its host keeps it within a limit by these estimates.
 pub trait Footprint: Machine {
-    /// The bytes of its state, in parts with their keys: group ids or transactional ids. A key may have
-    /// several parts. It takes a look at each group, member or id.
+    /// The bytes of its state by key, a group id or transactional id: in order, `from` a key on. It takes a
+    /// look at each group, member or id.
     fn sizes<'s>(
         hard: &'s Self::Hard,
         soft: &'s Self::Soft,
+        from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)>;
     /// The key of a request of a kind that may have [growth](Footprint::growth).
     fn key(request: &Self::Request) -> &str;

@@ -26,6 +26,7 @@
 //! It knows neither the wire nor partitions. New producer ids come with requests.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -199,8 +200,12 @@ fn partitions_bytes(transaction: &Transaction) -> usize {
 }
 
 impl Footprint for Transactions {
-    fn sizes<'s>(hard: &'s Hard, _: &'s Soft) -> impl Iterator<Item = (&'s str, usize)> {
-        hard.iter()
+    fn sizes<'s>(
+        hard: &'s Hard,
+        _: &'s Soft,
+        from: Bound<&'s str>,
+    ) -> impl Iterator<Item = (&'s str, usize)> {
+        hard.range::<str, _>((from, Bound::Unbounded))
             .map(|(id, it)| (&**id, LISTED_WEIGHT * id.len() + ID_BYTES.max(partitions_bytes(it))))
     }
 

@@ -224,19 +224,11 @@ pub async fn ask<E: NetEnv, M: Hosted<E>>(
     if location.leader != Some(shard.options().me) {
         return Err(ErrorCode::NotCoordinator);
     }
-    ask_for::<E, M>(shard, tenant, location.partition, request).await
+    ask_partition::<E, M>(shard, tenant, location.partition, request).await
 }
 
 /// Asks the machine of one partition, on whichever shard of this broker it is.
 pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
-    shard: &Shard<E>,
-    id: TopicPartition,
-    request: M::Request,
-) -> Result<M::Reply, ErrorCode> {
-    ask_for::<E, M>(shard, Tenant::BROKER, id, request).await
-}
-
-async fn ask_for<E: NetEnv, M: Hosted<E>>(
     shard: &Shard<E>,
     tenant: Tenant,
     id: TopicPartition,

@@ -104,9 +104,9 @@ pub(super) fn delete(
     let records = &mut out.records;
     let committed = hard.offsets.of_group(name).map(|(topic, partition, _)| (&**topic, partition));
     // Pending offsets of open transactions are deleted too.
-    let mut offsets = hard.pending.of_group(name);
-    offsets.extend(committed);
-    for (topic, partition) in offsets {
+    let offset = hard.offsets.lookup(name);
+    let pending = hard.pending.of_group(name).filter(|&(topic, at)| offset(topic, at).is_none());
+    for (topic, partition) in committed.chain(pending) {
         let bytes = name.len() + topic.len() + TOMBSTONE_BYTES;
         *room = room.checked_sub(bytes).ok_or(GroupFault::AnswerFull)?;
         let key = OffsetKey { group: name.into(), topic: topic.into(), partition };

@@ -3,6 +3,7 @@
 //! Both use the same weights. State that a request adds for free must be paid for by an earlier one.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 use super::classic::Live;
 use super::classic::member::{self, Member};
@@ -45,8 +46,12 @@ fn name_per_member(name: &str) -> usize {
 }
 
 impl Footprint for Groups {
-    fn sizes<'s>(hard: &'s Hard, soft: &'s Soft) -> impl Iterator<Item = (&'s str, usize)> {
-        let stored = hard.groups.iter().map(|(name, group)| {
+    fn sizes<'s>(
+        hard: &'s Hard,
+        soft: &'s Soft,
+        from: Bound<&'s str>,
+    ) -> impl Iterator<Item = (&'s str, usize)> {
+        let stored = hard.groups.iter_from(from).map(|(name, group)| {
             let each = name_per_member(name);
             let own = match group {
                 Group::Classic(value) => value
@@ -58,14 +63,19 @@ impl Footprint for Groups {
                         + patterns(group.patterns(), soft.patterns_of_all)
                 }
             };
-            (&**name, listed(name) + own)
+            let (count, metadata) = hard.offsets.size_of(name);
+            let offsets = count * (OFFSET_BYTES + name_per_offset(name)) + metadata;
+            (&**name, listed(name) + own + offsets)
         });
-        let weigh = |each: usize| {
-            move |(name, count, bytes): (&'s str, usize, usize)| (name, count * each + bytes)
-        };
-        let offsets =
-            hard.offsets.sizes().map(move |it| weigh(OFFSET_BYTES + name_per_offset(it.0))(it));
-        stored.chain(offsets).chain(hard.pending.sizes().map(weigh(PENDING_BYTES)))
+        let pending = hard.pending.sizes(from);
+        let pending = pending.map(|(name, count, bytes)| (name, count * PENDING_BYTES + bytes));
+        // Both are in order, and a group may be in either.
+        let (mut stored, mut pending) = (stored.peekable(), pending.peekable());
+        std::iter::from_fn(move || {
+            let name = stored.peek().into_iter().chain(pending.peek()).map(|it| it.0).min()?;
+            let parts = [stored.next_if(|it| it.0 == name), pending.next_if(|it| it.0 == name)];
+            Some((name, parts.into_iter().flatten().map(|it| it.1).sum()))
+        })
     }
 
     fn key(request: &Request) -> &str {

@@ -141,10 +141,10 @@ impl OffsetTable {
         }
     }
 
-    /// Each group, the number of its offsets, and the bytes of their metadata beyond [`METADATA_BYTES`] each.
-    pub fn sizes(&self) -> impl Iterator<Item = (&str, usize, usize)> {
-        let all = self.groups.iter();
-        all.map(|(name, number, count)| (name, count, self.metadata_bytes[number as usize]))
+    /// The number of a group's offsets, and the bytes of their metadata beyond [`METADATA_BYTES`] each.
+    pub fn size_of(&self, group: &str) -> (usize, usize) {
+        let size = |number| (self.groups.holders(number), self.metadata_bytes[number as usize]);
+        self.groups.number(group).map_or((0, 0), size)
     }
 
     /// All that a group committed: topic, partition, offset; the partitions of a topic in one run.

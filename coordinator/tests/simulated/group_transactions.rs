@@ -1,10 +1,11 @@
 //! Offsets that are committed in transactions, case by case. Expectations are Kafka's.
 
+use std::ops::Bound;
 use std::time::Duration;
 
 use coordinator::group::request::*;
 use coordinator::group::{GroupConfig, Groups};
-use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
+use coordinator::machine::{Footprint, Machine, Moment, Observed, Outcome, Token};
 use engine::ids::{Offset, ProducerId};
 use engine::time::Timestamp;
 
@@ -181,4 +182,36 @@ fn a_deleted_offset_is_no_longer_pending() {
     g.now(Request::DeleteOffsets(delete));
     end(&mut g, A, true);
     assert_eq!(g.fetch("t", 0), None);
+}
+
+#[test]
+fn superseded_offsets_leave_nothing_behind() {
+    let mut g = Alone::new(GroupConfig::default());
+    for producer in [A, B] {
+        commit(&mut g, producer, commit_of("", -1, 5)).unwrap();
+    }
+    g.commit("", -1, 6);
+    assert!(!g.hard.pending.has_group("g"));
+    end(&mut g, A, true);
+    assert_eq!(g.fetch("t", 0), Some(6));
+}
+
+#[test]
+fn the_size_of_each_group_comes_once_and_in_order() {
+    let mut g = Alone::new(GroupConfig::default());
+    for (group, is_stored, is_pending) in
+        [("a", true, false), ("b", false, true), ("c", true, true)]
+    {
+        let offsets = || CommitOffsets { group: group.into(), ..commit_of("", -1, 5) };
+        if is_stored {
+            g.commit_with(CommitOffsets { transactional: false, ..offsets() });
+        }
+        if is_pending {
+            commit(&mut g, A, offsets()).unwrap();
+        }
+    }
+    let sizes = |from| Vec::from_iter(Groups::sizes(&g.hard, &g.soft, from));
+    let all = sizes(Bound::Unbounded);
+    assert_eq!(all, [("a", all[0].1), ("b", all[1].1), ("c", all[0].1 + all[1].1)]);
+    assert_eq!(sizes(Bound::Included("b")), all[1..]);
 }

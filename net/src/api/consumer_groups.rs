@@ -199,7 +199,7 @@ pub async fn describe<E: NetEnv>(
             continue;
         }
         let asked = Request::DescribeConsumers(named(&groups, &places));
-        match ask_partition(shard, partition, asked).await {
+        match ask_partition(shard, context.tenant(), partition, asked).await {
             Ok(Reply::ConsumersDescribed(all)) => {
                 let found = all.iter().filter_map(|(_, described)| described.as_ref().ok());
                 left = left.saturating_sub(found.map(Described::size).sum());

@@ -88,7 +88,7 @@ pub async fn describe<E: NetEnv>(
             continue;
         }
         let asked = Request::Describe(named(&groups, &places));
-        match ask_partition(shard, partition, asked).await {
+        match ask_partition(shard, context.tenant(), partition, asked).await {
             Ok(Reply::Described(all)) => {
                 left = left.saturating_sub(all.iter().map(Described::size).sum());
                 for (at, described) in places.into_iter().zip(all) {
@@ -166,7 +166,7 @@ pub async fn list<E: NetEnv>(
             let error_code = ErrorCode::MessageTooLarge;
             return Ok(context.encode(&ListGroupsResponse { error_code, ..Default::default() }));
         }
-        match ask_partition(shard, id, Request::List(wanted.clone())).await {
+        match ask_partition(shard, context.tenant(), id, Request::List(wanted.clone())).await {
             Ok(Reply::Listed(mut some)) => {
                 if !context.may(Operation::Describe, Resource::Cluster) {
                     some.retain(|one| {
@@ -214,7 +214,7 @@ pub async fn delete<E: NetEnv>(
     };
     for (partition, places) in here {
         let asked = Request::Delete(named(&groups, &places));
-        match ask_partition(shard, partition, asked).await {
+        match ask_partition(shard, context.tenant(), partition, asked).await {
             Ok(Reply::Deleted(all)) => {
                 let code = |fault: Option<GroupFault>| fault.map_or(ErrorCode::None, of_group);
                 told.extend(all.into_iter().map(|(name, fault)| (name, code(fault))));

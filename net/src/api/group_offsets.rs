@@ -18,6 +18,7 @@ use super::describe_groups::ANSWER_BYTES_MAX;
 use super::groups::ENTRIES_MAX;
 use crate::broker::errors::{of_group, of_offset_commit};
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition, locate};
 use crate::wire::offset_commit::{
@@ -262,7 +263,8 @@ pub async fn fetch<E: NetEnv>(
             .authorize(Operation::Describe, Resource::Group(question.group))
             .map(|()| fetch(question))
     });
-    let fetched = fetch_all(shard, fetches.collect()).await.into_iter().zip(&questions);
+    let fetched =
+        fetch_all(shard, context.tenant(), fetches.collect()).await.into_iter().zip(&questions);
     let mut fetched =
         fetched.map(|(topics, question)| Ok(topics_of(context, &image, question, topics?)));
     if context.version < 8 {
@@ -289,6 +291,7 @@ type Committed = Vec<(String, Vec<FetchedOffset>)>;
 /// Queries several groups, with one message for each partition that stores some of them.
 async fn fetch_all<E: NetEnv>(
     shard: &Shard<E>,
+    tenant: Tenant,
     fetches: Vec<Result<FetchOffsets, ErrorCode>>,
 ) -> Vec<Result<Committed, ErrorCode>> {
     let mut answers: Vec<Result<Committed, ErrorCode>> = fetches
@@ -314,7 +317,7 @@ async fn fetch_all<E: NetEnv>(
             places.into_iter().for_each(|at| answers[at] = Err(full));
             continue;
         }
-        match ask_partition(shard, partition, Request::FetchOffsets(asked)).await {
+        match ask_partition(shard, tenant, partition, Request::FetchOffsets(asked)).await {
             Ok(Reply::Offsets(all)) => {
                 left = left.saturating_sub(all.iter().map(Fetched::size).sum());
                 for (at, Fetched { topics, .. }) in places.into_iter().zip(all) {

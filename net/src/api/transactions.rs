@@ -495,7 +495,15 @@ async fn list_all<E: NetEnv>(shard: &Shard<E>, wanted: &List) -> Result<Vec<List
         if left == 0 {
             return Err(ErrorCode::MessageTooLarge);
         }
-        match ask_partition::<E, Transactions>(shard, id, Request::List(wanted.clone())).await {
+        // Not paced: the caller may have a turn that other clients wait for.
+        match ask_partition::<E, Transactions>(
+            shard,
+            Tenant::BROKER,
+            id,
+            Request::List(wanted.clone()),
+        )
+        .await
+        {
             Ok(Reply::Listed(some)) => {
                 left = left.saturating_sub(some.iter().map(Listed::size).sum());
                 all.extend(some);

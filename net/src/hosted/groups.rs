@@ -101,10 +101,11 @@ pub async fn ask<E: NetEnv>(
 /// Asks the machine of one partition, on whichever shard of this broker it is.
 pub async fn ask_partition<E: NetEnv>(
     shard: &Shard<E>,
+    tenant: Tenant,
     id: TopicPartition,
     request: Request,
 ) -> Result<Reply, ErrorCode> {
-    super::ask_partition::<E, Groups>(shard, id, request).await
+    super::ask_partition::<E, Groups>(shard, tenant, id, request).await
 }
 
 /// The transaction in which offsets are committed.

@@ -108,7 +108,7 @@ async fn send_once<E: NetEnv>(
         left = write_all(shard, tenant, &marker, left).await;
         if left.is_empty() {
             let done = Request::MarkersWritten(effect.decision.clone());
-            match ask_partition::<E, Transactions>(shard, location, done).await {
+            match ask_partition::<E, Transactions>(shard, Tenant::BROKER, location, done).await {
                 Ok(_) | Err(ErrorCode::NotCoordinator) => return,
                 Err(_) => {}
             }

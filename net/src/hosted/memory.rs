@@ -1,13 +1,14 @@
 //! Keeps the groups and transactions of a broker within `coordinator.state.bytes.max`.
 //!
 //! Only a request that adds state is charged, to its client's [share](crate::broker::shares). Such requests also
-//! have the state counted, once a second at most. Each group and transactional id counts for the clients that
+//! have the state counted: in steps, and with a pause of at least a second. Each group and transactional id counts for the clients that
 //! made it grow. Kafka has no such limit.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::Bound;
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
 use engine::env::Queue;
 use engine::ids::TopicPartition;
+use engine::time::Instant;
 
 use super::Hosted;
 use crate::broker::shard::Shard;
@@ -24,11 +26,18 @@ use crate::broker::shares::{CORRECTION_MAX, Tenant};
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
-/// The least time between two counts.
+/// The least time between two counts. After a longer count the pause is as long as that.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
+/// After so long, a count is taken for lost and the next one may begin.
+const COUNT_MAX: Duration = Duration::from_secs(60);
+/// Most keys that are counted without giving way.
+const STEP_KEYS_MAX: usize = 256;
 
 /// For each machine, the owners of its keys, by the hashes of those.
-pub(super) type Owners = RefCell<BTreeMap<TopicPartition, BTreeMap<u64, Vec<Owner>>>>;
+pub(super) type Owners = RefCell<BTreeMap<TopicPartition, BTreeMap<u64, Owned>>>;
+
+/// When a key was last charged or counted, and its owners.
+pub(super) type Owned = (Instant, Vec<Owner>);
 
 /// Most owners of a key. The smallest one gives way.
 const OWNERS_MAX: usize = 8;
@@ -82,7 +91,7 @@ pub(super) fn owner<E: NetEnv, M: Hosted<E>>(
     key: &str,
 ) -> Option<Tenant> {
     let all = M::host(shard).owners.borrow();
-    let owners = all.get(&id)?.get(&hash(key))?;
+    let (_, owners) = all.get(&id)?.get(&hash(key))?;
     let clients = owners.iter().filter(|it| it.tenant != Tenant::BROKER);
     clients.max_by_key(|it| it.counted + it.charged).map(|it| it.tenant)
 }
@@ -96,7 +105,7 @@ pub(super) fn take_over<E: NetEnv, M: Hosted<E>>(
 ) {
     let mut all = M::host(shard).owners.borrow_mut();
     let owners = all.get_mut(&id).and_then(|all| all.get_mut(&hash(M::key(request))));
-    owners.into_iter().flatten().for_each(|owner| owner.tenant = tenant);
+    owners.into_iter().flat_map(|(_, owners)| owners).for_each(|owner| owner.tenant = tenant);
 }
 
 fn hash(key: &str) -> u64 {
@@ -120,14 +129,13 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
     let (is_taken, is_due) = (shares.take(tenant, growth, max), now >= *count_at);
     if is_taken {
         let mut all = M::host(shard).owners.borrow_mut();
-        charge(
-            all.entry(id).or_default().entry(hash(M::key(request))).or_default(),
-            tenant,
-            growth,
-        );
+        let key = all.entry(id).or_default().entry(hash(M::key(request)));
+        let (seen, owners) = key.or_insert((now, Vec::new()));
+        *seen = now;
+        charge(owners, tenant, growth);
     }
     if is_due {
-        *count_at = now.after(COUNT_EVERY);
+        *count_at = now.after(COUNT_MAX);
         drop(locked);
         shard.env().spawn(Queue::Background, count(shard.clone()));
         if !is_taken {
@@ -173,6 +181,7 @@ type Held = BTreeMap<Tenant, usize>;
 async fn count<E: NetEnv>(shard: Shard<E>) {
     // The request that causes the count is decided first. Until then its key is unknown, and would lose its owner.
     shard.env().sleep_until(shard.env().now().after(Duration::from_micros(1))).await;
+    let begun = shard.env().now();
     let here = async |shard: &Shard<E>| {
         let mut held = Held::new();
         add::<E, Groups>(shard, &mut held).await;
@@ -188,6 +197,8 @@ async fn count<E: NetEnv>(shard: Shard<E>) {
     }
     let mut locked = shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner);
     locked.0.count_each(&held, shard.options().broker.coordinator_bytes_max);
+    let now = shard.env().now();
+    locked.1 = now.after(COUNT_EVERY.max(now.since(begun)));
 }
 
 /// Adds the state of a shard's machines, and forgets the owners of keys that are gone.
@@ -195,27 +206,30 @@ async fn add<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, held: &mut Held) {
     let host = M::host(shard);
     host.owners.borrow_mut().retain(|&id, _| host.machine(id).is_some());
     for (id, machine) in host.all() {
-        machine.with_state(|hard, soft| {
-            let mut all = host.owners.borrow_mut();
-            let owners = all.entry(id).or_default();
-            let (mut sizes, mut unowned) = (BTreeMap::<u64, usize>::new(), 0);
-            for (key, bytes) in M::sizes(hard, soft) {
-                unowned += bytes;
-                if let Some((key, _)) = owners.get_key_value(&hash(key)) {
-                    *sizes.entry(*key).or_default() += bytes;
+        let (begun, mut from) = (shard.env().now(), Some(Bound::Unbounded::<String>));
+        while let Some(first) = from.take() {
+            machine.with_state(|hard, soft| {
+                let mut all = host.owners.borrow_mut();
+                let keys = all.entry(id).or_default();
+                let mut sizes = M::sizes(hard, soft, first.as_ref().map(String::as_str));
+                for (key, mut bytes) in sizes.by_ref().take(STEP_KEYS_MAX) {
+                    if let Some((seen, owners)) = keys.get_mut(&hash(key)) {
+                        *seen = begun;
+                        settle(owners, bytes);
+                        for owner in owners {
+                            *held.entry(owner.tenant).or_default() += owner.counted;
+                            bytes -= owner.counted;
+                        }
+                    }
+                    *held.entry(Tenant::BROKER).or_default() += bytes;
                 }
-            }
-            owners.retain(|key, _| sizes.contains_key(key));
-            for (owners, bytes) in owners.values_mut().zip(sizes.into_values()) {
-                settle(owners, bytes);
-                for owner in owners {
-                    *held.entry(owner.tenant).or_default() += owner.counted;
-                    unowned -= owner.counted;
+                from = sizes.next().map(|(key, _)| Bound::Included(key.to_owned()));
+                if from.is_none() {
+                    keys.retain(|_, (seen, _)| *seen >= begun);
                 }
-            }
-            *held.entry(Tenant::BROKER).or_default() += unowned;
-        });
-        shard.env().turn().await;
+            });
+            shard.env().turn().await;
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use coordinator::transaction::request::{
 use engine::env::Queue;
 use engine::ids::TopicPartition;
 
-use super::{Host, Hosted, InternalTopic, ask_for, locate, markers};
+use super::{Host, Hosted, InternalTopic, ask_partition, locate, markers};
 use crate::broker::deadline::in_time;
 use crate::broker::errors;
 use crate::broker::queues::Work;
@@ -109,7 +109,7 @@ pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missin
         verify_only: !ask.adds,
     };
     let request = Request::AddPartitions(vec![add]);
-    match ask_for::<E, Transactions>(shard, ask.tenant, location.partition, request).await? {
+    match ask_partition::<E, Transactions>(shard, ask.tenant, location.partition, request).await? {
         Reply::PartitionsAdded(all) => {
             let one = all.into_iter().next().expect("one was asked");
             one.1.map_err(errors::of_transaction)

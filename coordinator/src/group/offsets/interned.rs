@@ -59,10 +59,9 @@ impl Names {
         }
     }
 
-    /// Each name, its number and its reference count.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, u32, usize)> {
-        let count = |number: u32| self.by_number[number as usize].holders as usize;
-        self.by_name.iter().map(move |(name, &number)| (&**name, number, count(number)))
+    /// The reference count of a number that is in use.
+    pub fn holders(&self, number: u32) -> usize {
+        self.by_number[number as usize].holders as usize
     }
 
     /// The name of a number that is in use.

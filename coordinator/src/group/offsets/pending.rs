@@ -19,7 +19,7 @@ pub struct Pending {
 
 #[derive(Clone, Default)]
 struct OfGroup {
-    /// The producers whose open transactions commit offsets of this group, superseded or not.
+    /// The producers whose open transactions are about to change offsets of this group. Never empty.
     producers: BTreeSet<ProducerId>,
     topics: BTreeMap<String, BTreeMap<i32, Holders>>,
 }
@@ -57,9 +57,20 @@ impl Pending {
         let older = holders.iter().filter(|(_, (stands, _))| *stands < at);
         for producer in older.map(|(producer, _)| *producer).collect::<Vec<_>>() {
             of_group.take(producer, &key.topic, key.partition);
-            let places = self.producers.get_mut(&producer).and_then(|all| all.get_mut(&key.group));
-            let places = places.expect("the producer has the group");
+            let groups = self.producers.get_mut(&producer).expect("the producer has offsets");
+            let places = groups.get_mut(&key.group).expect("the producer has the group");
             places.remove(&(key.topic.clone(), key.partition));
+            // Nothing counts the memory of empty entries.
+            if places.is_empty() {
+                groups.remove(&key.group);
+                of_group.producers.remove(&producer);
+            }
+            if groups.is_empty() {
+                self.producers.remove(&producer);
+            }
+        }
+        if of_group.producers.is_empty() {
+            self.groups.remove(&key.group);
         }
     }
 
@@ -90,10 +101,13 @@ impl Pending {
         }
     }
 
-    /// Each group, the number of its offsets, and the bytes of their metadata and of its name. The name
+    /// Each group `from` a name on, the number of its offsets, and the bytes of their metadata and of its name. The name
     /// counts for each offset, because a commit looks it up for each.
-    pub fn sizes(&self) -> impl Iterator<Item = (&str, usize, usize)> {
-        self.groups.iter().map(|(name, it)| {
+    pub fn sizes<'a>(
+        &'a self,
+        from: Bound<&'a str>,
+    ) -> impl Iterator<Item = (&'a str, usize, usize)> {
+        self.groups.range::<str, _>((from, Bound::Unbounded)).map(|(name, it)| {
             let holders = it.topics.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
             let each = holders.map(|(_, value)| name.len() + value.metadata.len());
             let own = name.len() * (it.producers.len() + crate::machine::LISTED_WEIGHT);
@@ -103,7 +117,7 @@ impl Pending {
         })
     }
 
-    /// Whether an open transaction has committed offsets of this group.
+    /// Whether an open transaction is about to change offsets of this group.
     pub fn has_group(&self, group: &str) -> bool {
         self.groups.contains_key(group)
     }
@@ -132,11 +146,10 @@ impl Pending {
     }
 
     /// The partitions of a group whose offsets open transactions are about to change.
-    pub(in crate::group) fn of_group(&self, group: &str) -> BTreeSet<(&str, i32)> {
+    pub(in crate::group) fn of_group(&self, group: &str) -> impl Iterator<Item = (&str, i32)> {
         let topics = self.groups.get(group).into_iter().flat_map(|of_group| &of_group.topics);
         topics
             .flat_map(|(topic, all)| all.keys().map(move |partition| (topic.as_str(), *partition)))
-            .collect()
     }
 }
 

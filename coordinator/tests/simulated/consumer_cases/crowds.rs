@@ -20,7 +20,9 @@ const LONG: usize = 32_000;
 const FEW: usize = DEPARTURE_BYTES_MAX / (3 * LONG);
 
 fn bytes(fixture: &Fixture) -> usize {
-    Groups::sizes(&fixture.g.hard, &fixture.g.soft).map(|(_, bytes)| bytes).sum()
+    Groups::sizes(&fixture.g.hard, &fixture.g.soft, std::ops::Bound::Unbounded)
+        .map(|(_, bytes)| bytes)
+        .sum()
 }
 
 fn group<'d>(fixture: &'d Fixture, name: &str) -> &'d ConsumerGroup {
