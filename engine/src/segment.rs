@@ -4,7 +4,7 @@
 //! batches back to back and nothing else, `….index` what [`index`] saves. It is written in the page
 //! cache, and flushed when its successor has begun, or earlier.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use std::rc::Rc;
 use crate::env::{Env, Gone, Open};
 use crate::ids::Offset;
 use crate::time::Timestamp;
+use crate::wait::Turns;
 
 pub mod index;
 pub mod markers;
@@ -72,7 +73,9 @@ pub(crate) struct Segment<E: Env> {
     /// Covers the first `indexed` bytes; `None` until it is needed.
     pub index: RefCell<Option<Index>>,
     pub indexed: Cell<u64>,
-    /// A task is building the index.
+    /// One task at a time builds the index.
+    pub index_turns: OnceCell<Turns>,
+    /// The writer has asked for that.
     pub indexing: Cell<bool>,
     /// A number of leading bytes and their largest timestamp, for retention.
     pub latest: Cell<(u64, Option<Timestamp>)>,
@@ -104,6 +107,7 @@ impl<E: Env> Segment<E> {
             finished: Cell::new(false),
             index: RefCell::new(None),
             indexed: Cell::new(0),
+            index_turns: OnceCell::new(),
             indexing: Cell::new(false),
             latest: Cell::new((0, None)),
             first_timestamp: Cell::new(None),
@@ -142,6 +146,11 @@ impl<E: Env> Segment<E> {
 
     pub fn is_open(&self) -> bool {
         self.file.borrow().is_some()
+    }
+
+    /// Whether the index covers all of it.
+    pub fn is_indexed(&self) -> bool {
+        self.index.borrow().is_some() && self.indexed.get() >= self.size.get()
     }
 
     /// Closes the file, unless that could lose a write's error or the file itself.

@@ -26,6 +26,8 @@ const MEMBER_BYTES: usize = 1 << 10;
 const OFFSET_BYTES: usize = 128 + METADATA_BYTES;
 const PENDING_BYTES: usize = 1 << 10;
 const ASSIGNED_BYTES: usize = 96;
+/// Each topic of a member's assignment counts as so many partitions: it has a node in three trees.
+const TOPIC_WEIGHT: usize = 4;
 const NAME_BYTES: usize = 64;
 const PROTOCOL_BYTES: usize = 256;
 /// The part of [`MEMBER_BYTES`] that is for a classic member's assignment.
@@ -120,6 +122,11 @@ fn names(all: impl IntoIterator<Item = impl AsRef<str>>) -> usize {
     all.into_iter().map(|name| NAME_BYTES + name.as_ref().len()).sum()
 }
 
+/// The weight of a topic with so many partitions, if it exists.
+fn partitions<Id>(topic: Option<(Id, i32)>) -> usize {
+    topic.map_or(0, |(_, count)| TOPIC_WEIGHT + count as usize)
+}
+
 fn assignment(bytes: &[u8]) -> usize {
     bytes.len().saturating_sub(ASSIGNMENT_BYTES)
 }
@@ -181,10 +188,14 @@ fn consumer_member(it: &MemberValue) -> usize {
 
 fn consumer_group(group: &ConsumerGroup) -> usize {
     let members = group.members().map(|(id, member)| {
-        let target: usize = group.target(id).values().map(|all| all.len()).sum();
+        let target: usize = group.target(id).values().map(|all| TOPIC_WEIGHT + all.len()).sum();
         // A member keeps what it does not give up, whatever its target is.
         let current = group.current(id);
-        let held = current.assigned.values().chain(current.revoking.values()).map(|all| all.len());
+        let held = current
+            .assigned
+            .values()
+            .chain(current.revoking.values())
+            .map(|all| TOPIC_WEIGHT + all.len());
         id.len() + consumer_member(member) + target.max(held.sum()) * ASSIGNED_BYTES
     });
     members.chain(group.lists().into_iter().map(|list| names(list.iter()))).sum()
@@ -214,8 +225,7 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
         let known = group.member(&join.member);
         let wanted = read_topics(&join.protocols.first()?.metadata).ok()?.map_while(Result::ok);
         let new = wanted.filter(|name| known.is_none_or(|it| !it.topics.contains(*name)));
-        let counts =
-            new.map(|name| 1 + join.topics.by_name(name).map_or(0, |(_, count)| count as usize));
+        let counts = new.map(|name| 1 + partitions(join.topics.by_name(name)));
         let due = group.untargeted(soft.consumers.get(&*join.group)?, &join.topics);
         Some((due + counts.take(GROUP_NAMES_MAX).sum::<usize>()) * ASSIGNED_BYTES)
     };
@@ -243,7 +253,7 @@ fn heartbeat(
         );
     // The members of a group mostly want the same.
     let like = member.or_else(|| Some(group?.members().next()?.1));
-    let assigned = |name: &String| topics.by_name(name).map_or(0, |(_, count)| count as usize);
+    let assigned = |name: &String| partitions(topics.by_name(name));
     let is_new = |name: &&String| like.is_none_or(|it| !it.topics.contains(*name));
     let list = beat
         .topics

@@ -6,10 +6,11 @@ use std::rc::Rc;
 
 use super::read::Walk;
 use super::{Inner, Mutant, ReadError};
-use crate::env::{Env, File, Open};
+use crate::env::{Env, File, Open, Queue};
 use crate::segment::index::{INTERVAL_BYTES_MAX, Index};
 use crate::segment::markers::Ended;
 use crate::segment::{Segment, index_path};
+use crate::wait::Turns;
 
 impl<E: Env> Inner<E> {
     /// Writes the segment's index beside it, as far as the first `synced` bytes go, if it is known.
@@ -36,11 +37,27 @@ impl<E: Env> Inner<E> {
         Index::load(&bytes, segment.base, segment.size.get(), self.interval(), trust)
     }
 
-    /// Brings a segment's index up to date: loads the saved one, then scans the rest of the
-    /// segment.
+    /// Brings a segment's index up to date. One task at a time does so: each would hold an index and a
+    /// batch of its own. That task is not the caller's, whose client may be slowed down.
     pub(super) async fn ensure_index(&self, segment: &Rc<Segment<E>>) -> Result<(), ReadError> {
         segment.touched.set(true);
-        if segment.index.borrow().is_some() && segment.indexed.get() >= segment.size.get() {
+        while !segment.is_indexed() {
+            let (log, its) = (self.strong(), segment.clone());
+            let build = async move {
+                let _turn = its.index_turns.get_or_init(Turns::default).take().await;
+                log.build_index(&its).await
+            };
+            match self.complete(Queue::Request, Box::pin(build)).await {
+                Some(built) => built?,
+                None => return Box::pin(self.build_index(segment)).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads the saved index, then scans the rest of the segment.
+    async fn build_index(&self, segment: &Rc<Segment<E>>) -> Result<(), ReadError> {
+        if segment.is_indexed() {
             return Ok(());
         }
         let known = segment.index.take();

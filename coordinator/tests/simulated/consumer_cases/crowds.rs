@@ -400,3 +400,13 @@ fn a_leaver_does_not_compare_its_expression_with_that_of_each_member() {
     });
     assert!(long < 2 * short + 30, "{long} ms against {short} ms");
 }
+
+#[test]
+fn each_topic_of_an_assignment_counts_with_its_nodes() {
+    let names = Vec::from_iter((0..500).map(|number| format!("t{number}")));
+    let mut f = Fixture::new();
+    f.topics = Table::new(&Vec::from_iter(names.iter().map(|name| (&**name, 1))));
+    f.beat(Beat { topics: Some(names), ..joining("a") }).unwrap();
+    // A real broker took about 500 bytes for each.
+    assert!(bytes(&f) > 500 * 500, "{}", bytes(&f));
+}
