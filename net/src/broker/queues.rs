@@ -20,7 +20,7 @@ use engine::ids::BrokerId;
 use engine::log::Aside;
 use engine::time::Instant;
 use engine::wait::{Turn, Turns};
-use futures_lite::future::poll_once;
+use futures_lite::future::{poll_once, yield_now};
 
 use crate::broker::shares::Tenant;
 
@@ -168,6 +168,10 @@ impl Queues {
         if is_slow() || self.is_busy(tenant, Work::Pace) {
             let _place = self.enter(tenant, Work::Pace).await;
             if is_slow() {
+                // A task that comes from the shard's line has a new budget, so `turn` alone would let the
+                // client's whole crowd run. Two yields, because a caller with a deadline polls twice at once.
+                yield_now().await;
+                yield_now().await;
                 env.turn().await;
                 self.slow.borrow_mut().remove(&tenant);
             }

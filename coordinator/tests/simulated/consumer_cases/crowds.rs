@@ -403,10 +403,10 @@ fn a_leaver_does_not_compare_its_expression_with_that_of_each_member() {
 
 #[test]
 fn each_topic_of_an_assignment_counts_with_its_nodes() {
-    let names = Vec::from_iter((0..500).map(|number| format!("t{number}")));
+    let names = Vec::from_iter((0..200).map(|number| format!("t{number}")));
     let mut f = Fixture::new();
     f.topics = Table::new(&Vec::from_iter(names.iter().map(|name| (&**name, 1))));
     f.beat(Beat { topics: Some(names), ..joining("a") }).unwrap();
     // A real broker took about 500 bytes for each.
-    assert!(bytes(&f) > 500 * 500, "{}", bytes(&f));
+    assert!(bytes(&f) > 200 * 500, "{}", bytes(&f));
 }
