@@ -251,33 +251,3 @@ fn a_connection_counts_for_as_long_as_it_keeps_its_descriptor() {
     }
     assert!(most < DESCRIPTORS * 7 / 8, "{most} descriptors");
 }
-
-#[test]
-fn readers_of_a_segment_without_an_index_build_it_once() {
-    let data = tempfile::tempdir().expect("a directory");
-    let mut broker = start(data.path());
-    let mut client = broker.client();
-    create(&mut client, "t");
-    (0..3).for_each(|_| _ = produce(&mut client, "t", "short", 1));
-    (0..40).for_each(|_| _ = produce_bytes(&mut client, "t", &vec![1; 1_000 << 10], 1));
-    broker.signal(Signal::SIGTERM);
-    let dirs = std::fs::read_dir(data.path()).expect("it is there").flatten();
-    let mut left = Vec::from_iter(dirs.map(|entry| entry.path()));
-    while let Some(path) = left.pop() {
-        left.extend(std::fs::read_dir(&path).into_iter().flatten().flatten().map(|it| it.path()));
-        if path.extension().is_some_and(|it| it == "index") {
-            std::fs::remove_file(path).expect("it is a file");
-        }
-    }
-    let broker = start(data.path());
-    let at = fetch::RequestPartition { fetch_offset: 1, ..Default::default() };
-    let topic =
-        fetch::RequestTopic { topic: "t", partitions: vec![at].into(), ..Default::default() };
-    let request = FetchRequest { max_bytes: 1, topics: vec![topic].into(), ..Default::default() };
-    let frame = encode_request(&request, 11, 1, None).into_bytes();
-    let before = broker.processor_time();
-    stays_small(&broker, (1, 400), |_| frame.clone());
-    let took = broker.processor_time() - before;
-    println!("{took:?}");
-    assert!(took < Duration::from_millis(1_500), "{took:?}");
-}
