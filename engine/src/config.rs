@@ -478,7 +478,7 @@ pub fn effective(topic: &LogOverrides, broker: &LogOverrides, limits: &EngineLim
         retention_bytes: unless_negative("retention.bytes"),
         flush_messages: positive("flush.messages"),
         flush_ms: unless_max("flush.ms"),
-        index_interval_bytes: int("index.interval.bytes"),
+        index_interval_bytes: int("index.interval.bytes").max(INDEX_INTERVAL_BYTES_MIN),
         message_bytes_max: int("max.message.bytes"),
         timestamp_type: match number("message.timestamp.type") {
             0 => TimestampType::CreateTime,
@@ -515,6 +515,10 @@ fn compression(number: &impl Fn(&str) -> i64) -> Option<Compression> {
     };
     Some(Compression { codec, level: level.map(|level| level as i32) })
 }
+
+/// A denser index finds nothing sooner. With an entry for each short batch, it would take a third of its
+/// segment's size in memory.
+const INDEX_INTERVAL_BYTES_MIN: u32 = 1 << 10;
 
 const INT_MAX: i64 = i32::MAX as i64;
 const MAX: i64 = i64::MAX;

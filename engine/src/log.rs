@@ -141,6 +141,7 @@ pub struct Shared<E: Env> {
     /// Work on other threads, by [`Aside`].
     aside: Rc<[Turns; 3]>,
     files: Rc<OpenFiles<E>>,
+    scans: Rc<index_file::Scans>,
     /// Limits.
     pub bounds: Bounds,
 }
@@ -148,8 +149,8 @@ pub struct Shared<E: Env> {
 impl<E: Env> Shared<E> {
     /// For logs that flush their own segments, until a journal is set.
     pub fn new(bounds: Bounds) -> Shared<E> {
-        let (disk, journal, aside, files) = Default::default();
-        Shared { disk, journal, aside, files, bounds }
+        let (disk, journal, aside, files, scans) = Default::default();
+        Shared { disk, journal, aside, files, scans, bounds }
     }
 
     /// Runs work on another thread, such as scanning a batch that would stall the shard

@@ -67,7 +67,7 @@ settings! {
     /// Which replicas follow no faster than follower.replication.throttled.rate of their broker:
     /// PARTITION:BROKER, separated by commas, or * for all.
     follower_throttled: "follower.replication.throttled.replicas", List, "", Replicas, [];
-    /// How many bytes of a log lie between two entries of its index.
+    /// How many bytes of a log lie between two entries of its index. Less than 1024 counts as 1024.
     index_interval_bytes: "index.interval.bytes", Int, "4096", Range(0, INT_MAX),
         [same("log.index.interval.bytes")];
     /// Which replicas their leaders serve no faster than leader.replication.throttled.rate of their

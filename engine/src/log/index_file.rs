@@ -7,10 +7,29 @@ use std::rc::Rc;
 use super::read::Walk;
 use super::{Inner, Mutant, ReadError};
 use crate::env::{Env, File, Open, Queue};
+use crate::ids::Offset;
 use crate::segment::index::{INTERVAL_BYTES_MAX, Index};
 use crate::segment::markers::Ended;
 use crate::segment::{Segment, index_path};
 use crate::wait::Turns;
+
+/// A scan gives up its turn and its memory after so many bytes. A batch that is longer counts as long.
+const SCAN_BYTES_MAX: usize = 4 << 20;
+/// Most scans of a shard at a time, besides one of a long batch.
+const SCANS_MAX: u64 = 8;
+
+/// The turns of a shard's scans for an index. One client can start a scan in each of its segments, and each
+/// scan holds a batch.
+pub(super) struct Scans {
+    short: Turns,
+    long: Turns,
+}
+
+impl Default for Scans {
+    fn default() -> Scans {
+        Scans { short: Turns::new(SCANS_MAX), long: Turns::default() }
+    }
+}
 
 impl<E: Env> Inner<E> {
     /// Writes the segment's index beside it, as far as the first `synced` bytes go, if it is known.
@@ -82,26 +101,43 @@ impl<E: Env> Inner<E> {
         let mut index = known.unwrap_or_else(|| Index::new(self.interval()));
         let (pos, mut at) = index.rewind().unwrap_or((0, segment.base));
         let mut pos = u64::from(pos);
-        let mut done = Ok(());
+        let mut done = Ok(false);
         // The writer continues during the scan; its new batches are scanned too.
-        while pos < segment.size.get() && done.is_ok() {
+        while let Ok(is_long) = done
+            && pos < segment.size.get()
+        {
+            let Scans { short, long } = &*self.shared.scans;
+            let _turn = if is_long { long } else { short }.take().await;
             let mut walk = self.walk(segment, pos, at).await?;
-            done = self.index_rest(&mut walk, &mut index).await;
+            done = self.index_some(&mut walk, &mut index, is_long).await;
             (pos, at) = (walk.pos(), walk.at());
         }
         segment.indexed.set(pos);
         *segment.index.borrow_mut() = Some(index);
-        done
+        done.map(drop)
     }
 
-    async fn index_rest(&self, walk: &mut Walk<E>, index: &mut Index) -> Result<(), ReadError> {
-        while let Some(found) = self.step(walk).await? {
+    /// Scans for one turn. Only the first batch may be long, and only if `takes_long`. Returns whether it
+    /// stopped before a long batch.
+    async fn index_some(
+        &self,
+        walk: &mut Walk<E>,
+        index: &mut Index,
+        takes_long: bool,
+    ) -> Result<bool, ReadError> {
+        let begun = walk.pos();
+        while walk.pos() - begun < SCAN_BYTES_MAX as u64 {
+            let is_owed = takes_long && walk.pos() == begun;
+            if !is_owed && walk.is_before_long(Offset::ZERO, SCAN_BYTES_MAX).await? {
+                return Ok(true);
+            }
+            let Some(found) = self.step(walk).await? else { break };
             let (batch, len) = (found.batch(), found.range.len() as u32);
             index.on_batch(batch.base_offset(), found.pos as u32, len, batch.max_timestamp());
             Ended::by(&batch).into_iter().for_each(|ended| index.on_marker(ended));
             self.env.turn().await;
         }
-        Ok(())
+        Ok(false)
     }
 
     /// How many bytes lie between two entries.

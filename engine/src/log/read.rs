@@ -137,7 +137,7 @@ impl<E: Env> Walk<E> {
     }
 
     /// Whether the next batch is not in memory, and is too long to be worth reading for `bytes_max` from `from`.
-    async fn is_before_long(&mut self, from: Offset, bytes_max: usize) -> io::Result<bool> {
+    pub async fn is_before_long(&mut self, from: Offset, bytes_max: usize) -> io::Result<bool> {
         if self.has_next() {
             return Ok(false);
         }

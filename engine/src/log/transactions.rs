@@ -150,6 +150,7 @@ impl<E: Env> Inner<E> {
                 Some(end) if more => at = end,
                 _ => return Ok(()),
             }
+            self.env.turn().await;
         }
     }
 

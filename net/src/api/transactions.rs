@@ -25,7 +25,7 @@ use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::hosted::groups::OFFSETS_TOPIC;
-use crate::hosted::transactions::TRANSACTIONS_TOPIC;
+use crate::hosted::transactions::{TRANSACTIONS_TOPIC, is_same_topic};
 use crate::hosted::{self, ask, ask_partition, markers, patterns};
 use crate::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use crate::wire::add_partitions_to_txn::{
@@ -161,6 +161,7 @@ async fn add<E: NetEnv>(
     }
     let known = |topic: AddPartitionsToTxnTopic<'_>| {
         authorize_topic(context, topic.name).is_ok()
+            && is_same_topic(image, topic.name, topic.topic_id)
             && topic.partitions.iter().all(|index| exists(image, topic.name, index))
     };
     if !transaction.topics.iter().all(known) {

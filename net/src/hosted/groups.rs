@@ -160,7 +160,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
                 tenant: by.tenant,
                 transactional_id: by.transactional_id,
                 producer: by.producer,
-                partitions: vec![(OFFSETS_TOPIC.to_owned(), vec![id.partition.0])],
+                partitions: vec![(OFFSETS_TOPIC.to_owned(), id.topic, vec![id.partition.0])],
                 adds: by.bumps,
             };
             match verification::confirm_patiently(shard, &ask).await {

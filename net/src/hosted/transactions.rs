@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use coordinator::image::Image;
 use coordinator::journal::Journal;
 use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
@@ -11,7 +12,7 @@ use coordinator::transaction::request::{
     AddPartitions, Missing, Producer, Reply, Request, WriteMarkers,
 };
 use engine::env::Queue;
-use engine::ids::TopicPartition;
+use engine::ids::{TopicId, TopicPartition};
 
 use super::{Host, Hosted, InternalTopic, ask_partition, locate, markers};
 use crate::broker::deadline::in_time;
@@ -84,7 +85,7 @@ pub struct Confirm {
     /// The producer.
     pub producer: Producer,
     /// The partitions, by topic.
-    pub partitions: Vec<(String, Vec<i32>)>,
+    pub partitions: Vec<(String, TopicId, Vec<i32>)>,
     /// The client speaks `transaction.version` 2, so the coordinator adds the partitions. Otherwise
     /// the client adds them, and the coordinator only verifies that it did.
     pub adds: bool,
@@ -102,10 +103,14 @@ pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missin
         let _place = place.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         return confirm_there(shard, leader, &ask).await;
     }
+    let image = shard.image();
+    if !ask.partitions.iter().all(|(name, id, _)| is_same_topic(&image, name, *id)) {
+        return Err(ErrorCode::CoordinatorNotAvailable);
+    }
     let add = AddPartitions {
         transactional_id: ask.transactional_id,
         producer: ask.producer,
-        partitions: ask.partitions,
+        partitions: ask.partitions.into_iter().map(|(name, _, all)| (name, all)).collect(),
         verify_only: !ask.adds,
     };
     let request = Request::AddPartitions(vec![add]);
@@ -118,13 +123,22 @@ pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missin
     }
 }
 
+/// Whether the coordinator's image and a leader mean the same topic by a name. An older leader gives no id.
+///
+/// Markers go by name. A coordinator that has not seen yet that a topic was created again would write them to the
+/// deleted topic, or nowhere. The transaction would stay open in the new one for good.
+pub(crate) fn is_same_topic(image: &Image, name: &str, id: TopicId) -> bool {
+    id == TopicId::ZERO || image.topic(name).is_some_and(|topic| topic.id == id)
+}
+
 async fn confirm_there<E: NetEnv>(
     shard: &Shard<E>,
     leader: engine::ids::BrokerId,
     ask: &Confirm,
 ) -> Result<Missing, ErrorCode> {
-    let topics = ask.partitions.iter().map(|(name, partitions)| AddPartitionsToTxnTopic {
+    let topics = ask.partitions.iter().map(|(name, id, partitions)| AddPartitionsToTxnTopic {
         name,
+        topic_id: *id,
         partitions: partitions.as_slice().into(),
     });
     let transaction = AddPartitionsToTxnTransaction {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coordinator::transaction::request::Producer;
 use engine::batch::{self, Header};
-use engine::ids::{PartitionIndex, TopicPartition};
+use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use replication::partition::{Guard, Verification};
 
 use crate::broker::errors;
@@ -72,11 +72,12 @@ pub async fn verify<'r, E: NetEnv>(
         }
     }
     let Some(&(_, by, _)) = needed.first() else { return verified };
-    let mut partitions: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    let mut partitions: BTreeMap<(&str, TopicId), Vec<i32>> = BTreeMap::new();
     for (id, ..) in &needed {
-        partitions.entry(&names[id]).or_default().push(id.partition.0);
+        partitions.entry((&names[id], id.topic)).or_default().push(id.partition.0);
     }
-    let partitions = partitions.into_iter().map(|(name, all)| (name.to_owned(), all)).collect();
+    let partitions =
+        partitions.into_iter().map(|((name, id), all)| (name.to_owned(), id, all)).collect();
     let ask = Confirm {
         tenant,
         transactional_id: transactional_id.to_owned(),

@@ -6,6 +6,8 @@
 
 use std::borrow::Cow;
 
+use engine::ids::TopicId;
+
 use super::message::message;
 use super::{Array, ErrorCode};
 
@@ -46,6 +48,8 @@ message! {
         name: &'a str,
         /// Their numbers.
         partitions: Array<'a, i32>,
+        /// Ringbolt's own: the topic that the partitions' leader knows by that name.
+        topic_id: TopicId [4.., tag 10_000],
     }
 
     /// Whether they were added.

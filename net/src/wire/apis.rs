@@ -187,7 +187,7 @@ apis! {
         "Lists SCRAM users and their mechanisms."
     51 AlterUserScramCredentials 0..=0 flexible 0, Decides:
         "Sets and deletes SCRAM credentials."
-    55 DescribeQuorum 0..=2 flexible 0:
+    55 DescribeQuorum 0..=2 flexible 0, Gathers:
         "Describes the members of the metadata quorum and their progress."
     57 UpdateFeatures 0..=2 flexible 0, Decides:
         "Raises or lowers the cluster's feature levels."

@@ -75,6 +75,51 @@ fn batches_that_inflate_keep_nobody_waiting() {
     assert!(longest < WAIT_MAX, "{longest:?}");
 }
 
+#[test]
+fn indexes_of_many_segments_are_built_in_little_memory() {
+    const SEGMENTS: i32 = 40;
+    let data = tempfile::tempdir().expect("a directory");
+    let variables = [("RINGBOLT_MESSAGE_MAX_BYTES", "10000000"), ("RINGBOLT_SHARDS", "1")];
+    let mut broker = Broker::start_with(data.path(), &variables);
+    let mut client = broker.client();
+    create_with(&mut client, "t", SEGMENTS);
+    let batches = [1, 1, 8 * MIB].map(|len| {
+        let (mut builder, value) = (BatchBuilder::new(9 << 20), vec![0; len]);
+        let value = Some(&value[..]);
+        let record = NewRecord { timestamp: Timestamp(1), value, ..Default::default() };
+        builder.push(&record).expect("it has room");
+        builder.build().expect("uncompressed")
+    });
+    for (index, batch) in (0..SEGMENTS).flat_map(|at| batches.iter().map(move |it| (at, it))) {
+        assert_eq!(write_to(&mut client, index, batch).0, ErrorCode::None);
+    }
+    assert_eq!(broker.signal(Signal::SIGTERM), Some(0));
+    let mut remove = Command::new("find");
+    let removed = remove.arg(data.path()).args(["-name", "*.index", "-delete"]).status();
+    assert!(removed.expect("find runs").success());
+
+    let broker = Broker::start_with(data.path(), &variables);
+    let readers = (0..SEGMENTS * 3).map(|at| {
+        let (partition, fetch_offset) = (at % SEGMENTS, 1);
+        let one = fetch::RequestPartition {
+            partition,
+            fetch_offset,
+            partition_max_bytes: 100,
+            ..Default::default()
+        };
+        let topic =
+            fetch::RequestTopic { topic: "t", partitions: vec![one].into(), ..Default::default() };
+        let request = FetchRequest { topics: vec![topic].into(), ..Default::default() };
+        (connect(&broker), encode_request(&request, 11, 1, None).into_bytes())
+    });
+    let mut readers: Vec<_> = readers.collect();
+    readers.iter_mut().for_each(|(stream, frame)| stream.write_all(frame).expect("it reads"));
+    readers.iter_mut().for_each(|(stream, _)| stream.read_exact(&mut [0; 4]).expect("an answer"));
+    let peak = broker.peak_bytes() / MIB;
+    println!("{SEGMENTS} segments with a batch of 8 MiB: {peak} MiB");
+    assert!(peak < 150, "{peak} MiB");
+}
+
 /// A batch of one record, as an idempotent producer numbers it.
 fn numbered(id: i64, sequence: i32) -> Vec<u8> {
     let (id, epoch) = (ProducerId(id), ProducerEpoch(0));

@@ -182,7 +182,11 @@ fn transactions_that_end_together_write_their_markers_a_few_at_a_time() {
             let it = client.call_in(&init, 1).expect("an answer");
             (it.error_code == ErrorCode::None).then_some((it.producer_id, it.producer_epoch))
         });
-        let topic = AddPartitionsToTxnTopic { name: "t", partitions: (0..PARTITIONS).collect() };
+        let topic = AddPartitionsToTxnTopic {
+            name: "t",
+            partitions: (0..PARTITIONS).collect(),
+            ..Default::default()
+        };
         let add = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: transactional_id,
             v3_and_below_producer_id: producer_id,

@@ -1,7 +1,9 @@
 //! Transactions as single requests: which are refused, with which errors, and what operators see.
 
+use engine::ids::TopicId;
 use net::wire::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTransaction,
 };
 use net::wire::describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 use net::wire::end_txn::{EndTxnRequest, EndTxnResponse};
@@ -38,7 +40,8 @@ async fn add(on: &Connection, by: (i64, i16), partitions: &[i32]) -> Vec<ErrorCo
 }
 
 async fn add_of(on: &Connection, by: (i64, i16), name: &str, partitions: &[i32]) -> Vec<ErrorCode> {
-    let topics = [AddPartitionsToTxnTopic { name, partitions: partitions.into() }];
+    let topics =
+        [AddPartitionsToTxnTopic { name, partitions: partitions.into(), ..Default::default() }];
     let request = AddPartitionsToTxnRequest {
         v3_and_below_transactional_id: "id",
         v3_and_below_producer_id: by.0,
@@ -228,6 +231,38 @@ fn an_operator_may_abort_a_transaction_but_not_commit_it() {
             let response: WriteTxnMarkersResponse<'_> = answer.read();
             let topic = response.markers.first().and_then(|told| told.topics.first()).expect("one");
             assert_eq!(topic.partitions.first().expect("one").error_code, code);
+        }
+    });
+}
+
+#[test]
+fn a_coordinator_confirms_no_topic_that_it_knows_by_another_id() {
+    on_brokers(&[], async |client| {
+        let on = client.connect().await;
+        create(&on, "t", 1, &[]).await;
+        let request =
+            FindCoordinatorRequest { key: "id", key_type: TRANSACTION, ..Default::default() };
+        on.call(&request, 3).await;
+        let by = init(&on, "id", MINUTE_MS).await.expect("a producer");
+        assert_eq!(add(&on, by, &[0]).await, [ErrorCode::None]);
+        let created_again = (TopicId::random(1, 2), ErrorCode::OperationNotAttempted);
+        for (topic_id, expected) in [(TopicId::ZERO, ErrorCode::None), created_again] {
+            let topic = AddPartitionsToTxnTopic { name: "t", partitions: vec![0].into(), topic_id };
+            let transaction = AddPartitionsToTxnTransaction {
+                transactional_id: "id",
+                producer_id: by.0,
+                producer_epoch: by.1,
+                verify_only: true,
+                topics: vec![topic].into(),
+            };
+            let transactions = vec![transaction].into();
+            let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
+            let answer = on.call(&request, 5).await;
+            let response: AddPartitionsToTxnResponse<'_> = answer.read();
+            let result = response.results_by_transaction.first().expect("one transaction");
+            let topic = result.topic_results.first().expect("one topic");
+            let partition = topic.results_by_partition.first().expect("one partition");
+            assert_eq!(partition.partition_error_code, expected);
         }
     });
 }

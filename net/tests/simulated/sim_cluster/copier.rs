@@ -213,7 +213,11 @@ impl Copier {
     async fn add_partition(&self, by: Identity) -> Come<Step<()>> {
         let line = self.coordinator(TRANSACTION).await?;
         let partitions = [self.partition];
-        let topics = [AddPartitionsToTxnTopic { name: COPY, partitions: (&partitions).into() }];
+        let topics = [AddPartitionsToTxnTopic {
+            name: COPY,
+            partitions: (&partitions).into(),
+            ..Default::default()
+        }];
         let message = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: &self.transactional_id,
             v3_and_below_producer_id: by.id,
