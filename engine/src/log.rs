@@ -128,8 +128,10 @@ pub enum Aside {
     Look,
     /// Compressing a few megabytes: some 100 ms.
     Pack,
-    /// Compressing more; compaction: seconds.
+    /// Compressing more: seconds.
     Long,
+    /// Compacting a batch: seconds.
+    Compact,
 }
 
 /// The state that all logs of one shard share.
@@ -139,7 +141,7 @@ pub struct Shared<E: Env> {
     pub disk: Disk,
     journal: Rc<OnceCell<Journal<E>>>,
     /// Work on other threads, by [`Aside`].
-    aside: Rc<[Turns; 3]>,
+    aside: Rc<[Turns; 4]>,
     files: Rc<OpenFiles<E>>,
     scans: Rc<index_file::Scans>,
     /// Limits.
@@ -246,7 +248,7 @@ pub(crate) struct State<E: Env> {
     /// A compaction is running.
     pub compacting: bool,
     /// See [`Log::hold_tombstones`].
-    pub holds_tombstones: bool,
+    pub tombstones_held: Offset,
     /// Number of truncations. Data read while it changed may be gone.
     pub truncations: u64,
     /// Number of finished syncs and truncations.
@@ -539,7 +541,15 @@ impl<E: Env> Log<E> {
     pub fn retire(&self) {
         if self.is_open() {
             self.0.stop(Status::Retired);
+            // Its removal may be far away, and nobody needs a flush any more.
+            self.0.state.borrow().segments.iter().for_each(|segment| segment.let_go());
+            self.0.claim.take();
         }
+    }
+
+    /// Whether it was [retired](Log::retire).
+    pub fn is_retired(&self) -> bool {
+        self.0.state.borrow().status == Status::Retired
     }
 
     /// Closes the log cleanly: stops accepting batches, flushes all segments, and writes a
@@ -614,7 +624,7 @@ impl<E: Env> State<E> {
             flush_timer: false,
             truncating: false,
             compacting: false,
-            holds_tombstones: false,
+            tombstones_held: Offset::MAX,
             truncations: 0,
             rests: Watch::new(0),
             counters: Counters::default(),
@@ -663,7 +673,8 @@ impl<E: Env> State<E> {
             return false;
         }
         let active = self.active();
-        let full = pos + batch.size() as u64 > self.config.segment_bytes.min(SEGMENT_BYTES_MAX);
+        let full = pos + batch.size() as u64 > self.config.segment_bytes.min(SEGMENT_BYTES_MAX)
+            || active.index.borrow().as_ref().is_some_and(|index| index.is_full());
         let last = base.plus(u64::from(batch.last_offset_delta()));
         let far = last.since(active.base) > i32::MAX as u64;
         let latest = if batch.max_timestamp().0 >= 0 { batch.max_timestamp() } else { now };

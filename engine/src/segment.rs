@@ -160,6 +160,11 @@ impl<E: Env> Segment<E> {
         }
     }
 
+    /// Closes the file of a log that has ended, even if it is not flushed.
+    pub fn let_go(&self) {
+        self.file.take();
+    }
+
     /// Closes the file if it was not used since the last call (readers in flight keep theirs).
     pub fn rest(&self) {
         self.checked.forget();

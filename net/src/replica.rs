@@ -19,6 +19,7 @@ use engine::ids::{
 };
 use replication::messages::{AnswerPart, FetchAsk, FetchFault, FetchPart, Outcome, Position};
 use replication::role::PartitionEpoch;
+use replication::stream::Head;
 
 use crate::wire::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, ForgottenTopic, ReplicaState, RequestPartition,
@@ -85,6 +86,7 @@ fn request_part(ask: &FetchAsk, part: &FetchPart) -> RequestPartition {
         durable_end: part.durable_end.to_wire(),
         log_start_offset: part.log_start.to_wire(),
         partition_epoch: part.partition_epoch.0,
+        cleaned: part.cleaned.to_wire(),
         ..Default::default()
     }
 }
@@ -109,6 +111,7 @@ pub fn decode_ask(request: &FetchRequest<'_>) -> Option<FetchAsk> {
                 position: position.map(|offset| Position { offset, last_epoch }),
                 durable_end: Offset::from_wire(part.durable_end)?,
                 log_start: Offset::from_wire(part.log_start_offset).unwrap_or(Offset::MAX),
+                cleaned: Offset::from_wire(part.cleaned).unwrap_or(Offset::MAX),
             });
         }
     }
@@ -162,8 +165,7 @@ fn fault_of(part: &ResponsePartition<'_>) -> FetchFault {
 /// A response part in wire form; `records` bytes are announced under `slot`.
 fn encode_part<'a>(
     id: TopicPartition,
-    high_watermark: Offset,
-    log_start: Offset,
+    Head { high_watermark, log_start, cleaned }: Head,
     outcome: &Outcome<usize>,
     slot: u32,
 ) -> ResponsePartition<'a> {
@@ -172,6 +174,7 @@ fn encode_part<'a>(
         high_watermark: high_watermark.to_wire(),
         last_stable_offset: high_watermark.to_wire(),
         log_start_offset: log_start.to_wire(),
+        cleaned: cleaned.to_wire(),
         records: Some(Records::Here(&[])),
         ..Default::default()
     };
@@ -220,7 +223,8 @@ pub fn decode_answer<'a>(response: &FetchResponse<'a>) -> Vec<AnswerPart<&'a [u8
                 }
                 _ => (Offset::ZERO, Offset::ZERO, Outcome::Failed(fault_of(&part))),
             };
-            parts.push(AnswerPart { id, high_watermark, log_start, outcome });
+            let cleaned = Offset::from_wire(part.cleaned).unwrap_or(Offset::MAX);
+            parts.push(AnswerPart { id, high_watermark, log_start, cleaned, outcome });
         }
     }
     parts

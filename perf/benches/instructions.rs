@@ -201,6 +201,7 @@ fn isr_step((mut leader, epochs): (Leader, Epochs)) -> (Leader, Epochs) {
         let position = Some(view(&epochs, 0).position());
         let part = FetchPart {
             log_start: Offset::ZERO,
+            cleaned: Offset::ZERO,
             id: id(),
             leader_epoch: LeaderEpoch(1),
             partition_epoch: PartitionEpoch::default(),

@@ -30,6 +30,8 @@ pub struct Follower {
     /// At most the log's end. Falls only when the log is cut below it, which a clean election
     /// never asks for.
     high_watermark: Offset,
+    /// Every replica has compacted everything below, by the last response in this version.
+    cleaned: Offset,
     /// The log is being truncated or restarted, so responses to earlier requests do not count.
     truncating: bool,
     /// Failures in a row.
@@ -73,6 +75,7 @@ impl Follower {
             epoch: assignment.leader_epoch,
             partition_epoch: assignment.partition_epoch,
             high_watermark,
+            cleaned: Offset::ZERO,
             truncating: false,
             failures: 0,
             trusts_log: false,
@@ -95,6 +98,11 @@ impl Follower {
         self.high_watermark
     }
 
+    /// The offset below which every replica is known to have compacted its log.
+    pub fn cleaned(&self) -> Offset {
+        self.cleaned
+    }
+
     /// Whether the log is being truncated.
     pub fn is_truncating(&self) -> bool {
         self.truncating
@@ -106,7 +114,7 @@ impl Follower {
 
     /// The partition has a new version in the same leader epoch.
     pub fn on_version(&mut self, partition_epoch: PartitionEpoch) {
-        self.partition_epoch = partition_epoch;
+        (self.partition_epoch, self.cleaned) = (partition_epoch, Offset::ZERO);
     }
 
     /// This partition's entry for a fetch request, position included.
@@ -120,6 +128,7 @@ impl Follower {
             position: Some(Position { last_epoch, ..position }),
             durable_end: self.promise(view),
             log_start: view.start,
+            cleaned: view.start,
         }
     }
 
@@ -141,6 +150,9 @@ impl Follower {
         let zombie = epoch != self.epoch && !self.config.has(Mutant::ObeyZombies);
         if zombie || self.truncating {
             return Step::Ignore;
+        }
+        if let Outcome::Records(_) = answer.outcome {
+            self.cleaned = answer.cleaned;
         }
         match &answer.outcome {
             Outcome::Records(Some(_)) => Step::Append,

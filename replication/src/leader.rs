@@ -87,6 +87,8 @@ struct Peer {
     promise: Offset,
     /// Its durable start, as of its last fetch.
     log_start: Offset,
+    /// How far it had compacted its log then.
+    cleaned: Offset,
     /// When the replica last reached the log end, or the log end as of its previous fetch.
     caught_up_at: Instant,
     /// The leader has proposed an ISR without it, and it has not caught up since.
@@ -105,6 +107,7 @@ impl Peer {
             fits: false,
             promise: Offset::ZERO,
             log_start: Offset::ZERO,
+            cleaned: Offset::ZERO,
             caught_up_at: now,
             is_late: false,
             fetched: None,
@@ -255,6 +258,11 @@ impl Leader {
         followers.map(|peer| peer.log_start).fold(own, Offset::min)
     }
 
+    /// The offset below which every other replica has compacted its log.
+    pub fn cleaned(&self) -> Offset {
+        self.peers.values().map(|peer| peer.cleaned).fold(Offset::MAX, Offset::min)
+    }
+
     /// Whether the partition has other replicas.
     pub fn has_followers(&self) -> bool {
         !self.peers.is_empty()
@@ -361,6 +369,7 @@ impl Leader {
             None => peer.promise = peer.promise.max(part.durable_end),
         }
         (peer.promise, peer.log_start) = (peer.promise.min(end), part.log_start);
+        peer.cleaned = part.cleaned;
         let caught_up = match peer.fetched {
             _ if peer.promise >= end => Some(now),
             Some((at, end)) if peer.promise >= end => Some(at),

@@ -91,6 +91,8 @@ pub struct FetchPart {
     pub durable_end: Offset,
     /// The follower has durably deleted everything below. [`Offset::MAX`] from a release that does not say.
     pub log_start: Offset,
+    /// The follower has compacted everything below; likewise.
+    pub cleaned: Offset,
 }
 
 /// A partition's entry together with its sender, as the leader receives it.
@@ -113,6 +115,8 @@ pub struct AnswerPart<B> {
     pub high_watermark: Offset,
     /// The leader's first readable offset; 0 with a failure.
     pub log_start: Offset,
+    /// Every replica has compacted everything below. [`Offset::MAX`] from a release that does not say.
+    pub cleaned: Offset,
     /// The batches, a divergence or an error.
     pub outcome: Outcome<B>,
 }

@@ -467,9 +467,10 @@ impl<E: Env> Partition<E> {
     }
 
     /// Compacts the log below the last stable offset, if its settings ask for that and it is
-    /// worthwhile. Runs on leaders and followers. Tombstones and markers stay while a replica is out of sync.
+    /// worthwhile. Runs on leaders and followers. Tombstones and markers stay while a replica needs them.
     pub async fn compact(&self, cleaner: &mut Cleaner) -> Result<Option<Compacted>, CompactError> {
-        self.0.log.hold_tombstones(!self.0.replica.borrow().are_all_in_sync());
+        let needed = self.0.replica.borrow().needs_tombstones_from(self.0.log.cleaned());
+        self.0.log.hold_tombstones(needed);
         self.0.log.compact(cleaner, self.last_stable_offset()).await
     }
 

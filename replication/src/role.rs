@@ -82,9 +82,21 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Whether each assigned replica is in the ISR, as far as the controller has told.
-    pub fn are_all_in_sync(&self) -> bool {
-        self.assignment.as_ref().is_some_and(|it| it.replicas.iter().all(|id| it.isr.contains(id)))
+    /// The offset from which this replica must keep tombstones and markers, if it has compacted its log below
+    /// `cleaned`.
+    ///
+    /// A replica that is out of sync may lack them. One that has not compacted as far may have the records that
+    /// they end. It could give those to a new replica, which then gets the rest of the log from this one.
+    pub fn needs_tombstones_from(&self, cleaned: Offset) -> Offset {
+        let Some(known) = &self.assignment else { return Offset::ZERO };
+        let by_others = match &self.role {
+            Role::Leader(leader) if !leader.has_followers() => return Offset::MAX,
+            Role::Leader(leader) => leader.cleaned(),
+            Role::Follower(follower) => follower.cleaned(),
+            Role::Standby => Offset::ZERO,
+        };
+        let are_in_sync = known.replicas.iter().all(|id| known.isr.contains(id));
+        if are_in_sync && by_others >= cleaned { cleaned } else { Offset::ZERO }
     }
 
     /// The replica of a broker that has just opened its log, whose records below `high_watermark` were committed.

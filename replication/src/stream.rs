@@ -52,12 +52,14 @@ struct Cursor {
 }
 
 /// The offsets that a follower receives along with a partition's batches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Head {
     /// The leader's high watermark.
     pub high_watermark: Offset,
     /// The leader's first readable offset.
     pub log_start: Offset,
+    /// Every replica has compacted everything below.
+    pub cleaned: Offset,
 }
 
 /// Why a cursor was stopped.

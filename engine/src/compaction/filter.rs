@@ -63,6 +63,8 @@ pub struct Filter {
     map: Arc<KeyMap>,
     aborts: Arc<Aborts>,
     now: Timestamp,
+    /// No tombstone and no marker from this offset on is removed.
+    held_from: Offset,
     /// The delete horizon for a batch that keeps tombstones.
     horizon: Option<Timestamp>,
     producers: BTreeMap<ProducerId, LastWritten>,
@@ -94,6 +96,7 @@ impl Filter {
             map,
             aborts,
             now,
+            held_from: Offset::MAX,
             horizon,
             producers,
             in_transaction,
@@ -103,16 +106,15 @@ impl Filter {
         }
     }
 
-    /// Removes no tombstone and no marker, if a replica may still lack them.
-    pub(crate) fn holding(mut self, holds: bool) -> Filter {
-        self.now = if holds { Timestamp(i64::MIN) } else { self.now };
-        self
+    /// Removes no tombstone and no marker `from` an offset on, because a replica may still need them.
+    pub(crate) fn holding(self, from: Offset) -> Filter {
+        Filter { held_from: from, ..self }
     }
 
     /// Goes on after segments that stay as they are. They may have the records of later tombstones and
     /// markers, so none of those is removed, or gets a horizon.
     pub(crate) fn after_gap(self) -> Filter {
-        Filter { horizon: None, ..self.holding(true) }
+        Filter { horizon: None, ..self.holding(Offset::ZERO) }
     }
 
     /// Removes tombstones before their horizon ([`Mutant::RemoveMarksEarly`]).
@@ -149,7 +151,8 @@ impl Filter {
         if batch.record_count() == 0 {
             return Ok(if stays { Fate::Whole } else { Fate::Gone });
         }
-        let due = batch.delete_horizon().is_some_and(|horizon| horizon <= self.now) || self.hasty;
+        let is_old = batch.delete_horizon().is_some_and(|horizon| horizon <= self.now);
+        let due = (is_old && batch.last_offset() < self.held_from) || self.hasty;
         let aborted = batch.last_offset() < self.map.known_to() && self.aborts.hold(batch);
         if aborted || ended && due {
             return Ok(without(stays));

@@ -85,7 +85,9 @@ pub enum CompactError {
     #[error("the log changed meanwhile")]
     Interrupted,
     /// See [`Cleaner::giving_up`].
-    #[error("its batches decompress to more than {RATIO_MAX} times their size")]
+    #[error(
+        "its batches decompress to more than {RATIO_MAX} times their size, or grow when rewritten"
+    )]
     Costly,
     /// The device failed.
     #[error("compaction failed: {0}")]
@@ -110,7 +112,7 @@ struct Round<'a, E: Env> {
     /// How often the log had been truncated when it was looked at.
     truncations: u64,
     /// See [`Log::hold_tombstones`].
-    holds_tombstones: bool,
+    tombstones_held: Offset,
     gives_up: bool,
     /// The bytes that it may still decompress; none once it is costly.
     credit: Cell<Option<u64>>,
@@ -143,10 +145,10 @@ impl<E: Env> Log<E> {
         Ok(Some(done))
     }
 
-    /// Makes the next rounds keep tombstones and markers beyond their horizon, or ends that. A replica
-    /// that is away may have their records. Without them it would serve those for good.
-    pub fn hold_tombstones(&self, holds: bool) {
-        self.0.state.borrow_mut().holds_tombstones = holds;
+    /// Makes the next rounds keep tombstones and markers `from` an offset on, even beyond their horizon;
+    /// [`Offset::MAX`] ends that. Another replica may have their records, and would serve those for good.
+    pub fn hold_tombstones(&self, from: Offset) {
+        self.0.state.borrow_mut().tombstones_held = from;
     }
 
     /// First offset that was not compacted yet; the log start at the least.
@@ -186,7 +188,7 @@ impl<E: Env> Inner<E> {
             let segments: Vec<_> = all.iter().take(count).cloned().collect();
             (segments, ends, state.config.clone(), state.cleaned)
         };
-        let holds_tombstones = self.state.borrow().holds_tombstones;
+        let tombstones_held = self.state.borrow().tombstones_held;
         let done = Compacted { cleaned, ..Compacted::default() };
         let (log, now, behind, extents) = (self, self.env.wall(), 0, Vec::new());
         let mut round = Round {
@@ -197,7 +199,7 @@ impl<E: Env> Inner<E> {
             extents,
             behind,
             truncations,
-            holds_tombstones,
+            tombstones_held,
             gives_up,
             credit: Cell::new(Some(INFLATED_EXTRA_BYTES_MAX)),
             done,
@@ -280,7 +282,7 @@ impl<E: Env> Round<'_, E> {
         let retention = self.config.delete_retention_ms;
         let producers = self.producers(map.known_to(), &written);
         let mut filter = Filter::new(&map, &aborts, self.now, retention, producers)
-            .holding(self.holds_tombstones)
+            .holding(self.tombstones_held)
             .hasty(hasty)
             .blind(self.log.shared.bounds.has(Mutant::RemoveMarkersEarly));
         let segment_bytes = self.config.segment_bytes.min(SEGMENT_BYTES_MAX);
@@ -388,7 +390,8 @@ impl<E: Env> Round<'_, E> {
             (its, learnt, scratch.take_inflated())
         };
         let (learnt, inflated);
-        (*map, learnt, inflated) = self.log.shared.aside(&self.log.env, Aside::Long, learn).await;
+        (*map, learnt, inflated) =
+            self.log.shared.aside(&self.log.env, Aside::Compact, learn).await;
         self.charge(0, inflated);
         learnt
     }
@@ -408,7 +411,8 @@ impl<E: Env> Round<'_, E> {
             (its, fate, scratch.take_inflated())
         };
         let (fate, inflated);
-        (*filter, fate, inflated) = self.log.shared.aside(&self.log.env, Aside::Long, decide).await;
+        (*filter, fate, inflated) =
+            self.log.shared.aside(&self.log.env, Aside::Compact, decide).await;
         self.charge(0, inflated);
         fate
     }
@@ -495,6 +499,11 @@ impl<E: Env> Round<'_, E> {
                     Fate::Empty(bytes) => bytes,
                     Fate::Gone => &[],
                 };
+                // A rewrite with a smaller window than the producer's may grow thirtyfold.
+                self.charge(
+                    0,
+                    RATIO_MAX * bytes.len().saturating_sub(found.range.len()) as u64 / 2,
+                );
                 if !bytes.is_empty() && !self.has_room(output, bytes.len() as u64, old_bytes) {
                     return Err(CompactError::NoSpace);
                 }

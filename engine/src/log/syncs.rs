@@ -114,9 +114,11 @@ impl<E: Env> Inner<E> {
             self.start_sync();
         }
         if let Some(after) = timer {
-            let (env, log) = (self.env.clone(), self.me.clone());
+            let (env, log, flushed) = (self.env.clone(), self.me.clone(), self.flushed.clone());
             self.env.spawn(Queue::Background, async move {
-                env.sleep_until(env.now().after(after)).await;
+                // The watch is closed when the log ends. `flush.ms` may be years.
+                let ended = async { _ = flushed.reach(u64::MAX).await };
+                futures_lite::future::or(env.sleep_until(env.now().after(after)), ended).await;
                 if let Some(log) = log.upgrade() {
                     log.state.borrow_mut().flush_timer = false;
                     log.start_sync();

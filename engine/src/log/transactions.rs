@@ -145,7 +145,7 @@ impl<E: Env> Inner<E> {
                 .index
                 .borrow()
                 .as_ref()
-                .is_none_or(|index| index.ended_from(at).iter().all(&mut tell));
+                .is_none_or(|index| index.ended_from(at).all(|ended| tell(&ended)));
             match end {
                 Some(end) if more => at = end,
                 _ => return Ok(()),

@@ -12,7 +12,7 @@
 use zerocopy::byteorder::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::markers::{self, Ended};
+use super::markers::{self, Ended, MARKERS_MAX, Markers};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 
@@ -44,7 +44,7 @@ pub struct Index {
     /// Largest batch timestamp.
     max: Option<Timestamp>,
     /// How transactions ended, by offset.
-    ended: Vec<Ended>,
+    ended: Markers,
 }
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -75,7 +75,13 @@ impl Index {
     /// [`INTERVAL_BYTES_MAX`], because each read walks so far.
     pub fn new(interval_bytes: u32) -> Index {
         let interval = interval_bytes.clamp(1, INTERVAL_BYTES_MAX);
-        Index { entries: Vec::new(), interval, since_entry: 0, max: None, ended: Vec::new() }
+        Index {
+            entries: Vec::new(),
+            interval,
+            since_entry: 0,
+            max: None,
+            ended: Markers::default(),
+        }
     }
 
     /// Notes the batch that was appended at `pos`. Positions and offsets only rise.
@@ -97,8 +103,13 @@ impl Index {
     }
 
     /// The markers at or after `from`.
-    pub fn ended_from(&self, from: Offset) -> &[Ended] {
-        &self.ended[self.ended.partition_point(|ended| ended.at < from)..]
+    pub fn ended_from(&self, from: Offset) -> impl Iterator<Item = Ended> {
+        self.ended.since(from)
+    }
+
+    /// Whether the segment must end, because it has [`MARKERS_MAX`] markers.
+    pub fn is_full(&self) -> bool {
+        self.ended.len() >= MARKERS_MAX
     }
 
     /// Where to start scanning for the batch that holds `offset`: the position and base offset of
@@ -142,7 +153,7 @@ impl Index {
     pub fn rewind(&mut self) -> Option<(u32, Offset)> {
         let last = self.entries.last();
         let until = last.map_or(Offset::ZERO, |entry| entry.offset);
-        self.ended.truncate(self.ended.partition_point(|ended| ended.at < until));
+        self.ended.truncate(until);
         self.max = last.map(|entry| entry.max_before);
         self.since_entry = 0;
         last.map(|entry| (entry.pos, entry.offset))
@@ -156,13 +167,13 @@ impl Index {
             return None;
         }
         let last = self.entries[count - 1].offset;
-        let ended = &self.ended[..self.ended.partition_point(|ended| ended.at < last)];
+        let ended = || self.ended.since(Offset::ZERO).take_while(|ended| ended.at < last);
         let mut head = Head {
             magic: MAGIC.into(),
             version: VERSION.into(),
             base: base.value().into(),
             count: (count as u32).into(),
-            ended: (ended.len() as u32).into(),
+            ended: (ended().count() as u32).into(),
             crc: 0.into(),
         };
         let mut bytes = Vec::with_capacity(size_of::<Head>() + count * size_of::<Row>());
@@ -175,7 +186,7 @@ impl Index {
             };
             bytes.extend_from_slice(row.as_bytes());
         }
-        for ended in ended {
+        for ended in ended() {
             bytes.extend_from_slice(markers::Row::from(ended).as_bytes());
         }
         head.crc = crc32c::crc32c(&bytes).into();

@@ -5,13 +5,16 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::batch::{BatchBuilder, NewRecord, check_trusted};
+use engine::batch::{BatchBuilder, Marker, NewRecord, Producer, check_trusted};
 use engine::config::LogConfig;
 use engine::env::Env;
 use engine::env::sim::{Fault, Node, OpKind, Sim, SimEnv};
-use engine::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+use engine::ids::{
+    LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition,
+};
 use engine::journal::{Journal, Limits};
 use engine::log::{Bounds, Log, Shared};
+use engine::segment::markers::MARKERS_MAX;
 use engine::time::Timestamp;
 use futures_lite::future::poll_once;
 
@@ -173,4 +176,43 @@ fn logs_that_all_roll_at_once_get_on_with_few_descriptors() {
         })
         .expect("it runs");
     }
+}
+
+#[test]
+fn a_segment_ends_at_its_limit_of_markers() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let by = Producer { id: ProducerId(1), epoch: ProducerEpoch(0), base_sequence: None };
+        let marker = BatchBuilder::marker(Marker::Abort, by, 0, Timestamp(1));
+        let marker = marker.build().expect("uncompressed");
+        let marker = check_trusted(&marker).expect("sound");
+        (0..MARKERS_MAX).for_each(|_| _ = log.append(&marker, LeaderEpoch(0)).expect("taken"));
+        assert_eq!(segments(&node), 1);
+        log.append(&marker, LeaderEpoch(0)).expect("taken");
+        assert_eq!(segments(&node), 2);
+    })
+    .expect("it runs");
+}
+
+#[test]
+fn a_retired_log_holds_no_descriptor() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    node.disk().set_open_files_max(10);
+    let env = node.env();
+    node.run(async {
+        let shared = Shared::new(Bounds::default());
+        let config = LogConfig { flush_messages: u64::MAX, ..LogConfig::default() };
+        let mut retired = Vec::new();
+        for index in 0..30 {
+            let log = open(&env, index, config, &shared).await;
+            append(&log, 1);
+            log.retire();
+            retired.push(log);
+        }
+    })
+    .expect("it runs");
 }

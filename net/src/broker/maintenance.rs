@@ -14,6 +14,7 @@ use coordinator::controller::Request;
 use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
 use engine::log::{Cleaner, CompactError, ReadError};
+use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
@@ -147,6 +148,10 @@ const COMPACT_EVERY_MIN: Duration = Duration::from_millis(10);
 /// How long a shard waits before it asks again whether another one still compacts.
 const TURN_PAUSE: Duration = Duration::from_millis(100);
 
+/// After a round has failed in the costly lane, its log waits so many times as long as the round took. The
+/// next one may write gigabytes and fail again.
+const PAUSE_FACTOR: u32 = 100;
+
 /// A kilobyte can decompress to 30 MB. Topics with such batches are compacted beside all others, so
 /// that they delay only each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -182,6 +187,7 @@ async fn compact<E: NetEnv>(
     let mut dedupe_bytes = started.dedupe_bytes;
     let mut cleaner = new(dedupe_bytes);
     let mut more = false;
+    let mut paused: BTreeMap<TopicPartition, Instant> = BTreeMap::new();
     loop {
         let limits = shard.dynamic().limits;
         if limits.dedupe_bytes != dedupe_bytes {
@@ -200,6 +206,7 @@ async fn compact<E: NetEnv>(
         future::or(stopping, shard.env().sleep_until(next)).await;
         more = false;
         costly.borrow_mut().retain(|_, &mut id| shard.0.partitions.opened(id).is_some());
+        paused.retain(|_, until| shard.env().now() < *until);
         for (id, partition) in shard.0.partitions.all() {
             if shard.0.phase.stopping.value() > 0 {
                 return;
@@ -207,7 +214,9 @@ async fn compact<E: NetEnv>(
             if !shard.knows_time() {
                 break;
             }
-            if costly.borrow().contains_key(&id.topic) != (lane == Lane::Costly) {
+            if costly.borrow().contains_key(&id.topic) != (lane == Lane::Costly)
+                || paused.contains_key(&id)
+            {
                 continue;
             }
             let turn = loop {
@@ -219,6 +228,7 @@ async fn compact<E: NetEnv>(
                 }
                 shard.env().sleep_until(shard.env().now().after(TURN_PAUSE)).await;
             };
+            let begun = shard.env().now();
             let done = partition.compact(&mut cleaner).await;
             drop(turn);
             match done {
@@ -238,6 +248,10 @@ async fn compact<E: NetEnv>(
                         shard.0.partitions.on_error(&shard, id, error);
                     }
                     tracing::warn!(%id, %error, "a log was not compacted");
+                    if lane == Lane::Costly {
+                        let now = shard.env().now();
+                        paused.insert(id, now.after(now.since(begun) * PAUSE_FACTOR));
+                    }
                 }
             }
             shard.env().turn().await;

@@ -13,7 +13,7 @@ use engine::env::{Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
 use engine::log::moving::remove_mark;
 use engine::log::{Log, OpenError, ReadError};
-use engine::wait::Watch;
+use engine::wait::{Turns, Watch};
 use futures_lite::future;
 use replication::Partition;
 
@@ -26,6 +26,13 @@ use crate::env::NetEnv;
 
 /// Partitions that are closed concurrently. Their syncs share commits of the file system's journal.
 const CLOSING_MAX: usize = 32;
+
+/// Replicas that are removed concurrently after a reassignment. The journal's syncs wait for the same threads.
+const LEAVING_MAX: u64 = 2;
+
+/// While more partitions of deleted topics wait for their removal, each opening removes one first. Opening is
+/// faster than removing, so a client that creates and deletes topics would fill memory and disk otherwise.
+const DELETED_MAX: usize = 1_000;
 
 /// Pause before trying again to rebuild a damaged copy, when no other replica was complete.
 const RENEW_PAUSE: Duration = Duration::from_secs(5);
@@ -114,11 +121,15 @@ pub struct Partitions<E: NetEnv> {
     places: RefCell<BTreeMap<TopicPartition, Place<E>>>,
     /// Partitions whose local copy is damaged and must be rebuilt from another replica.
     damaged: RefCell<BTreeSet<TopicPartition>>,
+    /// Open partitions of deleted topics.
+    deleted: RefCell<BTreeSet<TopicPartition>>,
+    leaving: Turns,
 }
 
 impl<E: NetEnv> Partitions<E> {
     pub(crate) fn new() -> Partitions<E> {
-        Partitions { places: RefCell::default(), damaged: RefCell::default() }
+        let (places, damaged, deleted) = Default::default();
+        Partitions { places, damaged, deleted, leaving: Turns::private(LEAVING_MAX) }
     }
 
     /// The partition, if it is open: no waiting.
@@ -219,6 +230,10 @@ impl<E: NetEnv> Partitions<E> {
             opening.end(Place::Offline("its log directory is offline".into()));
             self.renew_soon(shard, id);
             return Ok(());
+        }
+        let deleted = self.deleted.borrow().last().copied();
+        if let Some(deleted) = deleted.filter(|_| self.deleted.borrow().len() > DELETED_MAX) {
+            self.purge_one(shard, deleted).await;
         }
         let config = Rc::new(shard.log_config(&topic));
         let (dir, shared) = shard.0.stores.of(id);
@@ -393,6 +408,7 @@ impl<E: NetEnv> Partitions<E> {
     pub(crate) fn give_up(&self, shard: &Shard<E>, id: TopicPartition) {
         if let Some(partition) = self.opened(id) {
             partition.retire();
+            roles::apply_soon(shard, id);
         }
         let shard = shard.clone();
         shard.env().clone().spawn(Queue::Background, async move {
@@ -405,7 +421,9 @@ impl<E: NetEnv> Partitions<E> {
             // The partition may be assigned back and reopened before this task runs.
             let is_new =
                 || partitions.opened(id).is_some_and(|partition| partition.log().is_open());
+            let turn = partitions.leaving.take().await;
             partitions.remove_unless(&shard, id, || is_wanted() && is_new()).await;
+            drop(turn);
             if is_wanted() {
                 let _ = partitions.get(&shard, id).await;
             }
@@ -415,8 +433,9 @@ impl<E: NetEnv> Partitions<E> {
     /// The topic is gone from the image: no new request may reach its partitions. `purge` removes
     /// their files.
     pub(crate) fn forget(&self, topic: TopicId) {
-        for (_, partition) in self.of(topic) {
+        for (id, partition) in self.of(topic) {
             partition.retire();
+            self.deleted.borrow_mut().insert(id);
         }
     }
 
@@ -427,16 +446,20 @@ impl<E: NetEnv> Partitions<E> {
             self.places.borrow().range(first..=last).map(|(id, _)| *id).collect()
         };
         for id in ids {
-            let Some(_taken) = self.take_out(id, || false).await else { continue };
-            if shard.0.stores.place(id).is_none() {
-                continue;
-            }
+            self.purge_one(shard, id).await;
+        }
+        shard.0.stores.forget(topic);
+    }
+
+    async fn purge_one(&self, shard: &Shard<E>, id: TopicPartition) {
+        self.deleted.borrow_mut().remove(&id);
+        let _taken = self.take_out(id, || false).await;
+        if shard.0.stores.place(id).is_some() {
             let (dir, _) = shard.0.stores.of(id);
             if let Err(error) = remove_files(shard.env(), &dir).await {
                 tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted topic");
             }
         }
-        shard.0.stores.forget(topic);
     }
 
     /// Closes a partition and removes its files. It may come back with new files.

@@ -49,7 +49,9 @@ pub(crate) async fn apply_role<E: NetEnv>(
         if shard.0.partitions.is_damaged(id) && known.leader != Some(shard.options().me) {
             return;
         }
-        let _ = partition.assign(assignment(known)).await;
+        // A retired copy is about to be removed. As a follower it could rejoin the ISR before that.
+        let leader = known.leader.filter(|_| !partition.log().is_retired());
+        let _ = partition.assign(Assignment { leader, ..assignment(known) }).await;
         shard.groups().look(shard, id, partition);
         shard.transactions().look(shard, id, partition);
         if shard.image().offset() == image.offset() {

@@ -244,8 +244,7 @@ pub fn validate<E: NetEnv>(
 /// One partition's part of a response.
 struct Part {
     id: TopicPartition,
-    high_watermark: Offset,
-    log_start: Offset,
+    head: Head,
     outcome: Outcome<usize>,
     pieces: Vec<Piece>,
 }
@@ -315,8 +314,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
         }
         for (id, trouble) in self.session.stream.borrow_mut().take_troubles(seq) {
             let outcome = trouble.into();
-            let (high_watermark, log_start) = (Offset::ZERO, Offset::ZERO);
-            parts.push(Part { id, high_watermark, log_start, outcome, pieces: Vec::new() });
+            parts.push(Part { id, head: Head::default(), outcome, pieces: Vec::new() });
         }
         parts
     }
@@ -333,8 +331,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
                 if stream.on_read(read, next, head) {
                     let len: usize = pieces.iter().map(Piece::size).sum();
                     let outcome = Outcome::Records((len > 0).then_some(len));
-                    let Head { high_watermark, log_start } = head;
-                    parts.push(Part { id: read.id, high_watermark, log_start, outcome, pieces });
+                    parts.push(Part { id: read.id, head, outcome, pieces });
                 }
                 let replica = self.session.follower;
                 let wait = Wait { id: read.id, from: next, told: head, replica };
@@ -381,8 +378,8 @@ impl<E: NetEnv> ReplicaRequest<E> {
             let mut partitions = Vec::new();
             while let Some(part) = rest.next_if(|part| part.id.topic == topic) {
                 let slot = records.len() as u32;
-                let Part { id, high_watermark, log_start, outcome, pieces } = part;
-                partitions.push(encode_part(id, high_watermark, log_start, &outcome, slot));
+                let Part { id, head, outcome, pieces } = part;
+                partitions.push(encode_part(id, head, &outcome, slot));
                 records.push(pieces);
             }
             let partitions = partitions.into();

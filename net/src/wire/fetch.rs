@@ -96,6 +96,8 @@ message! {
         /// Also private: the version of the partition's metadata that the follower knows; -1 if not
         /// given.
         partition_epoch: i32 [12.., tag 10_001] = -1,
+        /// Also private: the follower has compacted its log below this offset; -1 if not given.
+        cleaned: i64 [12.., tag 10_002] = -1,
     }
 
     /// Partitions to remove from a session.
@@ -151,6 +153,8 @@ message! {
         current_leader: LeaderIdAndEpoch [12.., tag 1],
         /// The snapshot to fetch instead (metadata log only).
         snapshot_id: SnapshotId [12.., tag 2],
+        /// Private, for a follower: every replica has compacted its log below this offset; -1 if not given.
+        cleaned: i64 [12.., tag 10_000] = -1,
         /// Aborted transactions in what was read; null for isolation level 0.
         aborted_transactions: Option<Array<'a, AbortedTransaction>>,
         /// The replica that the consumer should rather ask; -1 for this one.

@@ -132,13 +132,16 @@ const RENAMED: &[(&str, &str, &str)] = &[
 
 /// Fields of ours that are newer than the other codec, or private (which it passes on unread).
 const NEWER: &[(&str, &str)] = &[
+    ("AddPartitionsToTxnRequest", "topic_id"),
     ("ApiVersionsRequest", "cluster_id"),
     ("ApiVersionsRequest", "node_id"),
     ("DeleteGroupsResponse", "error_message"),
     ("DescribeLogDirsResponse", "is_cordoned"),
+    ("FetchRequest", "cleaned"),
     ("FetchRequest", "durable_end"),
     ("FetchRequest", "partition_epoch"),
     ("FetchRequest", "stream_seq"),
+    ("FetchResponse", "cleaned"),
     ("TxnOffsetCommitRequest", "topic_id"),
     ("TxnOffsetCommitResponse", "topic_id"),
     ("WriteTxnMarkersRequest", "transaction_version"),

@@ -18,6 +18,7 @@ fn at(millis: u64) -> Instant {
 fn standing(partition: i32, end: u64, durable: u64) -> FetchPart {
     FetchPart {
         log_start: Offset::ZERO,
+        cleaned: Offset::ZERO,
         id: id(partition),
         leader_epoch: LeaderEpoch(1),
         partition_epoch: PartitionEpoch(1),
@@ -31,6 +32,7 @@ fn answer(partition: i32) -> AnswerPart<u8> {
         id: id(partition),
         high_watermark: Offset::ZERO,
         log_start: Offset::ZERO,
+        cleaned: Offset::ZERO,
         outcome: Outcome::Records(Some(7)),
     }
 }

@@ -37,6 +37,7 @@ fn promise(leader: &mut Leader, durable: u64, position: Option<u64>, millis: u64
     let position = position.map(|at| Position { offset: Offset::new(at), last_epoch: None });
     let part = FetchPart {
         log_start: Offset::ZERO,
+        cleaned: Offset::ZERO,
         id,
         leader_epoch: LeaderEpoch(4),
         partition_epoch: PartitionEpoch(1),

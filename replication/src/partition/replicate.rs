@@ -12,7 +12,7 @@ use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError};
 use super::{Inner, Partition};
 use crate::fetcher::Delivery;
 use crate::follower::Step;
-use crate::leader::LogMatch;
+use crate::leader::{Leader, LogMatch};
 use crate::messages::{AnswerPart, FetchFault, FetchPart, Outcome, ReplicaFetch};
 use crate::stream::Head;
 
@@ -74,7 +74,9 @@ impl<E: Env> Partition<E> {
 
     /// The offsets that a replica receives along with batches.
     pub fn head(&self) -> Head {
-        Head { high_watermark: self.high_watermark(), log_start: self.log().start() }
+        let by_others = self.0.replica.borrow().leader().map_or(Offset::ZERO, Leader::cleaned);
+        let cleaned = by_others.min(self.log().cleaned());
+        Head { high_watermark: self.high_watermark(), log_start: self.log().start(), cleaned }
     }
 
     /// Reads up to the log's end for a replica whose last fetch fits.
@@ -261,7 +263,8 @@ impl<E: Env> Partition<E> {
     fn standing(&self) -> Option<FetchPart> {
         let id = self.log().identity();
         let standing = self.0.view(|replica, view| Some(replica.follower()?.standing(id, view)))?;
-        Some(FetchPart { log_start: self.log().stored_start(), ..standing })
+        let (log_start, cleaned) = (self.log().stored_start(), self.log().cleaned());
+        Some(FetchPart { log_start, cleaned, ..standing })
     }
 
     fn taken(&self) -> Accepted {

@@ -17,6 +17,7 @@ fn part(partition: i32, position: Option<u64>) -> FetchPart {
         position.map(|offset| Position { offset: Offset::new(offset), last_epoch: None });
     FetchPart {
         log_start: Offset::ZERO,
+        cleaned: Offset::ZERO,
         id: id(partition),
         leader_epoch: LeaderEpoch(1),
         partition_epoch: PartitionEpoch(1),
@@ -45,7 +46,11 @@ fn fits(stream: &mut Stream, ask: &FetchAsk) {
 }
 
 fn head(high_watermark: u64) -> Head {
-    Head { high_watermark: Offset::new(high_watermark), log_start: Offset::ZERO }
+    Head {
+        high_watermark: Offset::new(high_watermark),
+        log_start: Offset::ZERO,
+        cleaned: Offset::ZERO,
+    }
 }
 
 fn froms(stream: &Stream, seq: u64) -> Vec<(i32, u64)> {

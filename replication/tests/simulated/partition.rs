@@ -14,12 +14,13 @@ use engine::config::LogConfig;
 use engine::env::sim::{End, Fault, Node, OpKind, Random, Sim, SimEnv, seeds};
 use engine::env::{Env, Queue};
 use engine::ids::{
-    BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
+    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
     TopicPartition,
 };
 use engine::log::{AppendError, Bounds, Cleaner, Log, Shared};
 use engine::producers::{ProducerError, RETRY_MS};
 use engine::time::{Agreed, Clock, Timestamp};
+use replication::messages::{FetchPart, Position, ReplicaFetch};
 use replication::partition::{Lost, Refused};
 use replication::role::{Assignment, Change, PartitionEpoch};
 use replication::{Acks, Guard, Isolation, Marker, Partition, Ticket, Verification};
@@ -596,9 +597,9 @@ fn a_read_right_after_compaction_serves_no_removed_record() {
 }
 
 #[test]
-fn a_tombstone_stays_while_a_replica_is_away() {
+fn a_tombstone_stays_while_a_replica_is_away_or_has_not_compacted() {
     in_world(1, async |world, _| {
-        let partition = &world.partition;
+        let (partition, other, leader_epoch) = (&world.partition, BrokerId(2), LeaderEpoch(3));
         let (delete_retention_ms, min_dirty_ppm, segment_bytes) = (0, 0, 100);
         let config =
             LogConfig { delete_retention_ms, min_dirty_ppm, segment_bytes, ..LogConfig::default() };
@@ -607,28 +608,40 @@ fn a_tombstone_stays_while_a_replica_is_away() {
             let mut builder = BatchBuilder::new(u32::MAX);
             builder.push(&NewRecord { key: Some(key), value, ..NewRecord::default() }).unwrap();
             let bytes = builder.build().unwrap();
-            let ticket = partition.append(&check_trusted(&bytes).unwrap(), Acks::All).unwrap();
-            ticket.done().await.unwrap();
+            let _ = partition.append(&check_trusted(&bytes).unwrap(), Acks::All).unwrap();
             world.pause(1_000_000).await;
         };
         append(b"deleted", None).await;
-        for (version, replicas, left) in [(1, vec![ME, BrokerId(2)], 1), (2, vec![ME], 0)] {
-            let (leader_epoch, partition_epoch) = (LeaderEpoch(3), PartitionEpoch(version));
-            let away = Assignment {
-                leader: Some(ME),
-                leader_epoch,
-                partition_epoch,
-                replicas,
-                isr: vec![ME],
-            };
-            let _ = partition.assign(away).await;
+        let cases = [
+            (1, vec![ME], Offset::MAX, 1),
+            (2, vec![ME, other], Offset::ZERO, 1),
+            (3, vec![ME, other], Offset::MAX, 0),
+        ];
+        for (version, isr, cleaned, left) in cases {
+            let (partition_epoch, replicas) = (PartitionEpoch(version), vec![ME, other]);
+            let known =
+                Assignment { leader: Some(ME), leader_epoch, partition_epoch, replicas, isr };
+            let _ = partition.assign(known).await;
             for _ in 0..3 {
                 append(b"other", Some(b"value")).await;
+                let (id, end) = (partition.log().identity(), partition.log().end());
+                let part = FetchPart {
+                    id,
+                    leader_epoch,
+                    partition_epoch,
+                    position: Some(Position { offset: end, last_epoch: Some(leader_epoch) }),
+                    durable_end: end,
+                    log_start: Offset::ZERO,
+                    cleaned,
+                };
+                let fetch = ReplicaFetch { replica: other, broker_epoch: BrokerEpoch(1), part };
+                let _ = partition.on_replica_fetch(&fetch).expect("it follows");
                 partition.compact(&mut Cleaner::new(1_000)).await.unwrap().expect("it is dirty");
             }
             let limit = engine::log::Limit { bytes_max: 1, bound: Offset::MAX, at_least_one: true };
             let first = partition.log().read(Offset::ZERO, limit).await.unwrap();
-            assert_eq!(engine::batch::Batch::first(&first.slices[0]).unwrap().record_count(), left);
+            let count = engine::batch::Batch::first(&first.slices[0]).unwrap().record_count();
+            assert_eq!(count, left, "version {version}");
         }
     });
 }

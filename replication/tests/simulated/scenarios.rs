@@ -121,7 +121,8 @@ fn round(leader: &mut Side, follower: &mut Side, now: Instant) -> String {
         Err(fault) => Outcome::Failed(fault),
     };
     let high_watermark = head.0.max(leader.replica.high_watermark());
-    let answer = AnswerPart { id: part_id(0), high_watermark, log_start: head.1, outcome };
+    let answer =
+        AnswerPart { id: part_id(0), high_watermark, log_start: head.1, cleaned: head.1, outcome };
     let epoch = fetch.part.leader_epoch;
     carry_out(follower, epoch, &answer)
 }
@@ -363,6 +364,7 @@ fn b43_an_answer_of_another_leadership_is_ignored() {
         id: part_id(0),
         high_watermark: Offset::new(2),
         log_start: Offset::ZERO,
+        cleaned: Offset::ZERO,
         outcome: Outcome::Diverging(cut),
     };
     let _ = b.assign(assignment(C, 2, 2, &[B, C]));
@@ -382,6 +384,7 @@ fn b44_a_diverging_follower_shows_nothing_of_its_own() {
         id: part_id(0),
         high_watermark: Offset::new(7),
         log_start: Offset::ZERO,
+        cleaned: Offset::ZERO,
         outcome: Outcome::Diverging(parts),
     };
     let step = b.replica.on_answer(LeaderEpoch(2), &answer, &b.log.view());

@@ -376,5 +376,11 @@ async fn compose(
 fn part(head: replication::stream::Head, outcome: Outcome<Vec<u8>>) -> AnswerPart<Vec<u8>> {
     let failed = matches!(outcome, Outcome::Failed(FetchFault::NotLeader));
     let high_watermark = if failed { Default::default() } else { head.high_watermark };
-    AnswerPart { id: PART, high_watermark, log_start: head.log_start, outcome }
+    AnswerPart {
+        id: PART,
+        high_watermark,
+        log_start: head.log_start,
+        cleaned: head.cleaned,
+        outcome,
+    }
 }

@@ -60,6 +60,7 @@ impl Broker {
             let head = Head {
                 high_watermark: part.replica.high_watermark(),
                 log_start: Offset::new(part.log.start),
+                cleaned: Offset::ZERO,
             };
             let Some(leader) = part.replica.leader_mut() else {
                 stream.on_unreadable(&read, FetchFault::NotLeader);
@@ -86,14 +87,26 @@ impl Broker {
                 let records = (!entries.is_empty()).then_some(Records { base, entries });
                 let (high_watermark, log_start) = (head.high_watermark, head.log_start);
                 let outcome = Outcome::Records(records);
-                parts.push(AnswerPart { id: read.id, high_watermark, log_start, outcome });
+                parts.push(AnswerPart {
+                    id: read.id,
+                    high_watermark,
+                    log_start,
+                    cleaned: Offset::ZERO,
+                    outcome,
+                });
             }
         }
         for (id, trouble) in stream.take_troubles(seq) {
             let part = self.parts.get(&id);
             let high_watermark = part.map_or(Offset::ZERO, |part| part.replica.high_watermark());
             let log_start = part.map_or(Offset::ZERO, |part| Offset::new(part.log.start));
-            parts.push(AnswerPart { id, high_watermark, log_start, outcome: trouble.into() });
+            parts.push(AnswerPart {
+                id,
+                high_watermark,
+                log_start,
+                cleaned: Offset::ZERO,
+                outcome: trouble.into(),
+            });
         }
         parts
     }
