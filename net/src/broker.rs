@@ -31,6 +31,7 @@ pub mod read;
 pub mod roles;
 pub mod shard;
 pub mod shares;
+pub mod strays;
 pub mod survey;
 pub mod throttle;
 pub mod usage;

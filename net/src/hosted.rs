@@ -236,7 +236,10 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
 ) -> Result<M::Reply, ErrorCode> {
     let owner = shard.owner(id);
     if owner == shard.0.index {
-        return serve::<E, M>(shard, tenant, id, request).await;
+        let reply = serve::<E, M>(shard, tenant, id, request).await;
+        // A machine may answer without waiting, and one request may have 100,000 questions.
+        shard.env().turn().await;
+        return reply;
     }
     let there = async move |shard: &Shard<E>| {
         shard.0.queues.paced(shard.env(), tenant, serve::<E, M>(shard, tenant, id, request)).await

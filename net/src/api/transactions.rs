@@ -16,7 +16,7 @@ use coordinator::transaction::state::State;
 use engine::ids::{PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::admin;
-use super::context::RequestContext;
+use super::context::{RequestContext, Role};
 use super::describe_groups::{ANSWER_BYTES_MAX, FILTERS_MAX, LIST_BYTES_MAX};
 use super::groups::ENTRIES_MAX;
 use super::producers;
@@ -177,7 +177,8 @@ async fn add<E: NetEnv>(
         verify_only: transaction.verify_only,
     };
     let request = Request::AddPartitions(vec![add]);
-    let tenant = if version < BATCHED_VERSION_MIN { context.tenant() } else { Tenant::BROKER };
+    let is_relayed = version >= BATCHED_VERSION_MIN && context.listener.role == Role::Replica;
+    let tenant = if is_relayed { Tenant::BROKER } else { context.tenant() };
     match ask::<E, Transactions>(shard, tenant, transaction.transactional_id, request).await {
         Ok(Reply::PartitionsAdded(all)) => match all.into_iter().next().expect("one was asked").1 {
             Ok(missing) => Added::But(missing),
@@ -330,7 +331,7 @@ pub async fn write_markers<E: NetEnv>(
         Ok(TopicPartition { topic: topic.ok_or(ErrorCode::UnknownTopicOrPartition)?.id, partition })
     };
     let mut wanted = Vec::new();
-    let is_of_peers = is_broker && context.listener.role == super::context::Role::Replica;
+    let is_of_peers = is_broker && context.listener.role == Role::Replica;
     for marker in request.markers.iter() {
         let written = match is_of_peers {
             true => markers::of_request(&marker),

@@ -326,7 +326,7 @@ pub(crate) fn range_of(topic: TopicId) -> (TopicPartition, TopicPartition) {
 }
 
 /// The partitions that are stored in a log directory, and those that were on their way there (`false`).
-async fn stored<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<(TopicPartition, bool)>> {
+pub(crate) async fn stored<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<(TopicPartition, bool)>> {
     let mut found = Vec::new();
     for topic in env.list(dir).await?.into_iter().filter(|entry| entry.is_dir) {
         let Some(id) = TopicId::parse(&topic.name) else { continue };

@@ -24,6 +24,7 @@ use crate::broker::files::remove_files;
 use crate::broker::log_dirs::topic_dir;
 use crate::broker::producers;
 use crate::broker::shard::Shard;
+use crate::broker::strays;
 use crate::env::NetEnv;
 
 /// Partitions that a shard opens concurrently at start-up. They wait for the device, and their
@@ -136,6 +137,9 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     env.spawn(Queue::Background, rest);
     let every = options.maintain_every.max(CHORES_EVERY_MIN);
     env.spawn(Queue::Background, producers::count(shard.clone(), every));
+    if shard.0.index == 0 && options.quorum.is_some() {
+        env.spawn(Queue::Background, strays::sweep(shard.clone(), every));
+    }
     let costly = Rc::default();
     for lane in [Lane::Ordinary, Lane::Costly] {
         env.spawn(Queue::Background, compact(shard.clone(), lane, Rc::clone(&costly)));

@@ -13,7 +13,7 @@ use engine::env::{Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
 use engine::log::moving::remove_mark;
 use engine::log::{Log, OpenError, ReadError};
-use engine::wait::{Turns, Watch};
+use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
 
@@ -22,13 +22,11 @@ use crate::broker::files::{discard, discarded, remove_files};
 use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::roles;
 use crate::broker::shard::Shard;
+use crate::broker::strays::{Stale, is_spare};
 use crate::env::NetEnv;
 
 /// Partitions that are closed concurrently. Their syncs share commits of the file system's journal.
 const CLOSING_MAX: usize = 32;
-
-/// Replicas that are removed concurrently after a reassignment. The journal's syncs wait for the same threads.
-const LEAVING_MAX: u64 = 2;
 
 /// While more partitions of deleted topics wait for their removal, each opening removes one first. Opening is
 /// faster than removing, so a client that creates and deletes topics would fill memory and disk otherwise.
@@ -123,13 +121,13 @@ pub struct Partitions<E: NetEnv> {
     damaged: RefCell<BTreeSet<TopicPartition>>,
     /// Open partitions of deleted topics.
     deleted: RefCell<BTreeSet<TopicPartition>>,
-    leaving: Turns,
+    stale: Stale,
 }
 
 impl<E: NetEnv> Partitions<E> {
     pub(crate) fn new() -> Partitions<E> {
-        let (places, damaged, deleted) = Default::default();
-        Partitions { places, damaged, deleted, leaving: Turns::private(LEAVING_MAX) }
+        let (places, damaged, deleted, stale) = Default::default();
+        Partitions { places, damaged, deleted, stale }
     }
 
     /// The partition, if it is open: no waiting.
@@ -238,7 +236,15 @@ impl<E: NetEnv> Partitions<E> {
         let config = Rc::new(shard.log_config(&topic));
         let (dir, shared) = shard.0.stores.of(id);
         let env = shard.env();
-        let found = Log::open(env, &dir, id, config, shared).await;
+        let is_stale = self.stale.has(id)
+            && shard.image().partition(id.topic, id.partition).is_none_or(|it| is_spare(it, me));
+        let found = match if is_stale { discard(env, &dir).await } else { Ok(()) } {
+            Ok(()) => {
+                self.stale.settle(id);
+                Log::open(env, &dir, id, config, shared).await
+            }
+            Err(error) => Err(OpenError::Device(error)),
+        };
         let replication = shard.options().broker.replication;
         let is_damaged = matches!(&found, Err(OpenError::Damaged { .. } | OpenError::Gap { .. }));
         let opened: Result<_, Arc<str>> = match found {
@@ -279,6 +285,11 @@ impl<E: NetEnv> Partitions<E> {
                 // Before any request may use the partition.
                 roles::apply_role(shard, id, &partition).await;
                 opening.end(Place::Open(partition.clone()));
+                let image = shard.image();
+                let known = image.partition(id.topic, id.partition);
+                if self.stale.has(id) || known.is_some_and(|it| !it.replicas.contains(&me)) {
+                    self.give_up(shard, id);
+                }
                 // The partition also missed changes of settings while it was opening.
                 if let Some(topic) = shard.image().topic_by_id(id.topic) {
                     partition.configure(Rc::new(shard.log_config(topic)));
@@ -361,13 +372,13 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     /// Closes a partition cleanly. It cannot be reopened while the returned guard lives. `None`:
-    /// the partition has been replaced.
+    /// the partition has been replaced, or is stale.
     pub(crate) async fn hold(
         &self,
         id: TopicPartition,
         partition: &Partition<E>,
     ) -> io::Result<Option<Opening<'_, E>>> {
-        if !self.opened(id).is_some_and(|opened| opened.is_same(partition)) {
+        if !self.opened(id).is_some_and(|opened| opened.is_same(partition)) || self.stale.has(id) {
             return Ok(None);
         }
         let held = Opening::begin(&self.places, id);
@@ -404,30 +415,41 @@ impl<E: NetEnv> Partitions<E> {
         open.collect()
     }
 
-    /// This broker no longer hosts the partition: removes its files in the background.
+    /// The partition's copy is [stale](super::strays): removes its files in the background.
     pub(crate) fn give_up(&self, shard: &Shard<E>, id: TopicPartition) {
         if let Some(partition) = self.opened(id) {
             partition.retire();
             roles::apply_soon(shard, id);
         }
-        let shard = shard.clone();
-        shard.env().clone().spawn(Queue::Background, async move {
-            let (partitions, me) = (&shard.0.partitions, shard.options().me);
-            let is_wanted = || {
-                let image = shard.image();
-                let known = image.partition(id.topic, id.partition);
-                known.is_some_and(|known| known.replicas.contains(&me))
-            };
-            // The partition may be assigned back and reopened before this task runs.
-            let is_new =
-                || partitions.opened(id).is_some_and(|partition| partition.log().is_open());
-            let turn = partitions.leaving.take().await;
-            partitions.remove_unless(&shard, id, || is_wanted() && is_new()).await;
-            drop(turn);
-            if is_wanted() {
-                let _ = partitions.get(&shard, id).await;
-            }
-        });
+        if self.stale.add(id) {
+            let shard = shard.clone();
+            shard.env().clone().spawn(Queue::Background, async move {
+                while let Some(id) = shard.0.partitions.stale.next() {
+                    shard.0.partitions.remove_stale(&shard, id).await;
+                    shard.env().turn().await;
+                }
+            });
+        }
+    }
+
+    async fn remove_stale(&self, shard: &Shard<E>, id: TopicPartition) {
+        let is_wanted = || {
+            let image = shard.image();
+            let known = image.partition(id.topic, id.partition);
+            known.is_some_and(|known| known.replicas.contains(&shard.options().me))
+        };
+        // This watch is never closed.
+        let _ = shard.0.phase.prepared.reach(1).await;
+        let Some(taken) = self.take_out(id, || !self.stale.has(id)).await else { return };
+        // Otherwise the opening discards it.
+        if !is_wanted() {
+            self.discard(shard, id).await;
+            self.stale.settle(id);
+        }
+        drop(taken);
+        if is_wanted() {
+            let _ = self.get(shard, id).await;
+        }
     }
 
     /// The topic is gone from the image: no new request may reach its partitions. `purge` removes
@@ -464,12 +486,12 @@ impl<E: NetEnv> Partitions<E> {
 
     /// Closes a partition and removes its files. It may come back with new files.
     async fn remove(&self, shard: &Shard<E>, id: TopicPartition) {
-        self.remove_unless(shard, id, || false).await;
+        let _taken = self.take_out(id, || false).await;
+        self.discard(shard, id).await;
     }
 
-    /// The same, unless it is to be kept when its turn has come.
-    async fn remove_unless(&self, shard: &Shard<E>, id: TopicPartition, keeps: impl Fn() -> bool) {
-        let Some(_taken) = self.take_out(id, keeps).await else { return };
+    /// Removes the files of a partition that is taken out.
+    async fn discard(&self, shard: &Shard<E>, id: TopicPartition) {
         if shard.0.stores.place(id).is_some() {
             let (dir, _) = shard.0.stores.of(id);
             if let Err(error) = discard(shard.env(), &dir).await {

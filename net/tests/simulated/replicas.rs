@@ -652,6 +652,35 @@ fn a_replica_that_is_taken_away_and_given_back_at_once_follows_again() {
     });
 }
 
+#[test]
+fn a_copy_that_was_taken_away_during_a_stop_is_removed_and_never_used() {
+    each_seed(SEEDS, |seed| {
+        let world = World::new(seed, |_| ());
+        world.sim.run_until(async {
+            let (away, ids) = (BROKERS[2], world.create(2).await);
+            set_of_topic(&world, "cleanup.policy", "compact,delete");
+            world.settle(&ids).await;
+            // Each copy gets a file by which it is known.
+            let (env, files) = (world.machine(away).env(), || world.machine(away).disk().files());
+            let old = ids.iter().map(|id| {
+                let own = format!("{}/{}/", id.topic, id.partition.0);
+                let file = files().into_iter().find(|path| path.contains(&own)).expect("a file");
+                let old = std::path::Path::new(&file).with_file_name("old");
+                env.open(&old, engine::env::Open::Create).expect("a healthy disk");
+                old.to_string_lossy().into_owned()
+            });
+            let old: Vec<_> = old.collect();
+            assert!(old.iter().all(|path| files().contains(path)));
+            world.end(away, End::Kill);
+            ids.iter().for_each(|&id| reassign(&world, id, BROKERS[..2].to_vec()));
+            reassign(&world, ids[1], BROKERS.to_vec());
+            world.begin(away);
+            world.settle(&ids[1..]).await;
+            world.until("both are gone", || !old.iter().any(|path| files().contains(path))).await;
+        });
+    });
+}
+
 /// Only a broker that inflates the batch can find that it holds too much.
 #[test]
 fn a_follower_refuses_a_batch_without_inflating_it() {

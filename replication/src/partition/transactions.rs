@@ -123,14 +123,20 @@ impl<E: Env> Partition<E> {
         let ending = Ending { producer, epoch, coordinator_epoch, bumped };
         let ticket = self.try_append(Acks::All, |log, leadership| {
             Ok(log.append_marker(&batch, &ending, leadership)?)
-        })?;
-        if !self.0.has(Mutant::KeepGuards) {
+        });
+        // The coordinator does not repeat a marker whose epoch is over. The log may forget the newer
+        // epoch, and would then take a batch that has waited with its guard.
+        let is_late = matches!(
+            ticket,
+            Err(Refused::Log(AppendError::Producer(ProducerError::OldEpoch { .. })))
+        );
+        if (ticket.is_ok() || is_late) && !self.0.has(Mutant::KeepGuards) {
             // With one epoch per transaction, a verification in the marker's own epoch belongs to
             // the next transaction.
-            let ends = ProducerEpoch(if bumped { epoch.0 - 1 } else { epoch.0 });
+            let ends = ProducerEpoch(if bumped { epoch.0.saturating_sub(1) } else { epoch.0 });
             self.0.verifications.borrow_mut().end(producer, ends);
         }
-        Ok(ticket)
+        ticket
     }
 
     /// Exclusive end of what read-committed consumers see: the high watermark, or where the first

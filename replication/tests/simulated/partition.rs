@@ -502,6 +502,23 @@ fn what_was_confirmed_for_one_transaction_is_no_part_of_the_next() {
 }
 
 #[test]
+fn a_marker_that_is_refused_for_its_epoch_voids_its_guards() {
+    in_world(1, async |world, _| {
+        let (partition, Producer { id: producer, epoch, .. }) = (&world.partition, OLD_CLIENT);
+        let _ = guard(partition);
+        let newer = Producer { epoch: ProducerEpoch(epoch.0 + 5), ..OLD_CLIENT };
+        let base_sequence = Sequence::from_wire(0);
+        let mut builder = BatchBuilder::new(999).producer(Producer { base_sequence, ..newer });
+        builder.push(&NewRecord::default()).unwrap();
+        let bytes = builder.build().unwrap();
+        let _ = partition.append(&check_trusted(&bytes).unwrap(), Acks::All).unwrap();
+        let marker = Marker { producer, epoch, coordinator_epoch: 0, commit: false, bumped: false };
+        assert!(partition.append_marker(&marker).is_err());
+        assert_eq!(partition.verifications(), 0);
+    });
+}
+
+#[test]
 fn verifications_that_were_never_confirmed_keep_no_producer_out() {
     in_world(1, async |world, _| {
         let partition = &world.partition;

@@ -181,6 +181,8 @@ impl World {
                     node::lose_log_dirs(&losing, &|| {}).await;
                 });
             }
+            let sweep = net::broker::strays::sweep(shards[0].clone(), Duration::from_millis(100));
+            shards[0].env().spawn(Queue::Background, sweep);
             lives.borrow_mut().insert(id, shards);
         });
     }

@@ -1,0 +1,155 @@
+//! Copies of partitions that belong to no assignment of this broker (Kafka's *stray* logs).
+//!
+//! A reassignment takes a replica away. Its files are removed in the background, and a restart may come first.
+//! If the replica is assigned back, its old copy must not be used: the other replicas may have dropped
+//! tombstones that it never got. So a copy is *stale* from either event until its files are gone.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::time::Duration;
+
+use coordinator::cluster::Partition;
+use engine::ids::{BrokerId, TopicId, TopicPartition};
+use futures_lite::future;
+
+use crate::broker::log_dirs::{stored, topic_dir};
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// Copies that a shard removes at a time. The journal's syncs wait for the same threads.
+const REMOVING_MAX: usize = 2;
+
+/// The stale copies of one shard.
+#[derive(Default)]
+pub(crate) struct Stale {
+    all: RefCell<BTreeSet<TopicPartition>>,
+    /// Those that wait for a worker, and the last that was given to one. The workers go round.
+    waiting: RefCell<BTreeSet<TopicPartition>>,
+    last: Cell<Option<TopicPartition>>,
+    workers: Cell<usize>,
+}
+
+impl Stale {
+    pub fn has(&self, id: TopicPartition) -> bool {
+        self.all.borrow().contains(&id)
+    }
+
+    /// Notes a stale copy. Returns whether the caller must start a worker.
+    pub fn add(&self, id: TopicPartition) -> bool {
+        self.all.borrow_mut().insert(id);
+        self.waiting.borrow_mut().insert(id);
+        let is_needed = self.workers.get() < REMOVING_MAX;
+        self.workers.update(|count| count + usize::from(is_needed));
+        is_needed
+    }
+
+    /// A worker's next copy. `None` ends that worker.
+    pub fn next(&self) -> Option<TopicPartition> {
+        let mut waiting = self.waiting.borrow_mut();
+        let after = self.last.get().map_or(Bound::Unbounded, Bound::Excluded);
+        let next = waiting.range((after, Bound::Unbounded)).next().or(waiting.first()).copied();
+        match next {
+            Some(id) => _ = waiting.remove(&id),
+            None => self.workers.update(|count| count - 1),
+        }
+        self.last.set(next);
+        next
+    }
+
+    /// The copy is gone, or has to stay.
+    pub fn settle(&self, id: TopicPartition) {
+        self.all.borrow_mut().remove(&id);
+    }
+}
+
+/// Whether other replicas are known to have all committed records, and `me` is not. Otherwise even a stale
+/// copy may be the best that is left.
+pub(crate) fn is_spare(partition: &Partition, me: BrokerId) -> bool {
+    let mut complete = partition.isr.iter().chain(partition.elr.iter());
+    complete.clone().next().is_some() && !complete.any(|id| *id == me)
+}
+
+/// Removes what an earlier run left of replicas that were taken away, and the empty directories of deleted
+/// topics. Runs on shard 0, once in `every`.
+///
+/// It removes no files of a topic that the metadata does not know: the metadata may be an old backup.
+pub async fn sweep<E: NetEnv>(shard: Shard<E>, every: Duration) {
+    let _ = shard.0.metadata.image_offset.reach(1).await;
+    let _ = shard.0.phase.prepared.reach(1).await;
+    let (mut has_strays, mut unknown) = (true, BTreeSet::new());
+    while shard.0.phase.stopping.value() == 0 {
+        has_strays = has_strays && give_up_strays(&shard).await;
+        unknown = remove_empty(&shard, &unknown).await;
+        let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+        future::or(stopping, shard.env().sleep_until(shard.env().now().after(every))).await;
+    }
+}
+
+/// Returns whether there may be any left.
+async fn give_up_strays<E: NetEnv>(shard: &Shard<E>) -> bool {
+    let (me, mut strays, mut is_unsure) = (shard.options().me, Vec::new(), false);
+    for (dir, _) in shard.0.stores.usable() {
+        let found = stored(shard.env(), dir).await;
+        is_unsure |= found.is_err();
+        let image = shard.image();
+        strays.extend(found.into_iter().flatten().filter_map(|(id, is_whole)| {
+            let known = image.partition(id.topic, id.partition)?;
+            (is_whole && !known.replicas.contains(&me)).then_some(id)
+        }));
+    }
+    let has_any = is_unsure || !strays.is_empty();
+    let give_up = async |shard: &Shard<E>, ids: Vec<TopicPartition>| {
+        let (image, me) = (shard.image(), shard.options().me);
+        let each = ids.into_iter().map(|id| {
+            let known = image.partition(id.topic, id.partition);
+            if known.is_some_and(|it| it.leader.is_some() && !it.replicas.contains(&me)) {
+                shard.0.partitions.give_up(shard, id);
+            }
+        });
+        each.collect()
+    };
+    shard.scatter(strays, |id| *id, give_up).await;
+    has_any
+}
+
+/// Returns the topics that have a directory and are not in the image. Only those that were so `before`, too,
+/// lose it: another shard may know of a new topic first.
+async fn remove_empty<E: NetEnv>(
+    shard: &Shard<E>,
+    before: &BTreeSet<TopicId>,
+) -> BTreeSet<TopicId> {
+    let mut unknown = BTreeSet::new();
+    for (dir, _) in shard.0.stores.usable() {
+        for entry in shard.env().list(dir).await.into_iter().flatten() {
+            let topic = TopicId::parse(&entry.name).filter(|_| entry.is_dir);
+            let Some(topic) = topic.filter(|id| shard.image().topic_by_id(*id).is_none()) else {
+                continue;
+            };
+            unknown.insert(topic);
+            if before.contains(&topic) {
+                // This fails if it is not empty.
+                let _ = shard.env().remove_dir(&topic_dir(dir, topic)).await;
+            }
+        }
+    }
+    unknown
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::ids::PartitionIndex;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_waits_once_and_no_other_keeps_it_waiting() {
+        let id = |index| TopicPartition { topic: TopicId::ZERO, partition: PartitionIndex(index) };
+        let stale = Stale::default();
+        assert_eq!([0, 0, 1, 0].map(|index| stale.add(id(index))), [true, true, false, false]);
+        assert_eq!(stale.next(), Some(id(0)));
+        stale.add(id(0));
+        assert_eq!([(); 3].map(|()| stale.next()), [Some(id(1)), Some(id(0)), None]);
+        assert!(stale.add(id(2)), "a worker has ended");
+    }
+}
