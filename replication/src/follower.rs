@@ -173,6 +173,13 @@ impl Follower {
         }
     }
 
+    /// Gives up the whole log, to copy it anew.
+    pub(crate) fn empty(&mut self, view: &View<'_>) -> Step {
+        tracing::info!(epoch = %self.epoch, end = %view.end, "an added replica is copied anew");
+        (self.truncating, self.high_watermark) = (true, view.start);
+        Step::Truncate(view.start)
+    }
+
     fn cut(&mut self, to: Offset) {
         self.truncating = true;
         if self.config.has(Mutant::WatermarkBeforeTruncation) {

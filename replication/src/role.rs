@@ -79,6 +79,8 @@ pub struct Replica {
     /// from the durable ends of the in-sync replicas. After a restart it begins at the value in the log's
     /// checkpoint. A broker that returns alone, below `min.insync.replicas`, serves records up to there.
     high_watermark: Offset,
+    /// See [`Replica::distrust`].
+    is_distrusted: bool,
 }
 
 impl Replica {
@@ -101,7 +103,20 @@ impl Replica {
 
     /// The replica of a broker that has just opened its log, whose records below `high_watermark` were committed.
     pub fn new(me: BrokerId, config: ReplicationConfig, high_watermark: Offset) -> Replica {
-        Replica { me, config, assignment: None, role: Role::Standby, high_watermark }
+        Replica {
+            me,
+            config,
+            assignment: None,
+            role: Role::Standby,
+            high_watermark,
+            is_distrusted: false,
+        }
+    }
+
+    /// The log may be from an earlier assignment, and the others may have dropped tombstones that it lacks. So it
+    /// is emptied once a leader answers that has committed more. Until then it may be the last copy, and stays.
+    pub fn distrust(&mut self) {
+        self.is_distrusted = self.leader().is_none();
     }
 
     /// The settings.
@@ -187,6 +202,16 @@ impl Replica {
         view: &View<'_>,
     ) -> Step {
         match (&mut self.role, &answer.outcome) {
+            (Role::Follower(follower), Outcome::Records(_))
+                if self.is_distrusted && epoch == follower.epoch() && !follower.is_truncating() =>
+            {
+                // A replica that lacks committed records is not in the ISR, and is not about to join it.
+                self.is_distrusted = view.start < view.end && view.end < answer.high_watermark;
+                match self.is_distrusted {
+                    true => follower.empty(view),
+                    false => follower.on_answer(epoch, answer, view),
+                }
+            }
             (Role::Follower(follower), _) => follower.on_answer(epoch, answer, view),
             (Role::Leader(_), Outcome::Diverging(end)) if self.config.has(Mutant::ObeyZombies) => {
                 Step::Truncate(divergence::truncation(view, *end))
@@ -237,6 +262,7 @@ impl Replica {
         self.high_watermark = self.high_watermark().clamp(view.start, view.end);
         let change = match new.leader {
             Some(leader) if leader == self.me && is_replica => {
+                self.is_distrusted = false;
                 let known = self.high_watermark;
                 self.role = Role::Leader(Leader::new(
                     self.me,

@@ -100,8 +100,11 @@ fn check_factor(before: &Partition, replicas: &[BrokerId]) -> Result<(), Refusal
 /// Reassigns to `replicas`, starting from the partition's replicas before any reassignment.
 fn towards(target: Target, before: &Partition, replicas: &[BrokerId]) -> Target {
     let original = |one: &BrokerId| before.replicas.contains(one) && !before.adding.contains(one);
-    let removing: Vec<BrokerId> =
-        before.replicas.iter().copied().filter(|one| !replicas.contains(one)).collect();
+    // An unfinished copy goes at once, unlike in Kafka. It would pass for an original one otherwise.
+    let counts =
+        |one: &BrokerId| original(one) || before.isr.contains(one) || before.elr.contains(one);
+    let others = before.replicas.iter().copied().filter(|one| !replicas.contains(one));
+    let removing: Vec<BrokerId> = others.filter(counts).collect();
     Target {
         adding: replicas.iter().copied().filter(|one| !original(one)).collect(),
         replicas: [replicas, &removing].concat(),

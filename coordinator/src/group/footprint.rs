@@ -201,6 +201,22 @@ fn consumer_group(group: &ConsumerGroup) -> usize {
     members.chain(group.lists().into_iter().map(|list| names(list.iter()))).sum()
 }
 
+/// The growth that the group's next request brings about, because topics have changed.
+fn due(
+    soft: &Soft,
+    group: &ConsumerGroup,
+    life: &super::consumer::Soft,
+    view: &dyn Topics,
+) -> usize {
+    let (topics, partitions) = group.untargeted(life, view);
+    let matched = group.unresolved(life, &soft.topics, view);
+    let before = soft.patterns_of_all;
+    let after = Amount { names: before.names + matched.len(), ..before };
+    let weight =
+        TOPIC_WEIGHT * (topics + matched.len()) + partitions + matched.iter().sum::<usize>();
+    weight * ASSIGNED_BYTES + patterns(after, after) - patterns(before, before)
+}
+
 fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
     let live = soft.live.get(&*join.group);
     let offered = |count, bytes| count * PROTOCOL_BYTES + METADATA_WEIGHT * bytes;
@@ -226,8 +242,8 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
         let wanted = read_topics(&join.protocols.first()?.metadata).ok()?.map_while(Result::ok);
         let new = wanted.filter(|name| known.is_none_or(|it| !it.topics.contains(*name)));
         let counts = new.map(|name| 1 + partitions(join.topics.by_name(name)));
-        let due = group.untargeted(soft.consumers.get(&*join.group)?, &join.topics);
-        Some((due + counts.take(GROUP_NAMES_MAX).sum::<usize>()) * ASSIGNED_BYTES)
+        let due = due(soft, group, soft.consumers.get(&*join.group)?, &join.topics);
+        Some(due + counts.take(GROUP_NAMES_MAX).sum::<usize>() * ASSIGNED_BYTES)
     };
     assigned().unwrap_or(0)
         + own
@@ -241,7 +257,7 @@ fn heartbeat(
 ) -> usize {
     let (life, each) = (soft.consumers.get(&**group), name_per_member(group));
     let group = consumers::find(hard, group).map(|(_, group)| group);
-    let due = group.zip(life).map_or(0, |(group, life)| group.untargeted(life, topics));
+    let due = group.zip(life).map_or(0, |(group, life)| due(soft, group, life, topics));
     let member = group.and_then(|group| group.member(&beat.member));
     let strings = [beat.client_id.len(), len(&beat.instance), len(&beat.rack)];
     let known = member.map(|it| [it.client_id.len(), len(&it.instance), len(&it.rack)]);
@@ -273,7 +289,8 @@ fn heartbeat(
         names: before.names + found.as_ref().map_or(0, |all| all.len()),
     };
     own + list.map_or(0, names)
-        + (due + wanted.map(assigned).sum::<usize>()) * ASSIGNED_BYTES
+        + due
+        + wanted.map(assigned).sum::<usize>() * ASSIGNED_BYTES
         + patterns(after, after)
         - patterns(before, before)
 }

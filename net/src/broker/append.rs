@@ -387,7 +387,9 @@ fn append<E: NetEnv>(
     guard: Option<Guard>,
 ) -> Result<Ticket, Failure> {
     let acks = call.acks;
-    producers::admit(shard, partition, call.tenant, batch)?;
+    if let Some(producer) = batch.producer() {
+        producers::admit(shard, partition, call.tenant, producer)?;
+    }
     let ticket = match guard {
         Some(guard) => partition.append_verified(batch, acks, guard),
         None => partition.append(batch, acks),

@@ -21,7 +21,7 @@ use engine::journal::Journal;
 use engine::log::moving::{has_mark, unfinished};
 use engine::log::{Bounds, Shared};
 
-use crate::broker::files::remove_files;
+use crate::broker::files::{discarded, remove_files};
 
 /// A log directory, as all shards know it.
 #[derive(Debug)]
@@ -176,9 +176,11 @@ impl<E: Env> Stores<E> {
             for (id, is_whole) in found.into_iter().filter(|(id, _)| owns(*id)) {
                 let here = partition_dir(&dir.path, id);
                 if !is_whole {
-                    // The partition was moving here when the process ended.
-                    if let Err(error) = remove_files(env, &unfinished(&here)).await {
-                        tracing::warn!(%id, %error, "cannot remove a partial partition copy");
+                    // The partition was moving here, or being removed, when the process ended.
+                    for partial in [unfinished(&here), discarded(&here)] {
+                        if let Err(error) = remove_files(env, &partial).await {
+                            tracing::warn!(%id, %error, "cannot remove a partial partition copy");
+                        }
                     }
                     continue;
                 }
@@ -325,7 +327,7 @@ pub(crate) fn range_of(topic: TopicId) -> (TopicPartition, TopicPartition) {
     (at(i32::MIN), at(i32::MAX))
 }
 
-/// The partitions that are stored in a log directory, and those that were on their way there (`false`).
+/// The partitions that are stored in a log directory, and those that were on their way in or out (`false`).
 pub(crate) async fn stored<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<(TopicPartition, bool)>> {
     let mut found = Vec::new();
     for topic in env.list(dir).await?.into_iter().filter(|entry| entry.is_dir) {
@@ -339,8 +341,8 @@ pub(crate) async fn stored<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<(Topic
             let path = Path::new(&entry.name);
             let index = path.file_stem()?.to_str()?.parse().ok()?;
             let id = TopicPartition { topic: id, partition: PartitionIndex(index) };
-            let is_unfinished = unfinished(path) == path;
-            (is_unfinished || path.extension().is_none()).then_some((id, !is_unfinished))
+            let is_partial = unfinished(path) == path || discarded(path) == path;
+            (is_partial || path.extension().is_none()).then_some((id, !is_partial))
         }));
         env.turn().await;
     }

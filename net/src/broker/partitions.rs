@@ -289,6 +289,8 @@ impl<E: NetEnv> Partitions<E> {
                 let known = image.partition(id.topic, id.partition);
                 if self.stale.has(id) || known.is_some_and(|it| !it.replicas.contains(&me)) {
                     self.give_up(shard, id);
+                } else if known.is_some_and(|it| it.adding.contains(&me)) {
+                    partition.on_added();
                 }
                 // The partition also missed changes of settings while it was opening.
                 if let Some(topic) = shard.image().topic_by_id(id.topic) {

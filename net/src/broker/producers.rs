@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine::batch::Header;
+use engine::batch::Producer;
 use engine::ids::{TopicId, TopicPartition};
 use engine::log::AppendError;
 use engine::wait::Watch;
@@ -59,13 +59,13 @@ impl ProducerShares {
 }
 
 /// Refuses the first batch of a producer whose client has had its share.
-pub(super) fn admit<E: NetEnv>(
+pub(crate) fn admit<E: NetEnv>(
     shard: &Shard<E>,
     partition: &Partition<E>,
     tenant: Tenant,
-    batch: &Header,
+    producer: Producer,
 ) -> Result<(), Refused> {
-    let (log, Some(producer)) = (partition.log(), batch.producer()) else { return Ok(()) };
+    let log = partition.log();
     let (shares, max) = (&shard.0.producers, log.config().producers_max);
     let fits_partition = |busy| {
         let mut all = shares.partitions.borrow_mut();
@@ -88,7 +88,7 @@ pub(super) fn admit<E: NetEnv>(
         return Ok(());
     }
     // Its next batch must not overtake this one.
-    let _ = partition.greet(Some(producer));
+    let _ = partition.greet(Some(producer).filter(|it| it.base_sequence.is_some()));
     Err(AppendError::TooManyProducers.into())
 }
 

@@ -44,7 +44,6 @@ use crate::broker::query::{self, Query, QueryResult};
 use crate::broker::queues::{Place, Queues, Work};
 use crate::broker::roles;
 use crate::broker::shares::{Shares, Tenant};
-use crate::broker::strays;
 use crate::broker::throttle::{Throttle, Throttled};
 use crate::broker::usage::Usage;
 use crate::config::dynamic::Dynamic;
@@ -538,15 +537,10 @@ impl<E: NetEnv> Shard<E> {
                 (Some(_), Some(_)) => {}
                 (_, None) => _ = self.0.unopened.borrow_mut().remove(&replica.id),
             }
-            // This broker may have missed that it was taken away. Only compaction makes an old copy wrong.
+            // This broker may have missed that it was taken away.
             let is_added = |known: &coordinator::cluster::Partition| known.adding.contains(&me);
-            if replica.after.is_some_and(|it| is_added(it) && strays::is_spare(it, me))
-                && !replica.before.is_some_and(is_added)
-                && image
-                    .topic_by_id(replica.id.topic)
-                    .is_some_and(|it| self.log_config(it).compacts)
-            {
-                self.0.partitions.give_up(self, replica.id);
+            if replica.after.is_some_and(is_added) && !replica.before.is_some_and(is_added) {
+                self.0.partitions.opened(replica.id).inspect(|partition| partition.on_added());
             }
             match (replica.before, replica.after) {
                 (_, Some(_)) => roles::apply_soon(self, replica.id),

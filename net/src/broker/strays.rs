@@ -2,10 +2,11 @@
 //!
 //! A reassignment takes a replica away. Its files are removed in the background, and a restart may come first.
 //! If the replica is assigned back, its old copy must not be used: the other replicas may have dropped
-//! tombstones that it never got. So a copy is *stale* from either event until its files are gone.
+//! tombstones that it never got. So a copy is *stale* until its files are gone. If a restart makes the broker forget that, the
+//! replica is emptied later ([`replication::Partition::on_added`]).
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ pub(crate) fn is_spare(partition: &Partition, me: BrokerId) -> bool {
 pub async fn sweep<E: NetEnv>(shard: Shard<E>, every: Duration) {
     let _ = shard.0.metadata.image_offset.reach(1).await;
     let _ = shard.0.phase.prepared.reach(1).await;
-    let (mut has_strays, mut unknown) = (true, BTreeSet::new());
+    let (mut has_strays, mut unknown) = (true, BTreeMap::new());
     while shard.0.phase.stopping.value() == 0 {
         has_strays = has_strays && give_up_strays(&shard).await;
         unknown = remove_empty(&shard, &unknown).await;
@@ -93,9 +94,9 @@ async fn give_up_strays<E: NetEnv>(shard: &Shard<E>) -> bool {
         let found = stored(shard.env(), dir).await;
         is_unsure |= found.is_err();
         let image = shard.image();
-        strays.extend(found.into_iter().flatten().filter_map(|(id, is_whole)| {
+        strays.extend(found.into_iter().flatten().filter_map(|(id, _)| {
             let known = image.partition(id.topic, id.partition)?;
-            (is_whole && !known.replicas.contains(&me)).then_some(id)
+            (!known.replicas.contains(&me)).then_some(id)
         }));
     }
     let has_any = is_unsure || !strays.is_empty();
@@ -113,23 +114,26 @@ async fn give_up_strays<E: NetEnv>(shard: &Shard<E>) -> bool {
     has_any
 }
 
-/// Returns the topics that have a directory and are not in the image. Only those that were so `before`, too,
-/// lose it: another shard may know of a new topic first.
+/// Returns the topics that have a directory and are not in the image, each with the rounds for which that has
+/// been so. The first round removes nothing: another shard may know of a new topic first.
 async fn remove_empty<E: NetEnv>(
     shard: &Shard<E>,
-    before: &BTreeSet<TopicId>,
-) -> BTreeSet<TopicId> {
-    let mut unknown = BTreeSet::new();
+    before: &BTreeMap<TopicId, u64>,
+) -> BTreeMap<TopicId, u64> {
+    let mut unknown = BTreeMap::new();
     for (dir, _) in shard.0.stores.usable() {
         for entry in shard.env().list(dir).await.into_iter().flatten() {
-            let topic = TopicId::parse(&entry.name).filter(|_| entry.is_dir);
-            let Some(topic) = topic.filter(|id| shard.image().topic_by_id(*id).is_none()) else {
-                continue;
+            let image = shard.image();
+            let is_unknown = |id: &TopicId| {
+                image.topic_by_id(*id).is_none() && image.cluster().deleted_topic(*id).is_none()
             };
-            unknown.insert(topic);
-            if before.contains(&topic) {
-                // This fails if it is not empty.
-                let _ = shard.env().remove_dir(&topic_dir(dir, topic)).await;
+            let topic = TopicId::parse(&entry.name).filter(|_| entry.is_dir);
+            let Some(topic) = topic.filter(is_unknown) else { continue };
+            let (rounds, dir) = (before.get(&topic).map_or(1, |it| it + 1), topic_dir(dir, topic));
+            unknown.insert(topic, rounds);
+            if rounds > 1 && shard.env().remove_dir(&dir).await.is_err() && rounds == 3 {
+                tracing::warn!(dir = %dir.display(),
+                    "a directory belongs to no topic; remove it, unless the metadata is an old backup");
             }
         }
     }

@@ -156,6 +156,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
     let guard = match verification.map_err(|error| errors::of_hosted(&error))? {
         Verification::Ongoing => None,
         Verification::Needed(guard) => {
+            shard.0.producers.on_verifications(1);
             let ask = Confirm {
                 tenant: by.tenant,
                 transactional_id: by.transactional_id,
@@ -175,6 +176,11 @@ pub(crate) async fn commit_here<E: NetEnv>(
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
     let request = Request::CommitOffsets(commit);
     super::memory::admit(shard, (id, &runtime), by.tenant, &request)?;
+    if let Some(partition) = guard.and_then(|_| shard.0.partitions.opened(id)) {
+        let new = engine::batch::Producer { id: producer, epoch, base_sequence: None };
+        let admitted = crate::broker::producers::admit(shard, &partition, by.tenant, new);
+        admitted.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+    }
     let from = (by.tenant, <Groups as Hosted<E>>::carries(&request));
     let answer = writes::charged(shard, &runtime, from, runtime.request_for(writer, request));
     match deadline::in_time(shard, Some(deadline), answer).await {

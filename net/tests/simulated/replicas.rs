@@ -653,30 +653,30 @@ fn a_replica_that_is_taken_away_and_given_back_at_once_follows_again() {
 }
 
 #[test]
-fn a_copy_that_was_taken_away_during_a_stop_is_removed_and_never_used() {
+fn a_copy_that_was_taken_away_during_a_stop_is_removed_or_copied_anew() {
     each_seed(SEEDS, |seed| {
         let world = World::new(seed, |_| ());
         world.sim.run_until(async {
             let (away, ids) = (BROKERS[2], world.create(2).await);
-            set_of_topic(&world, "cleanup.policy", "compact,delete");
+            produce_to_all(&world, &ids, -1, b"first").await;
             world.settle(&ids).await;
-            // Each copy gets a file by which it is known.
-            let (env, files) = (world.machine(away).env(), || world.machine(away).disk().files());
-            let old = ids.iter().map(|id| {
-                let own = format!("{}/{}/", id.topic, id.partition.0);
-                let file = files().into_iter().find(|path| path.contains(&own)).expect("a file");
-                let old = std::path::Path::new(&file).with_file_name("old");
-                env.open(&old, engine::env::Open::Create).expect("a healthy disk");
-                old.to_string_lossy().into_owned()
-            });
-            let old: Vec<_> = old.collect();
-            assert!(old.iter().all(|path| files().contains(path)));
             world.end(away, End::Kill);
             ids.iter().for_each(|&id| reassign(&world, id, BROKERS[..2].to_vec()));
+            world.sleep(100).await;
+            produce_to_all(&world, &ids, -1, b"second").await;
+            set_of_topic(&world, "cleanup.policy", "compact,delete");
             reassign(&world, ids[1], BROKERS.to_vec());
             world.begin(away);
             world.settle(&ids[1..]).await;
-            world.until("both are gone", || !old.iter().any(|path| files().contains(path))).await;
+            let copied = world.partition(away, ids[1]).expect("it follows").log().counters();
+            assert_eq!(
+                copied.batch_bytes,
+                world.bytes(away, ids[1]).await.len() as u64,
+                "seed {seed}"
+            );
+            let stray = format!("{}/{}/", ids[0].topic, ids[0].partition.0);
+            let files = || world.machine(away).disk().files();
+            world.until("it is gone", || !files().iter().any(|path| path.contains(&stray))).await;
         });
     });
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use engine::ids::TopicId;
 
 use super::names::Names;
+use super::patterns::Found;
 use super::records::{Change, MemberValue};
 use super::topics::Topics;
 use super::{ConsumerConfig, ConsumerGroup, Mutant};
@@ -36,18 +37,50 @@ impl ConsumerGroup {
         names.filter_map(exists).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// How many more partitions the next target may have. `life` tells whether one can be due.
-    pub(in crate::group) fn untargeted(&self, life: &super::Soft, topics: &dyn Topics) -> usize {
+    /// How many more topics and partitions the next target may have. `life` tells whether one can be due.
+    pub(in crate::group) fn untargeted(
+        &self,
+        life: &super::Soft,
+        topics: &dyn Topics,
+    ) -> (usize, usize) {
         if self.epoch == self.target_epoch
             && life.topics_seen.is_some_and(|(changed, _)| changed >= topics.changed())
         {
-            return 0;
+            return (0, 0);
         }
-        let wanted: usize =
-            self.wanted_by_any(topics).iter().map(|(_, count)| *count as usize).sum();
-        wanted.saturating_sub(
-            self.targets.values().flat_map(|it| it.values()).map(|all| all.len()).sum(),
+        let wanted = self.wanted_by_any(topics);
+        let partitions: usize = wanted.iter().map(|(_, count)| *count as usize).sum();
+        let given = || self.targets.values().flat_map(|it| it.values());
+        (
+            wanted.len().saturating_sub(given().count()),
+            partitions.saturating_sub(given().map(|all| all.len()).sum()),
         )
+    }
+
+    /// The partition counts of the topics that the group's expressions are about to match, too. `known` has the
+    /// machine's matches, and `topics` is the view of the request.
+    pub(in crate::group) fn unresolved(
+        &self,
+        life: &super::Soft,
+        known: &dyn Topics,
+        topics: &dyn Topics,
+    ) -> Vec<usize> {
+        let mut counts = Vec::new();
+        let has_news = life.topics_seen.is_none_or(|(_, looks)| looks != known.looks());
+        for text in self.pattern_users.keys() {
+            let brought = topics.matching(text);
+            let found = brought.or_else(|| known.matching(text).filter(|_| has_news));
+            let Some(Found { version, topics: Ok(names) }) = found else { continue };
+            let before = self.patterns.get(text);
+            if before.is_some_and(|it| it.version >= version) {
+                continue;
+            }
+            let is_new = |name: &&String| before.is_none_or(|it| !it.topics.contains(*name));
+            let is_seen = |name: &&String| topics.visible().is_none_or(|(may, by)| may(by, name));
+            let new = names.iter().filter(is_new).filter(is_seen);
+            counts.extend(new.map(|name| topics.by_name(name).map_or(0, |it| it.1 as usize)));
+        }
+        counts
     }
 
     /// The lists of names that members bring, each list once.

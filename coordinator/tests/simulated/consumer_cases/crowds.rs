@@ -410,3 +410,22 @@ fn each_topic_of_an_assignment_counts_with_its_nodes() {
     // A real broker took about 500 bytes for each.
     assert!(bytes(&f) > 200 * 500, "{}", bytes(&f));
 }
+
+#[test]
+fn a_heartbeat_pays_for_the_topics_that_its_expression_has_come_to_match() {
+    let mut f = Fixture::new();
+    let by_pattern = Beat { topics: None, pattern: Some("late.*".into()), ..joining("a") };
+    let beat = living("a", f.beat(by_pattern).unwrap().epoch);
+    f.topics.set("late", 1_000);
+    f.see();
+    let found = [("late.*".into(), f.topics.find("late.*"))];
+    f.g.now(Request::Matches(Arc::new(found.into())));
+    f.g.pass_ms(2_000);
+    let topics = f.topics.view();
+    let request = ConsumerHeartbeat { group: "g".into(), beat: beat.clone(), topics };
+    let request = Request::ConsumerHeartbeat(request.into());
+    let (before, charged) = (bytes(&f), Groups::growth(&f.g.hard, &f.g.soft, &request));
+    f.beat(beat).unwrap();
+    assert!((50_000..=charged).contains(&(bytes(&f) - before)), "{charged}");
+    assert_eq!(Groups::growth(&f.g.hard, &f.g.soft, &request), 0, "it pays once");
+}
