@@ -14,7 +14,7 @@ use coordinator::cluster::Partition;
 use engine::ids::{BrokerId, TopicId, TopicPartition};
 use futures_lite::future;
 
-use crate::broker::log_dirs::{stored, topic_dir};
+use crate::broker::log_dirs::{partition_dir, stored, topic_dir};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
@@ -71,16 +71,16 @@ pub(crate) fn is_spare(partition: &Partition, me: BrokerId) -> bool {
     complete.clone().next().is_some() && !complete.any(|id| *id == me)
 }
 
-/// Removes what an earlier run left of replicas that were taken away, and the empty directories of deleted
-/// topics. Runs on shard 0, once in `every`.
+/// Finishes the removals that an earlier run had begun, and removes the empty directories of deleted topics.
+/// Runs on shard 0, once in `every`.
 ///
-/// It removes no files of a topic that the metadata does not know: the metadata may be an old backup.
+/// A whole copy stays, and the log names it. The metadata may be an old backup, and that copy the only one.
 pub async fn sweep<E: NetEnv>(shard: Shard<E>, every: Duration) {
     let _ = shard.0.metadata.image_offset.reach(1).await;
     let _ = shard.0.phase.prepared.reach(1).await;
     let (mut has_strays, mut unknown) = (true, BTreeMap::new());
     while shard.0.phase.stopping.value() == 0 {
-        has_strays = has_strays && give_up_strays(&shard).await;
+        has_strays = has_strays && finish_removals(&shard).await;
         unknown = remove_empty(&shard, &unknown).await;
         let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
         future::or(stopping, shard.env().sleep_until(shard.env().now().after(every))).await;
@@ -88,23 +88,35 @@ pub async fn sweep<E: NetEnv>(shard: Shard<E>, every: Duration) {
 }
 
 /// Returns whether there may be any left.
-async fn give_up_strays<E: NetEnv>(shard: &Shard<E>) -> bool {
-    let (me, mut strays, mut is_unsure) = (shard.options().me, Vec::new(), false);
+async fn finish_removals<E: NetEnv>(shard: &Shard<E>) -> bool {
+    let (me, mut is_unsure) = (shard.options().me, false);
+    let (mut whole, mut partial) = (BTreeMap::new(), BTreeSet::new());
     for (dir, _) in shard.0.stores.usable() {
         let found = stored(shard.env(), dir).await;
         is_unsure |= found.is_err();
         let image = shard.image();
-        strays.extend(found.into_iter().flatten().filter_map(|(id, _)| {
-            let known = image.partition(id.topic, id.partition)?;
-            (!known.replicas.contains(&me)).then_some(id)
-        }));
+        for (id, is_whole) in found.into_iter().flatten() {
+            match image.partition(id.topic, id.partition) {
+                Some(known) if known.replicas.contains(&me) => {}
+                Some(_) if is_whole => _ = whole.insert(id, partition_dir(dir, id)),
+                Some(_) => _ = partial.insert(id),
+                None => {}
+            }
+        }
     }
+    for dir in whole.values() {
+        tracing::warn!(dir = %dir.display(),
+            "a copy is not assigned to this broker; remove it, unless the metadata is an old backup");
+    }
+    // A listing that failed may have missed a whole copy.
+    partial.retain(|id| !is_unsure && !whole.contains_key(id));
+    let strays = Vec::from_iter(partial);
     let has_any = is_unsure || !strays.is_empty();
     let give_up = async |shard: &Shard<E>, ids: Vec<TopicPartition>| {
         let (image, me) = (shard.image(), shard.options().me);
         let each = ids.into_iter().map(|id| {
             let known = image.partition(id.topic, id.partition);
-            if known.is_some_and(|it| it.leader.is_some() && !it.replicas.contains(&me)) {
+            if known.is_some_and(|it| !it.replicas.contains(&me)) {
                 shard.0.partitions.give_up(shard, id);
             }
         });

@@ -653,7 +653,7 @@ fn a_replica_that_is_taken_away_and_given_back_at_once_follows_again() {
 }
 
 #[test]
-fn a_copy_that_was_taken_away_during_a_stop_is_removed_or_copied_anew() {
+fn a_copy_that_was_taken_away_during_a_stop_stays_and_is_not_trusted() {
     each_seed(SEEDS, |seed| {
         let world = World::new(seed, |_| ());
         world.sim.run_until(async {
@@ -675,8 +675,9 @@ fn a_copy_that_was_taken_away_during_a_stop_is_removed_or_copied_anew() {
                 "seed {seed}"
             );
             let stray = format!("{}/{}/", ids[0].topic, ids[0].partition.0);
-            let files = || world.machine(away).disk().files();
-            world.until("it is gone", || !files().iter().any(|path| path.contains(&stray))).await;
+            world.sleep(1_000).await;
+            let files = world.machine(away).disk().files();
+            assert!(files.iter().any(|path| path.contains(&stray)), "it may be the only copy");
         });
     });
 }
