@@ -39,7 +39,7 @@ use offsets::pending::Pending;
 use offsets::sweep::{self, Sweep};
 use records::bytes::STRING_BYTES_MAX;
 use records::{OffsetKey, OffsetValue, Record};
-use request::{ANSWER_BYTES_MAX, Described, FetchOffsets, Fetched};
+use request::{ANSWER_BYTES_MAX, CommitOffsets, Described, FetchOffsets, Fetched};
 use request::{GroupFault, Heartbeat, Join, Joined, Leave, Left, Reply, Request, Sync};
 use timers::{Alarm, Timers};
 
@@ -217,6 +217,12 @@ impl Machine for Groups {
                 Reply::ConsumersDescribed(until_full(names, describe, size, full))
             }
             Request::Leave(leave) => Reply::Left(decide_leave(seen, soft, leave, out)),
+            // The tombstone of the old offset would also delete the new, pending one.
+            Request::CommitOffsets(CommitOffsets { transactional: true, topics, .. })
+                if topics.iter().any(|(topic, _)| soft.sweep.deleted(topic).is_some()) =>
+            {
+                Reply::OffsetsCommitted(Err(GroupFault::OffsetsBeingDeleted))
+            }
             Request::CommitOffsets(commit) => {
                 let name = soft.name(&commit.group);
                 let live = soft.live.get_mut(&*commit.group);
@@ -232,7 +238,7 @@ impl Machine for Groups {
                 );
             }
             Request::FetchOffsets(groups) => {
-                let fetch = |one| offsets::fetch::fetch(seen.hard, one);
+                let fetch = |one| offsets::fetch::fetch(seen.hard, &soft.sweep, one);
                 let full = |one: FetchOffsets| Fetched {
                     group: one.group,
                     topics: Err(GroupFault::AnswerFull),

@@ -68,6 +68,13 @@ pub trait File: 'static {
     fn len(&self) -> io::Result<u64>;
     /// Cuts or extends (with zeros) to exactly `len` bytes.
     fn truncate(&self, len: u64) -> io::Result<()>;
+    /// Closes a file that has been removed. That frees its blocks and pages, which may take long.
+    fn close_removed(self) -> impl Future<Output = ()>
+    where
+        Self: Sized,
+    {
+        async {}
+    }
 }
 
 /// Which queue of its shard a task is scheduled in (on io_uring: with a share of its core).
@@ -179,6 +186,11 @@ pub trait Env: Clone + 'static {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T>;
+    /// The processor time of the calling thread so far, for work that runs [`Env::apart`]. Work takes no
+    /// time in the simulator.
+    fn processor_time() -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
     /// 64 random bits; all randomness of a shard comes from here. Clients see some of them in ids, and
     /// must not be able to infer others: the journal's session and the keys of hashes rely on that.
     fn random(&self) -> u64;

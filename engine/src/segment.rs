@@ -165,6 +165,14 @@ impl<E: Env> Segment<E> {
         self.file.take();
     }
 
+    /// Drops a segment whose file has been removed. Unless a reader is left, another thread closes the file.
+    pub async fn drop_removed(self: Rc<Self>) {
+        let file = Rc::into_inner(self).and_then(|segment| segment.file.into_inner());
+        if let Some(file) = file.and_then(Rc::into_inner) {
+            crate::env::File::close_removed(file).await;
+        }
+    }
+
     /// Closes the file if it was not used since the last call (readers in flight keep theirs).
     pub fn rest(&self) {
         self.checked.forget();

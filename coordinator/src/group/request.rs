@@ -122,6 +122,9 @@ pub enum GroupFault {
     /// missing groups.
     #[error("the answer is full; ask again for this group")]
     AnswerFull,
+    /// COORDINATOR_LOAD_IN_PROGRESS: a transaction commits offsets of a topic that was just created again.
+    #[error("the offsets of an earlier topic of this name are being deleted; try again")]
+    OffsetsBeingDeleted,
     /// NON_EMPTY_GROUP: it has members.
     #[error("the group has members")]
     NonEmptyGroup,

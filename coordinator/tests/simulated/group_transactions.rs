@@ -173,6 +173,25 @@ fn a_deleted_topic_leaves_nothing_pending() {
 }
 
 #[test]
+fn a_topic_that_is_created_again_during_the_sweep_starts_afresh() {
+    let mut g = Alone::new(GroupConfig::default());
+    // The sweep is busy with this group for its first step.
+    let many = (0..1_500).map(|partition| OffsetOf { partition, ..OffsetOf::default() }).collect();
+    let (group, topics) = ("f".into(), vec![("t".into(), many)]);
+    g.commit_with(CommitOffsets { group, topics, transactional: false, ..commit_of("", -1, 0) });
+    g.commit("", -1, 900);
+    g.now(Request::ForgetTopics(vec!["t".into()]));
+    g.pass_ms(1);
+    assert_eq!(g.hard.offsets.len(), 501, "the sweep is not done");
+    assert_eq!(stable(&mut g), [Ok(None); 2], "a consumer would skip 900 records");
+    assert_eq!(commit(&mut g, A, commit_of("", -1, 5)), Err(GroupFault::OffsetsBeingDeleted));
+    g.pass_ms(1_000);
+    commit(&mut g, A, commit_of("", -1, 5)).unwrap();
+    end(&mut g, A, true);
+    assert_eq!(g.fetch("t", 0), Some(5));
+}
+
+#[test]
 fn a_deleted_offset_is_no_longer_pending() {
     let mut g = Alone::new(GroupConfig::default());
     let topics = vec![("u".into(), vec![OffsetOf::default()])];

@@ -243,6 +243,11 @@ impl Env for RealEnv {
         self.runtime().apart(work).await
     }
 
+    fn processor_time() -> std::time::Duration {
+        let clock = nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID;
+        clock.now().expect("Linux has this clock").into()
+    }
+
     fn random(&self) -> u64 {
         rand::random()
     }

@@ -105,9 +105,11 @@ struct Round<'a, E: Env> {
     log: &'a Inner<E>,
     config: Rc<LogConfig>,
     now: Timestamp,
+    /// The segments that are not behind it yet. A replaced one would keep its file open.
     segments: Vec<Rc<Segment<E>>>,
+    /// All of its segments.
     extents: Vec<Extent>,
-    /// How many of them were written anew.
+    /// How many of them it has passed.
     behind: usize,
     /// How often the log had been truncated when it was looked at.
     truncations: u64,
@@ -296,7 +298,7 @@ impl<E: Env> Round<'_, E> {
                 Err(CompactError::NoSpace) => (filter, lacked_space) = (filter.after_gap(), true),
                 rewritten => rewritten?,
             }
-            self.behind = end;
+            self.pass(end);
         }
         if lacked_space {
             return Err(CompactError::NoSpace);
@@ -310,6 +312,12 @@ impl<E: Env> Round<'_, E> {
             tracing::warn!(dir = %self.log.dir.display(), %error, "no checkpoint was written");
         }
         Ok(Compacted { was_costly: self.credit.get().is_none(), ..self.done })
+    }
+
+    /// Takes the segments before the position `end` out of the round.
+    fn pass(&mut self, end: usize) -> Vec<Rc<Segment<E>>> {
+        let count = end - std::mem::replace(&mut self.behind, end);
+        self.segments.drain(..count).collect()
     }
 
     /// Each producer's last batch below `end`. `written` has their last offsets in the dirty part.
@@ -443,7 +451,7 @@ impl<E: Env> Round<'_, E> {
         }
         let sync = !log.shared.bounds.has(Mutant::SwapUnsynced);
         let new = output.finish(sync).await.map_err(|error| log.why(error))?;
-        let old = self.segments[group].to_vec();
+        let old = self.pass(group.end);
         self.done.replaced += old.len();
         match log.swap(old, new.clone(), file).await {
             Ok(true) => {}
@@ -470,7 +478,7 @@ impl<E: Env> Round<'_, E> {
         let mut changed = false;
         let old_bytes: u64 = self.extents[group.clone()].iter().map(|extent| extent.bytes).sum();
         for at in group.clone() {
-            let segment = self.segments[at].clone();
+            let segment = self.segments[at - self.behind].clone();
             let walk = self.log.walk(&segment, 0, segment.base).await;
             let mut walk = walk.map_err(|error| self.read_failure(error))?;
             while let Some(found) =
@@ -547,7 +555,7 @@ impl<E: Env> Round<'_, E> {
 
     /// An unreadable segment may simply no longer be part of the log.
     fn read_failure(&self, error: ReadError) -> CompactError {
-        match self.log.holds(&self.segments[self.behind..]) {
+        match self.log.holds(&self.segments) {
             true => CompactError::Unreadable(error),
             false => CompactError::Interrupted,
         }

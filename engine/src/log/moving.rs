@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use super::{Log, Shared};
 use crate::checkpoint::SLOTS;
@@ -67,8 +67,9 @@ pub struct Progress {
 pub struct Moving<E: Env> {
     log: Log<E>,
     to: PathBuf,
-    /// The bytes that the copy has of each segment.
-    copied: BTreeMap<Offset, (Rc<Segment<E>>, u64)>,
+    /// The bytes that the copy has of each segment. It holds no segment, because one that compaction
+    /// replaces would keep its file open.
+    copied: BTreeMap<Offset, (Weak<Segment<E>>, u64)>,
     /// How often the log had been truncated.
     truncations: u64,
     progress: Rc<Progress>,
@@ -87,7 +88,8 @@ impl<E: Env> Log<E> {
 }
 
 impl<E: Env> Moving<E> {
-    /// Copies the bytes that the copy lacks; returns how many.
+    /// Copies the bytes that the copy lacks; returns how many. A segment that leaves the log meanwhile counts
+    /// as a whole, because the next call may have to copy its successor.
     pub async fn catch_up(&mut self) -> io::Result<u64> {
         self.catch_up_paced(&async |_| ()).await
     }
@@ -97,7 +99,8 @@ impl<E: Env> Moving<E> {
         let inner = self.log.0.clone();
         let (segments, end): (Vec<_>, _) = {
             let state = inner.state.borrow();
-            (state.segments.iter().cloned().collect(), state.end)
+            let note = |it: &Rc<Segment<E>>| (it.base, it.size.get(), Rc::downgrade(it));
+            (state.segments.iter().map(note).collect(), state.end)
         };
         let is_cut =
             std::mem::replace(&mut self.truncations, inner.truncations()) != self.truncations;
@@ -105,17 +108,20 @@ impl<E: Env> Moving<E> {
         for base in known {
             // The segment was removed, compacted or truncated. If it still exists, it is copied
             // again.
-            let found = segments.binary_search_by_key(&base, |segment| segment.base);
-            if is_cut || !found.is_ok_and(|at| Rc::ptr_eq(&segments[at], &self.copied[&base].0)) {
+            let found = segments.binary_search_by_key(&base, |(base, ..)| *base);
+            if is_cut || !found.is_ok_and(|at| segments[at].2.ptr_eq(&self.copied[&base].0)) {
                 inner.env.remove(&log_path(&self.to, base)).await?;
                 let (_, bytes) = self.copied.remove(&base).expect("it is known");
                 self.progress.bytes.set(self.progress.bytes.get() - bytes);
             }
         }
         let mut copied = 0;
-        for (at, segment) in segments.iter().enumerate() {
-            copied += self.copy(segment, pace).await?;
-            let next = segments.get(at + 1).map_or(end, |next| next.base);
+        for (at, (_, bytes, segment)) in segments.iter().enumerate() {
+            copied += match segment.upgrade() {
+                Some(segment) => self.copy(&segment, pace).await?,
+                None => *bytes,
+            };
+            let next = segments.get(at + 1).map_or(end, |(base, ..)| *base);
             self.progress.end.set(next.value());
         }
         Ok(copied)
@@ -136,7 +142,7 @@ impl<E: Env> Moving<E> {
         let how = if known.is_some() { Open::Write } else { Open::Create };
         let into = env.open(&log_path(&self.to, segment.base), how)?;
         // Record unfinished files too, so that they are removed if they become useless.
-        self.copied.insert(segment.base, (segment.clone(), begun));
+        self.copied.insert(segment.base, (Rc::downgrade(segment), begun));
         let (mut at, mut flushed) = (begun, begun);
         while at < end {
             if self.progress.is_cancelled.get() {
@@ -150,7 +156,7 @@ impl<E: Env> Moving<E> {
             into.put(&part, at)?;
             into.begin_write_back(super::writer::WRITE_BACK_SYNCED_BYTES);
             at += part.len() as u64;
-            self.copied.insert(segment.base, (segment.clone(), at));
+            self.copied.insert(segment.base, (Rc::downgrade(segment), at));
             self.progress.bytes.set(self.progress.bytes.get() + part.len() as u64);
             if at - flushed >= FLUSH_BYTES {
                 into.sync().await?;

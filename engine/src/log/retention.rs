@@ -186,6 +186,7 @@ impl<E: Env> Inner<E> {
             return Ok(rolled);
         }
         let to = end_of(goes - 1);
+        drop(segments);
         tracing::info!(dir = %self.dir.display(), segments = goes, start = %to,
             "retention removes old segments");
         self.move_start(to).await?;
@@ -263,6 +264,7 @@ impl<E: Env> Inner<E> {
             let Some(gone) = gone else { return Ok(()) };
             self.env.remove(&log_path(&self.dir, gone.base)).await?;
             self.env.remove_if_there(&index_path(&self.dir, gone.base)).await?;
+            gone.drop_removed().await;
             self.env.turn().await;
         }
     }

@@ -36,7 +36,13 @@ impl<E: Env> Inner<E> {
         file: Anew,
     ) -> io::Result<bool> {
         let log = self.strong();
-        let swap = async move { log.swap_here(&old, new, file).await };
+        let swap = async move {
+            let swapped = log.swap_here(&old, new, file).await;
+            for segment in old {
+                segment.drop_removed().await;
+            }
+            swapped
+        };
         self.complete(Queue::Background, swap).await.unwrap_or(Ok(false))
     }
 

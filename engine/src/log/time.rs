@@ -109,9 +109,16 @@ impl<E: Env> Log<E> {
         Ok(max)
     }
 
-    fn segments_below(&self, bound: Offset) -> Vec<Rc<Segment<E>>> {
-        let state = self.0.state.borrow();
-        state.segments.iter().filter(|s| s.base < bound).cloned().collect()
+    /// Holds none ahead, because those that compaction replaces would keep their files open. After such a
+    /// merge, some offsets come twice.
+    fn segments_below(&self, bound: Offset) -> impl Iterator<Item = Rc<Segment<E>>> {
+        let mut at = Some(Offset::ZERO);
+        std::iter::from_fn(move || {
+            let (segments, from) = (&self.0.state.borrow().segments, at?);
+            let next = segments.partition_point(|segment| segment.base <= from).max(1);
+            at = segments.get(next).map(|next| next.base);
+            segments.get(next - 1).filter(|segment| segment.base < bound).cloned()
+        })
     }
 
     /// Whether it is not part of the log any more.

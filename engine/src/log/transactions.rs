@@ -18,7 +18,7 @@ use crate::compaction::aborts::Aborts;
 use crate::env::Env;
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
 use crate::producers::transactions::{Ending, MarkerVerdict};
-use crate::segment::markers::Ended;
+use crate::segment::markers::{Ended, MARKERS_MAX};
 
 /// An aborted transaction, as reported to a read-committed consumer. The consumer skips the
 /// producer's records from `first` on, until it reaches a marker.
@@ -141,12 +141,15 @@ impl<E: Env> Inner<E> {
                 (state.segments[next - 1].clone(), end)
             };
             self.ensure_index(&segment).await?;
-            let more = segment
-                .index
-                .borrow()
-                .as_ref()
-                .is_none_or(|index| index.ended_from(at).all(|ended| tell(&ended)));
-            match end {
+            // Compaction merges segments, whatever their markers.
+            let mut rest = None;
+            let more = segment.index.borrow().as_ref().is_none_or(|index| {
+                let mut all = index.ended_from(at);
+                let more = all.by_ref().take(MARKERS_MAX).all(|ended| tell(&ended));
+                rest = all.next().map(|ended| ended.at);
+                more
+            });
+            match rest.or(end) {
                 Some(end) if more => at = end,
                 _ => return Ok(()),
             }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use engine::batch::{BatchBuilder, Codec, IN_TURN_RECORDS_MAX, NewRecord, batches, check_trusted};
 use engine::config::LogConfig;
+use engine::env::Env;
 use engine::env::real::{self, RealEnv, Runtime};
 use engine::env::sim::{Random, Stream};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -148,6 +149,37 @@ fn on_a_shard(run: impl AsyncFnOnce(RealEnv, PathBuf)) {
     let beside = std::env::current_exe().expect("it runs").parent().expect("a folder").to_owned();
     let dir = tempfile::tempdir_in(beside).expect("a folder");
     real::run(Runtime::Uring, |env| run(env, dir.path().join("topic/0"))).expect("it runs");
+}
+
+#[test]
+fn a_round_closes_the_files_that_it_has_replaced_even_beside_a_move() {
+    on_a_shard(async |env, dir| {
+        let log = open(&env, &dir, 100).await;
+        Load { codec: Codec::None, batches: 700, records: 1, value_bytes: 30, keys: 5 }
+            .append(&log)
+            .await;
+        let log = reopen(&env, log, 1 << 20).await;
+        let to = dir.with_file_name("1");
+        let mut copy = log.begin_moving(&to, Rc::default()).await.expect("it begins");
+        copy.catch_up().await.expect("it is copied");
+        let most = std::cell::Cell::new(0);
+        let count = async {
+            loop {
+                let all = std::fs::read_dir("/proc/self/fd").expect("Linux has it").flatten();
+                let files = all.filter_map(|fd| std::fs::read_link(fd.path()).ok());
+                let is_removed = |it: &PathBuf| it.to_string_lossy().ends_with("(deleted)");
+                most.set(
+                    most.get()
+                        .max(files.filter(|it| it.starts_with(&dir) && is_removed(it)).count()),
+                );
+                env.sleep_until(env.now().after(Duration::from_millis(5))).await;
+            }
+        };
+        let (done, _) = futures_lite::future::or(compact_all(&log, 1 << 20), count).await;
+        assert_eq!(done.replaced, 699);
+        assert!((1..=256).contains(&most.get()), "{} removed files were open", most.get());
+        log.close().await.expect("it closes");
+    });
 }
 
 #[test]

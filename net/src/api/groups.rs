@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::group::PROTOCOLS_MAX;
+use coordinator::group::config::MEMBERS_MAX;
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{
     GroupFault, Heartbeat, Join, Joined, Leave, Leaver, Protocol, Reply, Request, Sync,
@@ -19,12 +21,16 @@ use crate::hosted;
 use crate::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use crate::wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
 use crate::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
+use crate::wire::message::Message;
 use crate::wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
-/// Most protocols, assignments or members in one request. A client that sends more loses its
+/// Most protocols or members in one request. A client that sends more loses its
 /// connection.
 pub(super) const ENTRIES_MAX: usize = 100_000;
+
+/// A SyncGroup with more assignments waits in its client's queue before they are copied.
+const ASSIGNMENTS_FREE_MAX: usize = 100;
 
 /// Passes a member's request to its group, if the client may read that group.
 async fn ask<E: NetEnv>(
@@ -76,6 +82,8 @@ pub async fn join<E: NetEnv>(
         protocols: request
             .protocols
             .iter()
+            // Enough to be refused. A copy may take 16 times its bytes, and no budget counts it.
+            .take(PROTOCOLS_MAX + 1)
             .map(|one| Protocol { name: one.name.to_owned(), metadata: one.metadata.to_vec() })
             .collect(),
         reason: request.reason.map(str::to_owned),
@@ -142,14 +150,14 @@ fn protocol_name(version: i16, name: Option<String>) -> Option<Cow<'static, str>
     name.map(Cow::Owned).or((version < 7).then_some(Cow::Borrowed("")))
 }
 
-/// Answers SyncGroup.
+/// Answers SyncGroup. A client that assigns to more members than a group can have loses its connection.
 pub async fn sync<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = SyncGroupRequest::decode(&mut body, context.version)?;
-    if request.assignments.len() > ENTRIES_MAX {
+    if request.assignments.len() > MEMBERS_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     let failed = |error_code| SyncGroupResponse { error_code, ..Default::default() };
@@ -157,6 +165,13 @@ pub async fn sync<E: NetEnv>(
     if context.version >= 5 && unnamed {
         return Ok(context.encode(&failed(ErrorCode::InconsistentGroupProtocol)));
     }
+    // Only a leader sends assignments, and it waits for no other member.
+    let _copy = match request.assignments.len() > ASSIGNMENTS_FREE_MAX {
+        true => {
+            Some(shard.0.queues.enter(context.tenant(), Work::Long(SyncGroupRequest::KEY)).await)
+        }
+        false => None,
+    };
     let given = request.assignments.iter();
     let sync = Sync {
         group: request.group_id.to_owned(),

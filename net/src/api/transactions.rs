@@ -21,6 +21,7 @@ use super::describe_groups::{ANSWER_BYTES_MAX, FILTERS_MAX, LIST_BYTES_MAX};
 use super::groups::ENTRIES_MAX;
 use super::producers;
 use crate::broker::errors;
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
@@ -449,9 +450,12 @@ pub async fn list<E: NetEnv>(
     let unknown = request.state_filters.iter().filter(|state| !State::is_known(state));
     let unknown = unknown.map(Cow::Borrowed).collect();
     let pattern = request.transactional_id_pattern.filter(|text| !text.is_empty());
-    let _turn = match pattern {
-        Some(_) => Some(shard.searches().lists.take().await),
-        None => None,
+    let (_place, turn) = match pattern {
+        Some(_) => {
+            let place = shard.0.queues.enter(context.tenant(), Work::Search).await;
+            (Some(place), Some(shard.searches().lists.take().await))
+        }
+        None => (None, None),
     };
     let mut listed = match list_all(shard, &wanted).await {
         Ok(listed) => listed,
@@ -465,11 +469,13 @@ pub async fn list<E: NetEnv>(
         let found = patterns::among(shard, pattern, all.clone(), |all| {
             Box::new(all.iter().map(|one| one.transactional_id.as_str()))
         });
-        let (found, _) = found.await;
+        let (found, took) = found.await;
         listed = Arc::unwrap_or_clone(all);
-        match found {
-            Ok(found) => listed.retain(|one| found.contains(&one.transactional_id)),
-            Err(_) => return Ok(context.encode(&failed(ErrorCode::InvalidRegularExpression))),
+        listed.retain(|one| found.as_ref().is_ok_and(|all| all.contains(&one.transactional_id)));
+        drop(turn);
+        patterns::give_way(shard, took).await;
+        if found.is_err() {
+            return Ok(context.encode(&failed(ErrorCode::InvalidRegularExpression)));
         }
     }
     let listed = listed.into_iter().map(|one| ListedTransaction {

@@ -152,6 +152,9 @@ const COMPACT_EVERY_MIN: Duration = Duration::from_millis(10);
 /// How long a shard waits before it asks again whether another one still compacts.
 const TURN_PAUSE: Duration = Duration::from_millis(100);
 
+/// A shard that has compacted for so long lets the others have a turn before its next round.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
 /// After a round has failed in the costly lane, its log waits so many times as long as the round took. The
 /// next one may write gigabytes and fail again.
 const PAUSE_FACTOR: u32 = 100;
@@ -211,6 +214,8 @@ async fn compact<E: NetEnv>(
         more = false;
         costly.borrow_mut().retain(|_, &mut id| shard.0.partitions.opened(id).is_some());
         paused.retain(|_, until| shard.env().now() < *until);
+        // Kept from log to log: otherwise each look at a log would wait for a round of another shard.
+        let mut held: Option<(Turn, Instant)> = None;
         for (id, partition) in shard.0.partitions.all() {
             if shard.0.phase.stopping.value() > 0 {
                 return;
@@ -220,21 +225,22 @@ async fn compact<E: NetEnv>(
             }
             if costly.borrow().contains_key(&id.topic) != (lane == Lane::Costly)
                 || paused.contains_key(&id)
+                || !partition.log().config().compacts
             {
                 continue;
             }
-            let turn = loop {
+            while held.is_none() {
                 if let Some(turn) = Turn::take(&shard.options().compacting[lane as usize]) {
-                    break turn;
+                    held = Some((turn, shard.env().now()));
+                    break;
                 }
                 if shard.0.phase.stopping.value() > 0 {
                     return;
                 }
                 shard.env().sleep_until(shard.env().now().after(TURN_PAUSE)).await;
-            };
+            }
             let begun = shard.env().now();
             let done = partition.compact(&mut cleaner).await;
-            drop(turn);
             match done {
                 Ok(Some(done)) => {
                     more = true;
@@ -257,6 +263,9 @@ async fn compact<E: NetEnv>(
                         paused.insert(id, now.after(now.since(begun) * PAUSE_FACTOR));
                     }
                 }
+            }
+            if held.take_if(|(_, since)| shard.env().now().since(*since) > TURN_MAX).is_some() {
+                shard.env().sleep_until(shard.env().now().after(2 * TURN_PAUSE)).await;
             }
             shard.env().turn().await;
         }

@@ -75,7 +75,8 @@ impl<E: NetEnv> Host<E, Groups> {
         }
         for (_, runtime) in self.all() {
             let topics = topics.clone();
-            shard.env().spawn(Queue::Background, async move {
+            // Not in the background: this must come before a commit for a new topic of that name.
+            shard.env().spawn(Queue::Request, async move {
                 // A machine that ends meanwhile leaves them to their retention, as in Kafka.
                 let _ = runtime.request(Request::ForgetTopics(topics)).await;
             });

@@ -1,6 +1,6 @@
 //! Matches regular expressions against names, mostly topic names for consumer groups.
 //!
-//! Names are matched on another thread, a few at a time: the worst expression takes milliseconds
+//! Names are matched on another thread, in slices of time: the worst expression takes milliseconds
 //! per name. Only the member that brings a new expression waits. When topics are created, each
 //! expression that the shard's groups use is evaluated once. The quick ones come first, so that one client's
 //! slow expressions do not keep new topics from other groups.
@@ -26,8 +26,10 @@ impl<E: NetEnv> Shard<E> {
     }
 }
 
-/// How long it may take to compile one expression and compare the names of all topics with it.
+/// The processor time that it may take to compile one expression and compare the names of all topics with it.
 const SEARCH_MAX: Duration = Duration::from_secs(1);
+/// The processor time for which a search keeps the thread, and one step more.
+const SLICE: Duration = Duration::from_millis(50);
 /// The assumed time of an expression that this shard has not evaluated yet.
 const ASSUMED: Duration = Duration::from_millis(10);
 /// How long the groups wait for the matches that are known already.
@@ -73,9 +75,18 @@ impl Costs {
     }
 }
 
-/// Finds the topics that match an expression.
+/// Finds the topics that match a client's expression. The caller has its place for `Work::Search`.
 pub async fn search<E: NetEnv>(shard: &Shard<E>, text: &str) -> Found {
-    timed_search(shard, text).await.0
+    let (found, took) = timed_search(shard, text).await;
+    give_way(shard, took).await;
+    found
+}
+
+/// Delays a client after a slow search for as long again, so that it has at most half of the thread.
+pub async fn give_way<E: NetEnv>(shard: &Shard<E>, took: Duration) {
+    if took > SLICE {
+        shard.env().sleep_until(shard.env().now().after(took)).await;
+    }
 }
 
 async fn timed_search<E: NetEnv>(shard: &Shard<E>, text: &str) -> (Found, Duration) {
@@ -92,39 +103,30 @@ pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
     of: Arc<N>,
     names: impl Fn(&N) -> Box<dyn Iterator<Item = &str> + '_> + Copy + Send + 'static,
 ) -> (Result<Arc<BTreeSet<String>>, String>, Duration) {
-    let text = text.to_owned();
-    let (search, mut spent) = apart(shard, move || Search::new(&text)).await;
-    let mut search = match search {
-        Ok(search) => search,
-        Err(why) => return (Err(why), spent),
-    };
-    loop {
-        let of = of.clone();
-        let step = move || {
-            let is_done = search.step(names(&of));
-            (search, is_done)
+    let (text, mut search, mut spent) = (Arc::<str>::from(text), None, Duration::ZERO);
+    while spent <= SEARCH_MAX {
+        let (text, of) = (text.clone(), of.clone());
+        let slice = move || {
+            let begun = E::processor_time();
+            let took = || E::processor_time() - begun;
+            let stepped = search.map_or_else(|| Search::new(&text), Ok).map(|mut search| {
+                let mut is_done = search.step(names(&of));
+                while !is_done && took() < SLICE {
+                    is_done = search.step(names(&of));
+                }
+                (search, is_done)
+            });
+            (stepped, took())
         };
-        let ((stepped, is_done), took) = apart(shard, step).await;
-        if is_done {
-            return (Ok(stepped.into_names()), spent + took);
-        }
-        (search, spent) = (stepped, spent + took);
-        if spent > SEARCH_MAX {
-            return (Err("it takes too long to compare it with all names".into()), spent);
+        let (stepped, took) = shard.searches().steps.take().await.apart(shard.env(), slice).await;
+        spent += took;
+        match stepped {
+            Ok((stepped, false)) => search = Some(stepped),
+            Ok((stepped, true)) => return (Ok(stepped.into_names()), spent),
+            Err(why) => return (Err(why), spent),
         }
     }
-}
-
-/// Does one step of a search when it is its turn, and says how long it took.
-async fn apart<E: NetEnv, T: Send + 'static>(
-    shard: &Shard<E>,
-    step: impl FnOnce() -> T + Send + 'static,
-) -> (T, Duration) {
-    let env = shard.env();
-    let turn = shard.searches().steps.take().await;
-    let begun = env.now();
-    let done = turn.apart(env, step).await;
-    (done, env.now().since(begun))
+    (Err("it takes too long to compare it with all names".into()), spent)
 }
 
 /// Re-evaluates the expressions soon, but not too often, after topics or groups have appeared.

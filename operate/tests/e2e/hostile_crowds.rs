@@ -8,10 +8,12 @@ use net::wire::encode_request;
 use net::wire::end_txn::EndTxnRequest;
 use net::wire::find_coordinator::FindCoordinatorRequest;
 use net::wire::init_producer_id::InitProducerIdRequest;
+use net::wire::join_group::JoinGroupRequest;
+use net::wire::sync_group::SyncGroupRequest;
 
 use super::grow::until;
 use super::hostile::{MIB, connect, raise_descriptors};
-use super::hostile_answers::create_with;
+use super::hostile_answers::{create_with, find_groups};
 use super::*;
 
 /// The most that a crowd may add to the broker's memory. The shard's budget is a part of it.
@@ -75,6 +77,25 @@ fn long_requests_are_handled_a_few_at_a_time() {
     let dirs = vec![RequestDir { path: data.path().to_str().expect("UTF-8"), topics }].into();
     let frame = encode_request(&AlterReplicaLogDirsRequest { dirs }, 1, 1, None).into_bytes();
     stays_small(&broker, (1, 500), |_| frame.clone());
+}
+
+#[test]
+fn the_entries_of_joins_and_syncs_are_copied_a_few_requests_at_a_time() {
+    raise_descriptors();
+    let protocols = vec![Default::default(); 100_000].into();
+    let join = JoinGroupRequest { group_id: "g", protocols, ..Default::default() };
+    let assignments = vec![Default::default(); 16_384].into();
+    let sync = SyncGroupRequest { group_id: "g", assignments, ..Default::default() };
+    for (frame, count) in
+        [(encode_request(&join, 6, 1, None), 150), (encode_request(&sync, 4, 1, None), 800)]
+    {
+        let data = tempfile::tempdir().expect("a directory");
+        // The copies wait for the shard of the group.
+        let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "4")]);
+        find_groups(&mut broker.client());
+        let frame = frame.into_bytes();
+        stays_small(&broker, (1, count), |_| frame.clone());
+    }
 }
 
 #[test]

@@ -186,12 +186,8 @@ fn records_that_are_compressed_anew_keep_nobody_waiting() {
     assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
 }
 
-#[test]
-fn expressions_that_are_hard_to_compare_keep_nobody_waiting() {
-    const TOPICS: usize = 500;
-    let data = tempfile::tempdir().expect("a directory");
-    let (broker, mut good) = begin(data.path());
-    let names: Vec<String> = (0..TOPICS).map(|at| format!("{}{at}", "a".repeat(240))).collect();
+fn create_long_names(client: &mut Client, count: usize) {
+    let names: Vec<String> = (0..count).map(|at| format!("{}{at}", "a".repeat(240))).collect();
     let each = names.iter().map(|name| RequestTopic {
         name,
         num_partitions: 1,
@@ -200,23 +196,54 @@ fn expressions_that_are_hard_to_compare_keep_nobody_waiting() {
     });
     let request =
         CreateTopicsRequest { topics: each.collect(), timeout_ms: 30_000, ..Default::default() };
-    let response = good.call_in(&request, 7).expect("an answer");
+    let response = client.call_in(&request, 7).expect("an answer");
     assert!(response.topics.iter().all(|topic| topic.error_code == ErrorCode::None));
+}
 
+fn subscription<'a>(group_id: &'a str, pattern: &'a str) -> ConsumerGroupHeartbeatRequest<'a> {
+    ConsumerGroupHeartbeatRequest {
+        group_id,
+        member_id: "somebody",
+        subscribed_topic_regex: Some(pattern),
+        rebalance_timeout_ms: 60_000,
+        topic_partitions: Some(Default::default()),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn expressions_that_are_hard_to_compare_keep_nobody_waiting() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut good) = begin(data.path());
+    create_long_names(&mut good, 500);
     hammer(&broker, |number| {
         let (group, pattern) = (format!("g{number}"), format!("(a?){{250}}(.*a){{90}}b{number}"));
-        let request = ConsumerGroupHeartbeatRequest {
-            group_id: &group,
-            member_id: "somebody",
-            subscribed_topic_regex: Some(&pattern),
-            rebalance_timeout_ms: 60_000,
-            topic_partitions: Some(Default::default()),
-            ..Default::default()
-        };
-        encode_request(&request, 1, 1, Some("hostile")).into_bytes()
+        encode_request(&subscription(&group, &pattern), 1, 1, Some("hostile")).into_bytes()
     });
     let wait = typical_wait(&mut good);
     assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+}
+
+#[test]
+fn a_quick_search_of_many_names_waits_for_few_slow_expressions() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
+    let (mut good, mut hostile) = (broker.client_elsewhere(), broker.client());
+    find_groups(&mut good);
+    create_long_names(&mut good, 3_000);
+    let slow = format!("(?i){}(a{{1000}}){{1000}}", r"\p{Any}{0}".repeat(4));
+    let mut ask = || hostile.call_in(&subscription("g", &slow), 1).expect("an answer").error_code;
+    super::grow::until("the group is loaded", || {
+        (ask() == ErrorCode::InvalidRegularExpression).then_some(())
+    });
+    let between = std::thread::scope(|threads| {
+        let join = threads.spawn(|| {
+            let joined = good.call_in(&subscription("g", "orders.*"), 1).expect("an answer");
+            assert_eq!(joined.error_code, ErrorCode::None);
+        });
+        std::iter::repeat_with(ask).take_while(|_| !join.is_finished()).count()
+    });
+    assert!(between < 8, "{between} slow expressions came first");
 }
 
 /// How many answers a client gets until all of the crowd have one. Their order tells, not their times.

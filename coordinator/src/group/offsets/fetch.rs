@@ -6,6 +6,7 @@
 use std::cell::Cell;
 
 use super::Committed;
+use super::sweep::Sweep;
 use crate::group::request::{
     ANSWER_BYTES_MAX, CommittedOffset, FetchOffsets, Fetched, FetchedOffset, GroupFault,
 };
@@ -15,8 +16,8 @@ use crate::group::{Group, Hard};
 const METADATA_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 
 /// One group's committed offsets. A missing group has none, which is not an error. A member of a
-/// consumer group must send its current epoch.
-pub(in crate::group) fn fetch(hard: &Hard, request: FetchOffsets) -> Fetched {
+/// consumer group must send its current epoch. An offset that `sweep` is about to remove counts as removed.
+pub(in crate::group) fn fetch(hard: &Hard, sweep: &Sweep, request: FetchOffsets) -> Fetched {
     let group = request.group;
     if let Some(Group::Consumer(members)) = hard.groups.get(&group) {
         let (member, epoch) = match &request.member {
@@ -39,7 +40,11 @@ pub(in crate::group) fn fetch(hard: &Hard, request: FetchOffsets) -> Fetched {
             let fault = Some(GroupFault::UnstableOffsetCommit);
             FetchedOffset { partition, committed: None, fault }
         }
-        _ => told(partition, committed.filter(fits)),
+        _ => {
+            let deleted = sweep.deleted(topic);
+            let counts = |it: &&Committed| deleted.is_none_or(|deleted| it.committed > deleted);
+            told(partition, committed.filter(counts).filter(fits))
+        }
     };
     let topics = match request.topics {
         Some(topics) => topics

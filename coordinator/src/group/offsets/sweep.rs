@@ -100,6 +100,12 @@ impl Sweep {
             timers.set(Alarm::Sweep, now);
         }
     }
+
+    /// When a topic of this name was deleted, if its offsets are still being removed.
+    pub(in crate::group) fn deleted(&self, topic: &str) -> Option<Timestamp> {
+        let walked = self.walk.as_ref().and_then(|walk| walk.gone.get(topic));
+        self.gone.get(topic).or(walked).copied()
+    }
 }
 
 /// One step of a walk; begins one if none is under way.

@@ -125,6 +125,12 @@ impl Drop for RealFile {
 }
 
 impl env::File for RealFile {
+    async fn close_removed(self) {
+        let (file, runtime) = (self.file.clone(), self.runtime);
+        drop(self);
+        runtime.apart(move || drop(file)).await;
+    }
+
     fn put_gathered(&self, mut parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()> {
         let mut end = pos;
         IoSlice::advance_slices(&mut parts, 0);
