@@ -186,8 +186,7 @@ pub trait Env: Clone + 'static {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T>;
-    /// The processor time of the calling thread so far, for work that runs [`Env::apart`]. Work takes no
-    /// time in the simulator.
+    /// The processor time of the calling thread so far. Work takes no time in the simulator.
     fn processor_time() -> std::time::Duration {
         std::time::Duration::ZERO
     }

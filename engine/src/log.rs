@@ -130,8 +130,10 @@ pub enum Aside {
     Pack,
     /// Compressing more: seconds.
     Long,
-    /// Compacting a batch: seconds.
+    /// Compacting a batch: some 100 ms.
     Compact,
+    /// Compacting a batch for a cleaner that never [gives up](Cleaner::giving_up): seconds.
+    CompactCostly,
 }
 
 /// The state that all logs of one shard share.
@@ -141,7 +143,7 @@ pub struct Shared<E: Env> {
     pub disk: Disk,
     journal: Rc<OnceCell<Journal<E>>>,
     /// Work on other threads, by [`Aside`].
-    aside: Rc<[Turns; 4]>,
+    aside: Rc<[Turns; 5]>,
     files: Rc<OpenFiles<E>>,
     scans: Rc<index_file::Scans>,
     /// Limits.

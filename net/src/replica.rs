@@ -165,7 +165,7 @@ fn fault_of(part: &ResponsePartition<'_>) -> FetchFault {
 /// A response part in wire form; `records` bytes are announced under `slot`.
 fn encode_part<'a>(
     id: TopicPartition,
-    Head { high_watermark, log_start, cleaned }: Head,
+    Head { high_watermark, log_start, cleaned, is_uncompacted }: Head,
     outcome: &Outcome<usize>,
     slot: u32,
 ) -> ResponsePartition<'a> {
@@ -175,6 +175,7 @@ fn encode_part<'a>(
         last_stable_offset: high_watermark.to_wire(),
         log_start_offset: log_start.to_wire(),
         cleaned: cleaned.to_wire(),
+        is_uncompacted,
         records: Some(Records::Here(&[])),
         ..Default::default()
     };
@@ -224,7 +225,14 @@ pub fn decode_answer<'a>(response: &FetchResponse<'a>) -> Vec<AnswerPart<&'a [u8
                 _ => (Offset::ZERO, Offset::ZERO, Outcome::Failed(fault_of(&part))),
             };
             let cleaned = Offset::from_wire(part.cleaned).unwrap_or(Offset::MAX);
-            parts.push(AnswerPart { id, high_watermark, log_start, cleaned, outcome });
+            parts.push(AnswerPart {
+                id,
+                high_watermark,
+                log_start,
+                cleaned,
+                is_uncompacted: part.is_uncompacted,
+                outcome,
+            });
         }
     }
     parts

@@ -117,6 +117,8 @@ pub struct AnswerPart<B> {
     pub log_start: Offset,
     /// Every replica has compacted everything below. [`Offset::MAX`] from a release that does not say.
     pub cleaned: Offset,
+    /// The leader's log is not compacted, and never was. False from a release that does not say.
+    pub is_uncompacted: bool,
     /// The batches, a divergence or an error.
     pub outcome: Outcome<B>,
 }

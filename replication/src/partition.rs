@@ -474,9 +474,9 @@ impl<E: Env> Partition<E> {
         self.0.log.compact(cleaner, self.last_stable_offset()).await
     }
 
-    /// A reassignment adds this replica. If its log is compacted, see [`Replica::distrust`].
+    /// A reassignment adds this replica: see [`Replica::distrust`].
     pub fn on_added(&self) {
-        if self.0.log.config().compacts && self.0.log.start() < self.0.log.end() {
+        if self.0.log.start() < self.0.log.end() {
             self.0.replica.borrow_mut().distrust();
         }
     }

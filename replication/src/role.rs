@@ -114,7 +114,8 @@ impl Replica {
     }
 
     /// The log may be from an earlier assignment, and the others may have dropped tombstones that it lacks. So it
-    /// is emptied once a leader answers that has committed more. Until then it may be the last copy, and stays.
+    /// is emptied once a leader with a compacted log has committed more. Until a leader answers, it may be the
+    /// last copy, and stays.
     pub fn distrust(&mut self) {
         self.is_distrusted = self.leader().is_none();
     }
@@ -206,7 +207,9 @@ impl Replica {
                 if self.is_distrusted && epoch == follower.epoch() && !follower.is_truncating() =>
             {
                 // A replica that lacks committed records is not in the ISR, and is not about to join it.
-                self.is_distrusted = view.start < view.end && view.end < answer.high_watermark;
+                self.is_distrusted = !answer.is_uncompacted
+                    && view.start < view.end
+                    && view.end < answer.high_watermark;
                 match self.is_distrusted {
                     true => follower.empty(view),
                     false => follower.on_answer(epoch, answer, view),

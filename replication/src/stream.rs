@@ -60,6 +60,8 @@ pub struct Head {
     pub log_start: Offset,
     /// Every replica has compacted everything below.
     pub cleaned: Offset,
+    /// The leader's log is not compacted, and never was.
+    pub is_uncompacted: bool,
 }
 
 /// Why a cursor was stopped.

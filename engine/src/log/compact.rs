@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::{Aside, Inner, Log, Mutant, ReadError, Status};
-use crate::batch::{Batch, IN_TURN_BYTES_MAX, RecordFault, Scratch};
+use crate::batch::{Batch, Codec, IN_TURN_BYTES_MAX, RecordFault, Scratch};
 use crate::compaction::aborts::Aborts;
 use crate::compaction::filter::{Fate, Filter, LastWritten, Place, learn};
 use crate::compaction::map::{KeyMap, MapFull};
@@ -33,6 +33,9 @@ use output::Output;
 const INFLATED_EXTRA_BYTES_MAX: u64 = 4 << 20;
 /// The compression ratio of ordinary data, at most. Zeros reach 30,000.
 const RATIO_MAX: u64 = 100;
+/// So many nanoseconds of rewriting a compressed batch count as one decompressed byte. Crafted records
+/// make gzip very slow at a modest ratio.
+const NANOS_PER_BYTE: u64 = 2;
 
 /// The memory with which the logs of a shard are compacted, one at a time.
 pub struct Cleaner {
@@ -86,7 +89,7 @@ pub enum CompactError {
     Interrupted,
     /// See [`Cleaner::giving_up`].
     #[error(
-        "its batches decompress to more than {RATIO_MAX} times their size, or grow when rewritten"
+        "its batches decompress to more than {RATIO_MAX} times their size, grow when rewritten, or compress slowly"
     )]
     Costly,
     /// The device failed.
@@ -158,6 +161,14 @@ impl<E: Env> Log<E> {
         let state = self.0.state.borrow();
         state.cleaned.max(state.start)
     }
+}
+
+/// Filters a batch, and returns what its processor time counts for: see [`NANOS_PER_BYTE`].
+fn timed<E: Env, T>(batch: &Batch<'_>, filter: impl FnOnce() -> T) -> (T, u64) {
+    // Reading this clock is a system call.
+    let begun = (batch.attributes().codec() != Some(Codec::None)).then(E::processor_time);
+    let done = filter();
+    (done, begun.map_or(0, |it| (E::processor_time() - it).as_nanos() as u64 / NANOS_PER_BYTE))
 }
 
 /// The right to compact a log.
@@ -398,8 +409,7 @@ impl<E: Env> Round<'_, E> {
             (its, learnt, scratch.take_inflated())
         };
         let (learnt, inflated);
-        (*map, learnt, inflated) =
-            self.log.shared.aside(&self.log.env, Aside::Compact, learn).await;
+        (*map, learnt, inflated) = self.aside(learn).await;
         self.charge(0, inflated);
         learnt
     }
@@ -415,14 +425,20 @@ impl<E: Env> Round<'_, E> {
         let decide = move || {
             let batch = Batch::first(&bytes).expect("it was one");
             let mut scratch = Scratch::default();
-            let fate = its.decide(&batch, place, &mut scratch).map(Fate::into_owned);
-            (its, fate, scratch.take_inflated())
+            let (fate, cost) = timed::<E, _>(&batch, || its.decide(&batch, place, &mut scratch));
+            let fate = fate.map(Fate::into_owned);
+            (its, fate, cost + scratch.take_inflated())
         };
-        let (fate, inflated);
-        (*filter, fate, inflated) =
-            self.log.shared.aside(&self.log.env, Aside::Compact, decide).await;
-        self.charge(0, inflated);
+        let (fate, cost);
+        (*filter, fate, cost) = self.aside(decide).await;
+        self.charge(0, cost);
         fate
+    }
+
+    /// Runs work on another thread. An ordinary round must not wait there for each batch of a costly one.
+    async fn aside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let kind = if self.gives_up { Aside::Compact } else { Aside::CompactCostly };
+        self.log.shared.aside(&self.log.env, kind, work).await
     }
 
     /// Rewrites a group of segments as one, and swaps it in.
@@ -488,10 +504,11 @@ impl<E: Env> Round<'_, E> {
                 self.done.read_bytes += found.range.len() as u64;
                 self.charge(found.range.len() as u64, 0);
                 let (batch, place) = (found.batch(), Place { is_last });
-                let fate = match batch.may_fit_a_turn() {
-                    true => filter.decide(&batch, place, scratch),
-                    false => Err(RecordFault::Bomb),
+                let (fate, cost) = match batch.may_fit_a_turn() {
+                    true => timed::<E, _>(&batch, || filter.decide(&batch, place, scratch)),
+                    false => (Err(RecordFault::Bomb), 0),
                 };
+                self.charge(0, cost);
                 let fate = match fate {
                     Err(RecordFault::Bomb) => self.decide_aside(filter, &batch, place).await?,
                     fate => fate?,

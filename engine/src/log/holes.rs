@@ -36,6 +36,12 @@ impl Holes {
 }
 
 impl<E: Env> Log<E> {
+    /// Whether compaction may have removed records after the log start, here or in the leader that it copied.
+    pub fn may_have_holes(&self) -> bool {
+        let state = self.0.state.borrow();
+        state.holes.may_begin_at(state.start)
+    }
+
     /// Lets a leader's batches leave out offsets: its log was compacted. Durable when it returns.
     /// Needed once; [`super::ReplicateError::Hole`] says when.
     pub async fn admit_holes(&self) -> std::io::Result<()> {

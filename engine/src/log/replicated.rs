@@ -27,9 +27,9 @@ pub enum ReplicateError {
         /// Where it should begin.
         end: Offset,
     },
-    /// Offsets are missing between the log end and the batch, as in a compacted log, but this log
+    /// Offsets are missing before the batch or inside it, as in a compacted log, but this log
     /// has had no holes so far. Call [`Log::admit_holes`], then retry.
-    #[error("a batch begins at {base}, and the log ends at {end} and has no holes")]
+    #[error("the batch at {base} leaves out offsets, and the log ends at {end} and has no holes")]
     Hole {
         /// Base offset of the batch.
         base: Offset,
@@ -99,6 +99,10 @@ impl Expected {
                 return Err(ReplicateError::Hole { base, end: self.end });
             }
             return Err(ReplicateError::NotContiguous { base, end: self.end });
+        }
+        let is_thinned = batch.record_count() <= batch.last_offset_delta();
+        if is_thinned && !self.holes.may_begin_at(batch.last_offset()) {
+            return Err(ReplicateError::Hole { base, end: self.end });
         }
         self.end = batch.next_offset();
         match self.latest {

@@ -183,6 +183,34 @@ fn a_round_closes_the_files_that_it_has_replaced_even_beside_a_move() {
 }
 
 #[test]
+fn a_cleaner_may_give_up_on_batches_that_compress_slowly() {
+    for codec in [Codec::None, Codec::Gzip] {
+        on_a_shard(async |env, dir| {
+            let log = open(&env, &dir, 100).await;
+            // Two letters shrink to a tenth, but gzip compares each with many earlier places.
+            let random = Random::new(0, Stream::Workload, 0);
+            let value = Vec::from_iter((0..900_000).map(|_| u8::from(random.chance(1, 10))));
+            for own in 1..9 {
+                let mut builder = BatchBuilder::new(u32::MAX).codec(codec);
+                for (key, value) in [([0], &[][..]), ([own], &value)] {
+                    let (key, value) = (Some(&key[..]), Some(value));
+                    builder.push(&NewRecord { key, value, ..Default::default() }).unwrap();
+                }
+                let bytes = builder.build().unwrap();
+                let _ = log.append(&check_trusted(&bytes).unwrap(), LeaderEpoch(1)).unwrap();
+            }
+            let log = reopen(&env, log, 100).await;
+            let done = log.compact(&mut Cleaner::new(1_000).giving_up(true), log.end()).await;
+            assert_eq!(
+                matches!(done, Err(engine::log::CompactError::Costly)),
+                codec == Codec::Gzip
+            );
+            log.close().await.expect("it closes");
+        });
+    }
+}
+
+#[test]
 fn the_newest_of_each_key_stays_on_a_device() {
     let load = |codec, batches, records, value_bytes| Load {
         codec,

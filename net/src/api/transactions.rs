@@ -333,6 +333,10 @@ pub async fn write_markers<E: NetEnv>(
     };
     let mut wanted = Vec::new();
     let is_of_peers = is_broker && context.listener.role == Role::Replica;
+    // Otherwise the markers of all clients of that coordinator would wait in the same queues.
+    if let Some(tenant) = Tenant::from_wire(request.tenant).filter(|_| is_of_peers) {
+        tenant.adopt_task(shard.env());
+    }
     for marker in request.markers.iter() {
         let written = match is_of_peers {
             true => markers::of_request(&marker),

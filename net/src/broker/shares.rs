@@ -46,6 +46,16 @@ impl Tenant {
         env.set_tenant(self.0);
     }
 
+    /// As one broker names it to another.
+    pub fn to_wire(self) -> i64 {
+        self.0.cast_signed()
+    }
+
+    /// The reverse. `None` from a release that names none.
+    pub fn from_wire(wire: i64) -> Option<Tenant> {
+        (wire != -1).then_some(Tenant(wire.cast_unsigned()))
+    }
+
     /// Stands for the unknown client that uses a transactional id.
     pub fn of_key(key: &str) -> Tenant {
         let mut hasher = DefaultHasher::new();

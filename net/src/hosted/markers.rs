@@ -210,7 +210,8 @@ async fn write_there<E: NetEnv>(
         coordinator_epoch: marker.coordinator_epoch,
         transaction_version: if marker.bumped { BUMPS_VERSION } else { 0 },
     };
-    let request = WriteTxnMarkersRequest { markers: vec![written].into() };
+    let tenant = Tenant::of_task(shard.env()).to_wire();
+    let request = WriteTxnMarkersRequest { markers: vec![written].into(), tenant };
     let failed = || partitions.iter().map(|_| ErrorCode::RequestTimedOut).collect();
     let answer = match shard.0.peers.call(shard, leader, &request, VERSION, ANSWER_MAX).await {
         Ok(answer) => answer,

@@ -155,6 +155,8 @@ message! {
         snapshot_id: SnapshotId [12.., tag 2],
         /// Private, for a follower: every replica has compacted its log below this offset; -1 if not given.
         cleaned: i64 [12.., tag 10_000] = -1,
+        /// Private, for a follower: the leader's log is not compacted, and never was.
+        is_uncompacted: bool [12.., tag 10_001],
         /// Aborted transactions in what was read; null for isolation level 0.
         aborted_transactions: Option<Array<'a, AbortedTransaction>>,
         /// The replica that the consumer should rather ask; -1 for this one.

@@ -14,6 +14,8 @@ message! {
     {
         /// By transaction.
         markers: Array<'a, WritableTxnMarker<'a>>,
+        /// Private, between brokers: the client for which they are written; -1 if not given.
+        tenant: i64 [1.., tag 10_000] = -1,
     }
 
     /// The end of one transaction.

@@ -682,6 +682,38 @@ fn a_copy_that_was_taken_away_during_a_stop_stays_and_is_not_trusted() {
     });
 }
 
+#[test]
+fn an_old_copy_is_kept_only_if_the_leader_was_never_compacted() {
+    for was_compacted in [false, true] {
+        let world = World::new(1, |_| ());
+        world.sim.run_until(async {
+            let (away, ids) = (BROKERS[2], world.create(1).await);
+            produce_to_all(&world, &ids, -1, b"removed").await;
+            world.settle(&ids).await;
+            world.end(away, End::Kill);
+            reassign(&world, ids[0], BROKERS[..2].to_vec());
+            set_of_topic(&world, "segment.bytes", "1048576");
+            world.sleep(100).await;
+            for _ in 0..3 {
+                produce_to_all(&world, &ids, -1, &[7; 600_000]).await;
+            }
+            if was_compacted {
+                // That removes records without a key.
+                set_of_topic(&world, "cleanup.policy", "compact");
+                world.sleep(60_000).await;
+                set_of_topic(&world, "cleanup.policy", "delete");
+            }
+            reassign(&world, ids[0], BROKERS.to_vec());
+            world.begin(away);
+            world.until("it is in sync", || world.isr(ids[0]).len() == 3).await;
+            let log = world.bytes(away, ids[0]).await;
+            assert_eq!(log.windows(7).any(|bytes| bytes == b"removed"), !was_compacted);
+            let copied = world.partition(away, ids[0]).expect("it follows").log().counters();
+            assert_eq!(copied.batch_bytes == log.len() as u64, was_compacted);
+        });
+    }
+}
+
 /// Only a broker that inflates the batch can find that it holds too much.
 #[test]
 fn a_follower_refuses_a_batch_without_inflating_it() {

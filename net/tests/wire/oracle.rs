@@ -483,7 +483,7 @@ mod newer {
             coordinator_epoch: 4,
             transaction_version: 2,
         }];
-        let request = WriteTxnMarkersRequest { markers: (&markers).into() };
+        let request = WriteTxnMarkersRequest { markers: (&markers).into(), tenant: -1 };
         let bytes = hex("0200000000000000090003010205686974730300000000000000030000000004020000");
         golden(&request, 2, &bytes);
     }

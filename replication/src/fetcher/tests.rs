@@ -33,6 +33,7 @@ fn answer(partition: i32) -> AnswerPart<u8> {
         high_watermark: Offset::ZERO,
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
+        is_uncompacted: true,
         outcome: Outcome::Records(Some(7)),
     }
 }

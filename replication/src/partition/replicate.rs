@@ -76,7 +76,9 @@ impl<E: Env> Partition<E> {
     pub fn head(&self) -> Head {
         let by_others = self.0.replica.borrow().leader().map_or(Offset::ZERO, Leader::cleaned);
         let cleaned = by_others.min(self.log().cleaned());
-        Head { high_watermark: self.high_watermark(), log_start: self.log().start(), cleaned }
+        let (high_watermark, log_start) = (self.high_watermark(), self.log().start());
+        let is_uncompacted = !self.log().config().compacts && !self.log().may_have_holes();
+        Head { high_watermark, log_start, cleaned, is_uncompacted }
     }
 
     /// Reads up to the log's end for a replica whose last fetch fits.

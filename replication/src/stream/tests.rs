@@ -50,6 +50,7 @@ fn head(high_watermark: u64) -> Head {
         high_watermark: Offset::new(high_watermark),
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
+        is_uncompacted: true,
     }
 }
 

@@ -121,8 +121,14 @@ fn round(leader: &mut Side, follower: &mut Side, now: Instant) -> String {
         Err(fault) => Outcome::Failed(fault),
     };
     let high_watermark = head.0.max(leader.replica.high_watermark());
-    let answer =
-        AnswerPart { id: part_id(0), high_watermark, log_start: head.1, cleaned: head.1, outcome };
+    let answer = AnswerPart {
+        id: part_id(0),
+        high_watermark,
+        log_start: head.1,
+        cleaned: head.1,
+        is_uncompacted: true,
+        outcome,
+    };
     let epoch = fetch.part.leader_epoch;
     carry_out(follower, epoch, &answer)
 }
@@ -365,6 +371,7 @@ fn b43_an_answer_of_another_leadership_is_ignored() {
         high_watermark: Offset::new(2),
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
+        is_uncompacted: true,
         outcome: Outcome::Diverging(cut),
     };
     let _ = b.assign(assignment(C, 2, 2, &[B, C]));
@@ -381,6 +388,7 @@ fn b44_a_diverging_follower_shows_nothing_of_its_own() {
     let _ = b.assign(assignment(A, 2, 2, &[A]));
     let parts = EpochEnd { epoch: LeaderEpoch(0), end: Offset::new(3) };
     let answer = AnswerPart::<Vec<Entry>> {
+        is_uncompacted: true,
         id: part_id(0),
         high_watermark: Offset::new(7),
         log_start: Offset::ZERO,

@@ -381,6 +381,7 @@ fn part(head: replication::stream::Head, outcome: Outcome<Vec<u8>>) -> AnswerPar
         high_watermark,
         log_start: head.log_start,
         cleaned: head.cleaned,
+        is_uncompacted: head.is_uncompacted,
         outcome,
     }
 }

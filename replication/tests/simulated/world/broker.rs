@@ -61,6 +61,7 @@ impl Broker {
                 high_watermark: part.replica.high_watermark(),
                 log_start: Offset::new(part.log.start),
                 cleaned: Offset::ZERO,
+                is_uncompacted: true,
             };
             let Some(leader) = part.replica.leader_mut() else {
                 stream.on_unreadable(&read, FetchFault::NotLeader);
@@ -92,6 +93,7 @@ impl Broker {
                     high_watermark,
                     log_start,
                     cleaned: Offset::ZERO,
+                    is_uncompacted: true,
                     outcome,
                 });
             }
@@ -105,6 +107,7 @@ impl Broker {
                 high_watermark,
                 log_start,
                 cleaned: Offset::ZERO,
+                is_uncompacted: true,
                 outcome: trouble.into(),
             });
         }
