@@ -39,7 +39,7 @@ use offsets::pending::Pending;
 use offsets::sweep::{self, Sweep};
 use records::bytes::STRING_BYTES_MAX;
 use records::{OffsetKey, OffsetValue, Record};
-use request::{ANSWER_BYTES_MAX, CommitOffsets, Described, FetchOffsets, Fetched};
+use request::{ANSWER_BYTES_MAX, Described, FetchOffsets, Fetched};
 use request::{GroupFault, Heartbeat, Join, Joined, Leave, Left, Reply, Request, Sync};
 use timers::{Alarm, Timers};
 
@@ -218,8 +218,8 @@ impl Machine for Groups {
             }
             Request::Leave(leave) => Reply::Left(decide_leave(seen, soft, leave, out)),
             // The tombstone of the old offset would also delete the new, pending one.
-            Request::CommitOffsets(CommitOffsets { transactional: true, topics, .. })
-                if topics.iter().any(|(topic, _)| soft.sweep.deleted(topic).is_some()) =>
+            Request::CommitOffsets(it)
+                if it.transactional && soft.sweep.will_meet(seen.hard, &it) =>
             {
                 Reply::OffsetsCommitted(Err(GroupFault::OffsetsBeingDeleted))
             }

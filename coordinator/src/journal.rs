@@ -327,13 +327,14 @@ impl<E: Env> Journal<E> {
                 return Err(ReplayError::Ended);
             }
             let chunk = self.partition.read(at, READ_BYTES, true, Isolation::Uncommitted).await?;
-            for slice in &chunk.slices {
-                replay_batches(slice, from, &mut each)?;
+            for batch in chunk.slices.iter().flat_map(|slice| batches(slice)) {
+                replay_batch(&batch.expect("a log reads whole batches"), from, &mut each)?;
+                // A marker of 78 bytes may commit thousands of offsets.
+                env.turn().await;
             }
             bytes += chunk.bytes as u64;
             assert!(chunk.next > at, "a read below the end at {end} gives nothing at {at}");
             at = chunk.next;
-            env.turn().await;
         }
         Ok((at, bytes))
     }
@@ -353,32 +354,29 @@ impl<E: Env> Journal<E> {
     }
 }
 
-/// Passes the entries of a run of whole batches to `each`, skipping those before `from`.
-fn replay_batches<R: Stored>(
-    bytes: &[u8],
+/// Passes the entries of a batch to `each`, skipping those before `from`.
+fn replay_batch<R: Stored>(
+    batch: &Batch<'_>,
     from: Offset,
     each: &mut impl FnMut(Entry<R>),
 ) -> Result<(), ReplayError<R::Error>> {
     let mut scratch = Vec::new();
-    for batch in batches(bytes) {
-        let batch = batch.expect("a log reads whole batches");
-        let at = batch.base_offset();
-        check_trusted(batch.bytes()).map_err(|error| ReplayError::Batch { at, error })?;
-        if batch.attributes().is_control() {
-            end_by(&batch).filter(|_| at >= from).into_iter().for_each(&mut *each);
-            continue;
-        }
-        let producer = batch.producer().filter(|_| batch.attributes().is_transactional());
-        let of = producer.map(|producer| producer.id);
-        let fault = |error| ReplayError::Fault { at, error };
-        for record in batch.records(&mut scratch, BATCH_BYTES_MAX.into()).map_err(fault)? {
-            let record = record.map_err(fault)?;
-            let at = record.offset;
-            if at >= from {
-                let record = R::load(record.key, record.value);
-                let record = record.map_err(|error| ReplayError::Record { at, error })?;
-                each(Entry::Record { at, of, record });
-            }
+    let at = batch.base_offset();
+    check_trusted(batch.bytes()).map_err(|error| ReplayError::Batch { at, error })?;
+    if batch.attributes().is_control() {
+        end_by(batch).filter(|_| at >= from).into_iter().for_each(each);
+        return Ok(());
+    }
+    let producer = batch.producer().filter(|_| batch.attributes().is_transactional());
+    let of = producer.map(|producer| producer.id);
+    let fault = |error| ReplayError::Fault { at, error };
+    for record in batch.records(&mut scratch, BATCH_BYTES_MAX.into()).map_err(fault)? {
+        let record = record.map_err(fault)?;
+        let at = record.offset;
+        if at >= from {
+            let record = R::load(record.key, record.value);
+            let record = record.map_err(|error| ReplayError::Record { at, error })?;
+            each(Entry::Record { at, of, record });
         }
     }
     Ok(())

@@ -16,7 +16,7 @@
 //! [`transactions`], `cursor` (walking a file), `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
-//! on purpose).
+//! on purpose), `aside` (long work on other threads).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -47,6 +47,7 @@ pub mod time;
 pub mod transactions;
 pub mod truncation;
 
+mod aside;
 mod checkpoints;
 mod cursor;
 mod disk;
@@ -57,6 +58,7 @@ mod swap;
 mod syncs;
 mod writer;
 
+pub use aside::Aside;
 pub use compact::{Cleaner, CompactError, Compacted};
 pub use disk::Disk;
 pub use mutant::Mutant;
@@ -121,21 +123,6 @@ impl Default for Bounds {
     }
 }
 
-/// Work that runs off the shard's thread, by how long it may take. Each kind has its own queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Aside {
-    /// Scanning a batch: some 100 ms.
-    Look,
-    /// Compressing a few megabytes: some 100 ms.
-    Pack,
-    /// Compressing more: seconds.
-    Long,
-    /// Compacting a batch: some 100 ms.
-    Compact,
-    /// Compacting a batch for a cleaner that never [gives up](Cleaner::giving_up): seconds.
-    CompactCostly,
-}
-
 /// The state that all logs of one shard share.
 #[derive(Clone)]
 pub struct Shared<E: Env> {
@@ -143,7 +130,7 @@ pub struct Shared<E: Env> {
     pub disk: Disk,
     journal: Rc<OnceCell<Journal<E>>>,
     /// Work on other threads, by [`Aside`].
-    aside: Rc<[Turns; 5]>,
+    aside: [Rc<aside::Lane>; 5],
     files: Rc<OpenFiles<E>>,
     scans: Rc<index_file::Scans>,
     /// Limits.
@@ -155,20 +142,6 @@ impl<E: Env> Shared<E> {
     pub fn new(bounds: Bounds) -> Shared<E> {
         let (disk, journal, aside, files, scans) = Default::default();
         Shared { disk, journal, aside, files, scans, bounds }
-    }
-
-    /// Runs work on another thread, such as scanning a batch that would stall the shard
-    /// ([`IN_TURN_BYTES_MAX`]). One job of each kind runs at a time, which bounds memory and leaves
-    /// threads for the device.
-    ///
-    /// [`IN_TURN_BYTES_MAX`]: crate::batch::IN_TURN_BYTES_MAX
-    pub async fn aside<T: Send + 'static>(
-        &self,
-        env: &E,
-        kind: Aside,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> T {
-        self.aside[kind as usize].take().await.apart(env, work).await
     }
 
     /// The shard's journal, if there is one.
@@ -243,8 +216,12 @@ pub(crate) struct State<E: Env> {
     /// Appends are refused until this many bytes are flushed: the remains of a refused batch were
     /// cut off, and must not come back.
     pub stale_until: u64,
-    /// Whether a timer for `flush.ms` runs.
-    pub flush_timer: bool,
+    /// The timer for `flush.ms`, if one runs. Closing the watch makes it ring.
+    pub flush_timer: Option<Watch>,
+    /// A task waits for its turn to write a checkpoint.
+    pub checkpoint_waits: bool,
+    /// Rounds of compaction that have begun to rewrite segments.
+    pub rewrites: u64,
     /// A truncation is running, so appends are refused.
     pub truncating: bool,
     /// A compaction is running.
@@ -452,6 +429,9 @@ impl<E: Env> Log<E> {
             let mut state = self.0.state.borrow_mut();
             let was = state.required();
             state.producers.set_limits(config.producer_limits());
+            if config.flush_ms != state.config.flush_ms {
+                state.flush_timer.iter().for_each(Watch::close);
+            }
             state.config = config;
             was
         };
@@ -463,7 +443,7 @@ impl<E: Env> Log<E> {
                 self.0.start_sync();
             }
             // After a crash, recovery then scans only batches of the new class.
-            self.0.start(Queue::Background, checkpoints::write_soon(self.0.strong()));
+            self.0.checkpoint_soon();
         }
     }
 
@@ -623,7 +603,9 @@ impl<E: Env> State<E> {
             syncing: false,
             sync_wanted: 0,
             stale_until: 0,
-            flush_timer: false,
+            flush_timer: None,
+            checkpoint_waits: false,
+            rewrites: 0,
             truncating: false,
             compacting: false,
             tombstones_held: Offset::MAX,

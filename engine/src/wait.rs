@@ -270,6 +270,11 @@ impl Turns {
         self.0.next.get() <= self.0.now.value()
     }
 
+    /// Whether a task waits for its turn, or has given up waiting since the last one began.
+    pub fn has_waiters(&self) -> bool {
+        self.0.next.get() > self.0.now.value() + 1
+    }
+
     /// Waits for the next free turn.
     pub async fn take(&self) -> Turn {
         let number = self.0.next.replace(self.0.next.get() + 1);
@@ -289,11 +294,22 @@ impl Turn {
         env: &E,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
+        self.apart_then(env, work, || ()).await
+    }
+
+    /// The same, and calls `then` before the next turn begins.
+    pub(crate) async fn apart_then<E: Env, T: Send + 'static>(
+        self,
+        env: &E,
+        work: impl FnOnce() -> T + Send + 'static,
+        then: impl FnOnce() + 'static,
+    ) -> T {
         let done = Rc::new((Watch::new(0), Cell::new(None)));
         let (its_env, its_done) = (env.clone(), done.clone());
         env.spawn(Queue::Request, async move {
             its_done.1.set(Some(its_env.apart(work).await));
             its_done.0.raise(1);
+            then();
             drop(self);
         });
         // This watch is never closed.

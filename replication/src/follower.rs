@@ -32,6 +32,8 @@ pub struct Follower {
     high_watermark: Offset,
     /// Every replica has compacted everything below, by the last response in this version.
     cleaned: Offset,
+    /// While the log ends here, it is committed and needs no comparison with the leader's.
+    agreed_end: Option<Offset>,
     /// The log is being truncated or restarted, so responses to earlier requests do not count.
     truncating: bool,
     /// Failures in a row.
@@ -76,6 +78,7 @@ impl Follower {
             partition_epoch: assignment.partition_epoch,
             high_watermark,
             cleaned: Offset::ZERO,
+            agreed_end: None,
             truncating: false,
             failures: 0,
             trusts_log: false,
@@ -120,7 +123,8 @@ impl Follower {
     /// This partition's entry for a fetch request, position included.
     pub fn standing(&self, id: TopicPartition, view: &View<'_>) -> FetchPart {
         let position = view.position();
-        let last_epoch = position.last_epoch.filter(|_| !self.trusts_log);
+        let last_epoch =
+            position.last_epoch.filter(|_| !self.trusts_log && self.agreed_end != Some(view.end));
         FetchPart {
             id,
             leader_epoch: self.epoch,
@@ -200,6 +204,10 @@ impl Follower {
             FetchFault::OutOfRange { start, .. }
                 if view.end == start && view.epochs.latest().is_some() =>
             {
+                // A new beginning would forget the producers, and take their retries for new batches.
+                if self.high_watermark >= start && self.agreed_end.replace(start) != Some(start) {
+                    return Step::Reposition;
+                }
                 Some(start)
             }
             // Only happens to an empty log: any other is truncated by epoch.

@@ -81,6 +81,8 @@ struct Inner<E: Env> {
     deletions: Watch,
     /// The start to which a follower's log is to be moved. A task waits to do that.
     wanted_start: Cell<Option<Offset>>,
+    /// That task has the turn.
+    is_moving_start: Cell<bool>,
     uncommitted: Uncommitted,
     newcomers: RefCell<Newcomers>,
     verifications: RefCell<Verifications>,
@@ -133,8 +135,9 @@ impl<E: Env> Partition<E> {
             configured: Watch::new(0),
             deletions: Watch::new(0),
             wanted_start: Cell::new(None),
+            is_moving_start: Cell::new(false),
             uncommitted: Uncommitted::new(notices.uncommitted()),
-            newcomers: RefCell::default(),
+            newcomers: RefCell::new(Newcomers::new(notices.newcomers())),
             verifications: RefCell::default(),
             turn: Turn::default(),
             notices: notices.clone(),
@@ -458,6 +461,7 @@ impl<E: Env> Partition<E> {
 
     /// Runs the log's maintenance.
     pub async fn maintain(&self) -> Result<(), ReadError> {
+        self.0.newcomers.borrow_mut().expire(self.0.env.now());
         self.0.log.maintain().await
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Both use the same weights. State that a request adds for free must be paid for by an earlier one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::classic::Live;
@@ -24,10 +24,12 @@ use crate::machine::{Footprint, LISTED_WEIGHT};
 const GROUP_BYTES: usize = 512;
 const MEMBER_BYTES: usize = 1 << 10;
 const OFFSET_BYTES: usize = 128 + METADATA_BYTES;
-const PENDING_BYTES: usize = 1 << 10;
-const ASSIGNED_BYTES: usize = 96;
-/// Each topic of a member's assignment counts as so many partitions: it has a node in three trees.
-const TOPIC_WEIGHT: usize = 4;
+const PENDING_BYTES: usize = 2 << 10;
+/// A consumer group has several trees, even without members.
+const CONSUMER_GROUP_BYTES: usize = 3 << 10;
+/// An assigned partition, if it is its member's only one of the topic. Another assignor or another member
+/// can bring that about for all partitions at once.
+const ASSIGNED_BYTES: usize = 480;
 const NAME_BYTES: usize = 64;
 const PROTOCOL_BYTES: usize = 256;
 /// The part of [`MEMBER_BYTES`] that is for a classic member's assignment.
@@ -60,7 +62,8 @@ impl Footprint for Groups {
                     .map_or(0, |it| stored_group(it) + it.members.len() * each)
                     .max(soft.live.get(name).map_or(0, |live| classic_group(live, each))),
                 Group::Consumer(group) => {
-                    consumer_group(group)
+                    CONSUMER_GROUP_BYTES
+                        + consumer_group(group)
                         + group.members().len() * each
                         + patterns(group.patterns(), soft.patterns_of_all)
                 }
@@ -96,7 +99,8 @@ impl Footprint for Groups {
             Request::Join(it) => new(&it.group) + join(hard, soft, it),
             Request::ConsumerHeartbeat(it) if it.beat.epoch >= 0 => {
                 let classic = soft.live.get(&*it.group).map_or(0, conversion);
-                new(&it.group) + classic + heartbeat(hard, soft, it)
+                let own = consumers::find(hard, &it.group).map_or(CONSUMER_GROUP_BYTES, |_| 0);
+                new(&it.group) + own + classic + heartbeat(hard, soft, it)
             }
             Request::CommitOffsets(it) => new(&it.group) + commit(hard, it),
             Request::Sync(it) => it.assignments.iter().map(|(_, one)| assignment(one)).sum(),
@@ -122,9 +126,9 @@ fn names(all: impl IntoIterator<Item = impl AsRef<str>>) -> usize {
     all.into_iter().map(|name| NAME_BYTES + name.as_ref().len()).sum()
 }
 
-/// The weight of a topic with so many partitions, if it exists.
+/// The partitions of a topic, if it exists.
 fn partitions<Id>(topic: Option<(Id, i32)>) -> usize {
-    topic.map_or(0, |(_, count)| TOPIC_WEIGHT + count as usize)
+    topic.map_or(0, |(_, count)| count as usize)
 }
 
 fn assignment(bytes: &[u8]) -> usize {
@@ -169,10 +173,12 @@ fn classic_group(live: &Live, each: usize) -> usize {
 }
 
 /// The growth of a classic group that becomes a consumer group: its assignments and subscriptions are
-/// read then, four bytes to a partition.
+/// read then, four bytes to a partition or a name.
 fn conversion(live: &Live) -> usize {
-    let bytes: usize = live.members().values().map(|it| it.assignment.len() + it.bytes()).sum();
-    bytes.min(RECORDS_BYTES_MAX) / 4 * ASSIGNED_BYTES
+    let entries = |bytes: fn(&Member) -> usize| {
+        live.members().values().map(bytes).sum::<usize>().min(RECORDS_BYTES_MAX) / 4
+    };
+    entries(|it| it.assignment.len()) * ASSIGNED_BYTES + entries(Member::bytes) * NAME_BYTES
 }
 
 /// Members share their topics in memory, but the log has them once for each, and a load reads them all.
@@ -187,18 +193,21 @@ fn consumer_member(it: &MemberValue) -> usize {
 }
 
 fn consumer_group(group: &ConsumerGroup) -> usize {
-    let members = group.members().map(|(id, member)| {
-        let target: usize = group.target(id).values().map(|all| TOPIC_WEIGHT + all.len()).sum();
-        // A member keeps what it does not give up, whatever its target is.
+    // By topic: the partitions in targets, and those that members hold. A partition that moves is in both,
+    // and counts once. A member keeps what it does not give up, whatever the targets are.
+    let mut topics = BTreeMap::<_, (usize, usize)>::new();
+    for (id, _) in group.members() {
+        for (topic, all) in group.target(id).iter() {
+            topics.entry(*topic).or_default().0 += all.len();
+        }
         let current = group.current(id);
-        let held = current
-            .assigned
-            .values()
-            .chain(current.revoking.values())
-            .map(|all| TOPIC_WEIGHT + all.len());
-        id.len() + consumer_member(member) + target.max(held.sum()) * ASSIGNED_BYTES
-    });
-    members.chain(group.lists().into_iter().map(|list| names(list.iter()))).sum()
+        for (topic, all) in current.assigned.iter().chain(&current.revoking) {
+            topics.entry(*topic).or_default().1 += all.len();
+        }
+    }
+    let assigned = topics.into_values().map(|(target, held)| target.max(held) * ASSIGNED_BYTES);
+    let members = group.members().map(|(id, member)| id.len() + consumer_member(member));
+    members.chain(assigned).chain(group.lists().into_iter().map(|list| names(list.iter()))).sum()
 }
 
 /// The growth that the group's next request brings about, because topics have changed.
@@ -208,12 +217,11 @@ fn due(
     life: &super::consumer::Soft,
     view: &dyn Topics,
 ) -> usize {
-    let (topics, partitions) = group.untargeted(life, view);
+    let partitions = group.untargeted(life, view);
     let matched = group.unresolved(life, &soft.topics, view);
     let before = soft.patterns_of_all;
     let after = Amount { names: before.names + matched.len(), ..before };
-    let weight =
-        TOPIC_WEIGHT * (topics + matched.len()) + partitions + matched.iter().sum::<usize>();
+    let weight = partitions + matched.iter().sum::<usize>();
     weight * ASSIGNED_BYTES + patterns(after, after) - patterns(before, before)
 }
 
@@ -241,9 +249,10 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
         let known = group.member(&join.member);
         let wanted = read_topics(&join.protocols.first()?.metadata).ok()?.map_while(Result::ok);
         let new = wanted.filter(|name| known.is_none_or(|it| !it.topics.contains(*name)));
-        let counts = new.map(|name| 1 + partitions(join.topics.by_name(name)));
+        let counts =
+            new.map(|name| names([name]) + partitions(join.topics.by_name(name)) * ASSIGNED_BYTES);
         let due = due(soft, group, soft.consumers.get(&*join.group)?, &join.topics);
-        Some(due + counts.take(GROUP_NAMES_MAX).sum::<usize>() * ASSIGNED_BYTES)
+        Some(due + counts.take(GROUP_NAMES_MAX).sum::<usize>())
     };
     assigned().unwrap_or(0)
         + own

@@ -234,3 +234,16 @@ fn the_size_of_each_group_comes_once_and_in_order() {
     assert_eq!(all, [("a", all[0].1), ("b", all[1].1), ("c", all[0].1 + all[1].1)]);
     assert_eq!(sizes(Bound::Included("b")), all[1..]);
 }
+
+#[test]
+fn ending_a_transaction_costs_nothing_for_each_later_one() {
+    let so_far = <engine::env::real::RealEnv as engine::env::Env>::processor_time;
+    let (mut g, all) = (Alone::new(GroupConfig::default()), (0..20_000).map(ProducerId));
+    let begun = so_far();
+    all.clone().for_each(|id| commit(&mut g, id, commit_of("", -1, id.0)).unwrap());
+    let between = so_far();
+    all.for_each(|id| end(&mut g, id, true));
+    let (commits, ends) = (between - begun, so_far() - between);
+    assert!(ends < 4 * commits, "{ends:?} against {commits:?}");
+    assert_eq!(g.fetch("t", 0), Some(19_999));
+}

@@ -14,7 +14,7 @@ use std::ops::{ControlFlow, Deref};
 use zerocopy::IntoBytes;
 
 use super::compress::{Inflate, foreign};
-use super::records::{Cursor, Entry, RecordFault, WalkError, walk};
+use super::records::{Cursor, Entry, RecordFault, Strict, WalkError, walk};
 use super::{
     Batch, Codec, Compression, Header, Producer, ShapeError, Stamp, TimestampType, stamp,
     stamp_times,
@@ -477,13 +477,19 @@ fn check_records(
         return Err(BatchError::Foreign { codec, why });
     }
     let walked = match codec {
-        Codec::None => walk(&mut Cursor::new(batch.payload()), batch, each),
+        Codec::None => walk(&mut Strict(&mut Cursor::new(batch.payload())), batch, each),
         _ => {
             let max = rules.decompressed_bytes_max.min(*inflatable);
             match Inflate::new(codec, batch.payload(), max) {
                 Ok(mut source) => {
-                    let walked = walk(&mut source, batch, each);
+                    let walked = walk(&mut Strict(&mut source), batch, each);
                     *inflatable -= max - source.left();
+                    if source.has_more_members() {
+                        return Err(BatchError::Foreign {
+                            codec,
+                            why: "bytes follow the first member",
+                        });
+                    }
                     walked
                 }
                 Err(fault) => Err(WalkError { record: 0, fault }),

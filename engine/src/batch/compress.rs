@@ -54,7 +54,9 @@ pub(super) struct Inflate<'a> {
 
 #[allow(clippy::large_enum_variant)] // one at a time, on the stack
 enum Decoder<'a> {
-    Gzip(flate2::bufread::MultiGzDecoder<&'a [u8]>),
+    Gzip(flate2::bufread::GzDecoder<&'a [u8]>),
+    /// The members after the first.
+    MoreGzip(flate2::bufread::MultiGzDecoder<&'a [u8]>),
     Snappy(Snappy<'a>),
     Lz4(Box<lz4_flex::frame::FrameDecoder<&'a [u8]>>),
     Zstd(zstd::stream::read::Decoder<'static, &'a [u8]>),
@@ -69,7 +71,7 @@ impl<'a> Inflate<'a> {
     ) -> Result<Inflate<'a>, RecordFault> {
         let decoder = match codec {
             Codec::None => unreachable!("uncompressed records are walked where they lie"),
-            Codec::Gzip => Decoder::Gzip(flate2::bufread::MultiGzDecoder::new(bytes)),
+            Codec::Gzip => Decoder::Gzip(flate2::bufread::GzDecoder::new(bytes)),
             Codec::Snappy => Decoder::Snappy(Snappy::new(bytes, out_bytes_max)),
             Codec::Lz4 => Decoder::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(bytes))),
             Codec::Zstd => {
@@ -85,6 +87,11 @@ impl<'a> Inflate<'a> {
         self.left
     }
 
+    /// Whether it has read past the first gzip member. librdkafka cannot, and stays at such a batch.
+    pub fn has_more_members(&self) -> bool {
+        matches!(self.decoder, Decoder::MoreGzip(_))
+    }
+
     /// Decompresses all that is left into `out`, which is emptied first.
     pub fn read_all(&mut self, out: &mut Vec<u8>) -> Result<(), RecordFault> {
         out.clear();
@@ -98,7 +105,15 @@ impl<'a> Inflate<'a> {
     /// Decompresses the next window; false at the end.
     fn fill(&mut self) -> Result<bool, RecordFault> {
         let read = match &mut self.decoder {
-            Decoder::Gzip(decoder) => decoder.read(&mut self.window),
+            Decoder::Gzip(decoder) => match decoder.read(&mut self.window) {
+                Ok(0) if !decoder.get_ref().is_empty() => {
+                    let rest = *decoder.get_ref();
+                    self.decoder = Decoder::MoreGzip(flate2::bufread::MultiGzDecoder::new(rest));
+                    return self.fill();
+                }
+                read => read,
+            },
+            Decoder::MoreGzip(decoder) => decoder.read(&mut self.window),
             Decoder::Snappy(decoder) => decoder.read(&mut self.window),
             Decoder::Lz4(decoder) => decoder.read(&mut self.window),
             Decoder::Zstd(decoder) => decoder.read(&mut self.window),
@@ -298,15 +313,15 @@ fn lz4_fault(bytes: &[u8]) -> Result<(), &'static str> {
         let (size, blocks) = rest.split_first_chunk::<4>().ok_or(CUT)?;
         let size = u32::from_le_bytes(*size);
         let (len, compressed) = ((size & 0x7fff_ffff) as usize, size >> 31 == 0);
-        if len == 0 {
+        if size == 0 {
             return match blocks.len().cmp(&(4 * usize::from(content_checksum))) {
                 Ordering::Less => Err(CUT),
                 Ordering::Equal => Ok(()),
                 Ordering::Greater => Err("bytes follow the frame"),
             };
         }
-        let block = blocks.get(..len).ok_or(CUT)?;
-        if compressed && block == [0] {
+        // A compressed block begins with a token. Readers disagree on whether an empty block is the end.
+        if len <= usize::from(compressed) {
             return Err("a block is empty");
         }
         rest = blocks.get(len + 4 * usize::from(block_checksum)..).ok_or(CUT)?;

@@ -107,6 +107,36 @@ pub(super) trait Source {
     }
 }
 
+/// A client's new bytes. A varint has at most five bytes there, because Kafka's `ByteUtils` reads no more.
+/// An earlier release may have stored longer ones.
+pub(super) struct Strict<'s, S>(pub &'s mut S);
+
+impl<S: Source> Source for Strict<'_, S> {
+    #[inline]
+    fn byte(&mut self) -> Result<u8, RecordFault> {
+        self.0.byte()
+    }
+
+    #[inline]
+    fn skip(&mut self, count: usize) -> Result<(), RecordFault> {
+        self.0.skip(count)
+    }
+
+    fn position(&self) -> u64 {
+        self.0.position()
+    }
+
+    fn at_end(&mut self) -> Result<bool, RecordFault> {
+        self.0.at_end()
+    }
+
+    #[inline]
+    fn varint(&mut self) -> Result<i32, RecordFault> {
+        let (from, value) = (self.position(), self.0.varint()?);
+        if self.position() - from > 5 { Err(RecordFault::Number) } else { Ok(value) }
+    }
+}
+
 /// Uncompressed bytes as a [`Source`].
 #[derive(Debug, Clone)]
 pub(super) struct Cursor<'a> {

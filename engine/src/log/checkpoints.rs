@@ -4,11 +4,10 @@
 //! is synced. Each log writes one at a time.
 
 use std::io;
-use std::rc::Rc;
 
 use super::{Inner, Mutant, ReadError, State};
 use crate::checkpoint::Checkpoint;
-use crate::env::{Env, Trouble};
+use crate::env::{Env, Queue, Trouble};
 use crate::ids::Offset;
 use crate::producers::Producers;
 use crate::wait::Turn;
@@ -26,14 +25,23 @@ pub(crate) struct CheckpointState {
     pub put_bytes: i64,
 }
 
-/// Writes a checkpoint. A failure is only logged.
-pub(super) async fn write_soon<E: Env>(log: Rc<Inner<E>>) {
-    if let Err(error) = log.write_checkpoint_next().await {
-        tracing::warn!(dir = %log.dir.display(), %error, "no checkpoint was written");
-    }
-}
-
 impl<E: Env> Inner<E> {
+    /// Has a checkpoint written in the background. A failure is only logged. One that waits for its turn
+    /// serves all callers until then: clients can ask faster than a device writes.
+    pub(super) fn checkpoint_soon(&self) {
+        if std::mem::replace(&mut self.state.borrow_mut().checkpoint_waits, true) {
+            return;
+        }
+        let log = self.strong();
+        self.start(Queue::Background, async move {
+            let turn = log.checkpoint_turns.take().await;
+            log.state.borrow_mut().checkpoint_waits = false;
+            if let Err(error) = log.write_checkpoint(&turn).await {
+                tracing::warn!(dir = %log.dir.display(), %error, "no checkpoint was written");
+            }
+        });
+    }
+
     /// Whether a checkpoint is due after this many bytes have been put.
     pub(super) fn checkpoint_due(&self, put_bytes: u64) -> bool {
         let since = put_bytes as i64 - self.checkpoint.get().put_bytes;

@@ -301,6 +301,7 @@ impl<E: Env> Round<'_, E> {
         let segment_bytes = self.config.segment_bytes.min(SEGMENT_BYTES_MAX);
         let admitted = self.log.admit_holes_below(map.known_to()).await;
         admitted.map_err(|error| self.log.why_no_checkpoint(error))?;
+        self.log.state.borrow_mut().rewrites += 1;
         let mut lacked_space = false;
         for group in groups(&self.extents, map.known_to(), segment_bytes) {
             let end = group.end;

@@ -24,11 +24,13 @@ pub struct Chunk {
     pub bytes: usize,
     /// The offset for the next read.
     pub next: Offset,
+    /// The log's truncations and rewrites when the read began.
+    pub(super) changes: (u64, u64),
 }
 
 impl Chunk {
     fn empty(at: Offset) -> Chunk {
-        Chunk { slices: Vec::new(), bytes: 0, next: at }
+        Chunk { slices: Vec::new(), bytes: 0, next: at, changes: (0, 0) }
     }
 
     fn push(&mut self, slice: Slice, next: Offset) {
@@ -155,7 +157,8 @@ impl<E: Env> Walk<E> {
 
 impl<E: Env> Inner<E> {
     async fn read(&self, from: Offset, limit: Limit) -> Result<Chunk, ReadError> {
-        let mut chunk = Chunk::empty(from);
+        let changes = (self.truncations(), self.state.borrow().rewrites);
+        let mut chunk = Chunk { changes, ..Chunk::empty(from) };
         let mut after = None;
         // The segment that holds `from`, or the next one if it has nothing left.
         while let Some(segment) = self.segment_after(after, from) {

@@ -6,7 +6,9 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{AppendError, Inner, Mutant, State, checkpoints};
+use futures_lite::future::or;
+
+use super::{AppendError, Inner, Mutant, State};
 use crate::env::{Env, File, Queue};
 use crate::ids::Offset;
 use crate::segment::Segment;
@@ -102,10 +104,10 @@ impl<E: Env> Inner<E> {
             let due = self.is_due(&state);
             let loose = state.reached.is_loose();
             let timer = match state.config.flush_ms {
-                Some(ms) if loose && !due && !state.flush_timer => {
-                    state.flush_timer = true;
-                    Some(Duration::from_millis(ms))
-                }
+                Some(ms) if loose && !due && state.flush_timer.is_none() => Some((
+                    Duration::from_millis(ms),
+                    state.flush_timer.insert(Watch::new(0)).clone(),
+                )),
                 _ => None,
             };
             (due, timer)
@@ -113,14 +115,14 @@ impl<E: Env> Inner<E> {
         if due {
             self.start_sync();
         }
-        if let Some(after) = timer {
+        if let Some((after, changed)) = timer {
             let (env, log, flushed) = (self.env.clone(), self.me.clone(), self.flushed.clone());
             self.env.spawn(Queue::Background, async move {
                 // The watch is closed when the log ends. `flush.ms` may be years.
-                let ended = async { _ = flushed.reach(u64::MAX).await };
-                futures_lite::future::or(env.sleep_until(env.now().after(after)), ended).await;
+                let ended = async { _ = or(flushed.reach(u64::MAX), changed.reach(1)).await };
+                or(env.sleep_until(env.now().after(after)), ended).await;
                 if let Some(log) = log.upgrade() {
-                    log.state.borrow_mut().flush_timer = false;
+                    log.state.borrow_mut().flush_timer = None;
                     log.start_sync();
                 }
             });
@@ -233,7 +235,7 @@ impl<E: Env> Inner<E> {
             segment.touched.set(false);
             segment.rest();
         }
-        self.start(Queue::Background, checkpoints::write_soon(self.strong()));
+        self.checkpoint_soon();
     }
 }
 

@@ -219,11 +219,11 @@ impl<E: Env> Inner<E> {
                 looked => return looked,
             }
         }
-        // Take the turn first, so that only one copy exists however many tasks wait.
-        let turn = self.shared.aside[Aside::Look as usize].take().await;
-        let bytes = batch.bytes().to_vec();
-        let look = move || look(&Batch::first(&bytes).expect("it was one"), STORED_BYTES_MAX);
-        turn.apart(&self.env, look).await
+        let copy = || {
+            let bytes = batch.bytes().to_vec();
+            move || look(&Batch::first(&bytes).expect("it was one"), STORED_BYTES_MAX)
+        };
+        self.shared.aside_prepared(&self.env, Aside::to_scan(&batch), copy).await
     }
 }
 

@@ -62,27 +62,40 @@ impl<E: Env> Log<E> {
 
     /// The aborted transactions with batches in `chunk`, by first offset. All of it must be decided:
     /// it was read below the last stable offset, and `high_watermark` is not lower than it was then.
+    ///
+    /// `None`: a marker may have left the log since the read, so the chunk must not be served.
     pub async fn aborted(
         &self,
         chunk: &Chunk,
         high_watermark: Offset,
-    ) -> Result<Vec<Aborted>, ReadError> {
+    ) -> Result<Option<Vec<Aborted>>, ReadError> {
         let since = self.with_producers(|producers| producers.transactions_since());
-        if since.is_none_or(|since| since >= chunk.next) {
-            return Ok(Vec::new());
+        if since.is_none_or(|since| since >= chunk.next) && !self.may_lack_markers(chunk) {
+            return Ok(Some(Vec::new()));
         }
         let (mut aborted, open) = decide(chunk);
         if !open.is_empty() && !self.0.shared.bounds.has(Mutant::ForgetAborted) {
             // A follower may know of a high watermark beyond its log end.
             let _ = self.written().reach(high_watermark.value()).await;
-            let producers = open.keys().copied().collect();
-            let ends = self.0.ends_of(producers, chunk.next).await?;
+            let ends = self.0.ends_of(open.keys().copied().collect(), chunk.next).await;
+            if self.may_lack_markers(chunk) {
+                return Ok(None);
+            }
             aborted.extend(
-                ends.iter().map(|producer| Aborted { first: open[producer], producer: *producer }),
+                ends?.iter().map(|producer| Aborted { first: open[producer], producer: *producer }),
             );
         }
         aborted.sort_unstable();
-        Ok(aborted)
+        Ok(Some(aborted))
+    }
+
+    /// Whether a deletion, a truncation or compaction may have removed markers of the chunk's transactions.
+    fn may_lack_markers(&self, chunk: &Chunk) -> bool {
+        let (state, (truncations, rewrites)) = (self.0.state.borrow(), chunk.changes);
+        // One round removes the records, the next gives their marker a horizon, and a third removes it.
+        state.start > chunk.next
+            || state.truncations != truncations
+            || state.rewrites >= rewrites + 2
     }
 }
 

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use zerocopy::IntoBytes;
 
-use super::{AppendError, Durability, Inner, Mutant, State, Status, checkpoints};
+use super::{AppendError, Durability, Inner, Mutant, State, Status};
 use crate::batch::{Checked, Header, Stamp};
 use crate::env::{Env, File, Queue, Trouble, patiently};
 use crate::epochs::TooManyEpochs;
@@ -168,7 +168,7 @@ impl<E: Env> Inner<E> {
             self.maybe_sync();
             self.complete_index_soon(&segment);
             if self.checkpoint_due(bytes) {
-                self.start(Queue::Background, checkpoints::write_soon(self.strong()));
+                self.checkpoint_soon();
             }
         }
         if self.state.borrow().stale_until > self.flushed.value() {

@@ -133,6 +133,34 @@ fn bytes_that_javas_readers_cannot_decompress_are_refused() {
     assert!(!passes(Codec::Lz4, blocks), "no end mark");
     assert!(!passes(Codec::Lz4, &[&good[..], &good].concat()), "two frames");
     assert!(!passes(Codec::Lz4, &[blocks, &[1, 0, 0, 0, 0], end_mark].concat()), "an empty block");
+    assert!(!passes(Codec::Lz4, &[blocks, &[1, 0, 0, 0, 1], end_mark].concat()), "another token");
+    assert!(!passes(Codec::Lz4, &[blocks, &[0, 0, 0, 0x80]].concat()), "one in place of the end");
+
+    let gzip = |bytes: &[u8]| {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), Default::default());
+        std::io::Write::write_all(&mut encoder, bytes).unwrap();
+        encoder.finish().unwrap()
+    };
+    assert!(passes(Codec::Gzip, &gzip(records)));
+    let members = [gzip(&records[..4]), gzip(&records[4..])].concat();
+    assert!(!passes(Codec::Gzip, &members), "librdkafka reads only one member");
+    // Compaction must still read what an earlier release has stored.
+    let stored = |codec, payload: &[u8]| {
+        let (bytes, mut scratch) = (with_payload(codec, payload), Vec::new());
+        let records = Batch::first(&bytes).unwrap().records(&mut scratch, 1 << 20).unwrap();
+        records.map_while(Result::ok).count()
+    };
+    assert_eq!(stored(Codec::Gzip, &members), 3);
+
+    // The length of the first record, padded to so many bytes.
+    let last = records.iter().position(|byte| byte & 0x80 == 0).unwrap();
+    for (bytes, is_read) in [(5, true), (6, false)] {
+        let mut padded = records.to_vec();
+        padded[last] |= 0x80;
+        padded.splice(last + 1..last + 1, std::iter::repeat_n(0x80, bytes - last - 2).chain([0]));
+        assert_eq!(passes(Codec::None, &padded), is_read, "a varint of {bytes} bytes");
+        assert_eq!(stored(Codec::None, &padded), 3);
+    }
 
     let block = snap::raw::Encoder::new().compress_vec(records).unwrap();
     let chunk = [&(block.len() as u32).to_be_bytes()[..], &block].concat();

@@ -1,16 +1,19 @@
 //! Everything that a broker does to one log, from several tasks at once. The device is healthy, so
-//! nothing may fail the log, and it must open again.
+//! nothing may fail the log, and it must open again. No reader may take aborted records for committed ones.
 
 use std::path::Path;
 use std::time::Duration;
 
-use engine::batch::{BatchBuilder, Codec, NewRecord, check_trusted};
+use engine::batch::{
+    BatchBuilder, Codec, Marker, NewRecord, Producer, Sequence, batches, check_trusted,
+};
 use engine::config::LogConfig;
 use engine::env::sim::{End, Random, Sim, SimEnv, Stream, seeds};
 use engine::env::{Env, File, Open};
-use engine::ids::{LeaderEpoch, Offset};
+use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use engine::journal::{self, Journal, Limits};
 use engine::log::{Bounds, Cleaner, CompactError, Limit, Log, Shared};
+use engine::producers::transactions::Ending;
 use engine::time::Timestamp;
 use futures_lite::future::zip;
 
@@ -30,6 +33,36 @@ fn append(log: &Log<SimEnv>, timestamp: Timestamp, keys: std::ops::Range<u64>) {
     let _ = log.append(&check_trusted(&batch).expect("sound"), LeaderEpoch(0));
 }
 
+/// Appends a transaction of one record and aborts it, unless the log refuses that.
+fn abort(log: &Log<SimEnv>, id: ProducerId) {
+    let (epoch, leader) = (ProducerEpoch(0), LeaderEpoch(0));
+    let producer = Producer { id, epoch, base_sequence: Sequence::from_wire(0) };
+    let mut builder = BatchBuilder::new(1 << 20).producer(producer).transactional();
+    builder.push(&NewRecord { key: Some(b"k"), ..NewRecord::default() }).expect("it has room");
+    let _ = log.append(&check_trusted(&builder.build().unwrap()).unwrap(), leader);
+    let producer = Producer { base_sequence: None, ..producer };
+    let marker = BatchBuilder::marker(Marker::Abort, producer, 0, Timestamp(0)).build().unwrap();
+    let ending = Ending { producer: id, epoch, coordinator_epoch: 0, bumped: false };
+    let _ = log.append_marker(&check_trusted(&marker).unwrap(), &ending, leader);
+}
+
+/// Reads one batch as a slow consumer of committed records. All transactions here are aborted.
+async fn read_committed(log: &Log<SimEnv>, from: Offset, meanwhile: impl Future<Output = ()>) {
+    let limit = Limit { bytes_max: 1, bound: log.last_stable(log.end()), at_least_one: true };
+    let Ok(chunk) = log.read(from, limit).await else { return };
+    // A broker never truncates below its bound, but these tasks do.
+    if chunk.next > log.last_stable(log.end()) {
+        return;
+    }
+    meanwhile.await;
+    let Ok(Some(aborted)) = log.aborted(&chunk, log.end()).await else { return };
+    for batch in chunk.slices.iter().flat_map(|slice| batches(slice)).flatten() {
+        let kind = batch.attributes();
+        let is_aborted = kind.is_transactional() && !kind.is_control() && batch.record_count() > 0;
+        assert_eq!(aborted.len(), usize::from(is_aborted), "ReadCommittedIsDecided at {from}");
+    }
+}
+
 /// Each operation may be refused because of another one.
 async fn work(env: &SimEnv, log: &Log<SimEnv>, random: Random) {
     let mut cleaner = Cleaner::new(4 << 10);
@@ -37,7 +70,7 @@ async fn work(env: &SimEnv, log: &Log<SimEnv>, random: Random) {
         let (start, end) = (log.start(), log.end());
         let some = Offset::new(random.between(start.value(), end.value()));
         let at = if random.chance(1, 2) { end } else { some };
-        match random.below(14) {
+        match random.below(18) {
             0..=3 => append(log, Timestamp(random.below(2) as i64), 0..1 + random.below(9)),
             4 => append(log, env.wall(), 0..3),
             5 | 6 => {
@@ -53,6 +86,11 @@ async fn work(env: &SimEnv, log: &Log<SimEnv>, random: Random) {
                 drop(log.read(some, Limit { bytes_max: 500, bound: end, at_least_one: true }).await)
             }
             12 => drop(log.max_time(end).await),
+            13 | 14 => abort(log, ProducerId(random.below(1 << 40) as i64)),
+            15 | 16 => {
+                let pause = Duration::from_micros(random.below(20_000));
+                read_committed(log, some, env.sleep_until(env.now().after(pause))).await;
+            }
             _ => drop(log.flush().await),
         }
         env.sleep_until(env.now().after(Duration::from_micros(random.below(300)))).await;
@@ -166,9 +204,9 @@ fn a_cleaner_may_give_up_on_batches_that_decompress_out_of_all_proportion() {
         builder.push(&record).expect("it has room");
         let batch = builder.build().expect("it is a batch");
         // A round reads each batch twice, and not the last one.
-        for (batches, is_costly) in [(8, false), (40, true)] {
-            let log = open(&env, batches, config, &Shared::new(Bounds::default())).await;
-            for _ in 0..batches {
+        for (count, is_costly) in [(8, false), (40, true)] {
+            let log = open(&env, count, config, &Shared::new(Bounds::default())).await;
+            for _ in 0..count {
                 log.append(&check_trusted(&batch).expect("sound"), LeaderEpoch(0)).expect("room");
                 log.flush().await.expect("a healthy device");
             }
@@ -227,4 +265,63 @@ fn a_move_keeps_few_segments_open() {
         moving.catch_up().await.expect("enough descriptors");
     })
     .expect("it runs");
+}
+
+/// Runs `case` on one log with a journal.
+fn with_log(config: LogConfig, case: impl AsyncFnOnce(&SimEnv, &Log<SimEnv>)) {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async { case(&env, &begin(&env, &config).await.0).await }).expect("it runs");
+}
+
+#[test]
+fn a_marker_that_compaction_removes_during_a_read_commits_nothing() {
+    let (compacts, segment_bytes, delete_retention_ms, min_dirty_ppm) = (true, 1_000, 0, 0);
+    let config = LogConfig {
+        compacts,
+        segment_bytes,
+        delete_retention_ms,
+        min_dirty_ppm,
+        ..LogConfig::default()
+    };
+    with_log(config, async |env, log| {
+        abort(log, ProducerId(1));
+        let rounds = async {
+            for _ in 0..4 {
+                append(log, env.wall(), 0..200);
+                env.sleep_until(env.now().after(Duration::from_secs(100))).await;
+                log.evict_idle_producers();
+                log.compact(&mut Cleaner::new(1 << 20), log.end()).await.unwrap().expect("dirty");
+            }
+        };
+        read_committed(log, Offset::ZERO, rounds).await;
+    });
+}
+
+#[test]
+fn many_changes_of_the_durability_class_share_a_checkpoint() {
+    with_log(LogConfig::default(), async |env, log| {
+        for flush_messages in [2, 1].repeat(5_000) {
+            log.configure(LogConfig { flush_messages, ..LogConfig::default() }.into());
+        }
+        env.sleep_until(env.now().after(Duration::from_millis(1))).await;
+        append(log, env.wall(), 0..1);
+        let begun = env.now();
+        log.delete_before(log.end(), log.end()).await.expect("a healthy device");
+        assert!(env.now().since(begun) < Duration::from_millis(200));
+    });
+}
+
+#[test]
+fn a_shorter_flush_interval_does_not_wait_for_the_longer_one() {
+    let of = |ms| LogConfig { flush_messages: 1_000, flush_ms: Some(ms), ..LogConfig::default() };
+    with_log(of(86_400_000), async |env, log| {
+        for _ in 0..2 {
+            append(log, env.wall(), 0..1);
+            log.configure(of(100).into());
+            env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+            assert_eq!(log.synced().value(), log.end().value());
+        }
+    });
 }

@@ -29,6 +29,7 @@ use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::fetch_session::{Key, Plan, Reported, TopicKey, Want};
 use crate::broker::partitions::Unavailable;
+use crate::broker::queues::{Place, Work};
 use crate::broker::read::{self, Fault, Found, Growth, ReadPart, ReadSpec};
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
@@ -289,7 +290,7 @@ impl Fetch {
         shard: &Shard<E>,
         account: &Arc<Account>,
         left: &Watch,
-    ) -> (usize, Held) {
+    ) -> (usize, (Held, Option<Place>)) {
         let budget = &shard.0.budget;
         let until = shard.env().now().after(budget::WAIT_MAX);
         loop {
@@ -297,8 +298,12 @@ impl Fetch {
             let is_alone = budget.held() == account.held();
             let over = left.value() > 0 || shard.env().now() >= until;
             if room >= ROOM_BYTES_MIN || is_alone || over {
+                let place = match room < ROOM_BYTES_MIN {
+                    true => Some(Box::pin(shard.0.queues.enter(self.tenant, Work::Read)).await),
+                    false => None,
+                };
                 let room = self.bytes_max.min(room.max(ROOM_BYTES_MIN));
-                return (room, account.hold(room));
+                return (room, (account.hold(room), place));
             }
             budget.change().await;
         }

@@ -314,8 +314,9 @@ async fn aside<E: NetEnv>(
 ) -> Result<Ticket, Failure> {
     let Target { partition, rules, how } = target(shard, call, part)?;
     let (sent, mut left) = (Sent(call.frame.clone(), part.range.clone()), *inflatable);
+    let scan = Header::peek(&sent).map_or(Aside::Look, Aside::to_scan);
     let look = move || (OwnedBatch::check(sent, &rules, &mut left), left);
-    let (kept, left) = queued(shard, call.tenant, Aside::Look, look).await;
+    let (kept, left) = queued(shard, call.tenant, scan, look).await;
     let inflated = std::mem::replace(inflatable, left) - left;
     let mut kept = kept?;
     let mut _copy = None;

@@ -66,6 +66,8 @@ pub enum Work {
     Confirm(BrokerId),
     /// A wide Produce or Fetch for which the shard's budget has no room.
     Overdraw,
+    /// A read for which it has no room.
+    Read,
     /// The start of any handler after a slow one.
     Pace,
     /// A step of a TLS handshake.
@@ -85,7 +87,7 @@ impl Work {
             // A member's second request ends its first one.
             Work::Member(_) => 2,
             Work::Gather(_) | Work::Claim | Work::Copy(_) | Work::Overdraw => 4,
-            Work::Long(_) | Work::MarkMany(_) => 16,
+            Work::Long(_) | Work::MarkMany(_) | Work::Read => 16,
             // With `MarkMany` these leave other clients some of the calls to that broker.
             Work::Mark(_) => 64,
             Work::Confirm(_) => 32,

@@ -200,7 +200,8 @@ async fn read_one<E: NetEnv>(
     let aborted = match spec.isolation {
         Isolation::Uncommitted => Vec::new(),
         Isolation::Committed => match partition.aborted(&chunk).await {
-            Ok(aborted) => aborted,
+            Ok(Some(aborted)) => aborted,
+            Ok(None) => return answer(Ok(Found::default())),
             Err(error) => {
                 shard.0.partitions.on_error(shard, spec.id, &error);
                 return answer(Err(error.into()));

@@ -100,8 +100,20 @@ impl Shares {
         true
     }
 
+    /// Whether a client could take `units` if the next count found no growth.
+    pub fn may_fit_later(&self, tenant: Tenant, units: usize, max: usize) -> bool {
+        let own = self.tenants.get(&tenant).map_or(0, |(counted, _)| *counted);
+        Shares { counted: self.counted, charged: 0, tenants: [(tenant, (own, 0))].into() }
+            .take(tenant, units, max)
+    }
+
     /// Takes note of each client's real use. The upper half is divided in proportion.
+    ///
+    /// A client counts for at most three quarters of the limit. Estimates that were too low then cost
+    /// memory, but they do not lock the other clients out.
     pub fn count_each(&mut self, held: &BTreeMap<Tenant, usize>, max: usize) {
+        let most = |tenant| if tenant == Tenant::BROKER { usize::MAX } else { max / 4 * 3 };
+        let held = BTreeMap::from_iter(held.iter().map(|(&it, &units)| (it, units.min(most(it)))));
         let used: usize = held.values().sum();
         let upper = used.saturating_sub(max / 2) as u128;
         let part = |units: usize| (upper * units as u128 / used.max(1) as u128) as i64;
@@ -157,6 +169,22 @@ mod tests {
             shares.count_each(&held, 9_000);
         }
         assert!((5_900..6_000).contains(&held[&Tenant(1)]), "{held:?}");
+    }
+
+    #[test]
+    fn a_client_beyond_the_whole_limit_locks_out_only_itself() {
+        let mut shares = Shares::default();
+        shares.count_each(&BTreeMap::from([(Tenant(1), 20_000)]), 9_000);
+        assert_eq!([1, 2].map(|it| shares.take(Tenant(it), 1, 9_000)), [false, true]);
+    }
+
+    #[test]
+    fn only_a_count_makes_a_refusal_final() {
+        let mut shares = Shares::default();
+        while shares.take(Tenant(1), 100, 9_000) {}
+        assert!(shares.may_fit_later(Tenant(1), 100, 9_000));
+        shares.count_each(&BTreeMap::from([(Tenant(1), 6_000)]), 9_000);
+        assert!(!shares.may_fit_later(Tenant(1), 100, 9_000));
     }
 
     #[test]

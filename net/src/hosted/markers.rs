@@ -42,6 +42,8 @@ const WRITE_MAX: Duration = Duration::from_secs(5);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Markers that a shard writes at once.
 const AT_ONCE_MAX: usize = 128;
+/// Most partitions of one request. A leader refuses too many entries or bytes, however often it is asked.
+const REQUEST_PARTITIONS_MAX: usize = 4_096;
 /// Most partitions of one leader that count as a few: see [`Work::Mark`].
 const FEW_MAX: usize = 16;
 /// Pause before partitions are tried again that did not take their marker; less where the cluster
@@ -149,10 +151,13 @@ async fn write_all<E: NetEnv>(
         async move {
             let work = if partitions.len() > FEW_MAX { Work::MarkMany } else { Work::Mark };
             let _place = shard.0.queues.enter(tenant, work(leader)).await;
-            let codes = match leader == shard.options().me {
-                true => write_here(shard, image, marker, &partitions).await,
-                false => write_there(shard, leader, marker, &partitions).await,
-            };
+            let mut codes = Vec::with_capacity(partitions.len());
+            for some in partitions.chunks(REQUEST_PARTITIONS_MAX) {
+                codes.extend(match leader == shard.options().me {
+                    true => write_here(shard, image, marker, some).await,
+                    false => write_there(shard, leader, marker, some).await,
+                });
+            }
             let tried = partitions.into_iter().zip(codes);
             tried
                 .filter(|((topic, index), code)| !is_done(topic, *index, marker, *code))
@@ -183,7 +188,7 @@ async fn write_here<E: NetEnv>(
     shard: &Shard<E>,
     image: &Image,
     marker: &Marker,
-    partitions: &Left,
+    partitions: &[(Rc<str>, i32)],
 ) -> Vec<ErrorCode> {
     let each = partitions.iter().map(|(topic, index)| {
         let topic = image.topic(topic).expect("it was found there").id;
@@ -196,7 +201,7 @@ async fn write_there<E: NetEnv>(
     shard: &Shard<E>,
     leader: BrokerId,
     marker: &Marker,
-    partitions: &Left,
+    partitions: &[(Rc<str>, i32)],
 ) -> Vec<ErrorCode> {
     let topics = partitions.iter().map(|(name, index)| WritableTxnMarkerTopic {
         name,

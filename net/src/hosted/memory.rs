@@ -112,7 +112,8 @@ fn hash(key: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(key)
 }
 
-/// Charges a request. POLICY_VIOLATION: its client has had its share.
+/// Charges a request. POLICY_VIOLATION: its client has had its share. Estimates may be far too high, so
+/// until a count confirms them the error is COORDINATOR_LOAD_IN_PROGRESS, which clients retry.
 pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
     shard: &Shard<E>,
     (id, machine): (TopicPartition, &Runtime<E, M>),
@@ -127,6 +128,7 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
     let mut locked = shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner);
     let (shares, count_at) = &mut *locked;
     let (is_taken, is_due) = (shares.take(tenant, growth, max), now >= *count_at);
+    let is_final = !is_taken && !shares.may_fit_later(tenant, growth, max);
     if is_taken {
         let mut all = M::host(shard).owners.borrow_mut();
         let key = all.entry(id).or_default().entry(hash(M::key(request)));
@@ -138,14 +140,16 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
         *count_at = now.after(COUNT_MAX);
         drop(locked);
         shard.env().spawn(Queue::Background, count(shard.clone()));
-        if !is_taken {
+        if is_final {
             tracing::warn!(
                 max,
                 "a client has used its share of coordinator.state.bytes.max; delete unused groups, or raise it"
             );
         }
     }
-    is_taken.then_some(()).ok_or(ErrorCode::PolicyViolation)
+    let code =
+        if is_final { ErrorCode::PolicyViolation } else { ErrorCode::CoordinatorLoadInProgress };
+    is_taken.then_some(()).ok_or(code)
 }
 
 /// The requests of each client that wait for other clients, on one shard.

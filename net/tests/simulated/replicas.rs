@@ -255,6 +255,61 @@ fn a_follower_whose_deletion_fails_tries_again_unasked() {
 }
 
 #[test]
+fn a_follower_that_deletes_keeps_no_other_partition_waiting() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let ids = world.create(12).await;
+        set_of_topic(&world, "flush.messages", "1000");
+        produce_to_all(&world, &ids, -1, b"first").await;
+        world.settle(&ids).await;
+        world.sleep(1_000).await;
+        let leader = world.leader(ids[0]).expect("there is one");
+        let follower = BROKERS.into_iter().find(|id| *id != leader).expect("there are two");
+        // Appends go to the page cache, but a deletion waits for the device.
+        world.machine(follower).disk().set_hang(true);
+        let partition = world.partition(leader, ids[0]).expect("open");
+        partition.delete_before(None).await.expect("a healthy device");
+        world.sleep(200).await;
+        produce_to_all(&world, &ids[..1], 1, b"second").await;
+        let begun = world.env.now();
+        produce_to_all(&world, &ids[1..], -1, b"second").await;
+        assert!(world.env.now().since(begun) < Duration::from_secs(1));
+        world.machine(follower).disk().set_hang(false);
+        world.settle(&ids).await;
+    });
+}
+
+#[test]
+fn a_follower_whose_records_are_all_deleted_remembers_its_producers() {
+    use engine::batch::{Producer, Sequence};
+    use engine::ids::{ProducerEpoch, ProducerId};
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let (ids, id) = (world.create(1).await, ProducerId(7));
+        world.settle(&ids).await;
+        let leader = world.leader(ids[0]).expect("there is one");
+        let follower = BROKERS.into_iter().find(|id| *id != leader).expect("there are two");
+        let by = Producer { id, epoch: ProducerEpoch(0), base_sequence: Sequence::from_wire(0) };
+        let mut builder = BatchBuilder::new(1_000).producer(by);
+        builder.push(&NewRecord::default()).unwrap();
+        let mut link = world.connect(leader, CLIENTS).await;
+        world.offer_batch(&mut link, ids[0], -1, &builder.build().unwrap()).await;
+        world.partition(leader, ids[0]).expect("open").delete_before(None).await.unwrap();
+        world.sleep(1_000).await;
+        // The first record of the next leader epoch comes before the follower's position.
+        world.end(follower, End::Kill);
+        reassign(&world, ids[0], vec![leader, follower]);
+        world.sleep(100).await;
+        produce_to_all(&world, &ids, 1, b"second").await;
+        world.begin(follower);
+        world.sleep(10_000).await;
+        let partition = world.partition(follower, ids[0]).expect("open");
+        assert_eq!(partition.log().end().value(), 2);
+        assert!(partition.log().with_producers(|all| all.knows(id)));
+    });
+}
+
+#[test]
 fn a_broker_that_registers_anew_goes_on_following() {
     each_seed(SEEDS, |seed| {
         let world = World::new(seed, |_| ());
@@ -700,7 +755,12 @@ fn an_old_copy_is_kept_only_if_the_leader_was_never_compacted() {
             if was_compacted {
                 // That removes records without a key.
                 set_of_topic(&world, "cleanup.policy", "compact");
-                world.sleep(60_000).await;
+                world.sleep(1_000).await;
+                for broker in &BROKERS[..2] {
+                    let partition = world.partition(*broker, ids[0]).expect("open");
+                    let done = partition.compact(&mut engine::log::Cleaner::new(1_000)).await;
+                    done.expect("a healthy device").expect("it is dirty");
+                }
                 set_of_topic(&world, "cleanup.policy", "delete");
             }
             reassign(&world, ids[0], BROKERS.to_vec());

@@ -142,6 +142,8 @@ const NEWER: &[(&str, &str)] = &[
     ("FetchRequest", "partition_epoch"),
     ("FetchRequest", "stream_seq"),
     ("FetchResponse", "cleaned"),
+    ("FetchResponse", "is_uncompacted"),
+    ("WriteTxnMarkersRequest", "tenant"),
     ("TxnOffsetCommitRequest", "topic_id"),
     ("TxnOffsetCommitResponse", "topic_id"),
     ("WriteTxnMarkersRequest", "transaction_version"),

@@ -131,8 +131,19 @@ fn beat(
         topic_partitions: Some(Vec::new().into()),
         ..Default::default()
     };
-    let response = client.call_in(&request, 1).unwrap();
-    response.error_code.is_none().then_some(response.member_epoch).ok_or(response.error_code)
+    epoch_after(client, &request)
+}
+
+/// Retries as a consumer does: a refusal is final only after the state has been counted.
+fn epoch_after(
+    client: &mut Client,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<i32, ErrorCode> {
+    until("a final answer", || {
+        let response = client.call_in(request, 1).unwrap();
+        let code = Some(response.error_code).filter(|code| !code.is_retriable())?;
+        Some(code.is_none().then_some(response.member_epoch).ok_or(code))
+    })
 }
 
 #[test]
@@ -244,8 +255,7 @@ fn a_subscription_that_is_padded_with_duplicates_is_charged() {
             topic_partitions: Some(Vec::new().into()),
             ..Default::default()
         };
-        let response = hostile.call_in(&request, 1).unwrap();
-        response.error_code.is_none().then_some(response.member_epoch).ok_or(response.error_code)
+        epoch_after(&mut hostile, &request)
     };
     let epochs: Vec<_> = (0..3).map(|member| subscribe(member, 0, None).unwrap()).collect();
     let mut codes = (0..3).map(|member| subscribe(member, epochs[member], Some(member)));

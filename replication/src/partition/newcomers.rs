@@ -5,6 +5,7 @@
 //! log knows the producer, it must start there.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::time::Duration;
 
 use engine::batch::Producer;
@@ -13,21 +14,40 @@ use engine::time::Instant;
 
 /// Most new producers that one partition remembers. Beyond that, the oldest is forgotten.
 pub(super) const NEWCOMERS_MAX: usize = 256;
+/// Once a shard has so many new producers and partitions together (10 MB), a partition remembers no more
+/// than it has, or than [`FEW`].
+const OF_SHARD_MAX: usize = 1 << 18;
+const FEW: usize = 8;
 /// How long a new producer is remembered: longer than clients retry a batch (two minutes). A log
 /// forgets producers only after days, and must then accept any sequence.
 pub(super) const NEWCOMER_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// The new producers of one partition.
 #[derive(Default)]
-pub(super) struct Newcomers(VecDeque<Newcomer>);
+pub(super) struct Newcomers {
+    all: VecDeque<Newcomer>,
+    /// Each new producer of the shard has a clone.
+    of_shard: Rc<()>,
+}
 
 struct Newcomer {
     /// With the lowest sequence of this incarnation.
     began: Producer,
     came: Instant,
+    _counted: Rc<()>,
 }
 
 impl Newcomers {
+    pub fn new(of_shard: Rc<()>) -> Newcomers {
+        Newcomers { all: VecDeque::new(), of_shard }
+    }
+
+    /// Forgets those that are too old, and frees their memory.
+    pub fn expire(&mut self, now: Instant) {
+        while self.all.pop_front_if(|first| now.since(first.came) > NEWCOMER_AGE_MAX).is_some() {}
+        self.all.shrink_to(4 * self.all.len());
+    }
+
     /// Notes a pending batch of a producer that the log does not know. Later ones may overtake it.
     pub fn note(&mut self, producer: Producer, now: Instant) {
         // If the batch is not the producer's first, the append reports that.
@@ -38,14 +58,17 @@ impl Newcomers {
     /// if the producer began with an earlier batch.
     pub fn admit(&mut self, producer: Producer, now: Instant) -> Result<(), ProducerError> {
         let Producer { id, epoch, base_sequence: Some(found) } = producer else { return Ok(()) };
-        while self.0.front().is_some_and(|first| now.since(first.came) > NEWCOMER_AGE_MAX) {
-            self.0.pop_front();
-        }
-        let Some(known) = self.0.iter_mut().find(|known| known.began.id == id) else {
-            if self.0.len() == NEWCOMERS_MAX {
-                self.0.pop_front();
+        self.expire(now);
+        let Some(known) = self.all.iter_mut().find(|known| known.began.id == id) else {
+            let is_crowded = Rc::strong_count(&self.of_shard) >= OF_SHARD_MAX;
+            if self.all.len() >= if is_crowded { FEW } else { NEWCOMERS_MAX } {
+                self.all.pop_front();
             }
-            self.0.push_back(Newcomer { began: producer, came: now });
+            self.all.push_back(Newcomer {
+                began: producer,
+                came: now,
+                _counted: self.of_shard.clone(),
+            });
             return Ok(());
         };
         let first = known.began.base_sequence.filter(|_| known.began.epoch == epoch);
@@ -95,15 +118,26 @@ mod tests {
     }
 
     #[test]
+    fn the_partitions_of_a_shard_share_a_limit() {
+        let shard = Rc::new(());
+        let others = vec![shard; OF_SHARD_MAX - 22];
+        let mut two = [0, 1].map(|at| Newcomers::new(others[at].clone()));
+        for newcomers in &mut two {
+            (0..100).for_each(|id| newcomers.note(producer(id, 0, 0), Instant::ZERO));
+        }
+        assert_eq!(two.map(|it| it.all.len()), [20, FEW]);
+    }
+
+    #[test]
     fn they_are_forgotten_in_time_and_when_there_are_more() {
         let (mut newcomers, now) = (Newcomers::default(), Instant::ZERO);
         for id in 0..=NEWCOMERS_MAX as i64 {
             assert!(newcomers.admit(producer(id, 0, 0), now).is_ok());
         }
-        assert_eq!(newcomers.0.len(), NEWCOMERS_MAX);
+        assert_eq!(newcomers.all.len(), NEWCOMERS_MAX);
         assert!(newcomers.admit(producer(1, 0, 1), now.after(NEWCOMER_AGE_MAX)).is_err());
         let later = now.after(NEWCOMER_AGE_MAX + Duration::from_secs(1));
         assert!(newcomers.admit(producer(1, 0, 1), later).is_ok());
-        assert_eq!(newcomers.0.len(), 1);
+        assert_eq!(newcomers.all.len(), 1);
     }
 }

@@ -25,6 +25,7 @@ struct Inner {
     count: Watch,
     deleting: Turns,
     uncommitted: Rc<OfShard>,
+    newcomers: Rc<()>,
 }
 
 impl Default for Notices {
@@ -43,6 +44,7 @@ impl Notices {
             count: Watch::new(0),
             deleting,
             uncommitted,
+            newcomers: Rc::default(),
         }))
     }
 
@@ -54,6 +56,10 @@ impl Notices {
 
     pub(super) fn uncommitted(&self) -> Rc<OfShard> {
         self.0.uncommitted.clone()
+    }
+
+    pub(super) fn newcomers(&self) -> Rc<()> {
+        self.0.newcomers.clone()
     }
 
     /// Waits until one more follower of the shard may move its start.

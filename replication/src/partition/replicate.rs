@@ -19,6 +19,9 @@ use crate::stream::Head;
 /// The pause before a follower tries a failed deletion again.
 const DELETE_AGAIN: Duration = Duration::from_secs(1);
 
+/// The pause before a follower that is deleting fetches again.
+const DELETING_PAUSE: Duration = Duration::from_millis(10);
+
 /// A follower partition's update for its fetcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowNews {
@@ -136,6 +139,11 @@ impl<E: Env> Partition<E> {
     /// Applies a leader's response. Call it for one response at a time per partition, in order.
     pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
         let partition = &self.0;
+        if partition.is_moving_start.get() {
+            // That may take seconds, and all partitions of the stream would wait.
+            let back_off = |standing| Accepted::BackOff(standing, DELETING_PAUSE);
+            return self.standing().map_or(Accepted::Ignored, back_off);
+        }
         let _turn = partition.turn.take().await;
         let (epoch, answer) = (delivery.leader_epoch, &delivery.answer);
         let step = partition.view(|replica, view| replica.on_answer(epoch, answer, view));
@@ -184,7 +192,10 @@ impl<E: Env> Partition<E> {
         let _turn = self.0.turn.take().await;
         let (id, bound) = (self.log().identity(), self.high_watermark());
         let to = self.0.wanted_start.take().filter(|_| self.log().is_open())?.min(bound);
-        if let Err(error) = self.log().delete_before(to, bound).await {
+        self.0.is_moving_start.set(true);
+        let deleted = self.log().delete_before(to, bound).await;
+        self.0.is_moving_start.set(false);
+        if let Err(error) = deleted {
             tracing::warn!(%id, %error, "the log start was not moved");
             return Some(to);
         }

@@ -162,8 +162,8 @@ impl<E: Env> Partition<E> {
     }
 
     /// The aborted transactions of which batches are in `chunk`, which was read with
-    /// [`Isolation::Committed`]; by first offset.
-    pub async fn aborted(&self, chunk: &Chunk) -> Result<Vec<Aborted>, ReadError> {
+    /// [`Isolation::Committed`]; by first offset. `None`: the log has changed, and must be read again.
+    pub async fn aborted(&self, chunk: &Chunk) -> Result<Option<Vec<Aborted>>, ReadError> {
         self.0.log.aborted(chunk, self.high_watermark()).await
     }
 }

@@ -202,7 +202,8 @@ fn hash(principal: &str) -> u32 {
 }
 
 impl Node {
-    /// Calls `change` with the node of `name` below `slot`. Creates that node, and removes empty ones.
+    /// Calls `change` with the node of `name` below `slot`. Creates that node, and removes those that have
+    /// no rules and do not branch.
     fn change(slot: &mut Option<Arc<Node>>, name: &[u8], change: impl FnOnce(&mut Node)) {
         let labelled = |label: &[u8]| Node { label: label.into(), ..Node::default() };
         let node = Arc::make_mut(slot.get_or_insert_with(|| Arc::new(labelled(name))));
@@ -216,11 +217,19 @@ impl Node {
             Some((byte, rest)) => Node::change(node.slot(*byte), rest, change),
             None => change(node),
         }
-        if node.prefixed.is_empty()
-            && node.literal.is_empty()
-            && node.children.iter().all(Option::is_none)
-        {
-            *slot = None;
+        if !node.prefixed.is_empty() || !node.literal.is_empty() {
+            return;
+        }
+        let each = (node.lowest..=u8::MAX).zip(&mut node.children);
+        let mut children = each.filter(|(_, child)| child.is_some());
+        match (children.next(), children.next()) {
+            (None, _) => *slot = None,
+            (Some((byte, only)), None) => {
+                let lower = Arc::unwrap_or_clone(only.take().expect("it is there"));
+                let label = [&node.label[..], &[byte], &lower.label].concat().into();
+                *node = Node { label, ..lower };
+            }
+            _ => {}
         }
     }
 
@@ -412,4 +421,12 @@ mod tests {
         node.literal.visit(0, [0, 0, 7, 9].into(), |rule| read.push(&rule.acl.host));
         assert_eq!(read, ["*", "0.0.7.0/24", "0.0.7.9/32"]);
     }
+}
+
+#[test]
+fn a_name_that_comes_and_goes_leaves_no_node() {
+    let mut root = None;
+    Node::change(&mut root, b"orders", |node| node.literal.0.push(Vec::new()));
+    Node::change(&mut root, b"or!", |_| ());
+    assert_eq!(*root.expect("it has a rule").label, *b"orders");
 }

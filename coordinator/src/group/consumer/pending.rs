@@ -273,6 +273,14 @@ impl<'a> PendingGroup<'a> {
         tracing::warn!(group = %self.name, %fault, "a member's request is refused");
         // The topics must be checked again, and members that were to be removed remain.
         soft.look_again(self.before);
+        // Members that were to be added never come, and leave no deadline behind.
+        for change in &self.changes {
+            if let Change::Member(id, Some(_)) = change
+                && self.before.is_none_or(|group| group.member(id).is_none())
+            {
+                soft.forget(id);
+            }
+        }
         let forgets = self.inputs.config.mutant == Some(Mutant::RefusedPlaceForgotten);
         if let Some(group) = self.before.filter(|_| !forgets) {
             soft.watch_again(group, &self.inputs.times, self.inputs.at.now);

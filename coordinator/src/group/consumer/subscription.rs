@@ -37,24 +37,17 @@ impl ConsumerGroup {
         names.filter_map(exists).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// How many more topics and partitions the next target may have. `life` tells whether one can be due.
-    pub(in crate::group) fn untargeted(
-        &self,
-        life: &super::Soft,
-        topics: &dyn Topics,
-    ) -> (usize, usize) {
+    /// How many more partitions the next target may have. `life` tells whether one can be due.
+    pub(in crate::group) fn untargeted(&self, life: &super::Soft, topics: &dyn Topics) -> usize {
         if self.epoch == self.target_epoch
             && life.topics_seen.is_some_and(|(changed, _)| changed >= topics.changed())
         {
-            return (0, 0);
+            return 0;
         }
         let wanted = self.wanted_by_any(topics);
         let partitions: usize = wanted.iter().map(|(_, count)| *count as usize).sum();
-        let given = || self.targets.values().flat_map(|it| it.values());
-        (
-            wanted.len().saturating_sub(given().count()),
-            partitions.saturating_sub(given().map(|all| all.len()).sum()),
-        )
+        let given = self.targets.values().flat_map(|it| it.values());
+        partitions.saturating_sub(given.map(|all| all.len()).sum())
     }
 
     /// The partition counts of the topics that the group's expressions are about to match, too. `known` has the

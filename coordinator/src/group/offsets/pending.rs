@@ -24,10 +24,10 @@ struct OfGroup {
     topics: BTreeMap<String, BTreeMap<i32, Holders>>,
 }
 
-/// Topics and partitions.
-type Places = BTreeSet<(String, i32)>;
-/// By producer: the record's offset in the log, and its value. Never empty.
-type Holders = BTreeMap<ProducerId, (Offset, OffsetValue)>;
+/// By topic and partition: the record's offset in the log.
+type Places = BTreeMap<(String, i32), Offset>;
+/// By the record's offset in the log: its producer and its value. Never empty.
+type Holders = BTreeMap<Offset, (ProducerId, OffsetValue)>;
 /// Topic and partition, the record's offset in the log, and its value.
 type Ended = ((String, i32), Offset, OffsetValue);
 
@@ -43,9 +43,13 @@ impl Pending {
         let of_group = self.groups.entry(key.group.clone()).or_default();
         of_group.producers.insert(producer);
         let of_topic = of_group.topics.entry(key.topic.clone()).or_default();
-        of_topic.entry(key.partition).or_default().insert(producer, (at, value.clone()));
-        let places = self.producers.entry(producer).or_default();
-        places.entry(key.group.clone()).or_default().insert((key.topic.clone(), key.partition));
+        let holders = of_topic.entry(key.partition).or_default();
+        let places =
+            self.producers.entry(producer).or_default().entry(key.group.clone()).or_default();
+        if let Some(earlier) = places.insert((key.topic.clone(), key.partition), at) {
+            holders.remove(&earlier);
+        }
+        holders.insert(at, (producer, value.clone()));
     }
 
     /// The record at `at` sets or deletes this partition's offset. Earlier records no longer count,
@@ -54,9 +58,9 @@ impl Pending {
         let Some(of_group) = self.groups.get_mut(&key.group) else { return };
         let of_topic = of_group.topics.get(&key.topic);
         let Some(holders) = of_topic.and_then(|all| all.get(&key.partition)) else { return };
-        let older = holders.iter().filter(|(_, (stands, _))| *stands < at);
-        for producer in older.map(|(producer, _)| *producer).collect::<Vec<_>>() {
-            of_group.take(producer, &key.topic, key.partition);
+        let older = holders.range(..at).map(|(stands, (producer, _))| (*stands, *producer));
+        for (stands, producer) in Vec::from_iter(older) {
+            of_group.take(stands, &key.topic, key.partition);
             let groups = self.producers.get_mut(&producer).expect("the producer has offsets");
             let places = groups.get_mut(&key.group).expect("the producer has the group");
             places.remove(&(key.topic.clone(), key.partition));
@@ -80,8 +84,8 @@ impl Pending {
         for (group, places) in self.producers.remove(&producer).unwrap_or_default() {
             let of_group = self.groups.get_mut(&group).expect("it has the producer");
             let mut offsets = Vec::new();
-            for (topic, partition) in places {
-                let (at, value) = of_group.take(producer, &topic, partition);
+            for ((topic, partition), at) in places {
+                let value = of_group.take(at, &topic, partition);
                 offsets.push(((topic, partition), at, value));
             }
             of_group.producers.remove(&producer);
@@ -154,11 +158,11 @@ impl Pending {
 }
 
 impl OfGroup {
-    /// Removes a producer's pending offset for a partition. It must exist.
-    fn take(&mut self, producer: ProducerId, topic: &str, partition: i32) -> (Offset, OffsetValue) {
+    /// Removes a partition's pending offset whose record stands at `at`. It must exist.
+    fn take(&mut self, at: Offset, topic: &str, partition: i32) -> OffsetValue {
         let of_topic = self.topics.get_mut(topic).expect("the topic is there");
         let holders = of_topic.get_mut(&partition).expect("the partition is there");
-        let taken = holders.remove(&producer).expect("the producer is there");
+        let (_, taken) = holders.remove(&at).expect("the record is there");
         if holders.is_empty() {
             of_topic.remove(&partition);
         }

@@ -17,8 +17,9 @@ use crate::group::config::{GroupConfig, LOOKS_MAX, STEP_PAUSE, TOMBSTONES_MAX};
 use crate::group::consumer::{self, ConsumerGroup};
 use crate::group::mutant::Mutant;
 use crate::group::records::{ClassicValue, OffsetKey, Record};
+use crate::group::request::CommitOffsets;
 use crate::group::timers::{Alarm, Timers};
-use crate::group::{Group, Groups, Soft};
+use crate::group::{Group, Groups, Hard, Soft};
 use crate::machine::Observed;
 
 /// Upper bound of a tombstone's size in the log beyond its names, in bytes.
@@ -99,6 +100,19 @@ impl Sweep {
         if self.walk.is_none() {
             timers.set(Alarm::Sweep, now);
         }
+    }
+
+    /// Whether the group may still have an offset of a deleted topic for a partition of this commit.
+    pub(in crate::group) fn will_meet(&self, hard: &Hard, commit: &CommitOffsets) -> bool {
+        commit.topics.iter().any(|(topic, all)| {
+            let Some(deleted) = self.deleted(topic) else { return false };
+            let (committed, is_pending) =
+                (hard.offsets.lookup(&commit.group), hard.pending.lookup(&commit.group));
+            all.iter().any(|one| {
+                is_pending(topic, one.partition)
+                    || committed(topic, one.partition).is_some_and(|it| it.committed <= deleted)
+            })
+        })
     }
 
     /// When a topic of this name was deleted, if its offsets are still being removed.

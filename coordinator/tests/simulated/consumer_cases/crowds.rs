@@ -9,7 +9,7 @@ use coordinator::group::config::MEMBERS_MAX;
 use coordinator::group::consumer::names::GROUP_WISHES_MAX;
 use coordinator::group::consumer::records::{Change, GroupValue};
 use coordinator::group::consumer::{self, ConsumerGroup, DEPARTURE_BYTES_MAX, describe};
-use coordinator::machine::Footprint;
+use coordinator::machine::{Footprint, Machine};
 use engine::ids::TopicId;
 
 use super::*;
@@ -428,4 +428,35 @@ fn a_heartbeat_pays_for_the_topics_that_its_expression_has_come_to_match() {
     f.beat(beat).unwrap();
     assert!((50_000..=charged).contains(&(bytes(&f) - before)), "{charged}");
     assert_eq!(Groups::growth(&f.g.hard, &f.g.soft, &request), 0, "it pays once");
+}
+
+#[test]
+fn another_assignor_adds_nothing_that_was_not_counted() {
+    let sizes = ["uniform", "range"].map(|assignor| {
+        let mut f = Fixture::new();
+        let names = Vec::from_iter((0..50).map(|n| n.to_string()));
+        names.iter().for_each(|name| f.topics.set(name, 10));
+        for member in &names[..10] {
+            let (topics, assignor) = (Some(names.clone()), Some(assignor.into()));
+            let before = bytes(&f);
+            f.beat(Beat { topics, assignor, ..joining(member) }).unwrap();
+            assert!(before == 0 || bytes(&f) < before + 5_000, "the first pays for the partitions");
+        }
+        bytes(&f)
+    });
+    assert_eq!(sizes[0], sizes[1]);
+}
+
+#[test]
+fn a_member_that_is_refused_leaves_no_deadline() {
+    let mut f = Fixture::new();
+    f.beat(Beat { topics: Some(vec!["u".into()]), ..joining("a") }).unwrap();
+    let fixed = |owned| Join { instance: Some("i".into()), ..classic(&owned, -1) };
+    f.classic_join(fixed(Named::new())).generation.expect("it joins");
+    // Its successor would have to revoke partitions.
+    f.beat(joining("b")).unwrap();
+    f.g.config.consumer.records_bytes_max = 0;
+    let refused = f.classic_join(Join { rebalance_ms: 1, ..fixed(named(0..4)) });
+    assert!(refused.generation.is_err());
+    assert!(Groups::deadline(&f.g.soft) > Some(f.g.now.after(Duration::from_secs(1))));
 }

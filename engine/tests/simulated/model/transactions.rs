@@ -105,7 +105,7 @@ pub async fn check_aborted(
     high_watermark: u64,
 ) -> Result<(), String> {
     let found = match log.aborted(chunk, Offset::new(high_watermark)).await {
-        Ok(found) => found,
+        Ok(found) => found.ok_or("the log has not changed")?,
         Err(error) => return Err(error.to_string()),
     };
     let found: Vec<_> = found.iter().map(|one| (one.first.value(), one.producer.0)).collect();

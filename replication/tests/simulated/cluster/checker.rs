@@ -79,7 +79,8 @@ async fn visible(
     bytes_max: usize,
 ) -> Result<(Vec<(u64, u64)>, Offset), ReadError> {
     let chunk = partition.read(from, bytes_max, true, Isolation::Committed).await?;
-    let mut aborted = partition.aborted(&chunk).await?.into_iter().peekable();
+    let Some(aborted) = partition.aborted(&chunk).await? else { return Ok((Vec::new(), from)) };
+    let mut aborted = aborted.into_iter().peekable();
     let (mut skipped, mut seen) = (BTreeSet::new(), Vec::new());
     for batch in chunk.slices.iter().flat_map(|slice| batches(slice)) {
         let batch = batch.expect("whole");
