@@ -180,7 +180,7 @@ impl Machine for Groups {
             | Request::DescribeConsumers(_)
             | Request::List(_)
             | Request::See(_)
-            | Request::ForgetTopics(_) => false,
+            | Request::ForgetTopics(..) => false,
         }
     }
 
@@ -217,13 +217,8 @@ impl Machine for Groups {
                 Reply::ConsumersDescribed(until_full(names, describe, size, full))
             }
             Request::Leave(leave) => Reply::Left(decide_leave(seen, soft, leave, out)),
-            // The tombstone of the old offset would also delete the new, pending one.
-            Request::CommitOffsets(it)
-                if it.transactional && soft.sweep.will_meet(seen.hard, &it) =>
-            {
-                Reply::OffsetsCommitted(Err(GroupFault::OffsetsBeingDeleted))
-            }
             Request::CommitOffsets(commit) => {
+                soft.see(seen, commit.view.clone());
                 let name = soft.name(&commit.group);
                 let live = soft.live.get_mut(&*commit.group);
                 let mut context = context(seen, name, &mut soft.timers, out);
@@ -238,7 +233,8 @@ impl Machine for Groups {
                 );
             }
             Request::FetchOffsets(groups) => {
-                let fetch = |one| offsets::fetch::fetch(seen.hard, &soft.sweep, one);
+                groups.iter().for_each(|one| soft.see(seen, one.view.clone()));
+                let fetch = |one| offsets::fetch::fetch(seen.hard, soft, one);
                 let full = |one: FetchOffsets| Fetched {
                     group: one.group,
                     topics: Err(GroupFault::AnswerFull),
@@ -272,7 +268,8 @@ impl Machine for Groups {
                 soft.topics.on_look(matches);
                 Reply::Seen
             }
-            Request::ForgetTopics(topics) => {
+            Request::ForgetTopics(topics, view) => {
+                soft.see(seen, view);
                 let at = (seen.at.wall, seen.at.now);
                 soft.sweep.forget(topics, at, &mut soft.timers);
                 Reply::Forgotten

@@ -25,6 +25,18 @@ use crate::machine::Stored;
 /// Bytes that one step of a replay reads.
 const READ_BYTES: usize = 1 << 20;
 
+/// The record header that names an owner, in 8 bytes. Kafka's readers ignore headers.
+const OWNER_HEADER: &str = "owner";
+
+/// The clients that a machine's state counts for. Each record names the owner of its
+/// [subject](Stored::subject), so that the next leader knows it, whatever compaction has left.
+pub trait Owners {
+    /// The owner of a subject, if it is known.
+    fn of(&self, subject: &str) -> Option<i64>;
+    /// A replay has found the owner of a subject, or (`None`) the subject's end.
+    fn on_loaded(&self, subject: &str, owner: Option<i64>);
+}
+
 /// A machine's log during one leader epoch of this broker. Cloning shares it; it lives on one
 /// shard.
 pub struct Journal<E: Env> {
@@ -33,12 +45,13 @@ pub struct Journal<E: Env> {
     /// because another leader may have written in between.
     epoch: LeaderEpoch,
     proposed_bytes: Rc<Cell<u64>>,
+    owners: Option<Rc<dyn Owners>>,
 }
 
 impl<E: Env> Clone for Journal<E> {
     fn clone(&self) -> Self {
-        let proposed_bytes = self.proposed_bytes.clone();
-        Journal { partition: self.partition.clone(), epoch: self.epoch, proposed_bytes }
+        let (proposed_bytes, owners) = (self.proposed_bytes.clone(), self.owners.clone());
+        Journal { partition: self.partition.clone(), epoch: self.epoch, proposed_bytes, owners }
     }
 }
 
@@ -177,7 +190,12 @@ impl<E: Env> Journal<E> {
     /// A journal on a partition that this broker leads, for its current leader epoch.
     pub fn new(partition: Partition<E>) -> Journal<E> {
         let epoch = partition.epoch();
-        Journal { partition, epoch, proposed_bytes: Rc::default() }
+        Journal { partition, epoch, proposed_bytes: Rc::default(), owners: None }
+    }
+
+    /// Stores these owners with the records, and restores them in a replay.
+    pub fn with_owners(self, owners: Rc<dyn Owners>) -> Journal<E> {
+        Journal { owners: Some(owners), ..self }
     }
 
     /// The bytes of all batches that [`Journal::propose`] has appended.
@@ -227,11 +245,14 @@ impl<E: Env> Journal<E> {
         }
         for record in records {
             let (key, value) = record.store();
+            let subject = record.subject().filter(|_| value.is_some());
+            let owner = subject.and_then(|it| self.owners.as_ref()?.of(it)).map(i64::to_be_bytes);
+            let header = owner.as_ref().map(|owner| (OWNER_HEADER, Some(&owner[..])));
             let record = NewRecord {
                 timestamp: at,
                 key: key.as_deref(),
                 value: value.as_deref(),
-                headers: &[],
+                headers: header.as_slice(),
             };
             builder.push(&record).map_err(|_| too_large.clone())?;
         }
@@ -328,7 +349,8 @@ impl<E: Env> Journal<E> {
             }
             let chunk = self.partition.read(at, READ_BYTES, true, Isolation::Uncommitted).await?;
             for batch in chunk.slices.iter().flat_map(|slice| batches(slice)) {
-                replay_batch(&batch.expect("a log reads whole batches"), from, &mut each)?;
+                let batch = batch.expect("a log reads whole batches");
+                replay_batch(&batch, from, self.owners.as_deref(), &mut each)?;
                 // A marker of 78 bytes may commit thousands of offsets.
                 env.turn().await;
             }
@@ -358,6 +380,7 @@ impl<E: Env> Journal<E> {
 fn replay_batch<R: Stored>(
     batch: &Batch<'_>,
     from: Offset,
+    owners: Option<&dyn Owners>,
     each: &mut impl FnMut(Entry<R>),
 ) -> Result<(), ReplayError<R::Error>> {
     let mut scratch = Vec::new();
@@ -371,11 +394,18 @@ fn replay_batch<R: Stored>(
     let of = producer.map(|producer| producer.id);
     let fault = |error| ReplayError::Fault { at, error };
     for record in batch.records(&mut scratch, BATCH_BYTES_MAX.into()).map_err(fault)? {
-        let record = record.map_err(fault)?;
+        let mut record = record.map_err(fault)?;
         let at = record.offset;
         if at >= from {
+            let header = record.headers.find(|(name, _)| *name == OWNER_HEADER.as_bytes());
+            let owner = header.and_then(|(_, it)| it?.try_into().ok()).map(i64::from_be_bytes);
             let record = R::load(record.key, record.value);
             let record = record.map_err(|error| ReplayError::Record { at, error })?;
+            if let Some((owners, subject)) = owners.zip(record.subject())
+                && (owner.is_some() || record.ends_subject())
+            {
+                owners.on_loaded(subject, owner);
+            }
             each(Entry::Record { at, of, record });
         }
     }

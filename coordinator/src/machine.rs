@@ -44,6 +44,16 @@ pub trait Stored: Sized {
 
     /// The record that a key and a value stand for.
     fn load(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Self, Self::Error>;
+
+    /// The group or transactional id that it is about, if any: its [key](Footprint::key).
+    fn subject(&self) -> Option<&str> {
+        None
+    }
+
+    /// Whether it is the last tombstone of its subject.
+    fn ends_subject(&self) -> bool {
+        false
+    }
 }
 
 /// A deterministic machine whose memory is a log.

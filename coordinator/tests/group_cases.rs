@@ -619,7 +619,8 @@ fn a_deleted_topic_takes_its_offsets_along_in_steps() {
         |count: i32| (0..count).map(|partition| OffsetOf { partition, ..OffsetOf::default() });
     commit.topics = vec![("t".into(), all(2_500).collect()), ("u".into(), all(1).collect())];
     assert_eq!(g.commit_with(commit), None);
-    let reply = g.now(Request::ForgetTopics(vec!["t".into(), "unheard".into()]));
+    let reply =
+        g.now(Request::ForgetTopics(vec!["t".into(), "unheard".into()], Default::default()));
     assert_eq!(reply, Reply::Forgotten);
     g.pass_ms(0);
     assert_eq!(g.hard.offsets.len(), 1_501, "a bounded step at a time");

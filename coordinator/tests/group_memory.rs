@@ -34,6 +34,7 @@ fn cost(groups: u32, topics: u32) -> usize {
                         partition,
                     };
                     let value = OffsetValue {
+                        topic_id: None,
                         offset: 1_000_000 + round,
                         leader_epoch: Some(LeaderEpoch(3)),
                         metadata: String::new(),

@@ -140,8 +140,8 @@ pub struct Shared<E: Env> {
 impl<E: Env> Shared<E> {
     /// For logs that flush their own segments, until a journal is set.
     pub fn new(bounds: Bounds) -> Shared<E> {
-        let (disk, journal, aside, files, scans) = Default::default();
-        Shared { disk, journal, aside, files, scans, bounds }
+        let (disk, journal, files, scans) = Default::default();
+        Shared { disk, journal, aside: aside::Lane::all(), files, scans, bounds }
     }
 
     /// The shard's journal, if there is one.

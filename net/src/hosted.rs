@@ -7,6 +7,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use coordinator::cluster::Topic;
@@ -144,7 +145,8 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
         if self.machines.borrow().contains_key(&id) {
             return;
         }
-        let journal = Journal::new(partition.clone());
+        let owners = memory::OfMachine { env: shard.env().clone(), all: self.owners.clone(), id };
+        let journal = Journal::new(partition.clone()).with_owners(Rc::new(owners));
         let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone());
         self.machines.borrow_mut().insert(id, Running { journal, runtime });
     }

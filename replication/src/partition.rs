@@ -72,6 +72,8 @@ struct Inner<E: Env> {
     ended: RefCell<Rc<End>>,
     /// A follower's log end differs from its stream's cursor: the position must be sent again.
     misplaced: Cell<bool>,
+    /// See [`Accepted::Paused`].
+    is_paused: Cell<bool>,
     /// Damage was found in the log when it was read for a replica.
     is_damaged: Cell<bool>,
     /// A task is following the log's durable end.
@@ -130,6 +132,7 @@ impl<E: Env> Partition<E> {
             stable: stable.into(),
             ended: RefCell::default(),
             misplaced: Cell::new(false),
+            is_paused: Cell::new(false),
             is_damaged: Cell::new(false),
             following: Cell::new(false),
             configured: Watch::new(0),
@@ -553,6 +556,7 @@ impl<E: Env> Inner<E> {
                     });
                 }
                 ended.is.set(true);
+                self.is_paused.set(false);
                 self.high_watermark.replace(high_watermark).close();
                 self.stable.replace(Watch::new(stable.value())).close();
             }

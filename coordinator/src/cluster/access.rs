@@ -109,10 +109,33 @@ pub struct Access {
     pub tokens: SharedMap<Arc<str>, Arc<Token>>,
     /// The quotas.
     pub quotas: Quotas,
+    /// The bytes of the names in `acls`, `users` and `quotas`.
+    name_bytes: [usize; 3],
 }
 
 impl Access {
+    /// The bytes of the names in its rules, users and quotas, before and after a change.
+    pub(crate) fn name_bytes(&self, change: &AccessChange) -> [[usize; 3]; 2] {
+        let of_acl = |it: &Acl| it.principal.len() + it.name.len() + it.host.len();
+        let (kind, bytes, was_there, is_there) = match change {
+            AccessChange::AclCreated(acl) => (0, of_acl(acl), self.acls.contains(acl), true),
+            AccessChange::AclDeleted(acl) => (0, of_acl(acl), self.acls.contains(acl), false),
+            AccessChange::User { name, credentials } => {
+                (1, name.len(), self.users.contains(name.as_str()), !credentials.is_empty())
+            }
+            AccessChange::Quotas { entity, values } => {
+                let bytes = entity.names().into_iter().flatten().map(str::len).sum();
+                (2, bytes, self.quotas.of(entity.names()).is_some(), !values.is_empty())
+            }
+            AccessChange::Token(_) | AccessChange::TokenRemoved(_) => return [self.name_bytes; 2],
+        };
+        let mut after = self.name_bytes;
+        after[kind] = after[kind] + bytes * usize::from(is_there) - bytes * usize::from(was_there);
+        [self.name_bytes, after]
+    }
+
     pub(crate) fn apply(&mut self, change: &AccessChange) {
+        [_, self.name_bytes] = self.name_bytes(change);
         match change {
             AccessChange::AclCreated(acl) => self.acls.insert(acl),
             AccessChange::AclDeleted(acl) => self.acls.remove(acl),

@@ -25,6 +25,9 @@ const EDITS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 512;
 /// Most ACLs of a cluster; also most SCRAM users, and most entities with quotas.
 const ENTRIES_MAX: usize = 100_000;
+/// Most bytes of the names in all ACLs, of all users, and of all entities. Each node holds several copies
+/// of them while it writes a snapshot.
+const ALL_NAMES_BYTES_MAX: [usize; 3] = [16 << 20, 4 << 20, 8 << 20];
 /// Most ACLs that the filters of one request are compared with. Heartbeats wait meanwhile.
 const COMPARISONS_MAX: usize = 20 * ENTRIES_MAX;
 /// Longest salt. Kafka's tools send 26 bytes.
@@ -105,6 +108,16 @@ impl Pending<'_> {
         self.records.push(Record::AccessChanged(change));
     }
 
+    /// Writes a change that may bring new names.
+    fn add(&mut self, change: AccessChange) -> Result<(), Refusal> {
+        let [before, after] = self.access.name_bytes(&change);
+        for kind in (0..after.len()).filter(|&kind| after[kind] > before[kind]) {
+            limit(after[kind], ALL_NAMES_BYTES_MAX[kind], "bytes in all names of this kind")?;
+        }
+        self.write(change);
+        Ok(())
+    }
+
     fn edit(&mut self, edit: AccessEdit) -> Result<Edited, Refusal> {
         let mut edited = Edited::default();
         match edit {
@@ -143,7 +156,7 @@ impl Pending<'_> {
         )?;
         if !self.access.acls.contains(&acl) {
             limit(self.access.acls.count() + 1, ENTRIES_MAX, "ACLs")?;
-            self.write(AccessChange::AclCreated(acl));
+            self.add(AccessChange::AclCreated(acl))?;
         }
         Ok(())
     }
@@ -186,8 +199,7 @@ impl Pending<'_> {
             let message = "Attempt to delete a user credential that does not exist";
             require(credentials.remove(&mechanism).is_some(), Why::UnknownCredential, message)?;
         }
-        self.write(AccessChange::User { name, credentials });
-        Ok(())
+        self.add(AccessChange::User { name, credentials })
     }
 
     fn create_token(&mut self, token: Arc<Token>) -> Result<(), Refusal> {
@@ -249,7 +261,7 @@ impl Pending<'_> {
         if values != before {
             let entities = self.access.quotas.len() + usize::from(before.is_empty());
             limit(entities, ENTRIES_MAX, "entities with quotas")?;
-            self.write(AccessChange::Quotas { entity, values });
+            self.add(AccessChange::Quotas { entity, values })?;
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ use crate::machine::{Footprint, LISTED_WEIGHT};
 /// Bytes of each thing beyond its strings.
 const GROUP_BYTES: usize = 512;
 const MEMBER_BYTES: usize = 1 << 10;
-const OFFSET_BYTES: usize = 128 + METADATA_BYTES;
+const OFFSET_BYTES: usize = 160 + METADATA_BYTES;
 const PENDING_BYTES: usize = 2 << 10;
 /// A consumer group has several trees, even without members.
 const CONSUMER_GROUP_BYTES: usize = 3 << 10;

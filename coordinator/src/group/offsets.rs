@@ -1,14 +1,14 @@
 //! Committed offsets: the table and its requests.
 //!
 //! The table must hold millions: one ordered map whose keys are three numbers, with the names of
-//! groups and topics kept once. An offset costs about 120 bytes with its place in the map; the
+//! groups and topics kept once. An offset costs about 150 bytes with its place in the map; the
 //! promise is 300 (`tests/group_memory.rs`).
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
 
-use engine::ids::LeaderEpoch;
+use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Timestamp;
 
 use super::records::OffsetValue;
@@ -54,6 +54,8 @@ pub struct Committed {
     metadata: Option<Box<str>>,
     /// −1: not known.
     epoch: i32,
+    /// See [`OffsetValue::topic_id`].
+    topic_id: Option<TopicId>,
 }
 
 impl Committed {
@@ -65,6 +67,7 @@ impl Committed {
             expires: value.expires.unwrap_or(Timestamp::NONE),
             metadata,
             epoch: value.leader_epoch.map_or(-1, |epoch| epoch.0),
+            topic_id: value.topic_id,
         }
     }
 

@@ -3,13 +3,13 @@
 //! a value or as a tombstone. Records of consumer groups are in [`consumer::records`]. Kafka's
 //! schemas are `OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey` and `GroupMetadataValue`.
 //!
-//! Values are written as Kafka 4 writes them: version 3, and version 1 for an offset that brings
-//! its own expiry. All versions up to 4 are read. Keys of types that are not known here belong to
+//! Values are written as Kafka 4 writes them: version 3, version 4 for an offset with a topic id, and
+//! version 1 for one that brings its own expiry. All versions up to 4 are read. Keys of types that are not known here belong to
 //! newer brokers, and are passed over.
 
 use std::rc::Rc;
 
-use engine::ids::LeaderEpoch;
+use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Timestamp;
 
 use super::consumer;
@@ -57,6 +57,8 @@ pub struct OffsetValue {
     pub committed: Timestamp,
     /// When it expires, for the few clients that still say so themselves.
     pub expires: Option<Timestamp>,
+    /// Tells its topic from others of that name. Older records lack it, and so do those with `expires`.
+    pub topic_id: Option<TopicId>,
 }
 
 /// A classic group.
@@ -133,6 +135,7 @@ impl From<BytesError> for RecordError {
 }
 
 const NONE: i64 = -1;
+const TOPIC_ID_TAG: u32 = 0;
 
 impl OffsetKey {
     fn store(&self) -> Vec<u8> {
@@ -154,6 +157,15 @@ impl OffsetKey {
 
 impl OffsetValue {
     fn store(&self) -> Vec<u8> {
+        if let Some(id) = self.topic_id {
+            let mut value = consumer::bytes::Writer::flexible(4);
+            value.i64(self.offset);
+            value.i32(self.leader_epoch.map_or(-1, |epoch| epoch.0));
+            value.string(&self.metadata);
+            value.i64(self.committed.0);
+            value.tagged(&[(TOPIC_ID_TAG, id.bytes().to_vec())]);
+            return value.bytes;
+        }
         // Only version 1 can say when it expires.
         let mut value = Writer::new(if self.expires.is_some() { 1 } else { 3 });
         value.i64(self.offset);
@@ -175,13 +187,15 @@ impl OffsetValue {
         let metadata = value.string()?.into();
         let committed = Timestamp(value.i64()?);
         let expires = if version == 1 { value.i64()? } else { NONE };
-        value.tagged()?;
+        let id = value.tagged_field(TOPIC_ID_TAG)?.map(<[u8; 16]>::try_from);
+        let id = id.transpose().map_err(|_| RecordError::Length)?;
         Ok(OffsetValue {
             offset,
             leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
             metadata,
             committed,
             expires: (expires != NONE).then_some(Timestamp(expires)),
+            topic_id: id.map(TopicId::from_bytes).filter(|id| *id != TopicId::ZERO),
         })
     }
 }
@@ -260,6 +274,23 @@ fn open(bytes: &[u8]) -> Result<(i16, Reader<'_>), RecordError> {
 
 impl Stored for Record {
     type Error = RecordError;
+
+    fn subject(&self) -> Option<&str> {
+        match self {
+            Record::Offset(OffsetKey { group, .. }, _) | Record::Classic(group, _) => Some(group),
+            Record::Consumer(record) => Some(&record.group),
+            Record::Unknown(_) => None,
+        }
+    }
+
+    fn ends_subject(&self) -> bool {
+        match self {
+            Record::Consumer(record) => {
+                matches!(record.change, consumer::records::Change::Group(None))
+            }
+            other => matches!(other, Record::Classic(_, None)),
+        }
+    }
 
     fn store(&self) -> (Option<Vec<u8>>, Option<Vec<u8>>) {
         match self {

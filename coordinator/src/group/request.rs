@@ -50,7 +50,7 @@ pub enum Request {
     Matches(Arc<Matches>),
     /// Deletes the committed offsets of these deleted topics. Not from a client: the task that
     /// follows the metadata image sends it. Answered at once; the work is done in steps.
-    ForgetTopics(Vec<String>),
+    ForgetTopics(Vec<String>, View),
 }
 
 /// A response, of the same kind as its request.
@@ -122,9 +122,6 @@ pub enum GroupFault {
     /// missing groups.
     #[error("the answer is full; ask again for this group")]
     AnswerFull,
-    /// COORDINATOR_LOAD_IN_PROGRESS: a transaction commits offsets of a topic that was just created again.
-    #[error("the offsets of an earlier topic of this name are being deleted; try again")]
-    OffsetsBeingDeleted,
     /// NON_EMPTY_GROUP: it has members.
     #[error("the group has members")]
     NonEmptyGroup,
@@ -394,6 +391,8 @@ pub struct CommitOffsets {
     pub retention: Option<Duration>,
     /// Topics and their partitions. The caller has checked that they exist.
     pub topics: Vec<(String, Vec<OffsetOf>)>,
+    /// The topics that it checked against.
+    pub view: View,
 }
 
 /// One offset to commit.
@@ -421,6 +420,8 @@ pub struct FetchOffsets {
     pub topics: Option<Vec<(String, Vec<i32>)>>,
     /// Whether offsets that a transaction is about to change are refused.
     pub require_stable: bool,
+    /// The topics as the caller sees them.
+    pub view: View,
 }
 
 /// One group's committed offsets.

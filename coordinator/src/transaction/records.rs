@@ -124,6 +124,17 @@ fn load(bytes: &[u8]) -> Result<Transaction, RecordError> {
 impl Stored for Record {
     type Error = RecordError;
 
+    fn subject(&self) -> Option<&str> {
+        match self {
+            Record::Transaction(id, _) => Some(id),
+            Record::Unknown(_) => None,
+        }
+    }
+
+    fn ends_subject(&self) -> bool {
+        matches!(self, Record::Transaction(_, None))
+    }
+
     fn store(&self) -> (Option<Vec<u8>>, Option<Vec<u8>>) {
         match self {
             Record::Transaction(id, transaction) => {

@@ -10,6 +10,7 @@ use engine::ids::{Offset, ProducerId};
 use engine::time::Timestamp;
 
 use crate::groups::alone::*;
+use crate::groups::topics::Table;
 
 const A: ProducerId = ProducerId(1);
 const B: ProducerId = ProducerId(2);
@@ -52,7 +53,13 @@ fn end(g: &mut Alone, producer: ProducerId, commit: bool) {
 /// A fetch that requires stable offsets: of one partition, and of all.
 fn stable(g: &mut Alone) -> [Result<Option<i64>, GroupFault>; 2] {
     [Some(vec![("t".into(), vec![0])]), None].map(|topics| {
-        let fetch = FetchOffsets { group: "g".into(), topics, require_stable: true, member: None };
+        let fetch = FetchOffsets {
+            view: Default::default(),
+            group: "g".into(),
+            topics,
+            require_stable: true,
+            member: None,
+        };
         let Reply::Offsets(fetched) = g.now(Request::FetchOffsets(vec![fetch])) else { panic!() };
         let topics = fetched[0].topics.clone().unwrap();
         let Some((_, partitions)) = topics.first() else { return Ok(None) };
@@ -163,7 +170,7 @@ fn a_deleted_topic_leaves_nothing_pending() {
         let offsets = CommitOffsets { group: group.into(), topics, ..commit_of("", -1, 0) };
         commit(&mut g, producer, offsets).unwrap();
     }
-    g.now(Request::ForgetTopics(vec!["t".into()]));
+    g.now(Request::ForgetTopics(vec!["t".into()], Default::default()));
     g.pass_ms(0);
     // In the middle of the sweep.
     end(&mut g, A, true);
@@ -180,13 +187,12 @@ fn a_topic_that_is_created_again_during_the_sweep_starts_afresh() {
     let (group, topics) = ("f".into(), vec![("t".into(), many)]);
     g.commit_with(CommitOffsets { group, topics, transactional: false, ..commit_of("", -1, 0) });
     g.commit("", -1, 900);
-    g.now(Request::ForgetTopics(vec!["t".into()]));
+    g.now(Request::ForgetTopics(vec!["t".into()], Default::default()));
     g.pass_ms(1);
     assert_eq!(g.hard.offsets.len(), 501, "the sweep is not done");
     assert_eq!(stable(&mut g), [Ok(None); 2], "a consumer would skip 900 records");
-    assert_eq!(commit(&mut g, A, commit_of("", -1, 5)), Err(GroupFault::OffsetsBeingDeleted));
-    g.pass_ms(1_000);
     commit(&mut g, A, commit_of("", -1, 5)).unwrap();
+    g.pass_ms(1_000);
     end(&mut g, A, true);
     assert_eq!(g.fetch("t", 0), Some(5));
 }
@@ -246,4 +252,30 @@ fn ending_a_transaction_costs_nothing_for_each_later_one() {
     let (commits, ends) = (between - begun, so_far() - between);
     assert!(ends < 4 * commits, "{ends:?} against {commits:?}");
     assert_eq!(g.fetch("t", 0), Some(19_999));
+}
+
+#[test]
+fn an_offset_counts_only_for_the_topic_that_it_was_committed_for() {
+    let (mut g, mut topics) = (Alone::new(GroupConfig::default()), Table::new(&[("t", 1)]));
+    let plain =
+        |offset, view| CommitOffsets { transactional: false, view, ..commit_of("", -1, offset) };
+    let old = topics.view();
+    g.commit_with(plain(900, old.clone()));
+    assert_eq!(g.fetch("t", 0), Some(900));
+    topics.delete("t");
+    topics.set("t", 1);
+    // No machine hears of the deletion.
+    g.fail_over();
+    g.now(Request::See(topics.view()));
+    assert_eq!(g.fetch("t", 0), None);
+    g.commit_with(plain(5, topics.view()));
+    g.commit_with(plain(901, old));
+    assert_eq!(g.fetch("t", 0), Some(5), "a late commit");
+    g.now(Request::ForgetTopics(vec!["t".into()], topics.view()));
+    g.pass_ms(1_000);
+    assert_eq!(g.fetch("t", 0), Some(5), "a late sweep");
+    topics.delete("t");
+    g.now(Request::ForgetTopics(vec!["t".into()], topics.view()));
+    g.pass_ms(1_000);
+    assert!(g.hard.offsets.is_empty());
 }

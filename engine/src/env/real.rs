@@ -41,9 +41,9 @@ use timers::Timers;
 const TURN_BUDGET: Duration = Duration::from_micros(500);
 
 /// Threads per shard for calls that may wait: two for flushes, which then share journal commits of
-/// the file system, one for handshakes, five for long work ([`crate::log::Aside`]), and two for the
+/// the file system, one for handshakes, six for long work ([`crate::log::Aside`]), and two for the
 /// journal and short calls.
-const BLOCKING_THREADS: usize = 10;
+const BLOCKING_THREADS: usize = 11;
 
 /// The event loop of a shard. On both, tasks of [`Queue::Request`] and [`Queue::Background`] may wait in line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,10 +1,12 @@
 //! Work on batches that would stall the shard runs on other threads, one job of each kind at a time.
 //!
 //! A job cannot be interrupted, and one client's jobs may take a thousand times as long as another's. So a
-//! client whose job has kept others waiting rests for as long again.
+//! client whose job has kept others waiting rests for as long again. [`Aside::Long`] has a second thread for
+//! a second client, because even one such job is too long to wait for.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use super::Shared;
@@ -47,11 +49,31 @@ pub(super) struct Lane {
     turns: Turns,
     /// Until when tenants rest.
     rests: RefCell<BTreeMap<u64, Instant>>,
+    /// Each tenant's own line, as long as it has jobs.
+    lines: RefCell<BTreeMap<u64, Weak<Turns>>>,
+}
+
+impl Lane {
+    /// One for each kind.
+    pub fn all() -> [Rc<Lane>; 5] {
+        std::array::from_fn(|kind| {
+            let threads = if kind == Aside::Long as usize { 2 } else { 1 };
+            Rc::new(Lane { turns: Turns::new(threads), ..Lane::default() })
+        })
+    }
+
+    fn line_of(&self, tenant: u64) -> Rc<Turns> {
+        let mut lines = self.lines.borrow_mut();
+        lines.retain(|_, line| line.strong_count() > 0);
+        let line = lines.get(&tenant).and_then(Weak::upgrade).unwrap_or_default();
+        lines.insert(tenant, Rc::downgrade(&line));
+        line
+    }
 }
 
 impl<E: Env> Shared<E> {
     /// Runs work on another thread, such as scanning a batch that would stall the shard
-    /// ([`IN_TURN_BYTES_MAX`]). One job of each kind runs at a time, which bounds memory and leaves
+    /// ([`IN_TURN_BYTES_MAX`]). Few jobs run at a time, which bounds memory and leaves
     /// threads for the device.
     ///
     /// [`IN_TURN_BYTES_MAX`]: crate::batch::IN_TURN_BYTES_MAX
@@ -72,6 +94,8 @@ impl<E: Env> Shared<E> {
         prepare: impl FnOnce() -> W,
     ) -> T {
         let (lane, tenant) = (self.aside[kind as usize].clone(), env.tenant());
+        let line = lane.line_of(tenant);
+        let first_in_line = line.take().await;
         let turn = loop {
             let turn = lane.turns.take().await;
             lane.rests.borrow_mut().retain(|_, until| *until > env.now());
@@ -86,6 +110,7 @@ impl<E: Env> Shared<E> {
             if tenant != 0 && now.since(begun) > SHORT_MAX && lane.turns.has_waiters() {
                 lane.rests.borrow_mut().insert(tenant, now.after(now.since(begun)));
             }
+            drop((first_in_line, line));
         };
         turn.apart_then(env, prepare(), rest).await
     }
@@ -94,11 +119,31 @@ impl<E: Env> Shared<E> {
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
-    use std::rc::Rc;
 
     use super::*;
     use crate::env::Queue;
     use crate::env::real::{RealEnv, Runtime, run};
+
+    #[test]
+    fn one_clients_long_jobs_leave_a_thread_for_others() {
+        let body = async |env: RealEnv| {
+            let (shared, ended) = (Shared::new(Default::default()), Rc::new(Cell::new(false)));
+            let _releases = [(); 2].map(|()| {
+                let (release, released) = std::sync::mpsc::channel::<()>();
+                let (its, shared, ended) = (env.clone(), shared.clone(), ended.clone());
+                env.spawn(Queue::Request, async move {
+                    its.set_tenant(1);
+                    let job = move || released.recv_timeout(Duration::from_secs(10)).is_err();
+                    ended.set(shared.aside(&its, Aside::Long, job).await);
+                });
+                release
+            });
+            env.sleep_until(env.now().after(SHORT_MAX)).await;
+            shared.aside(&env, Aside::Long, || ()).await;
+            ended.get()
+        };
+        assert!(!run(Runtime::Epoll, body).expect("it runs"));
+    }
 
     #[test]
     fn quick_jobs_do_not_each_wait_for_a_slow_one() {

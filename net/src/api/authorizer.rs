@@ -62,6 +62,7 @@ fn decide<'i>(
     ) {
         Decision::Allowed(acl) => (true, acl),
         Decision::Denied(acl) => (false, acl),
+        Decision::TooMany => (false, &"too many ACLs apply to this client and resource"),
         Decision::NoAcl if settings.allow_if_no_acl => (true, &"allow.everyone.if.no.acl.found"),
         Decision::NoAcl | Decision::NoMatch => (false, &"no ACL allows it"),
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordinator::cluster::Topic;
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{
     CommitOffsets, DeleteOffsets, FetchOffsets, Fetched, FetchedOffset, OffsetOf, Outcomes, Reply,
     Request,
@@ -133,6 +134,7 @@ pub async fn commit<E: NetEnv>(
         transactional: false,
         retention,
         topics: topics.collect(),
+        view: View::new(image.clone()),
     };
     let answered = match commit.topics.is_empty() {
         true => Ok(Vec::new()),
@@ -250,13 +252,13 @@ pub async fn fetch<E: NetEnv>(
         member: question.member.clone(),
         topics: question.topics.as_ref().map(|topics| {
             let known = topics.iter().filter_map(|(topic, partitions)| {
-                // A query by name returns every committed offset, even for a deleted topic.
                 let name = topic.authorized(context, Operation::Describe, &image, by_id).ok()?;
                 Some((name.to_owned(), partitions.clone()))
             });
             known.collect()
         }),
         require_stable: request.require_stable,
+        view: View::new(image.clone()),
     };
     let fetches = questions.iter().map(|question| {
         context
@@ -399,10 +401,13 @@ fn topics_of<'a>(
     let by_id = context.version >= BY_ID;
     let id_of = |name: &str| image.topic(name).map(|topic| topic.id);
     let Some(asked) = &question.topics else {
-        let each = fetched.into_iter().filter_map(|(name, all)| {
+        let each = fetched.into_iter().filter_map(|(name, mut all)| {
+            // The offsets of a deleted topic count as removed.
+            all.retain(|one| one.committed.is_some() || one.fault.is_some());
             // A topic that is gone has no id.
             let topic_id = id_of(&name);
-            if by_id && topic_id.is_none()
+            if all.is_empty()
+                || by_id && topic_id.is_none()
                 || !context.may(Operation::Describe, Resource::Topic(&name))
             {
                 return None;

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use coordinator::cluster::Topic;
+use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{CommitOffsets, OffsetOf, Reply};
 use engine::ids::LeaderEpoch;
 
@@ -69,6 +70,7 @@ pub async fn commit<E: NetEnv>(
         is_old: false,
         retention: None,
         topics: topics.collect(),
+        view: View::new(image.clone()),
         transactional: true,
     };
     let by = InTransaction {

@@ -189,9 +189,7 @@ pub fn of_group(fault: GroupFault) -> ErrorCode {
         GroupFault::InvalidGroupId => ErrorCode::InvalidGroupId,
         GroupFault::InvalidRequest => ErrorCode::InvalidRequest,
         GroupFault::GroupIdNotFound | GroupFault::OtherType => ErrorCode::GroupIdNotFound,
-        GroupFault::AnswerFull | GroupFault::OffsetsBeingDeleted => {
-            ErrorCode::CoordinatorLoadInProgress
-        }
+        GroupFault::AnswerFull => ErrorCode::CoordinatorLoadInProgress,
         GroupFault::NonEmptyGroup => ErrorCode::NonEmptyGroup,
         GroupFault::UnknownMemberId => ErrorCode::UnknownMemberId,
         GroupFault::FencedInstanceId => ErrorCode::FencedInstanceId,

@@ -74,11 +74,11 @@ impl<E: NetEnv> Host<E, Groups> {
             return;
         }
         for (_, runtime) in self.all() {
-            let topics = topics.clone();
+            let forget = Request::ForgetTopics(topics.clone(), View::new(shard.image()));
             // Not in the background: this must come before a commit for a new topic of that name.
             shard.env().spawn(Queue::Request, async move {
                 // A machine that ends meanwhile leaves them to their retention, as in Kafka.
-                let _ = runtime.request(Request::ForgetTopics(topics)).await;
+                let _ = runtime.request(forget).await;
             });
         }
     }

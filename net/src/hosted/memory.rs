@@ -2,18 +2,20 @@
 //!
 //! Only a request that adds state is charged, to its client's [share](crate::broker::shares). Such requests also
 //! have the state counted: in steps, and with a pause of at least a second. Each group and transactional id counts for the clients that
-//! made it grow. Kafka has no such limit.
+//! made it grow. The log stores the largest of them, and after a load it counts for that one. Kafka has no such limit.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Bound;
+use std::rc::Rc;
 use std::sync::PoisonError;
 use std::time::Duration;
 
 use coordinator::config::REQUESTS_WAITING_MAX;
 use coordinator::group::Groups;
+use coordinator::journal;
 use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
 use engine::env::Queue;
@@ -34,7 +36,7 @@ const COUNT_MAX: Duration = Duration::from_secs(60);
 const STEP_KEYS_MAX: usize = 256;
 
 /// For each machine, the owners of its keys, by the hashes of those.
-pub(super) type Owners = RefCell<BTreeMap<TopicPartition, BTreeMap<u64, Owned>>>;
+pub(super) type Owners = Rc<RefCell<BTreeMap<TopicPartition, BTreeMap<u64, Owned>>>>;
 
 /// When a key was last charged or counted, and its owners.
 pub(super) type Owned = (Instant, Vec<Owner>);
@@ -48,15 +50,46 @@ pub(super) struct Owner {
     counted: usize,
     /// The estimates since that count.
     charged: usize,
+    /// It has what was loaded, which is not counted yet.
+    is_loaded: bool,
+}
+
+impl Owner {
+    fn rank(&self) -> (bool, usize) {
+        (self.is_loaded, self.counted + self.charged)
+    }
+}
+
+/// The owners of one machine's keys.
+pub(super) struct OfMachine<E> {
+    pub env: E,
+    pub all: Owners,
+    pub id: TopicPartition,
+}
+
+impl<E: NetEnv> journal::Owners for OfMachine<E> {
+    fn of(&self, key: &str) -> Option<i64> {
+        largest(&self.all, self.id, key).map(Tenant::to_wire)
+    }
+
+    fn on_loaded(&self, key: &str, owner: Option<i64>) {
+        let mut all = self.all.borrow_mut();
+        let keys = all.entry(self.id).or_default();
+        let loaded = |tenant| Owner { tenant, counted: 0, charged: 0, is_loaded: true };
+        match owner.and_then(Tenant::from_wire) {
+            Some(tenant) => keys.insert(hash(key), (self.env.now(), vec![loaded(tenant)])),
+            None => keys.remove(&hash(key)),
+        };
+    }
 }
 
 fn charge(owners: &mut Vec<Owner>, tenant: Tenant, bytes: usize) {
     if let Some(owner) = owners.iter_mut().find(|it| it.tenant == tenant) {
         return owner.charged += bytes;
     }
-    let mut new = Owner { tenant, counted: 0, charged: bytes };
+    let mut new = Owner { tenant, counted: 0, charged: bytes, is_loaded: false };
     if owners.len() >= OWNERS_MAX {
-        owners.sort_by_key(|it| Reverse(it.counted + it.charged));
+        owners.sort_by_key(|it| Reverse(it.rank()));
         new.counted = owners.pop().map_or(0, |smallest| smallest.counted);
     }
     owners.reserve_exact(1);
@@ -67,10 +100,13 @@ fn charge(owners: &mut Vec<Owner>, tenant: Tenant, bytes: usize) {
 fn settle(owners: &mut Vec<Owner>, bytes: usize) {
     let sum = |of: fn(&Owner) -> usize| owners.iter().map(of).sum::<usize>();
     let (mut counted, charged) = (sum(|it| it.counted), sum(|it| it.charged));
-    if counted == 0 && bytes > charged * CORRECTION_MAX as usize {
-        // The key was loaded from the log, and nobody knows who made it so large.
+    if let Some(owner) = owners.iter_mut().find(|it| it.is_loaded) {
+        counted = bytes.saturating_sub(charged);
+        (owner.counted, owner.is_loaded) = (counted, false);
+    } else if counted == 0 && bytes > charged * CORRECTION_MAX as usize {
+        // The key was loaded from an older log, and nobody knows who made it so large.
         counted = bytes - charged;
-        owners.push(Owner { tenant: Tenant::BROKER, counted, charged: 0 });
+        owners.push(Owner { tenant: Tenant::BROKER, counted, charged: 0, is_loaded: false });
     }
     let part = |all: usize, some: usize, of: usize| {
         (all as u128 * some as u128 / of.max(1) as u128) as usize
@@ -90,10 +126,14 @@ pub(super) fn owner<E: NetEnv, M: Hosted<E>>(
     id: TopicPartition,
     key: &str,
 ) -> Option<Tenant> {
-    let all = M::host(shard).owners.borrow();
+    largest(&M::host(shard).owners, id, key)
+}
+
+fn largest(all: &Owners, id: TopicPartition, key: &str) -> Option<Tenant> {
+    let all = all.borrow();
     let (_, owners) = all.get(&id)?.get(&hash(key))?;
     let clients = owners.iter().filter(|it| it.tenant != Tenant::BROKER);
-    clients.max_by_key(|it| it.counted + it.charged).map(|it| it.tenant)
+    clients.max_by_key(|it| it.rank()).map(|it| it.tenant)
 }
 
 /// Passes all of a request's key to its sender.
@@ -179,7 +219,7 @@ impl Drop for Place<'_> {
     }
 }
 
-/// Bytes by owner. [`Tenant::BROKER`] has what was loaded from a log, and has not grown since.
+/// Bytes by owner. [`Tenant::BROKER`] has what was loaded without an owner, and has not grown since.
 type Held = BTreeMap<Tenant, usize>;
 
 async fn count<E: NetEnv>(shard: Shard<E>) {
@@ -211,7 +251,8 @@ async fn add<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, held: &mut Held) {
     host.owners.borrow_mut().retain(|&id, _| host.machine(id).is_some());
     for (id, machine) in host.all() {
         let (begun, mut from) = (shard.env().now(), Some(Bound::Unbounded::<String>));
-        while let Some(first) = from.take() {
+        // A machine that loads has owners, but shows no keys yet.
+        while let Some(first) = from.take().filter(|_| !machine.is_loading()) {
             machine.with_state(|hard, soft| {
                 let mut all = host.owners.borrow_mut();
                 let keys = all.entry(id).or_default();

@@ -188,7 +188,7 @@ impl<E: NetEnv> Upstream<E> {
             Ok(())
         };
         let ended = future::or(over, future::or(self.say(sending, me), hearing.as_mut())).await;
-        // Finish applying the response: a log that is being truncated must learn when that is done.
+        // Finish applying the response: a log that begins anew for a batch must get that batch.
         std::future::poll_fn(|cx| match self.carrying.get() {
             true if hearing.as_mut().poll(cx).is_pending() && self.carrying.get() => Poll::Pending,
             _ => Poll::Ready(()),
@@ -313,6 +313,7 @@ impl<E: NetEnv> Upstream<E> {
         }
         match accepted {
             Accepted::Ignored => {}
+            Accepted::Paused => fetcher.remove(id),
             Accepted::Taken(standing) => fetcher.on_progress(standing),
             Accepted::Place(standing) => fetcher.place(standing),
             Accepted::BackOff(standing, pause) => fetcher.place_at(standing, now.after(pause)),

@@ -14,6 +14,8 @@ use super::uncommitted::OfShard;
 
 /// Most followers of a shard that move their log's start at a time.
 const DELETING_MAX: u64 = 8;
+/// Most that truncate their log at a time. Other logs' flushes wait behind theirs.
+const PREPARING_MAX: u64 = 16;
 
 /// The list, one per shard. Cloning shares it.
 #[derive(Clone)]
@@ -24,6 +26,7 @@ struct Inner {
     /// Raised with each notice.
     count: Watch,
     deleting: Turns,
+    preparing: Turns,
     uncommitted: Rc<OfShard>,
     newcomers: Rc<()>,
 }
@@ -43,6 +46,7 @@ impl Notices {
             noted: RefCell::default(),
             count: Watch::new(0),
             deleting,
+            preparing: Turns::new(PREPARING_MAX),
             uncommitted,
             newcomers: Rc::default(),
         }))
@@ -65,6 +69,11 @@ impl Notices {
     /// Waits until one more follower of the shard may move its start.
     pub(super) async fn turn_to_delete(&self) -> Turn {
         self.0.deleting.take().await
+    }
+
+    /// Waits until one more follower of the shard may prepare its log for a leader.
+    pub(super) async fn turn_to_prepare(&self) -> Turn {
+        self.0.preparing.take().await
     }
 
     /// Rises with each notice; take its value, then the list, then wait for one more.

@@ -46,6 +46,16 @@ pub enum Accepted {
     Place(FetchPart),
     /// The same after this pause: [`crate::fetcher::Fetcher::place_at`].
     BackOff(FetchPart, Duration),
+    /// A task prepares the log for the leader's records: [`crate::fetcher::Fetcher::remove`]. A notice
+    /// brings the partition back.
+    Paused,
+}
+
+/// A change that a log needs before it takes the leader's records. Each takes several syncs.
+enum Preparation {
+    Truncate(Offset),
+    Restart(Offset),
+    AdmitHoles,
 }
 
 /// How appending a response's batches went.
@@ -128,10 +138,11 @@ impl<E: Env> Partition<E> {
     }
 
     /// The leader to fetch from and the state to send. `None` if this broker does not follow, or
-    /// while its log is being truncated. Call this when [`super::Notices`] name this partition. The
+    /// while it is [paused](Accepted::Paused). Call this when [`super::Notices`] name this partition. The
     /// need to send a position is reported only once.
     pub fn follow_news(&self) -> Option<FollowNews> {
-        let leader = self.0.replica.borrow().follower().filter(|it| !it.is_truncating())?.leader();
+        let leader =
+            self.0.replica.borrow().follower().filter(|_| !self.0.is_paused.get())?.leader();
         let standing = self.standing()?;
         Some(FollowNews { leader, standing, place: self.0.misplaced.take() })
     }
@@ -139,6 +150,9 @@ impl<E: Env> Partition<E> {
     /// Applies a leader's response. Call it for one response at a time per partition, in order.
     pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
         let partition = &self.0;
+        if partition.is_paused.get() {
+            return Accepted::Paused;
+        }
         if partition.is_moving_start.get() {
             // That may take seconds, and all partitions of the stream would wait.
             let back_off = |standing| Accepted::BackOff(standing, DELETING_PAUSE);
@@ -155,8 +169,8 @@ impl<E: Env> Partition<E> {
                 tracing::debug!(id = %self.log().identity(), %fault, ?pause, "fetch failed");
                 self.after(pause)
             }
-            Step::Truncate(to) => self.truncate(to).await,
-            Step::Restart(at) => self.restart(at).await,
+            Step::Truncate(to) => self.pause_for(Preparation::Truncate(to)),
+            Step::Restart(at) => self.pause_for(Preparation::Restart(at)),
             Step::Append => self.take_records(answer).await,
         };
         partition.tell();
@@ -220,13 +234,10 @@ impl<E: Env> Partition<E> {
         self.log().claim_file().await;
         let mut appending = self.0.append_replicated(bytes);
         if let Appending::Straddling(base) = appending {
-            // Nothing is lost: the log is empty.
+            // Nothing is lost: the log is empty. No task does it, because the leader sends nothing from `base`.
             if self.log().restart_at(base).await.is_ok() {
                 appending = self.0.append_replicated(bytes);
             }
-        }
-        if matches!(appending, Appending::WithHoles) && self.log().admit_holes().await.is_ok() {
-            appending = self.0.append_replicated(bytes);
         }
         let end = self.log().end();
         match appending {
@@ -239,38 +250,55 @@ impl<E: Env> Partition<E> {
                 self.taken()
             }
             Appending::Elsewhere => self.placed(),
-            Appending::Straddling(_) | Appending::WithHoles | Appending::Refused => {
+            Appending::WithHoles => self.pause_for(Preparation::AdmitHoles),
+            Appending::Straddling(_) | Appending::Refused => {
                 let pause = self.0.follow_with(|follower| follower.on_not_appended());
                 self.after(pause)
             }
         }
     }
 
-    async fn truncate(&self, to: Offset) -> Accepted {
-        let cut = self.log().truncate_to(to).await;
-        self.truncated(cut.map(|_| ()))
+    /// Leaves the stream until a task has prepared the log. One election may need that for thousands of
+    /// logs, and the other partitions of the stream must not wait. A new role cancels a task that still waits.
+    fn pause_for(&self, preparation: Preparation) -> Accepted {
+        self.0.is_paused.set(true);
+        let (this, role_ended) = (self.clone(), self.0.ended.borrow().clone());
+        self.0.env.spawn(Queue::Replication, async move {
+            let Inner { env, log, notices, .. } = &*this.0;
+            let turns = (notices.turn_to_prepare().await, this.0.turn.take().await);
+            if role_ended.is.get() || !log.is_open() {
+                return;
+            }
+            if let Err(error) = Box::pin(this.prepare(preparation)).await {
+                tracing::error!(id = %log.identity(), %error, "the log cannot follow its leader");
+                let pause = this.0.follow_with(|follower| follower.on_not_appended());
+                drop(turns);
+                env.sleep_until(env.now().after(pause)).await;
+            }
+            if !role_ended.is.get() {
+                this.0.is_paused.set(false);
+                this.0.misplaced.set(true);
+                notices.note(log.identity());
+            }
+        });
+        Accepted::Paused
     }
 
-    async fn restart(&self, at: Offset) -> Accepted {
-        let begun = self.log().restart_at(at).await;
-        self.truncated(begun)
-    }
-
-    fn truncated(&self, cut: Result<(), engine::log::TruncateError>) -> Accepted {
+    async fn prepare(&self, preparation: Preparation) -> Result<(), Box<dyn std::error::Error>> {
+        let cut = match preparation {
+            Preparation::Truncate(to) => self.log().truncate_to(to).await.map(drop),
+            Preparation::Restart(at) => self.log().restart_at(at).await,
+            Preparation::AdmitHoles => return Ok(self.log().admit_holes().await?),
+        };
         // Other records may come to those offsets now.
         self.0.wanted_start.take();
         let (start, end) = (self.log().start(), self.log().end());
-        let pause = self.0.follow_with(|follower| {
+        self.0.follow_with(|follower| {
             follower.on_truncated(start, end);
-            if cut.is_err() { follower.on_not_appended() } else { Duration::ZERO }
+            Duration::ZERO
         });
-        match cut {
-            Ok(()) => self.placed(),
-            Err(error) => {
-                tracing::error!(id = %self.log().identity(), %error, "the log was not cut");
-                self.after(pause)
-            }
-        }
+        self.0.tell();
+        Ok(cut?)
     }
 
     fn standing(&self) -> Option<FetchPart> {

@@ -24,7 +24,15 @@ pub enum Decision<'a> {
     NoMatch,
     /// The resource has no rules (see `allow.everyone.if.no.acl.found`).
     NoAcl,
+    /// About a thousand rules apply to this one client and resource, or over a hundred prefixes and lengths of
+    /// networks. An unread one may deny the operation, so it is denied. Kafka has no such limit.
+    TooMany,
 }
+
+/// Most steps of a check: some microseconds. A request may need 100,000 checks. Reading a rule is one step.
+const STEPS_MAX: usize = 1 << 10;
+/// The steps of a search among the rules of a node.
+const SEARCH_STEPS: usize = 8;
 
 /// A set of rules.
 #[derive(Clone, Debug, Default)]
@@ -66,17 +74,25 @@ impl Rules {
     }
 
     /// Visits the rules that may apply to a client: one search for each length of network that the
-    /// principals with this hash have.
-    fn visit<'a>(&'a self, principal: u32, client: IpAddr, mut visit: impl FnMut(&'a Rule)) {
+    /// principals with this hash have. Stops once `steps` is beyond [`STEPS_MAX`].
+    fn visit<'a>(
+        &'a self,
+        principal: u32,
+        client: IpAddr,
+        steps: &mut usize,
+        mut visit: impl FnMut(&'a Rule),
+    ) {
         let mut key = Key { principal, bits: 0, network: 0 };
-        loop {
+        while *steps <= STEPS_MAX {
+            *steps += SEARCH_STEPS;
             let (chunk, at) = self.find(|rule| rule.key < key);
             let mut rules = self.0[chunk..].iter().flatten().skip(at);
             let other = rules.find(|rule| {
                 if rule.key == key {
+                    *steps += 1;
                     visit(rule);
                 }
-                rule.key != key
+                rule.key != key || *steps > STEPS_MAX
             });
             let Some(other) = other.filter(|other| other.key.principal == principal) else {
                 return;
@@ -342,13 +358,13 @@ impl Acls {
         (name, pattern): (&str, PatternType),
     ) -> Decision<'a> {
         let (hash, host) = (hash(principal), host.to_canonical());
-        let mut decision = Decision::NoAcl;
+        let (mut decision, mut steps) = (Decision::NoAcl, 0);
         let mut consult = |rules: &'a Rules| {
             if let Decision::NoAcl = decision {
                 decision = Decision::NoMatch;
             }
             for hash in [0, hash] {
-                rules.visit(hash, host, |rule| {
+                rules.visit(hash, host, &mut steps, |rule| {
                     let acl = &*rule.acl;
                     if rule.host.contains(host)
                         && rule.operations & 1 << operation as u32 != 0
@@ -382,7 +398,7 @@ impl Acls {
             let at = usize::from(*byte).wrapping_sub(node.lowest.into());
             (rest, next) = (behind, node.children.get(at).and_then(Option::as_deref));
         }
-        decision
+        if steps > STEPS_MAX { Decision::TooMany } else { decision }
     }
 }
 
@@ -418,7 +434,7 @@ mod tests {
         }
         let node = acls.trees[ResourceType::Topic as usize].as_ref().unwrap();
         let mut read = Vec::new();
-        node.literal.visit(0, [0, 0, 7, 9].into(), |rule| read.push(&rule.acl.host));
+        node.literal.visit(0, [0, 0, 7, 9].into(), &mut 0, |rule| read.push(&rule.acl.host));
         assert_eq!(read, ["*", "0.0.7.0/24", "0.0.7.9/32"]);
     }
 }
@@ -429,4 +445,22 @@ fn a_name_that_comes_and_goes_leaves_no_node() {
     Node::change(&mut root, b"orders", |node| node.literal.0.push(Vec::new()));
     Node::change(&mut root, b"or!", |_| ());
     assert_eq!(*root.expect("it has a rule").label, *b"orders");
+}
+
+#[test]
+fn a_check_that_would_read_too_many_rules_denies() {
+    let (mut acls, operation) = (Acls::default(), Operation::Write);
+    for count in 1..=STEPS_MAX {
+        acls.insert(&Acl {
+            principal: EVERY_USER.into(),
+            resource_type: ResourceType::Topic,
+            name: "t".into(),
+            pattern: PatternType::Literal,
+            host: format!("{}/0", core::net::Ipv4Addr::from_bits(count as u32)),
+            operation,
+            permission: Permission::Allow,
+        });
+        let decision = acls.decide("User:a", [1; 4].into(), operation, Resource::Topic("t"));
+        assert_eq!(decision == Decision::TooMany, count + 2 * SEARCH_STEPS > STEPS_MAX);
+    }
 }

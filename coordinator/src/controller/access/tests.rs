@@ -233,3 +233,32 @@ fn the_most_specific_quota_applies() {
     let rate = |ip: &str| bench.cluster.quotas().connection_rate(ip.parse().unwrap());
     assert_eq!(["::1", "::2"].map(rate), [Some(1.0), Some(2.0)]);
 }
+
+#[test]
+fn the_names_of_each_kind_are_bounded() {
+    let mut bench = Bench::at(ACCESS);
+    for (kind, bytes_max) in ALL_NAMES_BYTES_MAX.into_iter().enumerate() {
+        let edit = |number: usize, stays: bool| {
+            let user = format!("{number:NAME_BYTES_MAX$}");
+            let rule = acl(&user["User:a*".len()..]);
+            match kind {
+                0 if stays => AccessEdit::CreateAcl(rule),
+                0 => AccessEdit::DeleteAcls(Filter { name: Some(rule.name), ..Filter::default() }),
+                1 => {
+                    let credential = stays.then(|| credential(ITERATIONS_MIN, 8));
+                    AccessEdit::Scram { user, mechanism: Mechanism::Sha512, credential }
+                }
+                _ => AccessEdit::Quotas {
+                    entity: Entity { user: Some(user), ..Entity::default() },
+                    values: vec![(Kind::Produce.key().into(), stays.then_some(Value(1.0)))],
+                },
+            }
+        };
+        let count = bytes_max / NAME_BYTES_MAX;
+        for first in (0..count).step_by(64) {
+            assert_eq!(bench.why(std::array::from_fn(|n| edit(first + n, true))), [None; 64]);
+        }
+        let edits = [edit(count, true), edit(0, true), edit(0, false), edit(count, true)];
+        assert_eq!(bench.why(edits), [LIMIT, None, None, None]);
+    }
+}

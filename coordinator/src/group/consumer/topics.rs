@@ -85,6 +85,11 @@ impl View {
         View { visible, ..self }
     }
 
+    /// Whether it knows the topics, and none has this id.
+    pub(crate) fn lacks(&self, id: TopicId) -> bool {
+        self.topics.as_ref().is_some_and(|topics| topics.name(id).is_none())
+    }
+
     /// Takes the matches and rights that a request brings, replacing those brought before.
     pub(crate) fn take_brought(&mut self, from: &mut View) {
         self.brought = from.brought.take();

@@ -14,7 +14,7 @@ use crate::group::request::{CommitOffsets, DeleteOffsets, GroupFault, Outcomes, 
 use crate::group::{Group, Hard};
 use crate::machine::Token;
 
-/// Upper bound of a record's size beyond its names and metadata, in bytes.
+/// About a record's size beyond its names and metadata, in bytes.
 const RECORD_OVERHEAD: usize = 64;
 
 /// Decides a commit. `live` is the group's live state, if it is a classic group that has one.
@@ -83,6 +83,9 @@ fn record(
     for (topic, partitions) in &request.topics {
         let mut of_topic = Vec::with_capacity(partitions.len());
         let id = members.and_then(|_| seen.by_name(topic)).map(|(id, _)| id);
+        let topic_id = request.view.by_name(topic).map(|(id, _)| id);
+        // The deletion has overtaken the request, which must not replace an offset of the next topic.
+        let is_deleted = topic_id.is_some_and(|id| seen.lacks(id));
         let may = |at| match &member {
             Some(member) => member.may_commit(request.generation, id, PartitionIndex(at)),
             None => Ok(()),
@@ -93,7 +96,7 @@ fn record(
                 .then_some(GroupFault::OffsetMetadataTooLarge)
                 .or(may(one.partition).err().map(GroupFault::from));
             of_topic.push((one.partition, fault));
-            if fault.is_some() {
+            if fault.is_some() || is_deleted {
                 continue;
             }
             bytes += request.group.len() + topic.len() + metadata.len() + RECORD_OVERHEAD;
@@ -108,6 +111,7 @@ fn record(
                 metadata: metadata.into(),
                 committed,
                 expires,
+                topic_id: topic_id.filter(|_| expires.is_none()),
             };
             records.push(Record::Offset(key, Some(value)));
         }

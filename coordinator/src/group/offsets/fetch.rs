@@ -6,18 +6,18 @@
 use std::cell::Cell;
 
 use super::Committed;
-use super::sweep::Sweep;
+use super::sweep::is_gone;
 use crate::group::request::{
     ANSWER_BYTES_MAX, CommittedOffset, FetchOffsets, Fetched, FetchedOffset, GroupFault,
 };
-use crate::group::{Group, Hard};
+use crate::group::{Group, Hard, Soft};
 
 /// Most bytes of metadata that are returned for one group. A client with more asks for fewer partitions.
 const METADATA_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 
 /// One group's committed offsets. A missing group has none, which is not an error. A member of a
-/// consumer group must send its current epoch. An offset that `sweep` is about to remove counts as removed.
-pub(in crate::group) fn fetch(hard: &Hard, sweep: &Sweep, request: FetchOffsets) -> Fetched {
+/// consumer group must send its current epoch. An offset of a deleted topic counts as removed.
+pub(in crate::group) fn fetch(hard: &Hard, soft: &Soft, request: FetchOffsets) -> Fetched {
     let group = request.group;
     if let Some(Group::Consumer(members)) = hard.groups.get(&group) {
         let (member, epoch) = match &request.member {
@@ -41,8 +41,9 @@ pub(in crate::group) fn fetch(hard: &Hard, sweep: &Sweep, request: FetchOffsets)
             FetchedOffset { partition, committed: None, fault }
         }
         _ => {
-            let deleted = sweep.deleted(topic);
-            let counts = |it: &&Committed| deleted.is_none_or(|deleted| it.committed > deleted);
+            let deleted = soft.sweep.deleted(topic);
+            let counts =
+                |it: &&Committed| !is_gone(&soft.topics, deleted, it.topic_id, it.committed);
             told(partition, committed.filter(counts).filter(fits))
         }
     };

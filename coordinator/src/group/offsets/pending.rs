@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use engine::ids::{Offset, ProducerId};
-use engine::time::Timestamp;
 
 use crate::group::records::{OffsetKey, OffsetValue};
 
@@ -126,12 +125,11 @@ impl Pending {
         self.groups.contains_key(group)
     }
 
-    /// All pending offsets from `first` on, in order: group, topic, partition, and the earliest time at which
-    /// a transaction committed it.
+    /// All pending offsets from `first` on, in order: group, topic, partition, and its latest value.
     pub(in crate::group) fn since<'a>(
         &'a self,
         first: &'a OffsetKey,
-    ) -> impl Iterator<Item = (&'a str, &'a str, i32, Timestamp)> {
+    ) -> impl Iterator<Item = (&'a str, &'a str, i32, &'a OffsetValue)> {
         let from = |name: &'a str| (Bound::Included(name), Bound::Unbounded);
         self.groups.range::<str, _>(from(&first.group)).flat_map(move |(group, of_group)| {
             let is_first = *group == first.group;
@@ -142,8 +140,8 @@ impl Pending {
                 let partitions =
                     partitions.range(if is_first { first.partition } else { i32::MIN }..);
                 partitions.filter_map(move |(partition, holders)| {
-                    let earliest = holders.values().map(|(_, value)| value.committed).min()?;
-                    Some((&**group, &**topic, *partition, earliest))
+                    let (_, latest) = holders.values().next_back()?;
+                    Some((&**group, &**topic, *partition, latest))
                 })
             })
         })

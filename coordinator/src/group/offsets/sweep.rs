@@ -1,6 +1,8 @@
 //! Deletes offsets that have long been unused or whose topic is gone. Walks over all groups in
 //! steps, so that requests get their turn in between.
 //!
+//! A failover ends a walk. The offsets of deleted topics then stay until they expire, but their topic id hides them.
+//!
 //! When an offset expires, Kafka: `ClassicGroup.offsetExpirationCondition` and
 //! `OffsetExpirationConditionImpl`.
 
@@ -9,17 +11,18 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use engine::ids::TopicId;
 use engine::time::{Instant, Timestamp};
 
 use super::Committed;
 use crate::group::classic::{Live, Phase};
 use crate::group::config::{GroupConfig, LOOKS_MAX, STEP_PAUSE, TOMBSTONES_MAX};
+use crate::group::consumer::topics::View;
 use crate::group::consumer::{self, ConsumerGroup};
 use crate::group::mutant::Mutant;
 use crate::group::records::{ClassicValue, OffsetKey, Record};
-use crate::group::request::CommitOffsets;
 use crate::group::timers::{Alarm, Timers};
-use crate::group::{Group, Groups, Hard, Soft};
+use crate::group::{Group, Groups, Soft};
 use crate::machine::Observed;
 
 /// Upper bound of a tombstone's size in the log beyond its names, in bytes.
@@ -102,24 +105,22 @@ impl Sweep {
         }
     }
 
-    /// Whether the group may still have an offset of a deleted topic for a partition of this commit.
-    pub(in crate::group) fn will_meet(&self, hard: &Hard, commit: &CommitOffsets) -> bool {
-        commit.topics.iter().any(|(topic, all)| {
-            let Some(deleted) = self.deleted(topic) else { return false };
-            let (committed, is_pending) =
-                (hard.offsets.lookup(&commit.group), hard.pending.lookup(&commit.group));
-            all.iter().any(|one| {
-                is_pending(topic, one.partition)
-                    || committed(topic, one.partition).is_some_and(|it| it.committed <= deleted)
-            })
-        })
-    }
-
     /// When a topic of this name was deleted, if its offsets are still being removed.
     pub(in crate::group) fn deleted(&self, topic: &str) -> Option<Timestamp> {
         let walked = self.walk.as_ref().and_then(|walk| walk.gone.get(topic));
         self.gone.get(topic).or(walked).copied()
     }
+}
+
+/// Whether an offset belongs to a deleted topic. Without an `id`, it does if it was `committed` before a
+/// topic of its name was `deleted`.
+pub(super) fn is_gone(
+    topics: &View,
+    deleted: Option<Timestamp>,
+    id: Option<TopicId>,
+    committed: Timestamp,
+) -> bool {
+    id.map_or(deleted >= Some(committed), |id| topics.lacks(id))
 }
 
 /// One step of a walk; begins one if none is under way.
@@ -138,7 +139,7 @@ pub(in crate::group) fn step(
         gone: std::mem::take(&mut sweep.gone),
         expire: now >= sweep.expiry,
     });
-    if walk.go_on(seen, &soft.live, records) {
+    if walk.go_on(seen, &soft.live, &soft.topics, records) {
         if walk.expire {
             sweep.expiry = now.after(seen.config.offsets_retention_check.max(STEP_PAUSE));
         }
@@ -156,6 +157,7 @@ impl Walk {
         &mut self,
         seen: Observed<'_, Groups>,
         live: &BTreeMap<Rc<str>, Live>,
+        topics: &View,
         records: &mut Vec<Record>,
     ) -> bool {
         let mut room = Room {
@@ -164,9 +166,9 @@ impl Walk {
             bytes: seen.config.records_bytes_max,
         };
         if let Some(first) = self.pending.take() {
-            for (group, topic, partition, committed) in seen.hard.pending.since(&first) {
+            for (group, topic, partition, latest) in seen.hard.pending.since(&first) {
                 let key = || OffsetKey { group: group.into(), topic: topic.into(), partition };
-                let goes = self.is_gone(topic, committed);
+                let goes = self.removes(topics, topic, latest.topic_id, latest.committed);
                 if !room.look() || (goes && !room.take(group.len() + topic.len() + TOMBSTONE_BYTES))
                 {
                     self.pending = Some(key());
@@ -188,7 +190,7 @@ impl Walk {
                 }
                 Group::Consumer(group) => Life::Consumer(group),
             };
-            if !room.look() || !self.look_at(seen, name, life, &mut room, records) {
+            if !room.look() || !self.look_at(seen, topics, name, life, &mut room, records) {
                 return false;
             }
             self.from = Bound::Excluded(name.clone());
@@ -196,15 +198,22 @@ impl Walk {
         true
     }
 
-    /// Whether an offset that was `committed` then belongs to a deleted topic.
-    fn is_gone(&self, topic: &str, committed: Timestamp) -> bool {
-        self.gone.get(topic).is_some_and(|deleted| committed <= *deleted)
+    /// Whether an offset belongs to one of the walk's deleted topics.
+    fn removes(
+        &self,
+        topics: &View,
+        topic: &str,
+        id: Option<TopicId>,
+        committed: Timestamp,
+    ) -> bool {
+        self.gone.get(topic).is_some_and(|deleted| is_gone(topics, Some(*deleted), id, committed))
     }
 
     /// Sweeps one group. Returns whether it finished.
     fn look_at(
         &mut self,
         seen: Observed<'_, Groups>,
+        topics: &View,
         name: &Rc<str>,
         life: Life<'_>,
         room: &mut Room,
@@ -219,9 +228,10 @@ impl Walk {
             Life::Consumer(group) => names.get_or_init(|| group.subscribed()).contains(topic),
         };
         for (topic, partition, committed) in seen.hard.offsets.of_group_after(name, after) {
-            let is_gone = self.is_gone(topic, committed.committed);
+            let is_gone = self.removes(topics, topic, committed.topic_id, committed.committed);
             let expires = self.expire && life.is_old(seen, committed) && !is_subscribed(topic);
-            let goes = is_gone || (expires && !is_pending(topic, partition));
+            // A tombstone would also delete the pending offset.
+            let goes = (is_gone || expires) && !is_pending(topic, partition);
             if !room.look() || (goes && !room.take(name.len() + topic.len() + TOMBSTONE_BYTES)) {
                 return false;
             }

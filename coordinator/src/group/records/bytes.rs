@@ -151,14 +151,19 @@ impl<'a> Reader<'a> {
     /// Skips the tagged fields that end a structure of a flexible version. Readers need not
     /// understand them (KIP-915).
     pub fn tagged(&mut self) -> Result<(), RecordError> {
+        self.tagged_field(0).map(drop)
+    }
+
+    /// The same, and returns the content of the field with this tag.
+    pub fn tagged_field(&mut self, wanted: u32) -> Result<Option<&'a [u8]>, RecordError> {
+        let mut found = None;
         if self.flexible {
             for _ in 0..self.unsigned()? {
-                self.unsigned()?;
-                let length = self.unsigned()? as usize;
-                self.take(length)?;
+                let (tag, length) = (self.unsigned()?, self.unsigned()? as usize);
+                found = found.or((tag == wanted).then_some(self.take(length)?));
             }
         }
-        Ok(())
+        Ok(found)
     }
 
     /// The unread bytes.

@@ -45,6 +45,7 @@ fn offset_value() -> OffsetValue {
         metadata: "md".into(),
         committed: Timestamp(1_700_000_000_000),
         expires: None,
+        topic_id: None,
     }
 }
 
@@ -72,7 +73,13 @@ fn an_offset_is_written_and_read_in_every_version() {
     let short = bytes![value.offset, 2i16, "md", now];
     // Compact lengths are one more. Ends with an unknown tagged field 5 of two bytes.
     let v4 = bytes![4i16, value.offset, 9i32, 3u8, "md", now, 1u8, 5u8, 2u8, "xy"];
+    let with_id =
+        OffsetValue { topic_id: Some(TopicId::from_bytes(*b"sixteen bytes id")), ..value.clone() };
+    let tagged =
+        bytes![4i16, value.offset, 9i32, 3u8, "md", now, 1u8, 0u8, 16u8, "sixteen bytes id"];
+    assert_eq!(with_id.store(), tagged);
     for (bytes, expected) in [
+        (tagged, &with_id),
         (bytes![0i16].into_iter().chain(short.clone()).collect(), &without_epoch),
         (v1, &expiring),
         (bytes![1i16, value.offset, 2i16, "md", now, -1i64], &without_epoch),

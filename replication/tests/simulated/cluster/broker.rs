@@ -286,6 +286,7 @@ async fn take(
             match accepted {
                 _ if !follows => fetcher.remove(PART),
                 Accepted::Ignored => {}
+                Accepted::Paused => fetcher.remove(PART),
                 Accepted::Taken(standing) => fetcher.on_progress(standing),
                 Accepted::Place(standing) => fetcher.place(standing),
                 Accepted::BackOff(standing, pause) => {
