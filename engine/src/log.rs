@@ -228,6 +228,8 @@ pub(crate) struct State<E: Env> {
     pub compacting: bool,
     /// See [`Log::hold_tombstones`].
     pub tombstones_held: Offset,
+    /// Keys below this offset may have replaced older records. Above `cleaned` after an unfinished round.
+    pub rewritten_for: Offset,
     /// Number of truncations. Data read while it changed may be gone.
     pub truncations: u64,
     /// Number of finished syncs and truncations.
@@ -609,6 +611,7 @@ impl<E: Env> State<E> {
             truncating: false,
             compacting: false,
             tombstones_held: Offset::MAX,
+            rewritten_for: holes.below.min(end),
             truncations: 0,
             rests: Watch::new(0),
             counters: Counters::default(),

@@ -61,6 +61,10 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     fn is_relayed(_request: &Self::Request) -> bool {
         false
     }
+    /// The lowest leader epoch in which a machine may answer the request.
+    fn epoch_min(_request: &Self::Request) -> i32 {
+        0
+    }
     /// Whether a request makes its sender the only user of its key.
     fn takes_over(_request: &Self::Request) -> bool {
         false
@@ -291,6 +295,9 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
         writes::turn(shard, tenant).await;
     }
     let machine = machine::<E, M>(shard, id).await?;
+    if machine.epoch().0 < M::epoch_min(&request) {
+        return Err(ErrorCode::NotCoordinator);
+    }
     memory::admit(shard, (id, &machine), tenant, &request)?;
     let _place = M::waits(&request).then(|| M::host(shard).parked.enter(tenant)).transpose()?;
     let commit_max = M::topic(shard).commit_max;

@@ -256,8 +256,9 @@ impl<E: NetEnv> Connection<E> {
         };
         self.unless_stopping(future::or(ended, handshake).boxed_local()).await?;
         loop {
-            self.is_stranger.set(authentication.is_stranger());
-            if self.started.value() == 0 {
+            // Most clients ask for the API versions before they log in.
+            let was_stranger = self.is_stranger.replace(authentication.is_stranger());
+            if was_stranger || self.started.value() == 0 {
                 self.identify(authentication.client());
             }
             inbox.limit(authentication.frame_bytes_max(bytes_max));

@@ -88,6 +88,8 @@ pub struct AddPartitions {
     pub partitions: Partitions,
     /// Nothing is added: the leader of a partition verifies a batch (KIP-890).
     pub verify_only: bool,
+    /// A coordinator of an earlier epoch has been replaced, and must not answer. The machine's host checks that.
+    pub coordinator_epoch_min: i32,
 }
 
 /// Ends a transaction.

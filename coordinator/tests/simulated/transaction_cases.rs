@@ -287,6 +287,7 @@ fn several_transactions_in_one_request_do_not_mix() {
         producer: me,
         partitions: vec![("x".into(), vec![partition])],
         verify_only: false,
+        coordinator_epoch_min: 0,
     };
     let all = vec![add("t", 0), add("nobody", 0), add("t", 1)];
     let added = t.ask(Request::AddPartitions(all));
@@ -358,6 +359,7 @@ fn ids_expire_unless_their_transaction_is_open() {
         producer: producer(1_200, 0),
         partitions: vec![("x".into(), vec![0])],
         verify_only: false,
+        coordinator_epoch_min: 0,
     };
     t.ask(Request::AddPartitions(vec![add]));
     t.pass_ms(6 * DAY);

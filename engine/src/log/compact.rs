@@ -201,7 +201,11 @@ impl<E: Env> Inner<E> {
             let segments: Vec<_> = all.iter().take(count).cloned().collect();
             (segments, ends, state.config.clone(), state.cleaned)
         };
-        let tombstones_held = self.state.borrow().tombstones_held;
+        let tombstones_held = match &*self.state.borrow() {
+            // An unfinished round has removed records for keys that other replicas have not reached. They still need the markers.
+            it if it.rewritten_for > cleaned && it.tombstones_held != Offset::MAX => Offset::ZERO,
+            it => it.tombstones_held,
+        };
         let done = Compacted { cleaned, ..Compacted::default() };
         let (log, now, behind, extents) = (self, self.env.wall(), 0, Vec::new());
         let mut round = Round {
@@ -301,7 +305,11 @@ impl<E: Env> Round<'_, E> {
         let segment_bytes = self.config.segment_bytes.min(SEGMENT_BYTES_MAX);
         let admitted = self.log.admit_holes_below(map.known_to()).await;
         admitted.map_err(|error| self.log.why_no_checkpoint(error))?;
-        self.log.state.borrow_mut().rewrites += 1;
+        {
+            let mut state = self.log.state.borrow_mut();
+            state.rewrites += 1;
+            state.rewritten_for = state.rewritten_for.max(map.known_to());
+        }
         let mut lacked_space = false;
         for group in groups(&self.extents, map.known_to(), segment_bytes) {
             let end = group.end;

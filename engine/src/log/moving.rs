@@ -16,7 +16,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
-use super::{Log, Shared};
+use super::{Disk, Log, Shared};
 use crate::checkpoint::SLOTS;
 use crate::env::{Env, File, Open};
 use crate::ids::Offset;
@@ -73,6 +73,8 @@ pub struct Moving<E: Env> {
     /// How often the log had been truncated.
     truncations: u64,
     progress: Rc<Progress>,
+    /// The destination's device, if its reserve is to be kept.
+    disk: Option<Disk>,
 }
 
 impl<E: Env> Log<E> {
@@ -83,11 +85,23 @@ impl<E: Env> Log<E> {
         let unfinished = unfinished(to);
         self.0.env.create_dir(&unfinished).await?;
         let (log, truncations) = (self.clone(), self.0.truncations());
-        Ok(Moving { log, to: unfinished, copied: BTreeMap::new(), truncations, progress })
+        Ok(Moving {
+            log,
+            to: unfinished,
+            copied: BTreeMap::new(),
+            truncations,
+            progress,
+            disk: None,
+        })
     }
 }
 
 impl<E: Env> Moving<E> {
+    /// Makes it fail with [`io::ErrorKind::StorageFull`] before it takes the reserve of the destination's `disk`.
+    pub fn keeping_reserve(self, disk: Disk) -> Moving<E> {
+        Moving { disk: Some(disk), ..self }
+    }
+
     /// Copies the bytes that the copy lacks; returns how many. A segment that leaves the log meanwhile counts
     /// as a whole, because the next call may have to copy its successor.
     pub async fn catch_up(&mut self) -> io::Result<u64> {
@@ -117,7 +131,13 @@ impl<E: Env> Moving<E> {
         }
         let mut copied = 0;
         for (at, (_, bytes, segment)) in segments.iter().enumerate() {
-            copied += match segment.upgrade() {
+            // A reader may keep a segment whose file is gone.
+            let is_in_log = |it: &Rc<Segment<E>>| {
+                let all = &inner.state.borrow().segments;
+                all.binary_search_by_key(&it.base, |one| one.base)
+                    .is_ok_and(|at| Rc::ptr_eq(&all[at], it))
+            };
+            copied += match segment.upgrade().filter(is_in_log) {
                 Some(segment) => self.copy(&segment, pace).await?,
                 None => *bytes,
             };
@@ -152,6 +172,13 @@ impl<E: Env> Moving<E> {
             if part.is_empty() {
                 // The segment was truncated meanwhile, which the next round detects.
                 break;
+            }
+            if self
+                .disk
+                .as_ref()
+                .is_some_and(|it| !it.has_room(&into, &self.to, part.len() as u64, 100))
+            {
+                return Err(io::ErrorKind::StorageFull.into());
             }
             into.put(&part, at)?;
             into.begin_write_back(super::writer::WRITE_BACK_SYNCED_BYTES);

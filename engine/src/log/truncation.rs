@@ -307,6 +307,7 @@ impl<E: Env> Inner<E> {
             (state.epochs, state.producers) = (epochs, producers);
             state.end = end;
             state.cleaned = state.cleaned.min(end);
+            state.rewritten_for = state.rewritten_for.min(end);
             self.committed.update(|committed| committed.min(end));
         })?;
         let removed = async {
@@ -354,7 +355,7 @@ impl<E: Env> Inner<E> {
         let segment = Segment::new(offset, 0);
         let gone = self.install(Offset::ZERO, segment.clone(), |state| {
             (state.start, state.end) = (offset, offset);
-            (state.cleaned, state.holes) = (offset, Holes::NONE);
+            (state.cleaned, state.rewritten_for, state.holes) = (offset, offset, Holes::NONE);
             self.committed.set(Offset::ZERO);
             state.epochs = Epochs::default();
             state.producers = Producers::new(limits, offset);

@@ -83,8 +83,12 @@ impl Producers {
     /// If `id` has an open transaction with `epoch`: the epoch of the coordinator that ended its
     /// last transaction here (0: none has).
     pub fn coordinator_of_open(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<i32> {
-        let entry = self.entries.get(&id).filter(|_| self.is_in_transaction(id, epoch))?;
-        Some(entry.coordinator_epoch.unwrap_or(0))
+        self.is_in_transaction(id, epoch).then(|| self.coordinator_epoch(id))
+    }
+
+    /// The same, whether a transaction is open or not.
+    pub fn coordinator_epoch(&self, id: ProducerId) -> i32 {
+        self.entries.get(&id).and_then(|entry| entry.coordinator_epoch).unwrap_or(0)
     }
 
     /// Whether `id` has an open transaction here, in which it writes with `epoch`.

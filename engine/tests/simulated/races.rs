@@ -325,3 +325,47 @@ fn a_shorter_flush_interval_does_not_wait_for_the_longer_one() {
         }
     });
 }
+
+#[test]
+fn the_round_after_an_unfinished_one_removes_no_marker() {
+    let (compacts, segment_bytes, delete_retention_ms, min_dirty_ppm) = (true, 1_000, 0, 0);
+    let config = LogConfig {
+        compacts,
+        segment_bytes,
+        delete_retention_ms,
+        min_dirty_ppm,
+        ..LogConfig::default()
+    };
+    with_log(config, async |env, log| {
+        abort(log, ProducerId(1));
+        let limit = Limit { bytes_max: 1, bound: log.end(), at_least_one: true };
+        let horizon = async || {
+            let chunk = log.read(Offset::new(limit.bound.value() - 1), limit).await.unwrap();
+            let all = chunk.slices.iter().flat_map(|slice| engine::batch::batches(slice));
+            all.flatten()
+                .find(|it| it.end_marker().is_some())
+                .map(|it| it.delete_horizon().is_some())
+        };
+        let round = async |gives_up: bool| {
+            append(log, env.wall(), 0..200);
+            env.sleep_until(env.now().after(Duration::from_secs(100))).await;
+            log.evict_idle_producers();
+            // As if all other replicas had compacted as far as this one.
+            log.hold_tombstones(log.cleaned());
+            let cleaner = &mut Cleaner::new(1 << 20);
+            let compacted = async { _ = log.compact(cleaner, log.end()).await.unwrap() };
+            let interrupted = async {
+                while !gives_up || horizon().await != Some(true) {
+                    env.sleep_until(env.now().after(Duration::from_micros(10))).await;
+                }
+            };
+            futures_lite::future::or(compacted, interrupted).await;
+        };
+        for (gives_up, has_horizon) in [(false, false), (true, true), (false, true)] {
+            round(gives_up).await;
+            assert_eq!(horizon().await, Some(has_horizon));
+        }
+        round(false).await;
+        assert_eq!(horizon().await, None, "the marker is gone");
+    });
+}

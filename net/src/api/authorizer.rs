@@ -73,7 +73,7 @@ impl Policy<'_> {
     pub(crate) fn is_peer(&self, Client { listener, peer, principal }: &Client) -> bool {
         let (operation, who) = (Operation::ClusterAction, (principal, *peer));
         listener.role == Role::Replica
-            && decide(self.settings, &self.image, who, operation, Resource::Cluster).0
+            && decide(self.settings, &self.image.borrow(), who, operation, Resource::Cluster).0
     }
 }
 
@@ -83,8 +83,13 @@ impl RequestContext<'_> {
         self.policy.settings.authorizer
     }
 
-    fn decide(&self, operation: Operation, resource: Resource<'_>) -> (bool, &dyn fmt::Display) {
-        let Policy { settings, image, .. } = self.policy;
+    fn decide<'i>(
+        &self,
+        image: &'i Image,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> (bool, &'i dyn fmt::Display) {
+        let settings = self.policy.settings;
         // A controller listens before it has the metadata, so its ACLs may be missing or out of date.
         if self.listener.role == Role::Controller
             && settings.authorizer
@@ -103,7 +108,8 @@ impl RequestContext<'_> {
     /// has used up its part of the audit trail.
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         use Operation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
-        let (is_allowed, rule) = self.decide(operation, resource);
+        let image = self.policy.image.borrow();
+        let (is_allowed, rule) = self.decide(&image, operation, resource);
         if is_allowed {
             if matches!(operation, Create | Delete | Alter | AlterConfigs | CreateTokens) {
                 self.announce(format_args!("allowed {operation:?} on {resource:?} by {rule}"))?;
@@ -124,7 +130,7 @@ impl RequestContext<'_> {
         name: &str,
     ) -> Result<(), ErrorCode> {
         let topic = Resource::Topic(name);
-        match self.decide(operation, Resource::Cluster) {
+        match self.decide(&self.policy.image.borrow(), operation, Resource::Cluster) {
             (true, rule) => {
                 self.announce(format_args!("allowed {operation:?} on {topic:?} by {rule}"))
             }
@@ -146,12 +152,13 @@ impl RequestContext<'_> {
 
     /// Checks an operation without an audit line, for a handler that filters a list.
     pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.decide(operation, resource).0
+        self.decide(&self.policy.image.borrow(), operation, resource).0
     }
 
     /// Whether the operation is allowed on at least one topic name (KIP-679).
     pub fn may_any_topic(&self, operation: Operation) -> bool {
-        let (acls, host) = (self.policy.image.cluster().acls(), self.peer.ip().to_canonical());
+        let image = self.policy.image.borrow();
+        let (acls, host) = (image.cluster().acls(), self.peer.ip().to_canonical());
         // No topic has this name, so only the rules for all topics apply to it.
         self.may(operation, Resource::Topic("?"))
             || acls.allows_any_topic(&self.principal.name, host, operation)

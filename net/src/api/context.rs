@@ -2,9 +2,9 @@
 //!
 //! Source: Kafka's `RequestContext`. [`super::authorizer`] and [`super::quotas`] add their methods to it.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use coordinator::image::Image;
 use engine::time::Instant;
@@ -53,7 +53,7 @@ pub struct Client {
 pub struct Policy<'p> {
     pub(super) settings: &'p Settings,
     pub(super) usage: &'p Usage,
-    pub(super) image: Arc<Image>,
+    pub(super) image: RefCell<Arc<Image>>,
     /// Whether the audit trail has a denial of this request already.
     pub(super) is_denied: Cell<bool>,
 }
@@ -62,7 +62,7 @@ impl Policy<'_> {
     /// The rules of a node with these options and this metadata.
     pub fn new(options: &Options, image: Arc<Image>) -> Policy<'_> {
         let (settings, usage) = (&options.broker.security, &*options.usage);
-        Policy { settings, usage, image, is_denied: Cell::new(false) }
+        Policy { settings, usage, image: image.into(), is_denied: Cell::new(false) }
     }
 }
 
@@ -116,6 +116,13 @@ impl<'c> RequestContext<'c> {
         }
     }
 
+    /// Lets go of the metadata before a long wait: thousands of requests would each keep another version of it.
+    /// The handler must check no right afterwards.
+    pub(super) fn release_image(&self) {
+        static EMPTY: LazyLock<Arc<Image>> = LazyLock::new(|| Image::empty().into());
+        self.policy.image.replace(EMPTY.clone());
+    }
+
     /// Encodes the response. The pipeline sets its throttle time.
     pub fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
         encode_response(response, self.version, self.correlation_id)
@@ -132,8 +139,12 @@ impl<'c> RequestContext<'c> {
             principal: Principal::anonymous(),
         };
         let (settings, usage) = Box::leak(Box::<(Settings, Usage)>::default());
-        let policy =
-            Policy { settings, usage, image: Image::empty().into(), is_denied: Cell::new(false) };
+        let policy = Policy {
+            settings,
+            usage,
+            image: Arc::new(Image::empty()).into(),
+            is_denied: Cell::new(false),
+        };
         let api = crate::wire::apis::lookup(3).expect("Metadata is served");
         let header = RequestHeader { api, version, correlation_id: 0, client_id: None };
         let (client, policy) = Box::leak(Box::new((client, policy)));

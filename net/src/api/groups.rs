@@ -40,6 +40,9 @@ async fn ask<E: NetEnv>(
     request: Request,
 ) -> Result<Reply, ErrorCode> {
     context.authorize(Operation::Read, Resource::Group(group))?;
+    if matches!(request, Request::Join(_) | Request::Sync(_)) {
+        context.release_image();
+    }
     hosted::groups::ask(shard, context.tenant(), group, request).await
 }
 

@@ -75,7 +75,7 @@ impl Quotas {
 impl RequestContext<'_> {
     /// The quotas of this request. Other brokers have none.
     pub fn quotas(&self) -> Quotas {
-        if self.policy.image.cluster().quotas().is_empty()
+        if self.policy.image.borrow().cluster().quotas().is_empty()
             || self.listener.role != Role::Client
                 && self.may(Operation::ClusterAction, Resource::Cluster)
         {
@@ -95,7 +95,7 @@ impl RequestContext<'_> {
 
     fn meter(&self, kind: Kind) -> Option<Meter> {
         let (user, client) = (self.principal.user(), self.client_id.unwrap_or_default());
-        let quota = self.policy.image.cluster().quotas().find(user, client, kind)?;
+        let quota = self.policy.image.borrow().cluster().quotas().find(user, client, kind)?;
         let owner = (kind as u8, quota.by_user.then_some(user), quota.by_client.then_some(client));
         let burst = if kind == Kind::ControllerMutations { MUTATIONS_BURST } else { BURST };
         let meter = Meter::new(owner, quota.value, burst);

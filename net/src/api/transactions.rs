@@ -79,6 +79,7 @@ pub async fn add_partitions<E: NetEnv>(
             producer_id: request.v3_and_below_producer_id,
             producer_epoch: request.v3_and_below_producer_epoch,
             verify_only: false,
+            coordinator_epoch_min: 0,
             topics: request.v3_and_below_topics.clone(),
         }]),
     };
@@ -176,6 +177,7 @@ async fn add<E: NetEnv>(
             .map(|topic| (topic.name.to_owned(), topic.partitions.iter().collect()))
             .collect(),
         verify_only: transaction.verify_only,
+        coordinator_epoch_min: transaction.coordinator_epoch_min,
     };
     let request = Request::AddPartitions(vec![add]);
     let is_relayed = version >= BATCHED_VERSION_MIN && context.listener.role == Role::Replica;
@@ -246,6 +248,7 @@ pub async fn add_offsets<E: NetEnv>(
                 producer: producer(request.producer_id, request.producer_epoch),
                 partitions: vec![(OFFSETS_TOPIC.to_owned(), vec![index])],
                 verify_only: false,
+                coordinator_epoch_min: 0,
             };
             let add = Request::AddPartitions(vec![add]);
             match ask::<E, Transactions>(shard, context.tenant(), request.transactional_id, add)

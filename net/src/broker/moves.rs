@@ -67,11 +67,10 @@ impl Moves {
         self.all.borrow().get(&id).cloned()
     }
 
-    /// Cancels a partition's move.
-    fn cancel(&self, id: TopicPartition) {
-        if let Some(under_way) = self.all.borrow_mut().remove(&id) {
-            under_way.progress.is_cancelled.set(true);
-        }
+    /// Cancels a partition's move, and returns whether it had one. A move in its last step still arrives.
+    fn cancel(&self, id: TopicPartition) -> bool {
+        let under_way = self.all.borrow_mut().remove(&id);
+        under_way.inspect(|it| it.progress.is_cancelled.set(true)).is_some()
     }
 }
 
@@ -81,8 +80,7 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, to: usize) 
     if moves.of(id).is_some_and(|under_way| under_way.to == to) {
         return;
     }
-    moves.cancel(id);
-    if shard.0.stores.place(id) == Some(to) {
+    if !moves.cancel(id) && shard.0.stores.place(id) == Some(to) {
         return;
     }
     moves.all.borrow_mut().insert(id, Move { to, progress: Rc::default() });
@@ -97,7 +95,9 @@ async fn work<E: NetEnv>(shard: Shard<E>) {
     let first = || moves.all.borrow().first_key_value().map(|(id, one)| (*id, one.clone()));
     while let Some((id, begun)) = first() {
         let path = dirs[begun.to].path.display();
+        let was_there = shard.0.stores.place(id) == Some(begun.to);
         match carry_out(&shard, id, &begun).await {
+            Ok(()) if was_there => {}
             Ok(()) => tracing::info!(%id, %path, "a partition has moved to another log directory"),
             Err(_) if begun.progress.is_cancelled.get() => {}
             Err(error) => {
@@ -126,8 +126,13 @@ async fn carry_out<E: NetEnv>(
     let partition = partitions.get(shard, id).await?;
     let (from, _) = stores.of(id);
     let to = partition_dir(&stores.dirs.all[begun.to].path, id);
+    if from == to {
+        // Only now is it known where the move before has ended. The steps below would discard the only copy.
+        return Ok(());
+    }
     remove_files(env, &unfinished(&to)).await?;
-    let mut copy = partition.log().begin_moving(&to, begun.progress.clone()).await?;
+    let copy = partition.log().begin_moving(&to, begun.progress.clone()).await?;
+    let mut copy = copy.keeping_reserve(stores.shared(begun.to).disk.clone());
     let pace = async |bytes| throttle(shard, begun, bytes).await;
     while copy.catch_up_paced(&pace).await? > CLOSED_BYTES_MAX {
         if shard.0.phase.stopping.value() > 0 || !partition.log().is_open() {

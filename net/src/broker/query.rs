@@ -153,7 +153,8 @@ pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Query) -> QueryResult {
         Query::Size(_) => QueryResult::Size(partition.map(|partition| {
             let log = partition.log();
             let dir = shard.0.stores.place(log.identity()).unwrap_or_default();
-            let future = shard.0.moves.of(log.identity()).map(|Move { to, progress }| {
+            let future = shard.0.moves.of(log.identity()).filter(|it| it.to != dir);
+            let future = future.map(|Move { to, progress }| {
                 let lag = log.end().value().saturating_sub(progress.end.get());
                 (to, progress.bytes.get(), lag)
             });

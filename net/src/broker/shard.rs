@@ -178,7 +178,7 @@ const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 /// Most requests of one shard's clients that wait for the controller. Each needs a connection there, and the
 /// controller must keep some for heartbeats.
 const DECIDING_MAX: u64 = 8;
-/// Most connections of one shard; each costs a descriptor and about 20 KiB.
+/// Most connections of one shard; each costs a descriptor and about 20 KiB, with TLS up to 100 KiB.
 const CONNECTIONS_MAX: usize = 8_000;
 
 /// A shard's share of the process's descriptors. Connections may take three eighths, and a quarter more

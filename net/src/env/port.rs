@@ -23,10 +23,14 @@ use super::{LANE_LEN_MAX, LaneReceive, LaneSend, Listener, NetEnv, Refused};
 
 /// Connections that the kernel completes before they are accepted. It also caps it itself
 /// (`net.core.somaxconn`).
-const BACKLOG: i32 = 1_024;
+const BACKLOG: i32 = 4_096;
 
 /// How long no connection is accepted after the process ran out of descriptors or memory.
 const STARVED_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause before full shards are tried again. In a longer one a flood overflows the backlog, and other
+/// hosts wait seconds to send their SYN again.
+const FULL_PAUSE: Duration = Duration::from_millis(1);
 
 /// One shard's part of a bound port. Created by [`bind`] on any thread, before the shards start.
 pub struct Binding {
@@ -129,7 +133,7 @@ impl Dealer {
             env.turn().await;
             let outcome = match self.port.accept() {
                 Ok(accepted) => {
-                    if !self.deal(accepted) {
+                    if !self.deal_patiently(&env, accepted).await {
                         self.starve(&env, io::Error::other("no shard has room for one")).await;
                     } else if std::mem::take(&mut self.starved) {
                         tracing::info!(port = %self.local, "accepting connections again");
@@ -145,18 +149,31 @@ impl Dealer {
         }
     }
 
+    /// Deals a connection, or closes it if no shard has room within [`STARVED_PAUSE`].
+    async fn deal_patiently(&mut self, env: &RealEnv, mut accepted: Accepted) -> bool {
+        let until = env.now().after(STARVED_PAUSE);
+        while let Err(back) = self.deal(accepted) {
+            if env.now() >= until {
+                return false;
+            }
+            accepted = back;
+            env.sleep_until(env.now().after(FULL_PAUSE)).await;
+        }
+        true
+    }
+
     /// Gives a connection to the next shard that has room. If every shard has [`LANE_LEN_MAX`]
-    /// pending, the connection is closed, and the result is `false`.
-    fn deal(&mut self, mut accepted: Accepted) -> bool {
+    /// pending, the connection is returned.
+    fn deal(&mut self, mut accepted: Accepted) -> Result<(), Accepted> {
         for _ in 0..self.to.len() {
             let shard = self.next;
             self.next = (shard + 1) % self.to.len();
             accepted = match self.to[shard].try_send(accepted) {
-                Ok(()) => return true,
+                Ok(()) => return Ok(()),
                 Err(Refused::Full(back) | Refused::Closed(back)) => back,
             };
         }
-        false
+        Err(accepted)
     }
 
     /// Waits until `accept` can be retried. Returns the error if it is permanent.

@@ -164,6 +164,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
                 producer: by.producer,
                 partitions: vec![(OFFSETS_TOPIC.to_owned(), id.topic, vec![id.partition.0])],
                 adds: by.bumps,
+                coordinator_epoch_min: guard.coordinator_epoch_min,
             };
             match verification::confirm_patiently(shard, &ask).await {
                 Ok(missing) if missing.is_empty() => Some(guard),

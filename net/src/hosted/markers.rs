@@ -254,7 +254,8 @@ pub(crate) async fn write_own<E: NetEnv>(
     let mut codes = Vec::with_capacity(markers.len());
     for some in markers.chunks(AT_ONCE_MAX) {
         let each = some.iter().map(|(id, marker)| async move {
-            let written = write_one(shard, *id, marker);
+            let written =
+                async { confirmed(shard, *id, write_one(shard, *id, marker).await).await };
             let written = deadline::in_time(shard, Some(deadline), written).await;
             written.unwrap_or(ErrorCode::RequestTimedOut)
         });
@@ -264,6 +265,20 @@ pub(crate) async fn write_own<E: NetEnv>(
         }
     }
     codes
+}
+
+/// Holds back a refusal that [ends the retries](is_done) until the records that cause it are committed. The
+/// next leader may lack them otherwise, and its transaction would stay open for good.
+async fn confirmed<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, code: ErrorCode) -> ErrorCode {
+    if !matches!(code, ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced) {
+        return code;
+    }
+    let Some(partition) = shard.0.partitions.opened(id) else {
+        return ErrorCode::NotLeaderOrFollower;
+    };
+    partition.log().hurry();
+    let committed = partition.commit().reach(partition.log().end()).await;
+    committed.map_or(ErrorCode::NotLeaderOrFollower, |()| code)
 }
 
 async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Marker) -> ErrorCode {

@@ -60,6 +60,11 @@ impl<E: NetEnv> Hosted<E> for Transactions {
         matches!(request, Request::AddPartitions(_))
     }
 
+    fn epoch_min(request: &Request) -> i32 {
+        let Request::AddPartitions(all) = request else { return 0 };
+        all.iter().map(|add| add.coordinator_epoch_min).fold(0, i32::max)
+    }
+
     fn topic(shard: &Shard<E>) -> &InternalTopic {
         &shard.options().broker.transactions.topic
     }
@@ -89,6 +94,8 @@ pub struct Confirm {
     /// The client speaks `transaction.version` 2, so the coordinator adds the partitions. Otherwise
     /// the client adds them, and the coordinator only verifies that it did.
     pub adds: bool,
+    /// A coordinator of an earlier epoch has been replaced, and must not answer.
+    pub coordinator_epoch_min: i32,
 }
 
 /// Asks a transaction's coordinator, wherever it is. Returns the partitions that are not in the
@@ -112,6 +119,7 @@ pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missin
         producer: ask.producer,
         partitions: ask.partitions.into_iter().map(|(name, _, all)| (name, all)).collect(),
         verify_only: !ask.adds,
+        coordinator_epoch_min: ask.coordinator_epoch_min,
     };
     let request = Request::AddPartitions(vec![add]);
     match ask_partition::<E, Transactions>(shard, ask.tenant, location.partition, request).await? {
@@ -146,6 +154,7 @@ async fn confirm_there<E: NetEnv>(
         producer_id: ask.producer.id.0,
         producer_epoch: ask.producer.epoch.0,
         verify_only: !ask.adds,
+        coordinator_epoch_min: ask.coordinator_epoch_min,
         topics: topics.collect(),
     };
     let request =

@@ -78,12 +78,15 @@ pub async fn verify<'r, E: NetEnv>(
     }
     let partitions =
         partitions.into_iter().map(|((name, id), all)| (name.to_owned(), id, all)).collect();
+    let own = needed.iter().filter(|(_, producer, _)| producer.id == by.id);
+    let epochs = own.map(|(.., guard)| guard.coordinator_epoch_min);
     let ask = Confirm {
         tenant,
         transactional_id: transactional_id.to_owned(),
         producer: Producer { id: by.id, epoch: by.epoch },
         partitions,
         adds: bumps,
+        coordinator_epoch_min: epochs.fold(0, i32::max),
     };
     let confirmed = confirm_patiently(shard, &ask).await;
     let missing = confirmed.as_ref().map_or(&[][..], |missing| missing);

@@ -4,7 +4,7 @@
 //! address that exceeds `max.connections.per.ip` or its `connection_creation_rate` loses the new
 //! connection. Other brokers are exempt. Source: KIP-402, KIP-612.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use engine::env::Queue;
@@ -35,19 +35,12 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name:
             None
         };
         let next = async { Some(next(&shard, &listener, role).await) };
-        let Some(stream) = future::or(stopping, next).await else { return };
+        let Some((stream, delay)) = future::or(stopping, next).await else { return };
         let peer = stream.peer();
-        let (counted, delay) =
-            match (role == Role::Client).then(|| admit(&shard, peer.ip().to_canonical())) {
-                None => (None, Duration::ZERO),
-                Some(Ok((counted, delay))) => (Some(counted), delay),
-                Some(Err(limit)) => {
-                    if shard.connections().may_complain() {
-                        tracing::warn!(%peer, "connection closed: its address exceeds {limit}");
-                    }
-                    continue;
-                }
-            };
+        let counted = (role == Role::Client).then(|| count(&shard, peer.ip().to_canonical()));
+        let Ok(counted) = counted.transpose().map_err(|limit| complain(&shard, peer, limit)) else {
+            continue;
+        };
         if shard.connections().len() >= options.connections_max {
             shard.connections().make_way();
         }
@@ -64,23 +57,29 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name:
     }
 }
 
-/// The next connection, as soon as the broker has room for it.
-async fn next<E: NetEnv>(shard: &Shard<E>, listener: &E::Listener, role: Role) -> E::Stream {
+/// The next connection, as soon as the broker has room for it, and its delay.
+async fn next<E: NetEnv>(
+    shard: &Shard<E>,
+    listener: &E::Listener,
+    role: Role,
+) -> (E::Stream, Duration) {
     let (env, options) = (shard.env(), shard.options());
-    let stream = loop {
+    let admitted = loop {
         env.turn().await;
         match listener.accept().await {
-            Ok(stream) if role == Role::Client && is_crowding(shard, stream.peer().ip()) => {
-                continue;
+            Ok(stream) if role != Role::Client => return (stream, Duration::ZERO),
+            Ok(stream) if is_crowding(shard, stream.peer().ip()) => {}
+            // This comes first: a connection that is refused must not use up the broker's rate.
+            Ok(stream) => match admit(shard, stream.peer().ip().to_canonical()) {
+                Ok(delay) => break (stream, delay),
+                Err(limit) => complain(shard, stream.peer(), limit),
+            },
+            Err(error) => {
+                tracing::warn!(%error, "a connection was not accepted");
+                env.sleep_until(env.now().after(PAUSE)).await;
             }
-            Ok(stream) => break stream,
-            Err(error) => tracing::warn!(%error, "a connection was not accepted"),
         }
-        env.sleep_until(env.now().after(PAUSE)).await;
     };
-    if role != Role::Client {
-        return stream;
-    }
     if let Some(rate) = shard.dynamic().connections.rate {
         let delay = options.usage.charge(Meter::new((), rate, BURST), 1.0, env.now());
         if !delay.is_zero() {
@@ -92,7 +91,13 @@ async fn next<E: NetEnv>(shard: &Shard<E>, listener: &E::Listener, role: Role) -
     {
         env.sleep_until(env.now().after(PAUSE)).await;
     }
-    stream
+    admitted
+}
+
+fn complain<E: NetEnv>(shard: &Shard<E>, peer: SocketAddr, limit: &str) {
+    if shard.connections().may_complain() {
+        tracing::warn!(%peer, "connection closed: its address exceeds {limit}");
+    }
 }
 
 /// Whether the shard is well over its limit, mostly with this host's connections. Those that have made
@@ -102,18 +107,22 @@ fn is_crowding<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> bool {
     shard.connections().len() > max + max / 4 && shard.0.budget.accounts(host_of(from)) > max / 2
 }
 
-/// Counts a client's connection, and returns its delay. The error names the limit that it exceeds.
-fn admit<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> Result<(Counted, Duration), &'static str> {
+/// Counts a client's connection. The error names the limit that it exceeds.
+fn count<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> Result<Counted, &'static str> {
+    let max = shard.dynamic().connections.max_of(from);
+    shard.options().usage.connect(from, max).ok_or("max.connections.per.ip")
+}
+
+/// Checks the limits of a connection's address, and returns its delay. It does not count while it waits for the broker.
+fn admit<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> Result<Duration, &'static str> {
     let (usage, now) = (&shard.options().usage, shard.env().now());
-    let counted = usage
-        .connect(from, shard.dynamic().connections.max_of(from))
-        .ok_or("max.connections.per.ip")?;
+    drop(count(shard, from)?);
     let Some(rate) = shard.image().cluster().quotas().connection_rate(from) else {
-        return Ok((counted, Duration::ZERO));
+        return Ok(Duration::ZERO);
     };
     let meter = Meter::new(from, rate, BURST);
     if usage.charge(meter, 0.0, now) >= DELAY_MAX {
         return Err("its connection_creation_rate");
     }
-    Ok((counted, usage.charge(meter, 1.0, now).min(DELAY_MAX)))
+    Ok(usage.charge(meter, 1.0, now).min(DELAY_MAX))
 }

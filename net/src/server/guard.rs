@@ -104,19 +104,24 @@ impl<E: NetEnv> Connections<E> {
 
     /// Closes some connections to make room for new ones. Picks the address with the most
     /// connections, and closes those that have been silent for longest. So one client cannot lock
-    /// out all others. If many have not authenticated, only they are candidates.
+    /// out all others. If many have not authenticated, only they are candidates, unless one address
+    /// has over half of all connections.
     pub fn make_way(&self) {
         let mut all = self.all();
         let is_stranger = |one: &Rc<Connection<E>>| one.is_stranger.get() && !one.is_ended.get();
-        if all.iter().filter(|one| is_stranger(one)).count() > ENDED_TOGETHER {
-            all.retain(is_stranger);
-        }
-        let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
         let host = |one: &Connection<E>| host_of(one.channel.socket.peer().ip());
-        for connection in &all {
-            *counts.entry(host(connection)).or_default() += 1;
+        let largest = |all: &[Rc<Connection<E>>]| {
+            let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
+            all.iter().for_each(|one| *counts.entry(host(one)).or_default() += 1);
+            counts.into_iter().max_by_key(|(_, count)| *count).unzip()
+        };
+        let (mut most, count) = largest(&all);
+        if count <= Some(all.len() / 2)
+            && all.iter().filter(|one| is_stranger(one)).count() > ENDED_TOGETHER
+        {
+            all.retain(is_stranger);
+            (most, _) = largest(&all);
         }
-        let most = counts.into_iter().max_by_key(|(_, count)| *count).map(|(ip, _)| ip);
         let is_of_most = |one: &&Rc<Connection<E>>| {
             Some(host(one)) == most && !one.is_ended.get() && one.follower.borrow().is_none()
         };

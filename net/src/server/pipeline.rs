@@ -116,8 +116,11 @@ impl<E: NetEnv> Connection<E> {
             return Ok(Some(frame));
         }
         let turns = self.shard.connections().handshakes(self.listener.role);
-        let stored = Stored(&self.shard.image(), &self.shard.options().broker.security);
-        let intercept = async { Ok(authentication.intercept(env, turns, &frame, &stored).await) };
+        let intercept = async {
+            // The waits below must not keep this image in memory.
+            let stored = Stored(&self.shard.image(), &self.shard.options().broker.security);
+            Ok(authentication.intercept(env, turns, &frame, &stored).await)
+        };
         let ended = async {
             let _ = self.left.reach(1).await;
             Err(End::Closed)

@@ -16,7 +16,8 @@ use crate::wire::{Outgoing, Run};
 pub const HANDSHAKE_BYTES_MAX: usize = 24 << 10;
 /// Bytes of one read during the handshake. A silent peer holds little more.
 const HANDSHAKE_READ_BYTES: usize = 2 << 10;
-/// Bytes of a file that are read and encrypted in one step.
+/// Bytes of a file that are read and encrypted in one step; also most bytes that are decrypted in one.
+/// So many key updates take 10 ms.
 const STEP_BYTES: usize = 64 << 10;
 
 /// The TLS state of one connection.
@@ -80,6 +81,8 @@ impl<E: NetEnv> Channel<E> {
     /// Reads as [`Stream::read`] does. A read that is dropped loses nothing.
     pub async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         let mut arrived = 0;
+        let most =
+            if self.tls.borrow().is_some() { into.len().min(STEP_BYTES) } else { into.len() };
         loop {
             if let Some(tls) = &mut *self.tls.borrow_mut() {
                 if let Some(read) = decrypt(tls, into, arrived)? {
@@ -88,7 +91,7 @@ impl<E: NetEnv> Channel<E> {
             } else if arrived > 0 {
                 return Ok(arrived);
             }
-            arrived = self.socket.read(into).await?;
+            arrived = self.socket.read(&mut into[..most]).await?;
             if arrived == 0 {
                 return Ok(0);
             }

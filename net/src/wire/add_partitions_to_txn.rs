@@ -40,6 +40,8 @@ message! {
         verify_only: bool,
         /// The partitions, by topic.
         topics: Array<'a, AddPartitionsToTxnTopic<'a>>,
+        /// Ringbolt's own: the newest coordinator epoch in the producer's markers there.
+        coordinator_epoch_min: i32 [4.., tag 10_000],
     }
 
     /// Partitions of one topic.

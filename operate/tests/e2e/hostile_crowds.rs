@@ -276,3 +276,51 @@ fn a_connection_counts_for_as_long_as_it_keeps_its_descriptor() {
     }
     assert!(most < DESCRIPTORS * 7 / 8, "{most} descriptors");
 }
+
+#[test]
+fn refused_connections_do_not_use_up_the_rate_of_the_broker() {
+    let data = tempfile::tempdir().expect("a directory");
+    let variables =
+        [("RINGBOLT_MAX_CONNECTION_CREATION_RATE", "10"), ("RINGBOLT_MAX_CONNECTIONS_PER_IP", "2")];
+    let broker = Broker::start_with(data.path(), &variables);
+    let _crowd: Vec<_> = (0..200).map(|_| connect(&broker)).collect();
+    let begun = std::time::Instant::now();
+    broker.client_elsewhere();
+    assert!(begun.elapsed() < Duration::from_secs(5));
+}
+
+#[test]
+fn requests_that_wait_keep_no_old_metadata() {
+    use net::wire::join_group::JoinGroupRequestProtocol;
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = start(data.path());
+    let client = &mut broker.client();
+    create(client, "t");
+    find_groups(client);
+    let join = JoinGroupRequest {
+        group_id: "g",
+        session_timeout_ms: 600_000,
+        rebalance_timeout_ms: 600_000,
+        protocol_type: "x",
+        protocols: vec![JoinGroupRequestProtocol { name: "x", metadata: b"" }].into(),
+        ..Default::default()
+    };
+    // All later members wait for this one, and each handshake waits for its join.
+    until("a member", || client.call_in(&join, 1).unwrap().error_code.is_none().then_some(()));
+    let handshake = net::wire::sasl::SaslHandshakeRequest::default();
+    let frames = [encode_request(&join, 1, 1, None), encode_request(&handshake, 1, 2, None)];
+    let frames = frames.map(|frame| frame.into_bytes()).concat();
+    let mut change = |number: usize| {
+        let replicas = vec![format!("{}:1000000000", 1_000_000_000 + number); 1_400].join(",");
+        set(client, (2, "t"), "leader.replication.throttled.replicas", &replicas);
+    };
+    let mut crowd: Vec<_> = (0..1_000).map(&mut change).map(|()| connect(&broker)).collect();
+    let before = broker.peak_bytes();
+    for (number, stream) in crowd.iter_mut().enumerate() {
+        change(number);
+        stream.write_all(&frames).expect("it reads");
+    }
+    let grown = broker.peak_bytes().saturating_sub(before);
+    eprintln!("GROWN {grown}");
+    assert!(grown < 30 * MIB, "{} MiB more", grown / MIB);
+}

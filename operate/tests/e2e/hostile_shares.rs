@@ -100,13 +100,41 @@ fn one_host_cannot_fill_the_coordinators() {
     }
 }
 
-fn with_8_megabytes(data: &Path) -> (Broker, Client) {
+#[test]
+fn a_restart_gives_a_host_no_new_share() {
+    for add in [offset, transactional] {
+        let data = tempfile::tempdir().expect("a directory");
+        let (mut broker, _) = with_8_megabytes(data.path());
+        let mut taken = 0;
+        for _ in 0..3 {
+            let client = &mut broker.client();
+            let mut add = |number: &usize| {
+                let name = format!("{number:x<10000}");
+                until("an answer", || Some(add(client, &name)).filter(|it| !it.is_retriable()))
+                    .is_none()
+            };
+            // These wait until all is loaded. The next one has it counted.
+            (0..=taken).for_each(|number| _ = add(&number));
+            std::thread::sleep(Duration::from_millis(200));
+            taken += (taken..100).take_while(add).count();
+            broker.signal(Signal::SIGKILL);
+            broker = start_with_8_megabytes(data.path());
+        }
+        assert!((30..=36).contains(&taken), "{taken}");
+    }
+}
+
+fn start_with_8_megabytes(data: &Path) -> Broker {
     let variables = [
         ("RINGBOLT_COORDINATOR_STATE_BYTES_MAX", "8000000"),
         ("RINGBOLT_GROUP_INITIAL_REBALANCE_DELAY_MS", "0"),
         ("RINGBOLT_OFFSETS_TOPIC_NUM_PARTITIONS", "1"),
     ];
-    let broker = Broker::start_with(data, &variables);
+    Broker::start_with(data, &variables)
+}
+
+fn with_8_megabytes(data: &Path) -> (Broker, Client) {
+    let broker = start_with_8_megabytes(data);
     let mut client = broker.client();
     create(&mut client, "t");
     find_groups(&mut client);

@@ -153,3 +153,25 @@ fn a_move_keeps_to_its_throttle() {
     set(client, (4, "1"), RATE, "1000000");
     super::grow::until("it has moved", || has_left(client).then_some(()));
 }
+
+#[test]
+fn a_move_that_is_cancelled_too_late_loses_nothing_and_the_last_request_counts() {
+    let place = tempfile::tempdir().expect("a directory");
+    let names = ["first", "second"];
+    let dirs = names.map(|name| place.path().join(name));
+    let broker = Broker::start(Path::new(&format!("{},{}", dirs[0].display(), dirs[1].display())));
+    let client = &mut broker.client();
+    create(client, "t");
+    produce(client, "t", "kept", -1);
+    for round in 0..40 {
+        // The pauses vary, so that some requests meet the last step of a move.
+        for to in (round..round + 3 + round / 20).map(|it| it % 2).rev() {
+            assert_eq!(send_to(client, &dirs[to], "t"), ErrorCode::None);
+            std::thread::sleep(std::time::Duration::from_micros(round as u64 % 20 * 200));
+        }
+        let has_left = |client: &mut Client| describe(client)[names[1 - round % 2]].1.is_empty();
+        super::grow::until("it has moved", || has_left(client).then_some(()));
+        let taken = || offer(client, "t", (Timestamp(1), b"more"), -1).ok();
+        assert!(super::grow::until("it is open", taken) > round as i64, "round {round}");
+    }
+}

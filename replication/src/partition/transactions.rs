@@ -69,7 +69,8 @@ impl<E: Env> Partition<E> {
             // Verification may fail for this one and succeed for the next.
             partition.newcomers.borrow_mut().note(producer, now);
         }
-        let guard = partition.verifications.borrow_mut().begin(id, epoch, leadership);
+        let mut guard = partition.verifications.borrow_mut().begin(id, epoch, leadership);
+        guard.coordinator_epoch_min = partition.log.with_producers(|all| all.coordinator_epoch(id));
         Ok(Verification::Needed(guard))
     }
 

@@ -22,6 +22,9 @@ pub const VERIFICATIONS_MAX: usize = 10_000;
 pub struct Guard {
     pub(super) leadership: LeaderEpoch,
     number: u64,
+    /// The coordinator epoch of the producer's last marker here. An older coordinator must not confirm: it
+    /// has been replaced without knowing, and takes the ended transaction for open.
+    pub coordinator_epoch_min: i32,
 }
 
 /// The step that a producer needs before it writes in a transaction.
@@ -61,14 +64,14 @@ impl Verifications {
             self.pending.retain(|_, known| known.number > self.displaced);
         }
         self.count += 1;
-        let guard = Guard { leadership, number: self.count };
+        let guard = Guard { leadership, number: self.count, coordinator_epoch_min: 0 };
         self.pending.insert((id, epoch), guard);
         guard
     }
 
     /// Whether a guard still holds for a producer.
     pub fn holds(&self, id: ProducerId, epoch: ProducerEpoch, guard: Guard) -> bool {
-        self.pending.get(&(id, epoch)) == Some(&guard)
+        self.pending.get(&(id, epoch)).is_some_and(|known| known.number == guard.number)
     }
 
     /// Whether a guard is old enough to have been evicted, if it was still valid then.

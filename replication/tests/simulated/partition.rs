@@ -494,6 +494,7 @@ fn what_was_confirmed_for_one_transaction_is_no_part_of_the_next() {
         assert_eq!(end(3), Ok(ended.plus(1)), "it is written, so that the old one is fenced");
         assert_eq!(end(3), Ok(ended.plus(1)));
         assert!(end(2).is_err());
+        assert_eq!(guard(partition).coordinator_epoch_min, 3);
         partition.close().await.unwrap();
         let partition = open(&world.env, world.config, &world.shared).await;
         let known = partition.log().with_producers(|all| all.active().next().unwrap());

@@ -118,7 +118,13 @@ impl Alone {
         verify_only: bool,
     ) -> Result<Missing, Fault> {
         let (transactional_id, partitions) = ("t".into(), vec![("x".into(), partitions.into())]);
-        let add = AddPartitions { transactional_id, producer, partitions, verify_only };
+        let add = AddPartitions {
+            transactional_id,
+            producer,
+            partitions,
+            verify_only,
+            coordinator_epoch_min: 0,
+        };
         match self.ask(Request::AddPartitions(vec![add])) {
             Reply::PartitionsAdded(mut added) => added.remove(0).1,
             other => panic!("{other:?}"),

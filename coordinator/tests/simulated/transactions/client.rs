@@ -132,6 +132,7 @@ impl Client {
                         producer: client.producer(),
                         partitions,
                         verify_only: false,
+                        coordinator_epoch_min: 0,
                     },
                 ]))
             }

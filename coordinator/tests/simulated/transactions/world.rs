@@ -412,6 +412,7 @@ impl World {
             producer,
             partitions: partition,
             verify_only: !from.bumps,
+            coordinator_epoch_min: 0,
         };
         let (node, delay) = (self.coordinators.len() - 1, self.delay().unwrap_or(100));
         let (waits, request) =

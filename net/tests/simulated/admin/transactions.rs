@@ -239,7 +239,7 @@ fn an_operator_may_abort_a_transaction_but_not_commit_it() {
 }
 
 #[test]
-fn a_coordinator_confirms_no_topic_that_it_knows_by_another_id() {
+fn a_coordinator_with_old_metadata_confirms_nothing() {
     on_brokers(&[], async |client| {
         let on = client.connect().await;
         create(&on, "t", 1, &[]).await;
@@ -248,14 +248,18 @@ fn a_coordinator_confirms_no_topic_that_it_knows_by_another_id() {
         on.call(&request, 3).await;
         let by = init(&on, "id", MINUTE_MS).await.expect("a producer");
         assert_eq!(add(&on, by, &[0]).await, [ErrorCode::None]);
-        let created_again = (TopicId::random(1, 2), ErrorCode::OperationNotAttempted);
-        for (topic_id, expected) in [(TopicId::ZERO, ErrorCode::None), created_again] {
+        let created_again = (TopicId::random(1, 2), 0, ErrorCode::OperationNotAttempted);
+        let replaced = (TopicId::ZERO, 1, ErrorCode::NotCoordinator);
+        for (topic_id, coordinator_epoch_min, expected) in
+            [(TopicId::ZERO, 0, ErrorCode::None), created_again, replaced]
+        {
             let topic = AddPartitionsToTxnTopic { name: "t", partitions: vec![0].into(), topic_id };
             let transaction = AddPartitionsToTxnTransaction {
                 transactional_id: "id",
                 producer_id: by.0,
                 producer_epoch: by.1,
                 verify_only: true,
+                coordinator_epoch_min,
                 topics: vec![topic].into(),
             };
             let transactions = vec![transaction].into();
