@@ -84,6 +84,7 @@ impl Machine for Controller {
                 Reply::Registered(brokers::register(seen, soft, registration, records))
             }
             Request::Heartbeat(heartbeat) => {
+                configs::publish_minimum(seen, records);
                 Reply::Heartbeat(liveness::heartbeat(seen, soft, heartbeat, records))
             }
             Request::AlterPartitions { broker, epoch, partitions } => {

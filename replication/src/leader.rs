@@ -93,6 +93,8 @@ struct Peer {
     caught_up_at: Instant,
     /// The leader has proposed an ISR without it, and it has not caught up since.
     is_late: bool,
+    /// The last attempt to add it that the controller refused, because of this replica or another.
+    refused: Option<u64>,
     /// When it last fetched, and this log's end then.
     fetched: Option<(Instant, Offset)>,
     /// A position sent with an older partition epoch predates the (re-)adding of the replica and
@@ -110,6 +112,7 @@ impl Peer {
             cleaned: Offset::ZERO,
             caught_up_at: now,
             is_late: false,
+            refused: None,
             fetched: None,
             since,
         }

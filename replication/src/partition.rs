@@ -80,6 +80,8 @@ struct Inner<E: Env> {
     following: Cell<bool>,
     /// Raised at each change of the configuration.
     configured: Watch,
+    /// An earlier `min.insync.replicas` still holds below this version of the partition.
+    earlier_minimum: Cell<(usize, PartitionEpoch)>,
     deletions: Watch,
     /// The start to which a follower's log is to be moved. A task waits to do that.
     wanted_start: Cell<Option<Offset>>,
@@ -136,6 +138,7 @@ impl<E: Env> Partition<E> {
             is_damaged: Cell::new(false),
             following: Cell::new(false),
             configured: Watch::new(0),
+            earlier_minimum: Cell::default(),
             deletions: Watch::new(0),
             wanted_start: Cell::new(None),
             is_moving_start: Cell::new(false),
@@ -436,10 +439,17 @@ impl<E: Env> Partition<E> {
         Some(self.0.replica.borrow().leader()?.low_watermark(self.0.log.stored_start()))
     }
 
+    /// Puts a configuration in force that came with this `version` of the partition. A lower minimum waits for that
+    /// version's role. A leader that it deposes would otherwise commit records that its successor lacks.
+    pub fn configure_for(&self, config: Rc<LogConfig>, version: PartitionEpoch) {
+        self.0.earlier_minimum.set((self.0.min_in_sync(self.partition_epoch()), version));
+        self.configure(config);
+    }
+
     /// Puts a configuration in force.
     pub fn configure(&self, config: Rc<LogConfig>) {
-        let min_in_sync = config.min_insync_replicas as usize;
         self.0.log.configure(config);
+        let min_in_sync = self.0.min_in_sync(self.partition_epoch());
         self.0.configured.raise(self.0.configured.value() + 1);
         self.0.lead_with(|leader| leader.set_min_in_sync(min_in_sync));
         self.0.start_following();
@@ -528,8 +538,15 @@ impl<E: Env> Inner<E> {
         Some(done)
     }
 
+    /// The `min.insync.replicas` for a version of the partition.
+    fn min_in_sync(&self, version: PartitionEpoch) -> usize {
+        let (earlier, until) = self.earlier_minimum.get();
+        let configured = self.log.config().min_insync_replicas as usize;
+        if version < until { configured.max(earlier) } else { configured }
+    }
+
     fn assign(self: &Rc<Self>, assignment: Assignment) -> Change {
-        let min_in_sync = self.log.config().min_insync_replicas as usize;
+        let min_in_sync = self.min_in_sync(assignment.partition_epoch);
         let now = self.env.now();
         let epoch = assignment.leader_epoch;
         let led = self.replica.borrow().leader().is_some();
@@ -537,7 +554,7 @@ impl<E: Env> Inner<E> {
             self.view(|replica, view| replica.on_assignment(assignment, view, min_in_sync, now));
         match change {
             Change::Ignored => return change,
-            Change::Version => {}
+            Change::Version => _ = self.lead_with(|leader| leader.set_min_in_sync(min_in_sync)),
             Change::Leads | Change::Follows { .. } | Change::Stands => {
                 tracing::debug!(id = %self.log.identity(), %epoch, ?change, "new leadership");
                 self.verifications.borrow_mut().clear();

@@ -137,6 +137,22 @@ pub(super) fn alter_groups(
     })
 }
 
+/// Makes this controller's `min.insync.replicas` a setting of the cluster, if that has none, as Kafka does (KIP-966).
+/// A broker with a lower one in its file would commit records that the eligible replicas lack.
+pub(super) fn publish_minimum(seen: Observed<'_, Controller>, records: &mut Vec<Record>) {
+    const NAME: &str = "min.insync.replicas";
+    let minimum = seen.config.min_insync_replicas;
+    if minimum > 1
+        && seen.config.cluster.is_some()
+        && seen.hard.broker_overrides(None).is_none_or(|all| !all.contains_key(NAME))
+        && features::require(seen, NAME, GROUP_SETTINGS).is_ok()
+    {
+        tracing::info!("{NAME}={minimum} now holds for the cluster, whatever the nodes' files say");
+        let changes = vec![(NAME.into(), Some(minimum.to_string()))];
+        records.push(Record::GroupOverridesChanged { group: broker_settings(None), changes });
+    }
+}
+
 /// Alters each, unless it is mentioned more than once.
 fn each(
     changes: Vec<ConfigChange>,

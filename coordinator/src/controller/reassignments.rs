@@ -77,7 +77,7 @@ fn alter_one(
             }
             towards(target, before, replicas)
         }
-        None => back(target, before, &rules, name, partition)?,
+        None => back(seen, target, before, &rules, name, partition)?,
     };
     if let Some(after) = target.settle(before, &rules, &Candidates::of(seen.hard)) {
         loads.take(std::iter::once((&*before.replicas, &*after.replicas)))?;
@@ -115,6 +115,7 @@ fn towards(target: Target, before: &Partition, replicas: &[BrokerId]) -> Target 
 
 /// Reverts to the replicas that the partition had before its reassignment.
 fn back(
+    seen: Observed<'_, Controller>,
     target: Target,
     before: &Partition,
     rules: &Rules,
@@ -127,7 +128,12 @@ fn back(
     }
     let stays = |one: &BrokerId| !before.adding.contains(one);
     let replicas: Vec<BrokerId> = before.replicas.iter().copied().filter(stays).collect();
-    let holds = before.isr.iter().chain(&*before.elr).any(stays);
+    let holders = || before.isr.iter().chain(&*before.elr);
+    // A broker that is down may have lost its disk, so it does not justify deleting a whole copy.
+    let counts = |one: &BrokerId| {
+        holders().all(stays) || seen.hard.broker(*one).is_some_and(|it| !it.fenced)
+    };
+    let holds = holders().any(|one| stays(one) && counts(one));
     if !holds && (!rules.unclean_election || replicas.is_empty()) {
         let message = format!(
             "Unable to revert partition assignment for {name}:{partition} because it would \

@@ -1,7 +1,7 @@
 //! Committed offsets: the table and its requests.
 //!
 //! The table must hold millions: one ordered map whose keys are three numbers, with the names of
-//! groups and topics kept once. An offset costs about 150 bytes with its place in the map; the
+//! groups and topics kept once. An offset costs about 120 bytes with its place in the map; the
 //! promise is 300 (`tests/group_memory.rs`).
 
 use std::collections::BTreeMap;
@@ -48,10 +48,8 @@ pub struct Committed {
     pub offset: i64,
     /// When it was committed.
     pub committed: Timestamp,
-    /// Its explicit expiry time, or [`Timestamp::NONE`].
-    expires: Timestamp,
-    /// Its metadata. Empty metadata allocates nothing.
-    metadata: Option<Box<str>>,
+    /// Its metadata and its explicit expiry time, if it has either.
+    rare: Option<Box<(Box<str>, Timestamp)>>,
     /// −1: not known.
     epoch: i32,
     /// See [`OffsetValue::topic_id`].
@@ -60,12 +58,11 @@ pub struct Committed {
 
 impl Committed {
     fn new(value: &OffsetValue) -> Committed {
-        let metadata = (!value.metadata.is_empty()).then(|| value.metadata.as_str().into());
+        let rare = (value.metadata.as_str().into(), value.expires.unwrap_or(Timestamp::NONE));
         Committed {
             offset: value.offset,
             committed: value.committed,
-            expires: value.expires.unwrap_or(Timestamp::NONE),
-            metadata,
+            rare: (!value.metadata.is_empty() || value.expires.is_some()).then(|| Box::new(rare)),
             epoch: value.leader_epoch.map_or(-1, |epoch| epoch.0),
             topic_id: value.topic_id,
         }
@@ -78,12 +75,12 @@ impl Committed {
 
     /// Its metadata.
     pub fn metadata(&self) -> &str {
-        self.metadata.as_deref().unwrap_or_default()
+        self.rare.as_deref().map_or("", |(metadata, _)| metadata)
     }
 
     /// Its explicit expiry time, if any.
     pub fn expires(&self) -> Option<Timestamp> {
-        (self.expires != Timestamp::NONE).then_some(self.expires)
+        self.rare.as_deref().map(|(_, expires)| *expires).filter(|it| *it != Timestamp::NONE)
     }
 }
 

@@ -159,3 +159,33 @@ fn a_damaged_copy_is_made_anew_where_others_have_everything() {
     assert_eq!(lose(&mut c, 2, vec![led]), [], "the last one");
     assert_eq!(c.replayed(), c.cluster);
 }
+
+#[test]
+fn brokers_learn_the_minimum_that_the_controller_counts_on() {
+    let cluster = Some(coordinator::cluster::ClusterId::random([1, 2]));
+    let mut c = Alone::new(Config { min_insync_replicas: 2, cluster, ..Config::default() }, 1);
+    c.join(registration(1));
+    assert_eq!(c.cluster.broker_overrides(None).unwrap()["min.insync.replicas"], "2");
+}
+
+#[test]
+fn a_cancellation_does_not_delete_the_only_live_copy() {
+    use coordinator::controller::{IsrChange, Reassignment};
+    let mut c = Alone::new(Config { min_insync_replicas: 2, ..Config::default() }, 1);
+    (1..=3).for_each(|id| drop(c.join(registration(id))));
+    let id = make(&mut c, "t", &[1]);
+    let reassign = |c: &mut Alone, replicas| {
+        let partitions =
+            vec![Reassignment { topic: "t".into(), partition: id.partition, replicas }];
+        c.ask(Request::AlterReassignments { partitions, keep_factor: false });
+    };
+    reassign(&mut c, Some(vec![BrokerId(2), BrokerId(3)]));
+    let members = [1, 2].map(BrokerId).map(|id| (id, c.cluster.broker(id).unwrap().epoch));
+    let Partition { leader_epoch, epoch: partition_epoch, .. } = *c.partition("t", 0);
+    let change = IsrChange { partition: id, leader_epoch, partition_epoch, isr: members.into() };
+    let (broker, epoch) = members[0];
+    c.ask(Request::AlterPartitions { broker, epoch, partitions: vec![change] });
+    c.pass(Duration::from_secs(2), &[2, 3]);
+    reassign(&mut c, None);
+    assert_eq!(c.partition("t", 0).leader, Some(BrokerId(2)));
+}

@@ -156,6 +156,13 @@ impl<E: Env> Log<E> {
         self.0.state.borrow_mut().tombstones_held = from;
     }
 
+    /// The log takes batches that another replica has compacted, with keys from anywhere below `bound`. It keeps its
+    /// tombstones and markers until it has compacted that far itself, as after an unfinished round.
+    pub fn on_compacted_copy(&self, bound: Offset) {
+        let mut state = self.0.state.borrow_mut();
+        state.rewritten_for = state.rewritten_for.max(bound);
+    }
+
     /// First offset that was not compacted yet; the log start at the least.
     pub fn cleaned(&self) -> Offset {
         let state = self.0.state.borrow();

@@ -14,7 +14,7 @@ use coordinator::group::request::{
 
 use super::context::RequestContext;
 use crate::broker::errors::of_group;
-use crate::broker::queues::{Place, Work};
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
@@ -40,25 +40,26 @@ async fn ask<E: NetEnv>(
     request: Request,
 ) -> Result<Reply, ErrorCode> {
     context.authorize(Operation::Read, Resource::Group(group))?;
-    if matches!(request, Request::Join(_) | Request::Sync(_)) {
-        context.release_image();
-    }
     hosted::groups::ask(shard, context.tenant(), group, request).await
 }
 
-/// Waits behind a member's earlier requests. A client without a member id has none.
-async fn enter<E: NetEnv>(
+/// The same for a request that may wait for minutes, and keeps no metadata meanwhile. It first waits behind
+/// its member's earlier requests. A client without a member id has none.
+async fn ask_and_wait<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
-    group: &str,
-    (instance, member): (Option<&str>, &str),
-) -> Option<Place> {
-    if instance.is_none() && member.is_empty() {
-        return None;
-    }
+    (group, instance, member): (&str, Option<&str>, &str),
+    request: impl FnOnce(View) -> Request,
+) -> Result<Reply, ErrorCode> {
+    context.authorize(Operation::Read, Resource::Group(group))?;
+    context.release_image();
     let hash =
         BuildHasherDefault::<DefaultHasher>::new().hash_one((group, instance.unwrap_or(member)));
-    Some(shard.0.queues.enter(context.tenant(), Work::Member(hash)).await)
+    let _place = match instance.is_some() || !member.is_empty() {
+        true => Some(shard.0.queues.enter(context.tenant(), Work::Member(hash)).await),
+        false => None,
+    };
+    hosted::groups::ask(shard, context.tenant(), group, request(view(shard, context))).await
 }
 
 /// Answers JoinGroup.
@@ -92,13 +93,12 @@ pub async fn join<E: NetEnv>(
         reason: request.reason.map(str::to_owned),
         takes_member_id: context.version >= 4,
         may_skip_assignment: context.version >= 9,
-        topics: view(shard, context),
+        topics: View::default(),
     };
-    let _place =
-        enter(shard, context, request.group_id, (request.group_instance_id, request.member_id))
-            .await;
+    let from = (request.group_id, request.group_instance_id, request.member_id);
+    let join = |topics| Request::Join(Join { topics, ..join });
     let member = request.member_id.to_owned();
-    let joined = match ask(shard, context, request.group_id, Request::Join(join)).await {
+    let joined = match ask_and_wait(shard, context, from, join).await {
         Ok(Reply::Joined(joined)) => joined,
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(code) => return Ok(context.encode(&not_joined(context.version, member, code))),
@@ -184,10 +184,11 @@ pub async fn sync<E: NetEnv>(
         protocol_type: request.protocol_type.map(str::to_owned),
         protocol: request.protocol_name.map(str::to_owned),
         assignments: given.map(|one| (one.member_id.to_owned(), one.assignment.to_vec())).collect(),
-        topics: view(shard, context),
+        topics: View::default(),
     };
-    let _place = enter(shard, context, request.group_id, (None, request.member_id)).await;
-    let answer = match ask(shard, context, request.group_id, Request::Sync(sync)).await {
+    let from = (request.group_id, None, request.member_id);
+    let sync = |topics| Request::Sync(Sync { topics, ..sync });
+    let answer = match ask_and_wait(shard, context, from, sync).await {
         Ok(Reply::Synced(Ok(synced))) => SyncGroupResponse {
             protocol_type: synced.protocol_type.map(Cow::Owned),
             protocol_name: synced.protocol.map(Cow::Owned),

@@ -401,8 +401,9 @@ impl<E: NetEnv> Partitions<E> {
     /// Puts changed settings of a topic in force.
     pub(crate) fn configure(&self, shard: &Shard<E>, topic: &Topic) {
         let config = Rc::new(shard.log_config(topic));
-        for (_, partition) in self.of(topic.id) {
-            partition.configure(config.clone());
+        for (id, partition) in self.of(topic.id) {
+            let version = topic.partition(id.partition).map_or(0, |known| known.epoch.0);
+            partition.configure_for(config.clone(), replication::role::PartitionEpoch(version));
         }
     }
 

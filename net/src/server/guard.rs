@@ -104,24 +104,20 @@ impl<E: NetEnv> Connections<E> {
 
     /// Closes some connections to make room for new ones. Picks the address with the most
     /// connections, and closes those that have been silent for longest. So one client cannot lock
-    /// out all others. If many have not authenticated, only they are candidates, unless one address
-    /// has over half of all connections.
+    /// out all others. If over a 16th have not authenticated, only they are candidates. Fewer may be
+    /// the new connections of an honest host.
     pub fn make_way(&self) {
         let mut all = self.all();
         let is_stranger = |one: &Rc<Connection<E>>| one.is_stranger.get() && !one.is_ended.get();
-        let host = |one: &Connection<E>| host_of(one.channel.socket.peer().ip());
-        let largest = |all: &[Rc<Connection<E>>]| {
-            let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
-            all.iter().for_each(|one| *counts.entry(host(one)).or_default() += 1);
-            counts.into_iter().max_by_key(|(_, count)| *count).unzip()
-        };
-        let (mut most, count) = largest(&all);
-        if count <= Some(all.len() / 2)
-            && all.iter().filter(|one| is_stranger(one)).count() > ENDED_TOGETHER
-        {
+        if all.iter().filter(|one| is_stranger(one)).count() > ENDED_TOGETHER.max(all.len() / 16) {
             all.retain(is_stranger);
-            (most, _) = largest(&all);
         }
+        let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
+        let host = |one: &Connection<E>| host_of(one.channel.socket.peer().ip());
+        for connection in &all {
+            *counts.entry(host(connection)).or_default() += 1;
+        }
+        let most = counts.into_iter().max_by_key(|(_, count)| *count).map(|(ip, _)| ip);
         let is_of_most = |one: &&Rc<Connection<E>>| {
             Some(host(one)) == most && !one.is_ended.get() && one.follower.borrow().is_none()
         };

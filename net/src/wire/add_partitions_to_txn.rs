@@ -41,7 +41,7 @@ message! {
         /// The partitions, by topic.
         topics: Array<'a, AddPartitionsToTxnTopic<'a>>,
         /// Ringbolt's own: the newest coordinator epoch in the producer's markers there.
-        coordinator_epoch_min: i32 [4.., tag 10_000],
+        coordinator_epoch_min: i32 [4.., tag 10_000] = -1,
     }
 
     /// Partitions of one topic.

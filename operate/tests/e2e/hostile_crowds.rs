@@ -295,7 +295,7 @@ fn requests_that_wait_keep_no_old_metadata() {
     let data = tempfile::tempdir().expect("a directory");
     let broker = start(data.path());
     let client = &mut broker.client();
-    create(client, "t");
+    create_with(client, "t", 500);
     find_groups(client);
     let join = JoinGroupRequest {
         group_id: "g",
@@ -321,6 +321,6 @@ fn requests_that_wait_keep_no_old_metadata() {
         stream.write_all(&frames).expect("it reads");
     }
     let grown = broker.peak_bytes().saturating_sub(before);
-    eprintln!("GROWN {grown}");
-    assert!(grown < 30 * MIB, "{} MiB more", grown / MIB);
+    // The connections take 26 MiB, and each version of the setting 30 KiB.
+    assert!(grown < 44 * MIB, "{} MiB more", grown / MIB);
 }

@@ -69,6 +69,11 @@ impl Leader {
         };
         self.refusals += 1;
         let later = now.after(self.config.back_off(self.refusals));
+        if matches!(answer, IsrAnswer::Ineligible) {
+            for id in proposal.members().filter(|id| !self.isr.contains(id)) {
+                self.peers.entry(id).and_modify(|peer| peer.refused = Some(attempt));
+            }
+        }
         let voiding = proposal.stage == Stage::Voiding;
         proposal.stage = match answer {
             IsrAnswer::Ineligible if !proposal.doubtful => {
@@ -137,6 +142,9 @@ impl Leader {
     }
 
     /// The replicas that should be in sync: members that do not lag, and others that caught up.
+    ///
+    /// The controller refuses a whole proposal for one dead replica, which seems caught up while the high watermark
+    /// stands still. So refused replicas are proposed alone and in turn, when nothing else is to change.
     fn wanted(&self, now: Instant) -> BTreeSet<BrokerId> {
         let stays = |id: &BrokerId| match self.peers.get(id) {
             Some(peer) => {
@@ -145,8 +153,14 @@ impl Leader {
             None => *id == self.me,
         };
         let kept = self.isr.iter().filter(|id| stays(id)).copied();
-        let joins = self.peers.keys().filter(|id| !self.isr.contains(id) && self.may_join(**id));
-        kept.chain(joins.copied()).collect()
+        let joins =
+            self.peers.iter().filter(|(id, _)| !self.isr.contains(id) && self.may_join(**id));
+        let fresh = joins.clone().filter(|(_, peer)| peer.refused.is_none());
+        let mut wanted: BTreeSet<_> = kept.chain(fresh.map(|(id, _)| *id)).collect();
+        if wanted == self.isr {
+            wanted.extend(joins.min_by_key(|(_, peer)| peer.refused).map(|(id, _)| *id));
+        }
+        wanted
     }
 
     /// A replica is in sync when all committed records are durable on it. After an election the

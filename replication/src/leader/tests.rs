@@ -170,3 +170,20 @@ fn a_replica_joins_only_after_it_has_deleted_with_the_leader() {
     two.peers.get_mut(&OTHER).expect("a replica").log_start = start;
     assert_eq!(two.ask(Instant::ZERO).expect("it may join").isr.len(), 2);
 }
+
+#[test]
+fn a_dead_replica_keeps_no_live_one_out_of_the_isr() {
+    let followers = [OTHER, BrokerId(3)];
+    for dead in followers {
+        let mut leader = leader(&[ME, followers[0], followers[1]], 0, 0, 2);
+        leader.peers.values_mut().for_each(|peer| peer.fits = true);
+        leader.on_isr(PartitionEpoch(2), &[ME]);
+        let is_acceptable = |minutes: u64| {
+            let now = Instant::ZERO.after(Duration::from_secs(60 * minutes));
+            let AlterIsr { attempt, isr, .. } = leader.ask(now).expect("both seem caught up");
+            leader.on_isr_answer(attempt, &IsrAnswer::Ineligible, now);
+            isr.len() == 2 && isr.iter().all(|(id, _)| *id != dead)
+        };
+        assert!((0..3).any(is_acceptable));
+    }
+}

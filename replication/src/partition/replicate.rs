@@ -232,11 +232,11 @@ impl<E: Env> Partition<E> {
             self.delete_with_leader(answer);
         }
         self.log().claim_file().await;
-        let mut appending = self.0.append_replicated(bytes);
+        let mut appending = self.0.append_replicated(bytes, answer.high_watermark);
         if let Appending::Straddling(base) = appending {
             // Nothing is lost: the log is empty. No task does it, because the leader sends nothing from `base`.
             if self.log().restart_at(base).await.is_ok() {
-                appending = self.0.append_replicated(bytes);
+                appending = self.0.append_replicated(bytes, answer.high_watermark);
             }
         }
         let end = self.log().end();
@@ -269,7 +269,9 @@ impl<E: Env> Partition<E> {
             if role_ended.is.get() || !log.is_open() {
                 return;
             }
-            if let Err(error) = Box::pin(this.prepare(preparation)).await {
+            if let Err(error) = Box::pin(this.prepare(preparation)).await
+                && log.is_open()
+            {
                 tracing::error!(id = %log.identity(), %error, "the log cannot follow its leader");
                 let pause = this.0.follow_with(|follower| follower.on_not_appended());
                 drop(turns);
@@ -333,7 +335,7 @@ impl<E: Env> Inner<E> {
         replica.follower_mut().map_or(Duration::ZERO, act)
     }
 
-    fn append_replicated(&self, bytes: &[u8]) -> Appending {
+    fn append_replicated(&self, bytes: &[u8], high_watermark: Offset) -> Appending {
         let id = self.log.identity();
         let mut checked: Vec<Checked<'_>> = Vec::new();
         let mut rest = bytes;
@@ -356,6 +358,10 @@ impl<E: Env> Inner<E> {
             && first.next_offset() > end
         {
             return Appending::Straddling(first.base_offset());
+        }
+        let records: u64 = checked.iter().map(|batch| u64::from(batch.record_count())).sum();
+        if checked.last().is_some_and(|last| last.next_offset() > end.plus(records)) {
+            self.log.on_compacted_copy(high_watermark);
         }
         match self.log.append_replicated(&checked) {
             Ok(_) => Appending::Done,

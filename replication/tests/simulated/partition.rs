@@ -663,3 +663,29 @@ fn a_tombstone_stays_while_a_replica_is_away_or_has_not_compacted() {
         }
     });
 }
+
+#[test]
+fn a_lower_minimum_waits_for_the_role_that_came_with_it() {
+    for next in [ME, BrokerId(2)] {
+        in_world(1, async |world, _| {
+            let partition = &world.partition;
+            let config = |min_insync_replicas| LogConfig {
+                min_insync_replicas,
+                ..*partition.log().config()
+            };
+            let led_by = |leader, version| Assignment {
+                leader: Some(leader),
+                leader_epoch: LeaderEpoch(if leader == ME { 50 } else { 51 }),
+                partition_epoch: PartitionEpoch(version),
+                replicas: vec![ME, BrokerId(2)],
+                isr: vec![leader],
+            };
+            partition.configure(config(2).into());
+            let _ = partition.assign(led_by(ME, 50)).await;
+            partition.configure_for(config(1).into(), PartitionEpoch(51));
+            assert!(partition.admits(Acks::All).is_err());
+            let _ = partition.assign(led_by(next, 51)).await;
+            assert_eq!(partition.admits(Acks::All).is_ok(), next == ME);
+        });
+    }
+}

@@ -24,7 +24,7 @@ pub enum Decision<'a> {
     NoMatch,
     /// The resource has no rules (see `allow.everyone.if.no.acl.found`).
     NoAcl,
-    /// About a thousand rules apply to this one client and resource, or over a hundred prefixes and lengths of
+    /// About a thousand rules apply to this one client and resource, or over sixty nested prefixes and lengths of
     /// networks. An unread one may deny the operation, so it is denied. Kafka has no such limit.
     TooMany,
 }
