@@ -153,7 +153,7 @@ class Judge:
                 ready.append(reached)
             told = [(answered, offsets[p], "the group has") for _, answered, offsets in self.answers if p in offsets]
             for time, offset, member in commits + told:
-                if offset > len(ready) or offset and ready[offset - 1] > time:
+                if offset > len(ready) or offset and ready[offset - 1] > time + self.slack_ns:
                     yield f"{member} committed {offset} of partition {p} before all below it was polled"
 
     def fallen(self):

@@ -33,7 +33,7 @@ def clean():
     return lines, [(52, 58, {0: 2}), (75, 78, {0: 5})]
 
 
-def judged(lines, answers, dropped=None):
+def judged(lines, answers, dropped=None, slack_ns=0):
     """The names of the checks that are red."""
     with tempfile.TemporaryDirectory() as folder:
         members = []
@@ -44,7 +44,7 @@ def judged(lines, answers, dropped=None):
             members[-1].refresh()
         judge = Judge("t", members, {(0, o): ("k", str(o)) for o in range(RECORDS)}, {0: RECORDS})
         judge.answers = answers
-        judge.dropped = dropped or {}
+        judge.dropped, judge.slack_ns = dropped or {}, slack_ns
         with contextlib.redirect_stdout(io.StringIO()) as said:
             judge.all(members)
     return {line.split(": ")[1] for line in said.getvalue().splitlines() if line.startswith("FAIL")}
@@ -110,5 +110,11 @@ drop(A, "poll", 4)(lines, answers)
 if seen := judged(lines, answers, {(0, 4): A, (0, RECORDS): A}):
     wrong += 1
     print(f"FAIL judge: one record thrown away at the end: {seen} instead of nothing")
+# The line of a poll may be stamped after its commit, but no later than the slack.
+for slack_ns, expected in [(15, set()), (14, {AT_LEAST})]:
+    lines, answers = clean()
+    if (seen := judged(lines, [*answers, (10, 25, {0: 3})], slack_ns=slack_ns)) != expected:
+        wrong += 1
+        print(f"FAIL judge: a late line with a slack of {slack_ns}: {seen or 'nothing'} instead of {expected or 'nothing'}")
 print(f"{'FAIL' if wrong else 'ok  '} judge: {len(FAULTS)} faults are seen, each by its own checks, and none without a fault")
 sys.exit(1 if wrong else 0)

@@ -15,18 +15,24 @@ const consumer = kafka.consumer({
 })
 
 let mine = new Set()
+// A consumer that crashes leaves its group, and hears of that only after its restart.
+let hasCrashed = false
 function release (kind) {
-  member.moved(kind, mine)
+  member.moved(hasCrashed ? 'lost' : kind, mine)
   mine = new Set()
 }
 consumer.on(consumer.events.REBALANCING, () => release('revoked'))
 consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => {
   // An evicted member rejoins without any earlier event.
   if (mine.size) release('lost')
+  hasCrashed = false
   mine = new Set(payload.memberAssignment[topic] ?? [])
   member.moved('assigned', mine)
 })
-consumer.on(consumer.events.CRASH, ({ payload }) => member.complain('crash', payload.error))
+consumer.on(consumer.events.CRASH, ({ payload }) => {
+  hasCrashed = true
+  member.complain('crash', payload.error)
+})
 
 let call = 0
 await consumer.connect()
