@@ -300,7 +300,8 @@ fn lz4_fault(bytes: &[u8]) -> Result<(), &'static str> {
     if *magic != [0x04, 0x22, 0x4d, 0x18] {
         return Err("it is no lz4 frame");
     }
-    let flags = *rest.first().ok_or(CUT)?;
+    let [flags, descriptor] = *rest.first_chunk().ok_or(CUT)?;
+    let block_bytes_max = 1 << (8 + 2 * (descriptor >> 4 & 7));
     let has = |bit: u8| flags & 1 << bit != 0;
     let (content_checksum, content_size, block_checksum, independent) =
         (has(2), has(3), has(4), has(5));
@@ -325,6 +326,35 @@ fn lz4_fault(bytes: &[u8]) -> Result<(), &'static str> {
             return Err("a block is empty");
         }
         rest = blocks.get(len + 4 * usize::from(block_checksum)..).ok_or(CUT)?;
+        if compressed && lz4_ends_well(&blocks[..len], block_bytes_max) != Some(true) {
+            return Err("a block is damaged, or has a match too near its end");
+        }
+    }
+}
+
+/// Whether a block keeps the "end of block conditions" of the lz4 block format, as far as liblz4 relies
+/// on them: five literals follow the last match, which begins 12 bytes or more below `bytes_max`.
+/// `lz4_flex` checks neither. `None`: the block is cut short.
+fn lz4_ends_well(mut block: &[u8], bytes_max: usize) -> Option<bool> {
+    let length = |block: &mut &[u8], nibble: u8| {
+        let (mut length, mut goes_on) = (usize::from(nibble), nibble == 15);
+        while goes_on {
+            let byte = *block.split_off_first()?;
+            (length, goes_on) = (length + usize::from(byte), byte == u8::MAX);
+        }
+        Some(length)
+    };
+    let (mut inflated, mut last_match) = (0, None);
+    loop {
+        let token = *block.split_off_first()?;
+        let literals = length(&mut block, token >> 4)?;
+        if literals == block.len() {
+            return Some(last_match.is_none_or(|at| literals >= 5 && at + 12 <= bytes_max));
+        }
+        // Two bytes of distance follow the literals, and a match has at least four bytes.
+        block = block.get(literals + 2..)?;
+        last_match = Some(inflated + literals);
+        inflated += literals + 4 + length(&mut block, token & 15)?;
     }
 }
 

@@ -488,3 +488,33 @@ fn legacy_zstd_frames_are_refused() {
     assert_eq!(super::compress::foreign(Codec::Zstd, &sound.repeat(2)), None);
     assert!(super::compress::foreign(Codec::Zstd, &[&sound[..], &legacy].concat()).is_some());
 }
+
+/// liblz4 is the decoder of librdkafka and of the Java client.
+#[test]
+fn an_lz4_block_ends_as_liblz4_wants_it() {
+    const BLOCK: usize = 64 << 10;
+    let sequence = |literals: u8, matched: usize| {
+        let mut bytes = vec![literals << 4 | (matched - 4).min(15) as u8];
+        bytes.extend(vec![7; literals.into()].into_iter().chain([1, 0]));
+        if let Some(more) = matched.checked_sub(19) {
+            bytes.extend(vec![u8::MAX; more / 255].into_iter().chain([(more % 255) as u8]));
+        }
+        bytes
+    };
+    for (first, tail, is_sound) in [
+        (100, 0, false),
+        (100, 4, false),
+        (100, 5, true),
+        (BLOCK - 28, 5, true),
+        (BLOCK - 25, 5, false),
+    ] {
+        let end = [vec![tail << 4], vec![7; tail.into()]].concat();
+        let block = [sequence(1, first), sequence(14, 4), end].concat();
+        let read = lz4::block::decompress(&block, Some(BLOCK as i32));
+        assert!(read.is_ok() || !is_sound, "{first} {tail}");
+        let head = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
+        let frame = [&head[..], &(block.len() as u32).to_le_bytes(), &block, &[0; 4]].concat();
+        let fault = super::compress::foreign(Codec::Lz4, &frame);
+        assert_eq!(fault.is_none(), is_sound, "{first} {tail}");
+    }
+}

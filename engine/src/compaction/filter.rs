@@ -159,7 +159,9 @@ impl Filter {
         }
         let (map, control) = (&self.map, batch.attributes().is_control());
         let keep = |record: &Record<'_>| control || stays_in(map, record, due);
-        match batch.prune(scratch, self.horizon, ended, keep)? {
+        // A tombstone beyond the map has removed nothing yet, so its time must not begin to run.
+        let horizon = self.horizon.filter(|_| batch.last_offset() < map.known_to());
+        match batch.prune(scratch, horizon, ended, keep)? {
             Pruned::Whole => Ok(Fate::Whole),
             Pruned::Anew(bytes) => Ok(Fate::Anew(bytes.into())),
             Pruned::Nothing => Ok(without(stays)),

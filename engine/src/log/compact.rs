@@ -170,11 +170,11 @@ impl<E: Env> Log<E> {
     }
 }
 
-/// Filters a batch, and returns what its processor time counts for: see [`NANOS_PER_BYTE`].
-fn timed<E: Env, T>(batch: &Batch<'_>, filter: impl FnOnce() -> T) -> (T, u64) {
+/// Learns or filters a batch, and returns what its processor time counts for: see [`NANOS_PER_BYTE`].
+fn timed<E: Env, T>(batch: &Batch<'_>, work: impl FnOnce() -> T) -> (T, u64) {
     // Reading this clock is a system call.
     let begun = (batch.attributes().codec() != Some(Codec::None)).then(E::processor_time);
-    let done = filter();
+    let done = work();
     (done, begun.map_or(0, |it| (E::processor_time() - it).as_nanos() as u64 / NANOS_PER_BYTE))
 }
 
@@ -384,10 +384,11 @@ impl<E: Env> Round<'_, E> {
             {
                 let batch = found.batch();
                 self.charge(found.range.len() as u64, 0);
-                let learnt = match batch.may_fit_a_turn() {
-                    true => learn(map, aborts, &batch, from, scratch),
-                    false => Err(RecordFault::Bomb),
+                let (learnt, cost) = match batch.may_fit_a_turn() {
+                    true => timed::<E, _>(&batch, || learn(map, aborts, &batch, from, scratch)),
+                    false => (Err(RecordFault::Bomb), 0),
                 };
+                self.charge(0, cost);
                 let learnt = match learnt {
                     Err(RecordFault::Bomb) => self.learn_aside(map, aborts, &batch, from).await,
                     learnt => learnt,
@@ -421,12 +422,13 @@ impl<E: Env> Round<'_, E> {
         let learn = move || {
             let batch = Batch::first(&bytes).expect("it was one");
             let mut scratch = Scratch::default();
-            let learnt = learn(&mut its, &aborts, &batch, from, &mut scratch);
-            (its, learnt, scratch.take_inflated())
+            let (learnt, cost) =
+                timed::<E, _>(&batch, || learn(&mut its, &aborts, &batch, from, &mut scratch));
+            (its, learnt, cost + scratch.take_inflated())
         };
-        let (learnt, inflated);
-        (*map, learnt, inflated) = self.aside(learn).await;
-        self.charge(0, inflated);
+        let (learnt, cost);
+        (*map, learnt, cost) = self.aside(learn).await;
+        self.charge(0, cost);
         learnt
     }
 

@@ -328,3 +328,17 @@ fn no_hole_begins_beyond_the_map() {
     let copied = empty_of(&Batch::first(&beyond).unwrap());
     assert!(left(&mut filter(&map_of(&[&known], 4_096), NOW), &copied, false).is_some());
 }
+
+#[test]
+fn a_tombstone_gets_no_horizon_while_its_record_is_still_there() {
+    let record = batch(0, &[(Some("k"), Some("secret"), 1)]);
+    let tombstone = batch(1, &[(Some("k"), None, 2)]);
+    let horizon = |known: &[&[u8]]| {
+        let mut filter = filter(&map_of(known, 4096), NOW);
+        let stays = left(&mut filter, &record, false).is_some();
+        let tombstone = left(&mut filter, &tombstone, false).unwrap();
+        (stays, Batch::first(&tombstone).unwrap().delete_horizon().is_some())
+    };
+    assert_eq!(horizon(&[&record]), (true, false));
+    assert_eq!(horizon(&[&record, &tombstone]), (false, true));
+}
