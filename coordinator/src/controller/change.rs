@@ -108,20 +108,30 @@ impl Target {
     ) -> Option<Partition> {
         let leaves = self.leaves;
         self.isr.retain(|one| Some(*one) != leaves);
-        self.end_reassignment();
+        self.end_reassignment(|one| candidates.can_lead(one));
         let holders = self.holders(before);
         let isr = self.standing(&holders);
         let minimum = min_isr(rules.min_insync_replicas, self.replicas.len());
-        let eligible = |isr: &[BrokerId]| -> Vec<BrokerId> {
+        // Without a leader nothing is committed, so a lower minimum leaves no replica behind.
+        let was_offline =
+            before.leader.is_none() && self.mutant != Some(Mutant::EligibleDroppedOffline);
+        let eligible = |isr: &[BrokerId], is_offline: bool| -> Vec<BrokerId> {
             let kept = match self.mutant {
                 Some(Mutant::EligibleDropped) => false,
                 Some(Mutant::EligibleOutlivesMinimum) if *isr == *before.isr => true,
-                _ => isr.len() < minimum,
+                _ => isr.len() < minimum || is_offline,
             };
             holders.iter().copied().filter(|one| kept && !isr.contains(one)).collect()
         };
-        let elected = self.elect(before, isr, eligible, candidates);
-        let elr = if elected.clean { eligible(&elected.isr) } else { Vec::new() };
+        let elected = self.elect(before, isr, |isr| eligible(isr, was_offline), candidates);
+        let stays_offline = was_offline && elected.leader.is_none();
+        let mut elr = if elected.clean { eligible(&elected.isr, stays_offline) } else { vec![] };
+        if elected.leader.is_some() && self.mutant != Some(Mutant::ElectionEndsNothing) {
+            // The new leader may be all that a reassignment waits for.
+            self.isr.clone_from(&elected.isr);
+            self.end_reassignment(|one| Some(one) == elected.leader);
+            elr.retain(|one| self.replicas.contains(one));
+        }
         let mut after = Partition {
             replicas: self.replicas.as_slice().into(),
             isr: elected.isr.as_slice().into(),
@@ -151,8 +161,9 @@ impl Target {
 
     /// Drops the removing replicas once all that stay are in sync (Kafka's
     /// `maybeCompleteReassignment`). The new replicas alone are not enough: if the others that stay
-    /// are down, the removal could leave fewer copies than the topic's minimum.
-    fn end_reassignment(&mut self) {
+    /// are down, the removal could leave fewer copies than the topic's minimum. One of them must
+    /// be able to lead: the last member stays in the ISR when it is down, perhaps without its disk.
+    fn end_reassignment(&mut self, can_lead: impl Fn(BrokerId) -> bool) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
         }
@@ -164,7 +175,7 @@ impl Target {
         } else {
             &replicas
         };
-        if !isr.is_empty() && awaited.iter().all(|one| isr.contains(one)) {
+        if isr.iter().copied().any(can_lead) && awaited.iter().all(|one| isr.contains(one)) {
             (self.replicas, self.isr) = (replicas, isr);
             self.adding.clear();
             self.removing.clear();
@@ -227,7 +238,9 @@ impl Target {
             let alive = self.mutant == Some(Mutant::FencedLastLeader) || candidates.can_lead(*one);
             isr.is_empty() && elr.is_empty() && self.replicas.contains(one) && alive
         });
-        let anybody = || self.replicas.iter().copied().find(|one| candidates.can_lead(*one));
+        // A replica that is still being added may have nothing at all.
+        let alive = self.replicas.iter().copied().filter(|one| candidates.can_lead(*one));
+        let anybody = || alive.min_by_key(|one| self.adding.contains(one));
         let unclean =
             last.or_else(|| if self.election == Election::Unclean { anybody() } else { None });
         match unclean {

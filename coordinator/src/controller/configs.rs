@@ -20,6 +20,8 @@ use crate::group::NAME_BYTES_MAX;
 use crate::machine::Observed;
 use crate::records::Record;
 
+const MINIMUM: &str = "min.insync.replicas";
+
 /// Bytes that one partition may take in a list of throttled replicas.
 const LISTED_BYTES_MAX: usize = 64;
 
@@ -140,17 +142,23 @@ pub(super) fn alter_groups(
 /// Makes this controller's `min.insync.replicas` a setting of the cluster, if that has none, as Kafka does (KIP-966).
 /// A broker with a lower one in its file would commit records that the eligible replicas lack.
 pub(super) fn publish_minimum(seen: Observed<'_, Controller>, records: &mut Vec<Record>) {
-    const NAME: &str = "min.insync.replicas";
-    let minimum = seen.config.min_insync_replicas;
-    if minimum > 1
-        && seen.config.cluster.is_some()
-        && seen.hard.broker_overrides(None).is_none_or(|all| !all.contains_key(NAME))
-        && features::require(seen, NAME, GROUP_SETTINGS).is_ok()
+    if seen.hard.broker_overrides(None).is_none_or(|all| !all.contains_key(MINIMUM))
+        && let Some(minimum) = own_minimum(seen)
     {
-        tracing::info!("{NAME}={minimum} now holds for the cluster, whatever the nodes' files say");
-        let changes = vec![(NAME.into(), Some(minimum.to_string()))];
+        tracing::info!(
+            "{MINIMUM}={minimum} now holds for the cluster, whatever the nodes' files say"
+        );
+        let changes = vec![(MINIMUM.into(), Some(minimum))];
         records.push(Record::GroupOverridesChanged { group: broker_settings(None), changes });
     }
+}
+
+/// The `min.insync.replicas` of this controller's file, if brokers have to know it.
+fn own_minimum(seen: Observed<'_, Controller>) -> Option<String> {
+    let minimum = seen.config.min_insync_replicas;
+    let is_shared = minimum > 1 && seen.config.cluster.is_some();
+    (is_shared && features::require(seen, MINIMUM, GROUP_SETTINGS).is_ok())
+        .then(|| minimum.to_string())
 }
 
 /// Alters each, unless it is mentioned more than once.
@@ -250,7 +258,11 @@ fn alter_group(
         return Err(Refusal::new(Why::RequestInvalid, message));
     }
     let before = seen.hard.group_overrides(&group).cloned().unwrap_or_default();
-    let after = changed(seen, &before, change.change, 0)?;
+    let mut after = changed(seen, &before, change.change, 0)?;
+    // No broker may go by its own file, not even until the next heartbeat.
+    if let Some(minimum) = own_minimum(seen).filter(|_| group == broker_settings(None)) {
+        after.entry(MINIMUM.into()).or_insert(minimum);
+    }
     check_length(seen, after.iter(), 0)?;
     let is_group = !group.starts_with(NO_GROUP);
     if is_group {

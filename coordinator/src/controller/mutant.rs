@@ -42,11 +42,17 @@ pub enum Mutant {
     FormatsUngated,
     /// The clock that is furthest ahead determines the time.
     FurthestClockCounts,
+    /// A lower minimum makes a partition without a leader forget its eligible replicas.
+    EligibleDroppedOffline,
+    /// A cancellation or a new target deletes a copy while no replica is known to serve.
+    CopyDeletedOffline,
+    /// A reassignment stays open although an election has fulfilled it.
+    ElectionEndsNothing,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Mutant; 17] = [
+    pub const ALL: [Mutant; 20] = [
         Mutant::FencedJoins,
         Mutant::FencedLastLeader,
         Mutant::LossForgotten,
@@ -64,5 +70,8 @@ impl Mutant {
         Mutant::LastCopyGivenUp,
         Mutant::FormatsUngated,
         Mutant::FurthestClockCounts,
+        Mutant::EligibleDroppedOffline,
+        Mutant::CopyDeletedOffline,
+        Mutant::ElectionEndsNothing,
     ];
 }

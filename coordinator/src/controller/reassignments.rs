@@ -9,7 +9,7 @@ use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::loads::Loads;
 use super::topics::check_assignment;
-use super::{Controller, Reassignment, Refusal, Rules, Why};
+use super::{Controller, Mutant, Reassignment, Refusal, Rules, Why};
 use crate::cluster::Partition;
 use crate::machine::Observed;
 use crate::records::Record;
@@ -80,6 +80,17 @@ fn alter_one(
         None => back(seen, target, before, &rules, name, partition)?,
     };
     if let Some(after) = target.settle(before, &rules, &Candidates::of(seen.hard)) {
+        // The brokers that are down may have lost their disks, and any copy may be the last one.
+        let deleted = before.replicas.iter().find(|one| !after.replicas.contains(one));
+        if let (Some(deleted), None) = (deleted, after.leader)
+            && seen.config.mutant != Some(Mutant::CopyDeletedOffline)
+        {
+            let message = format!(
+                "This would delete the copy of {name}:{partition} on broker {deleted} while the \
+                 partition has no leader. Start one of its replicas, or elect an unclean leader."
+            );
+            return Err(Refusal::new(Why::AssignmentInvalid, message));
+        }
         loads.take(std::iter::once((&*before.replicas, &*after.replicas)))?;
         changes.put(id, after);
     }

@@ -388,6 +388,8 @@ pub(super) fn delete(
         *mentions.entry(found.id).or_default() += 1;
     }
     let mut deletions = seen.hard.deleted_topic_count();
+    let lacking = (deletions + mentions.len()).saturating_sub(seen.config.deleted_topics_max);
+    deletions -= forget_deleted(seen.hard, lacking, records);
     topics
         .into_iter()
         .map(|(topic, duplicate)| {
@@ -407,6 +409,19 @@ pub(super) fn delete(
             }
         })
         .collect()
+}
+
+/// Forgets up to `most` deleted topics that wait only for absent brokers, and returns how many. A dead broker
+/// would otherwise end all deletions. If it returns, its log names the directories that it still has.
+fn forget_deleted(cluster: &Cluster, most: usize, records: &mut Vec<Record>) -> usize {
+    let is_absent = |one: &BrokerId| cluster.broker(*one).is_none_or(|it| it.fenced);
+    let waiting = cluster.deleted_topics().filter(|(_, it)| it.holders.iter().all(is_absent));
+    let mut count = 0;
+    for (topic, deleted) in waiting.take(most) {
+        records.extend(deleted.holders.iter().map(|&broker| Record::TopicPurged { topic, broker }));
+        count += 1;
+    }
+    count
 }
 
 /// The topic, if it may be deleted. It may not when it is mentioned more than once (`duplicate`:

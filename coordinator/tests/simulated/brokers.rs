@@ -1,7 +1,7 @@
 //! Brokers that crash, lose what they had, hear late and ask late, against one controller; and
 //! what must hold whatever they do:
 //! AckedIsNeverLost · LastReplicaStanding · OneLeaderPerEpoch · LeaderIsInSync · FencedIsOutside ·
-//! EpochsOnlyGrow · SilentIsFenced · ReplayIsState · EverythingHealsAgain.
+//! EpochsOnlyGrow · OfflineKeepsItsCopies · ReassignmentsEnd · SilentIsFenced · ReplayIsState · EverythingHealsAgain.
 //!
 //! A partition's data is a count: the acknowledged records that a replica has. The count exposes a
 //! controller that elects the wrong replica, or wrongly considers one in sync.

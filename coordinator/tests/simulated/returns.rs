@@ -3,9 +3,12 @@
 
 use std::time::Duration;
 
-use coordinator::cluster::{Incarnation, Partition};
+use coordinator::cluster::{Incarnation, Partition, broker_settings};
 use coordinator::config::Config;
-use coordinator::controller::{Assignment, Heartbeat, NewTopic, Registration, Reply, Request, Why};
+use coordinator::controller::{
+    Assignment, Change, ConfigChange, Edit, ElectionKind, Heartbeat, IsrChange, NewTopic,
+    Reassignment, Registration, Reply, Request, TopicRef, Why,
+};
 use engine::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
 use engine::time::Timestamp;
 
@@ -166,11 +169,31 @@ fn brokers_learn_the_minimum_that_the_controller_counts_on() {
     let mut c = Alone::new(Config { min_insync_replicas: 2, cluster, ..Config::default() }, 1);
     c.join(registration(1));
     assert_eq!(c.cluster.broker_overrides(None).unwrap()["min.insync.replicas"], "2");
+    for (edit, then) in [(Edit::Set(Some("3".into())), "3"), (Edit::Delete, "2")] {
+        let change = Change::Edit(vec![("min.insync.replicas".into(), edit)]);
+        let groups = vec![ConfigChange { name: broker_settings(None), change }];
+        c.ask(Request::AlterGroupConfigs { groups, validate_only: false });
+        assert_eq!(c.cluster.broker_overrides(None).unwrap()["min.insync.replicas"], then);
+    }
+}
+
+#[test]
+fn an_unclean_election_prefers_an_old_replica_to_one_that_is_being_added() {
+    let mut c = Alone::with_brokers(3);
+    let partition = make(&mut c, "t", &[1, 2]).partition;
+    c.pass(Duration::from_secs(2), &[1, 3]);
+    c.pass(Duration::from_secs(2), &[3]);
+    c.beat(2);
+    let replicas = Some(vec![BrokerId(3), BrokerId(2)]);
+    let partitions = vec![Reassignment { topic: "t".into(), partition, replicas }];
+    c.ask(Request::AlterReassignments { partitions, keep_factor: false });
+    assert_eq!(c.partition("t", 0).leader, None);
+    c.ask(Request::ElectLeaders { kind: ElectionKind::Unclean, partitions: None });
+    assert_eq!(c.partition("t", 0).leader, Some(BrokerId(2)));
 }
 
 #[test]
 fn a_cancellation_does_not_delete_the_only_live_copy() {
-    use coordinator::controller::{IsrChange, Reassignment};
     let mut c = Alone::new(Config { min_insync_replicas: 2, ..Config::default() }, 1);
     (1..=3).for_each(|id| drop(c.join(registration(id))));
     let id = make(&mut c, "t", &[1]);
@@ -188,4 +211,18 @@ fn a_cancellation_does_not_delete_the_only_live_copy() {
     c.pass(Duration::from_secs(2), &[2, 3]);
     reassign(&mut c, None);
     assert_eq!(c.partition("t", 0).leader, Some(BrokerId(2)));
+}
+
+#[test]
+fn deleted_topics_of_a_dead_broker_make_room_for_further_deletions() {
+    let mut c = Alone::with_brokers(2);
+    c.config.deleted_topics_max = 2;
+    let topics = [("a", 2), ("b", 2), ("c", 1), ("d", 1), ("e", 1)];
+    let ids = topics.map(|(name, broker)| make(&mut c, name, &[broker]).topic);
+    c.pass(Duration::from_secs(2), &[1]);
+    let refusals = ids.map(|id| c.delete(vec![TopicRef { name: None, id: Some(id) }])[0]);
+    assert_eq!(refusals, [None, None, None, None, Some(Why::LimitReached)]);
+    let waiting = ids.map(|id| c.cluster.deleted_topic(id).is_some());
+    assert_eq!(waiting, [false, false, true, true, false], "a live broker's are never forgotten");
+    assert_eq!(c.replayed(), c.cluster);
 }

@@ -76,7 +76,9 @@ impl Oracle {
             let rules = rules(after, config, id);
             let truth = self.truths.entry(id).or_default();
             truth.leadership(after, now);
-            truth.tolerance = truth.tolerance.min(now.min_isr(rules.min_insync_replicas));
+            if now.leader.is_some() {
+                truth.tolerance = truth.tolerance.min(now.min_isr(rules.min_insync_replicas));
+            }
             if tracing() && then != Some(now) {
                 println!("{}: {now:?} acked {}", id, truth.acked);
             }
@@ -164,6 +166,9 @@ fn shape(cluster: &Cluster, now: &Partition) {
     let moving = now.adding.iter().chain(&*now.removing);
     assert!(moving.into_iter().all(|one| now.replicas.contains(one)), "{now:?}");
     assert!(!now.replicas.is_empty(), "{now:?}");
+    let mut target = now.replicas.iter().filter(|one| !now.removing.contains(one));
+    let is_fulfilled = now.leader.is_some() && target.all(|one| now.isr.contains(one));
+    assert!(!is_fulfilled || !now.is_reassigning(), "ReassignmentsEnd: {now:?}");
     assert!(!now.isr.is_empty() || now.elr.is_empty(), "LastReplicaStanding: {now:?}");
 }
 
@@ -173,6 +178,8 @@ fn moves(cluster: &Cluster, then: &Partition, now: &Partition) {
         return;
     }
     assert!(now.epoch > then.epoch, "EpochsOnlyGrow: {then:?} {now:?}");
+    let is_kept = then.replicas.iter().all(|one| now.replicas.contains(one));
+    assert!(is_kept || now.leader.is_some(), "OfflineKeepsItsCopies: {then:?} {now:?}");
     let same = now.leader == then.leader;
     let grown = now.leader_epoch > then.leader_epoch;
     assert!(
