@@ -33,8 +33,10 @@ const OWNER_HEADER: &str = "owner";
 pub trait Owners {
     /// The owner of a subject, if it is known.
     fn of(&self, subject: &str) -> Option<i64>;
-    /// A replay has found the owner of a subject, or (`None`) the subject's end.
+    /// A replay has found a record of a subject. Tombstones and records of older releases name no owner.
     fn on_loaded(&self, subject: &str, owner: Option<i64>);
+    /// A replay has found the end of a subject.
+    fn on_ended(&self, subject: &str);
 }
 
 /// A machine's log during one leader epoch of this broker. Cloning shares it; it lives on one
@@ -401,10 +403,10 @@ fn replay_batch<R: Stored>(
             let owner = header.and_then(|(_, it)| it?.try_into().ok()).map(i64::from_be_bytes);
             let record = R::load(record.key, record.value);
             let record = record.map_err(|error| ReplayError::Record { at, error })?;
-            if let Some((owners, subject)) = owners.zip(record.subject())
-                && (owner.is_some() || record.ends_subject())
-            {
-                owners.on_loaded(subject, owner);
+            match owners.zip(record.subject()) {
+                Some((owners, subject)) if record.ends_subject() => owners.on_ended(subject),
+                Some((owners, subject)) => owners.on_loaded(subject, owner),
+                None => {}
             }
             each(Entry::Record { at, of, record });
         }

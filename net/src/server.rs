@@ -135,6 +135,8 @@ enum End {
     Answer(usize),
     #[error("there is no memory for a response of {0} bytes: other clients do not read theirs")]
     NoRoom(usize),
+    #[error("its client is slow to read a response that keeps a deleted segment on the disk")]
+    KeepsDeleted,
     #[error(transparent)]
     Io(#[from] io::Error),
 }

@@ -32,6 +32,8 @@ mod hostile_answers;
 mod hostile_batches;
 #[path = "e2e/hostile_crowds.rs"]
 mod hostile_crowds;
+#[path = "e2e/hostile_disk.rs"]
+mod hostile_disk;
 #[path = "e2e/hostile_lists.rs"]
 mod hostile_lists;
 #[path = "e2e/hostile_memory.rs"]

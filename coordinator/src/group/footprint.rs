@@ -98,7 +98,8 @@ impl Footprint for Groups {
         match request {
             Request::Join(it) => new(&it.group) + join(hard, soft, it),
             Request::ConsumerHeartbeat(it) if it.beat.epoch >= 0 => {
-                let classic = soft.live.get(&*it.group).map_or(0, conversion);
+                let classic =
+                    soft.live.get(&*it.group).map_or(0, |live| conversion(live, &it.topics));
                 let own = consumers::find(hard, &it.group).map_or(CONSUMER_GROUP_BYTES, |_| 0);
                 new(&it.group) + own + classic + heartbeat(hard, soft, it)
             }
@@ -173,12 +174,18 @@ fn classic_group(live: &Live, each: usize) -> usize {
 }
 
 /// The growth of a classic group that becomes a consumer group: its assignments and subscriptions are
-/// read then, four bytes to a partition or a name.
-fn conversion(live: &Live) -> usize {
+/// read then, four bytes to a partition or a name. The broker assigns the topics that they subscribe to.
+fn conversion(live: &Live, topics: &dyn Topics) -> usize {
     let entries = |bytes: fn(&Member) -> usize| {
         live.members().values().map(bytes).sum::<usize>().min(RECORDS_BYTES_MAX) / 4
     };
-    entries(|it| it.assignment.len()) * ASSIGNED_BYTES + entries(Member::bytes) * NAME_BYTES
+    let subscriptions = live.members().values().filter_map(|it| it.protocols().first());
+    let wanted = subscriptions.filter_map(|it| read_topics(&it.metadata).ok());
+    let wanted = wanted.flat_map(|all| all.map_while(Result::ok)).take(GROUP_NAMES_MAX);
+    let subscribed: usize =
+        BTreeSet::from_iter(wanted).into_iter().map(|name| partitions(topics.by_name(name))).sum();
+    (entries(|it| it.assignment.len()) + subscribed) * ASSIGNED_BYTES
+        + entries(Member::bytes) * NAME_BYTES
 }
 
 /// Members share their topics in memory, but the log has them once for each, and a load reads them all.

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::{Deref, Range};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -83,6 +83,11 @@ impl Region {
     pub fn read_at(&self, into: &mut [u8], pos: u64) -> io::Result<()> {
         self.file.read_exact_at(into, pos)?;
         self.file().map(drop)
+    }
+
+    /// Whether the file was deleted. The region keeps all of it on the device. This is a system call.
+    pub fn is_deleted(&self) -> bool {
+        self.file.metadata().is_ok_and(|it| it.nlink() == 0)
     }
 
     /// The file. An error if it was truncated since the region was created.

@@ -23,6 +23,9 @@ use crate::wire::{ErrorCode, Message};
 pub const BURST: Duration = Duration::from_secs(1);
 /// The same for controller mutations: Kafka's eleven windows.
 const MUTATIONS_BURST: Duration = Duration::from_secs(11);
+/// Longest pause for request time, as in Kafka's `ClientRequestQuotaManager`. That quota covers all APIs,
+/// also the one that raises it again.
+const TIME_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The quotas of one request. The default has no limit.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
@@ -53,8 +56,9 @@ impl Quotas {
 
     /// How long the client has to pause from now on.
     pub fn throttle_time(&self, usage: &Usage, now: Instant) -> Duration {
-        let meters = self.own.map(|(_, meter)| meter).into_iter().chain(self.time);
-        meters.map(|meter| usage.charge(meter, 0.0, now)).max().unwrap_or_default()
+        let pause = |meter| usage.charge(meter, 0.0, now);
+        let own = self.own.map(|(_, meter)| pause(meter));
+        own.max(self.time.map(|meter| pause(meter).min(TIME_PAUSE_MAX))).unwrap_or_default()
     }
 
     /// Charges bytes or partitions, if the request has a quota of this kind.
@@ -116,4 +120,15 @@ impl RequestContext<'_> {
         charge(partitions);
         Ok(())
     }
+}
+
+#[test]
+fn a_pause_for_request_time_is_bounded_and_one_for_bytes_is_not() {
+    let (usage, now, meter) = (Usage::default(), Instant::ZERO, |key| Meter::new(key, 1.0, BURST));
+    let quotas =
+        Quotas { own: Some((Kind::Produce, meter(0))), refuses: false, time: Some(meter(1)) };
+    quotas.charge_time(&usage, Duration::from_secs(5), now);
+    assert_eq!(quotas.delay(&usage, now), TIME_PAUSE_MAX);
+    quotas.charge(&usage, Kind::Produce, 61, now);
+    assert_eq!(quotas.delay(&usage, now), Duration::from_secs(60));
 }

@@ -182,6 +182,27 @@ impl Drop for Turn {
     }
 }
 
+/// Waits for `log.cleaner.backoff.ms`, as it is from moment to moment. With `more` to do, waits only briefly.
+async fn back_off<E: NetEnv>(shard: &Shard<E>, more: bool) {
+    let (env, options, changed) = (shard.env(), shard.options(), &shard.0.retention);
+    let begun = env.now();
+    loop {
+        let every = match shard.dynamic().limits.compaction_check_ms {
+            _ if more => COMPACT_EVERY_MIN,
+            millis if millis == options.limits.compaction_check_ms => options.compact_every,
+            millis => Duration::from_millis(millis),
+        };
+        let due = async {
+            let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+            future::or(stopping, env.sleep_until(begun.after(every.max(COMPACT_EVERY_MIN)))).await;
+            false
+        };
+        if !future::or(due, async { changed.reach(changed.value() + 1).await.is_ok() }).await {
+            return;
+        }
+    }
+}
+
 /// Compacts the logs of a lane that are worth it, one round of one log after the other. `costly` has the
 /// topics of the costly lane, each with the partition whose last round put it there.
 async fn compact<E: NetEnv>(
@@ -190,27 +211,17 @@ async fn compact<E: NetEnv>(
     costly: Rc<RefCell<BTreeMap<TopicId, TopicPartition>>>,
 ) {
     let new = |bytes| Cleaner::new(bytes).giving_up(lane == Lane::Ordinary);
-    let started = shard.options().limits;
-    let mut dedupe_bytes = started.dedupe_bytes;
+    let mut dedupe_bytes = shard.options().limits.dedupe_bytes;
     let mut cleaner = new(dedupe_bytes);
     let mut more = false;
     let mut paused: BTreeMap<TopicPartition, Instant> = BTreeMap::new();
     loop {
+        back_off(&shard, more).await;
         let limits = shard.dynamic().limits;
         if limits.dedupe_bytes != dedupe_bytes {
             dedupe_bytes = limits.dedupe_bytes;
             cleaner = new(dedupe_bytes);
         }
-        let every = match limits.compaction_check_ms == started.compaction_check_ms {
-            true => shard.options().compact_every,
-            false => Duration::from_millis(limits.compaction_check_ms),
-        };
-        let every = every.max(COMPACT_EVERY_MIN);
-        let next = shard.env().now().after(if more { COMPACT_EVERY_MIN } else { every });
-        let stopping = async {
-            let _ = shard.0.phase.stopping.reach(1).await;
-        };
-        future::or(stopping, shard.env().sleep_until(next)).await;
         more = false;
         costly.borrow_mut().retain(|_, &mut id| shard.0.partitions.opened(id).is_some());
         paused.retain(|_, until| shard.env().now() < *until);

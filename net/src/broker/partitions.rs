@@ -16,6 +16,7 @@ use engine::log::{Log, OpenError, ReadError};
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
+use replication::role::PartitionEpoch;
 
 use crate::broker::concurrency::bounded;
 use crate::broker::files::{discard, discarded, remove_files};
@@ -294,7 +295,8 @@ impl<E: NetEnv> Partitions<E> {
                 }
                 // The partition also missed changes of settings while it was opening.
                 if let Some(topic) = shard.image().topic_by_id(id.topic) {
-                    partition.configure(Rc::new(shard.log_config(topic)));
+                    let version = PartitionEpoch(known.map_or(0, |known| known.epoch.0));
+                    partition.configure_for(Rc::new(shard.log_config(topic)), version);
                 }
                 // The partition missed the images that arrived meanwhile.
                 roles::apply_role(shard, id, &partition).await;
@@ -403,7 +405,7 @@ impl<E: NetEnv> Partitions<E> {
         let config = Rc::new(shard.log_config(topic));
         for (id, partition) in self.of(topic.id) {
             let version = topic.partition(id.partition).map_or(0, |known| known.epoch.0);
-            partition.configure_for(config.clone(), replication::role::PartitionEpoch(version));
+            partition.configure_for(config.clone(), PartitionEpoch(version));
         }
     }
 

@@ -16,7 +16,7 @@ use security::Principal;
 /// Most clients with an account of their own. Further ones share one.
 const TENANTS_MAX: usize = 10_000;
 /// A count raises a charge at most this many times. More growth has another cause, such as a failover.
-pub(crate) const CORRECTION_MAX: i64 = 16;
+const CORRECTION_MAX: i64 = 16;
 
 /// A client as limits see it: its principal, or its host if it has not logged in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -64,7 +64,8 @@ fn overrides(text: &str) -> Result<BTreeMap<IpAddr, usize>, String> {
 pub(super) const MAX: Setting = Setting {
     name: "max.connections",
     alias: None,
-    values: Values::Number(0, UNLIMITED),
+    // Kafka takes 0, after which nobody can connect to take it back.
+    values: Values::Number(1, UNLIMITED),
     default: "2147483647",
     unit: "connections",
     sentence: "Most connections of clients to this broker; further clients wait.",
@@ -73,6 +74,7 @@ pub(super) const MAX: Setting = Setting {
 
 pub(super) const PER_IP: Setting = Setting {
     name: "max.connections.per.ip",
+    values: Values::Number(0, UNLIMITED),
     sentence: "Most connections from one address; further ones are closed.",
     apply: Apply::Number(|config, n| config.connections.per_ip = n as usize),
     ..MAX
@@ -92,6 +94,7 @@ pub(super) const OVERRIDES: Setting = Setting {
 
 pub(super) const RATE: Setting = Setting {
     name: "max.connection.creation.rate",
+    values: Values::Number(0, UNLIMITED),
     unit: "connections per second",
     sentence: "How fast this broker accepts clients; further clients wait.",
     // At a rate of 0, Kafka delays each connection by one second.

@@ -178,6 +178,11 @@ impl Dynamic {
                 tracing::warn!(name, error, "a dynamic setting of the cluster is ignored");
             }
         }
+        // Each change was valid, but together they let nobody in.
+        if let Err(error) = config.connections.check() {
+            tracing::warn!(error, "the dynamic limits on connections are ignored");
+            config.connections = connections.clone();
+        }
         Dynamic { own, all, log, limits: config.engine, connections: config.connections }
     }
 
@@ -230,6 +235,17 @@ mod tests {
         let of = ["::ffff:10.0.0.1", "::1", "::2"].map(|ip| limits.max_of(ip.parse().unwrap()));
         assert_eq!((limits.max, limits.rate, of), (9, Some(1.0), [2, 3, 5]));
         assert!(check(connections::OVERRIDES.name, "localhost:1").is_err());
+    }
+
+    #[test]
+    fn no_dynamic_limit_locks_everybody_out() {
+        let BrokerConfig { log, engine, connections, .. } = &BrokerConfig::default();
+        for name in [connections::MAX.name, connections::PER_IP.name] {
+            let stored = Dynamic::new(log, engine, connections, given(&[]), given(&[(name, "0")]));
+            assert_eq!(stored.connections, *connections, "{name}");
+        }
+        assert!(check(connections::MAX.name, "0").is_err());
+        assert_eq!(check(connections::MAX.name, "1"), Ok(()));
     }
 
     #[test]

@@ -29,8 +29,9 @@ impl<E: NetEnv> Shard<E> {
 /// Name of the topic that stores groups (Kafka's `Topic.GROUP_METADATA_TOPIC_NAME`).
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// The record of an offset whose group and topic have names of ordinary length, in bytes.
-const OFFSET_BYTES: usize = 384;
+/// The record of an offset whose group and topic have names of 50 bytes together. On the wire an offset
+/// takes as few as 14 bytes, so all beyond this counts towards the client's rate.
+const OFFSET_BYTES: usize = 128;
 
 impl<E: NetEnv> Hosted<E> for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;

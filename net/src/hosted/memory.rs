@@ -24,7 +24,7 @@ use engine::time::Instant;
 
 use super::Hosted;
 use crate::broker::shard::Shard;
-use crate::broker::shares::{CORRECTION_MAX, Tenant};
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
@@ -55,6 +55,10 @@ pub(super) struct Owner {
 }
 
 impl Owner {
+    fn loaded(tenant: Tenant) -> Owner {
+        Owner { tenant, counted: 0, charged: 0, is_loaded: true }
+    }
+
     fn rank(&self) -> (bool, usize) {
         (self.is_loaded, self.counted + self.charged)
     }
@@ -75,11 +79,16 @@ impl<E: NetEnv> journal::Owners for OfMachine<E> {
     fn on_loaded(&self, key: &str, owner: Option<i64>) {
         let mut all = self.all.borrow_mut();
         let keys = all.entry(self.id).or_default();
-        let loaded = |tenant| Owner { tenant, counted: 0, charged: 0, is_loaded: true };
+        let loaded = |tenant| (self.env.now(), vec![Owner::loaded(tenant)]);
         match owner.and_then(Tenant::from_wire) {
-            Some(tenant) => keys.insert(hash(key), (self.env.now(), vec![loaded(tenant)])),
-            None => keys.remove(&hash(key)),
-        };
+            Some(tenant) => _ = keys.insert(hash(key), loaded(tenant)),
+            // The first client that adds to it must not get all of it.
+            None => _ = keys.entry(hash(key)).or_insert_with(|| loaded(Tenant::BROKER)),
+        }
+    }
+
+    fn on_ended(&self, key: &str) {
+        self.all.borrow_mut().entry(self.id).or_default().remove(&hash(key));
     }
 }
 
@@ -103,10 +112,6 @@ fn settle(owners: &mut Vec<Owner>, bytes: usize) {
     if let Some(owner) = owners.iter_mut().find(|it| it.is_loaded) {
         counted = bytes.saturating_sub(charged);
         (owner.counted, owner.is_loaded) = (counted, false);
-    } else if counted == 0 && bytes > charged * CORRECTION_MAX as usize {
-        // The key was loaded from an older log, and nobody knows who made it so large.
-        counted = bytes - charged;
-        owners.push(Owner { tenant: Tenant::BROKER, counted, charged: 0, is_loaded: false });
     }
     let part = |all: usize, some: usize, of: usize| {
         (all as u128 * some as u128 / of.max(1) as u128) as usize
@@ -291,16 +296,16 @@ fn one_client_parks_half_of_the_requests_that_may_wait() {
 #[test]
 fn a_key_counts_for_the_clients_that_made_it_grow() {
     let [maker, other] = ["a", "b"].map(Tenant::of_key);
-    let (mut owners, mut loaded) = (Vec::new(), Vec::new());
+    let (mut owners, mut loaded) = (Vec::new(), vec![Owner::loaded(Tenant::BROKER)]);
     charge(&mut loaded, maker, 10);
     settle(&mut loaded, 1_000);
-    assert_eq!((loaded[0].counted, loaded[1].counted), (10, 990));
+    assert_eq!((loaded[0].counted, loaded[1].counted), (990, 10));
     let mut count = |tenant, charged, bytes| {
         charge(&mut owners, tenant, charged);
         settle(&mut owners, bytes);
         Vec::from_iter(owners.iter().map(|it| it.counted))
     };
-    assert_eq!(count(maker, 10, 100), [100]);
+    assert_eq!(count(maker, 1, 100), [100], "however low the estimate was");
     assert_eq!(count(other, 50, 1_000), [100, 900]);
     assert_eq!(count(maker, 5_000, 1_000), [100, 900], "state that comes and goes");
     assert_eq!(count(maker, 0, 100), [10, 90]);

@@ -51,7 +51,7 @@ use crate::wire::apis::Handling;
 use crate::wire::fetch::FetchRequest;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::sasl::SaslAuthenticateRequest;
-use crate::wire::{DecodeErrorKind, Message, Outgoing, Reader, RequestHeader};
+use crate::wire::{DecodeErrorKind, Message, Outgoing, Reader, RequestHeader, Run};
 
 /// Responses that are ready together leave in one write, up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
@@ -67,6 +67,8 @@ const QUEUED_MAX: Duration = Duration::from_secs(15);
 const THROTTLE_STEP: Duration = Duration::from_secs(1);
 /// Longest delay that a request waits out after its client has hung up, as one with acks=0 may.
 const ORPHAN_DELAY_MAX: Duration = Duration::from_secs(30);
+/// Longest time that an unread response keeps a deleted segment on its device.
+const DELETED_HOLD_MAX: Duration = Duration::from_secs(10);
 
 /// The work that is left of a started request.
 enum Pending<E: NetEnv> {
@@ -498,6 +500,20 @@ impl<E: NetEnv> Connection<E> {
         response
     }
 
+    /// Fails once these unsent responses keep a deleted segment on its device.
+    async fn keeps_deleted(&self, answers: &[Outgoing]) -> Result<(), End> {
+        let is_deleted = |run| matches!(run, Run::File(region) if region.is_deleted());
+        let runs = || answers.iter().flat_map(Outgoing::runs);
+        let env = self.shard.env();
+        while runs().any(|run| matches!(run, Run::File(_))) {
+            env.sleep_until(env.now().after(DELETED_HOLD_MAX)).await;
+            if runs().any(is_deleted) {
+                return Err(End::KeepsDeleted);
+            }
+        }
+        future::pending().await
+    }
+
     /// Sends responses of one API. `ready` is the time at which they became ready.
     async fn send(&self, key: i16, ready: Instant, answers: &[Outgoing]) -> Result<(), End> {
         if let Some(answer) = answers.iter().find(|answer| answer.is_too_large()) {
@@ -512,7 +528,8 @@ impl<E: NetEnv> Connection<E> {
             let bytes = answers.iter().map(Outgoing::len).sum();
             let _held = self.account.hold(bytes);
             self.times.sends.set(Some(ready));
-            self.channel.write_frames(answers).await?;
+            let write = async { Ok(self.channel.write_frames(answers).await?) };
+            future::or(write, self.keeps_deleted(answers)).await?;
             self.times.sends.set(None);
             self.times.active.set(self.shard.took(key, Stage::Send, ready));
             self.shard.metrics().sent(bytes);

@@ -189,6 +189,28 @@ fn assignments_of_a_later_topic_and_regular_expressions_are_charged() {
     assert!(beat(&mut broker.client_elsewhere(), 2_000, 0, None).is_ok());
 }
 
+#[test]
+fn converted_groups_count_for_the_host_that_converted_them() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut hostile) = with_8_megabytes(data.path());
+    create_with(&mut hostile, "wide", 2_000);
+    // Version 0 of a subscription: one topic, and no user data.
+    let metadata = b"\0\0\0\0\0\x01\0\x04wide\xff\xff\xff\xff";
+    let converted = (0..30).map_while(|group: usize| {
+        let request = JoinGroupRequest {
+            group_id: &group.to_string(),
+            session_timeout_ms: 600_000,
+            protocol_type: "consumer",
+            protocols: vec![JoinGroupRequestProtocol { name: "range", metadata }].into(),
+            ..Default::default()
+        };
+        hostile.call_in(&request, 0).unwrap();
+        beat(&mut hostile, group, 0, None).ok()
+    });
+    assert_eq!(converted.count(), 5, "each takes a megabyte");
+    assert!(beat(&mut broker.client_elsewhere(), 2_000, 0, None).is_ok());
+}
+
 /// The error, the generation and the member id of a JoinGroup.
 fn join(
     client: &mut Client,

@@ -1,0 +1,56 @@
+//! A client keeps the broker from freeing its disk.
+
+use net::wire::delete_records::{DeleteRecordsRequest, RequestPartition, RequestTopic};
+
+use super::grow::until;
+use super::hostile::{connect, fetch, fill};
+use super::*;
+
+/// A broker whose topic `t` has 16 segments of 1 MiB.
+fn with_segments(data: &Path) -> (Broker, Client) {
+    let variables =
+        [("RINGBOLT_LOG_SEGMENT_BYTES", "1100000"), ("RINGBOLT_LOG_CLEANER_BACKOFF_MS", "50")];
+    let broker = Broker::start_with(data, &variables);
+    let mut client = broker.client();
+    create(&mut client, "t");
+    set(&mut client, (2, "t"), "retention.ms", "-1");
+    fill(&mut client, "t", 16);
+    (broker, client)
+}
+
+#[test]
+fn an_unread_response_keeps_no_deleted_segment() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut client) = with_segments(data.path());
+    let mut hostile = connect(&broker);
+    hostile.write_all(&fetch("t", 1).repeat(40)).expect("it reads");
+    hostile.peek(&mut [0]).expect("a response begins");
+    std::thread::sleep(Duration::from_secs(1));
+    let partitions = vec![RequestPartition { offset: -1, ..Default::default() }].into();
+    let topics = vec![RequestTopic { name: "t", partitions }].into();
+    client.call(&DeleteRecordsRequest { topics, timeout_ms: 30_000 }).expect("an answer");
+    // A descriptor shows the path that its file had.
+    until("no descriptor of the first segment", || {
+        let open = std::fs::read_dir(format!("/proc/{}/fd", broker.child.id())).unwrap();
+        let mut paths = open.filter_map(|it| std::fs::read_link(it.ok()?.path()).ok());
+        (!paths.any(|it| it.to_string_lossy().contains("00000000000000000000.log"))).then_some(())
+    });
+}
+
+#[test]
+fn compaction_goes_on_when_a_long_backoff_is_taken_back() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_broker, mut client) = with_segments(data.path());
+    set(&mut client, (4, ""), "log.cleaner.backoff.ms", "86400000");
+    std::thread::sleep(Duration::from_millis(500));
+    // Compaction removes records without a key.
+    set(&mut client, (2, "t"), "cleanup.policy", "compact");
+    let is_compacted = |client: &mut Client| {
+        let records = fetch_all(client, "t");
+        let first = engine::batch::Batch::first(&records).expect("a batch");
+        first.record_count() == 0 || first.base_offset().value() > 0
+    };
+    assert!(!is_compacted(&mut client));
+    set(&mut client, (4, ""), "log.cleaner.backoff.ms", "50");
+    until("the first record is gone", || is_compacted(&mut client).then_some(()));
+}
