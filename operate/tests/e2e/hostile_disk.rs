@@ -1,15 +1,16 @@
 //! A client keeps the broker from freeing its disk.
 
 use net::wire::delete_records::{DeleteRecordsRequest, RequestPartition, RequestTopic};
+use net::wire::encode_request;
 
 use super::grow::until;
-use super::hostile::{connect, fetch, fill};
+use super::hostile::{connect, fill};
 use super::*;
 
-/// A broker whose topic `t` has 16 segments of 1 MiB.
+/// A broker whose topic `t` has four segments of 4 MiB.
 fn with_segments(data: &Path) -> (Broker, Client) {
     let variables =
-        [("RINGBOLT_LOG_SEGMENT_BYTES", "1100000"), ("RINGBOLT_LOG_CLEANER_BACKOFF_MS", "50")];
+        [("RINGBOLT_LOG_SEGMENT_BYTES", "4300000"), ("RINGBOLT_LOG_CLEANER_BACKOFF_MS", "50")];
     let broker = Broker::start_with(data, &variables);
     let mut client = broker.client();
     create(&mut client, "t");
@@ -23,18 +24,28 @@ fn an_unread_response_keeps_no_deleted_segment() {
     let data = tempfile::tempdir().expect("a directory");
     let (broker, mut client) = with_segments(data.path());
     let mut hostile = connect(&broker);
-    hostile.write_all(&fetch("t", 1).repeat(40)).expect("it reads");
+    // From the middle of a segment: the first read loads its index, which `sendfile` needs.
+    let partition = fetch::RequestPartition {
+        fetch_offset: 1,
+        partition_max_bytes: i32::MAX,
+        ..Default::default()
+    };
+    let partitions = vec![partition].into();
+    let topics = vec![fetch::RequestTopic { topic: "t", partitions, ..Default::default() }].into();
+    let frame = encode_request(&FetchRequest { topics, ..Default::default() }, 11, 1, None);
+    hostile.write_all(&frame.into_bytes().repeat(40)).expect("it reads");
     hostile.peek(&mut [0]).expect("a response begins");
     std::thread::sleep(Duration::from_secs(1));
     let partitions = vec![RequestPartition { offset: -1, ..Default::default() }].into();
     let topics = vec![RequestTopic { name: "t", partitions }].into();
     client.call(&DeleteRecordsRequest { topics, timeout_ms: 30_000 }).expect("an answer");
-    // A descriptor shows the path that its file had.
-    until("no descriptor of the first segment", || {
+    let is_kept = || {
         let open = std::fs::read_dir(format!("/proc/{}/fd", broker.child.id())).unwrap();
         let mut paths = open.filter_map(|it| std::fs::read_link(it.ok()?.path()).ok());
-        (!paths.any(|it| it.to_string_lossy().contains("00000000000000000000.log"))).then_some(())
-    });
+        paths.any(|it| it.to_string_lossy().ends_with("00000.log (deleted)"))
+    };
+    until("the response keeps the first segment", || is_kept().then_some(()));
+    until("the segment is freed", || (!is_kept()).then_some(()));
 }
 
 #[test]

@@ -152,30 +152,31 @@ fn requests_behind_long_polls_make_room_for_others() {
     let broker = Broker::start_with(data.path(), &variables);
     create(&mut broker.client(), "t");
     create(&mut broker.client(), "other");
-    // While a Fetch waits for its log to open, it holds memory. A connection that then finds none
-    // does not read the request behind its poll, and the rest leave room for everybody.
-    assert!(fetch_all(&mut broker.client(), "t").is_empty());
     let partitions = vec![fetch::RequestPartition::default()].into();
     let topics = vec![fetch::RequestTopic { topic: "t", partitions, ..Default::default() }].into();
     let poll = FetchRequest { max_wait_ms: 300_000, min_bytes: 1, topics, ..Default::default() };
     let mut behind = encode_request(&MetadataRequest::default(), 9, 2, None).into_bytes();
     behind.resize(4 + 900_000, 0);
     behind[..4].copy_from_slice(&900_000u32.to_be_bytes());
-    let poll = encode_request(&poll, 11, 1, None).into_bytes();
-    // These fit into the budget: they arrive in full, and then only wait.
-    let mut hostile = [(); 18].map(|()| connect(&broker));
-    for stream in &mut hostile {
-        stream.write_all(&poll).expect("it reads");
-        create(&mut broker.client(), "t");
-    }
-    for stream in &mut hostile {
-        stream.write_all(&behind).expect("it reads");
+    let frames = [encode_request(&poll, 11, 1, None).into_bytes(), behind].concat();
+    let add = || {
+        let mut stream = connect(&broker);
+        stream.write_all(&frames).expect("it reads");
         stream.set_nonblocking(true).expect("it can be set");
-    }
+        stream
+    };
+    // These fit into the budget: they arrive in full, and then only wait.
+    let mut hostile = Vec::from_iter((0..18).map(|_| add()));
     std::thread::sleep(Duration::from_secs(1));
     let begun = Instant::now();
     while !hostile.iter_mut().any(|stream| stream.read(&mut [0]).is_ok()) {
         assert!(begun.elapsed() < PATIENCE, "they keep all the memory");
+        let asked = Instant::now();
         produce_bytes(&mut broker.client(), "other", &vec![1; 900 << 10], 1);
+        // There is still room. A connection that finds none for a moment reads nothing behind its poll.
+        if asked.elapsed() < Duration::from_millis(300) {
+            hostile.push(add());
+            std::thread::sleep(Duration::from_millis(300));
+        }
     }
 }
