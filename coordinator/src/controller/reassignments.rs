@@ -81,13 +81,16 @@ fn alter_one(
     };
     if let Some(after) = target.settle(before, &rules, &Candidates::of(seen.hard)) {
         // The brokers that are down may have lost their disks, and any copy may be the last one.
-        let deleted = before.replicas.iter().find(|one| !after.replicas.contains(one));
+        // An operator who unregisters a broker has given up its copies.
+        let mut registered = before.replicas.iter().filter(|one| seen.hard.broker(**one).is_some());
+        let deleted = registered.find(|one| !after.replicas.contains(one));
         if let (Some(deleted), None) = (deleted, after.leader)
             && seen.config.mutant != Some(Mutant::CopyDeletedOffline)
         {
             let message = format!(
                 "This would delete the copy of {name}:{partition} on broker {deleted} while the \
-                 partition has no leader. Start one of its replicas, or elect an unclean leader."
+                 partition has no leader. Start one of its replicas, elect an unclean leader, or \
+                 unregister broker {deleted} if it is gone for good."
             );
             return Err(Refusal::new(Why::AssignmentInvalid, message));
         }

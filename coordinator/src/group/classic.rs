@@ -192,6 +192,11 @@ impl Live {
         &self.members
     }
 
+    /// The id of the member with this `group.instance.id`.
+    pub(super) fn static_member(&self, instance: &str) -> Option<&Rc<str>> {
+        self.statics.get(instance)
+    }
+
     /// The bytes of all members' metadata.
     pub(super) fn members_bytes(&self) -> usize {
         self.members.bytes

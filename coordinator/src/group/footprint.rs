@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::classic::Live;
 use super::classic::member::{self, Member};
 use super::classic::subscription::read_topics;
+use super::classic::{CONSUMER, Live};
 use super::config::RECORDS_BYTES_MAX;
-use super::consumer::ConsumerGroup;
 use super::consumer::names::{GROUP_NAMES_MAX, stored_bytes};
 use super::consumer::patterns::{Amount, MACHINE_MAX};
 use super::consumer::records::MemberValue;
 use super::consumer::topics::Topics;
+use super::consumer::{ConsumerGroup, JOIN_EPOCH};
 use super::offsets::METADATA_BYTES;
 use super::records::ClassicValue;
 use super::request::{CommitOffsets, ConsumerHeartbeat, Join, Request};
@@ -98,8 +98,8 @@ impl Footprint for Groups {
         match request {
             Request::Join(it) => new(&it.group) + join(hard, soft, it),
             Request::ConsumerHeartbeat(it) if it.beat.epoch >= 0 => {
-                let classic =
-                    soft.live.get(&*it.group).map_or(0, |live| conversion(live, &it.topics));
+                let converts = soft.live.get(&*it.group).filter(|_| it.beat.epoch == JOIN_EPOCH);
+                let classic = converts.map_or(0, |live| conversion(live, &it.topics));
                 let own = consumers::find(hard, &it.group).map_or(CONSUMER_GROUP_BYTES, |_| 0);
                 new(&it.group) + own + classic + heartbeat(hard, soft, it)
             }
@@ -179,11 +179,16 @@ fn conversion(live: &Live, topics: &dyn Topics) -> usize {
     let entries = |bytes: fn(&Member) -> usize| {
         live.members().values().map(bytes).sum::<usize>().min(RECORDS_BYTES_MAX) / 4
     };
-    let subscriptions = live.members().values().filter_map(|it| it.protocols().first());
-    let wanted = subscriptions.filter_map(|it| read_topics(&it.metadata).ok());
-    let wanted = wanted.flat_map(|all| all.map_while(Result::ok)).take(GROUP_NAMES_MAX);
-    let subscribed: usize =
-        BTreeSet::from_iter(wanted).into_iter().map(|name| partitions(topics.by_name(name))).sum();
+    // All protocols count, whichever is chosen.
+    let offered = || live.members().values().flat_map(Member::protocols);
+    // A group with more metadata is not converted, and reading it would cost much.
+    if offered().map(|it| it.metadata.len()).sum::<usize>() > RECORDS_BYTES_MAX {
+        return 0;
+    }
+    let wanted = offered().filter_map(|it| read_topics(&it.metadata).ok());
+    let known =
+        wanted.flat_map(|all| all.map_while(Result::ok)).filter_map(|it| topics.by_name(it));
+    let subscribed: usize = BTreeMap::from_iter(known).into_values().map(|it| it as usize).sum();
     (entries(|it| it.assignment.len()) + subscribed) * ASSIGNED_BYTES
         + entries(Member::bytes) * NAME_BYTES
 }
@@ -234,12 +239,20 @@ fn due(
 
 fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
     let live = soft.live.get(&*join.group);
+    let consumers = consumers::find(hard, &join.group).map(|(_, group)| group);
+    // A static member that has restarted comes without an id, and takes its own place.
+    let instance = join.instance.as_deref().filter(|_| join.member.is_empty());
+    let own_id = instance.and_then(|instance| match consumers {
+        Some(group) => group.static_member(instance),
+        None => live?.static_member(instance),
+    });
+    let id = own_id.map_or(&*join.member, |id| &**id);
     let offered = |count, bytes| count * PROTOCOL_BYTES + METADATA_WEIGHT * bytes;
-    let classic = live.and_then(|live| live.members().get(&*join.member)).map(|it| {
+    let classic = live.and_then(|live| live.members().get(id)).map(|it| {
         (offered(it.protocols().len(), it.bytes()), [it.client_id.len(), len(&it.instance)])
     });
     let converted = || {
-        let it = consumers::find(hard, &join.group)?.1.member(&join.member)?;
+        let it = consumers?.member(id)?;
         let protocols = it.classic.iter().flat_map(|classic| &classic.protocols);
         let protocols = protocols.map(|(name, bytes)| offered(1, name.len() + bytes.len()));
         Some((protocols.sum(), [it.client_id.len(), len(&it.instance)]))
@@ -249,11 +262,14 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
     let own = known.map_or(MEMBER_BYTES + name_per_member(&join.group), |_| 0)
         + offered(join.protocols.len(), member::bytes(&join.protocols)).saturating_sub(protocols)
         + METADATA_WEIGHT * longer([join.client_id.len(), len(&join.instance)], strings);
-    let known_type = live.map_or(0, |live| live.pending_and_type().1.len());
+    let known_type = match consumers {
+        Some(group) if group.members().len() > 0 => CONSUMER.len(),
+        _ => live.map_or(0, |live| live.pending_and_type().1.len()),
+    };
     // In a consumer group the broker keeps a classic member's topics, and assigns them.
     let assigned = || {
-        let (_, group) = consumers::find(hard, &join.group)?;
-        let known = group.member(&join.member);
+        let group = consumers?;
+        let known = group.member(id);
         let wanted = read_topics(&join.protocols.first()?.metadata).ok()?.map_while(Result::ok);
         let new = wanted.filter(|name| known.is_none_or(|it| !it.topics.contains(*name)));
         let counts =

@@ -226,3 +226,22 @@ fn deleted_topics_of_a_dead_broker_make_room_for_further_deletions() {
     assert_eq!(waiting, [false, false, true, true, false], "a live broker's are never forgotten");
     assert_eq!(c.replayed(), c.cluster);
 }
+
+#[test]
+fn a_partition_whose_old_and_new_broker_are_gone_can_begin_anew() {
+    let mut c = Alone::with_brokers(3);
+    let partition = make(&mut c, "t", &[2]).partition;
+    let move_to = |c: &mut Alone, broker| {
+        let replicas = Some(vec![BrokerId(broker)]);
+        let partitions = vec![Reassignment { topic: "t".into(), partition, replicas }];
+        c.ask(Request::AlterReassignments { partitions, keep_factor: false });
+        c.partition("t", 0).adding.to_vec()
+    };
+    move_to(&mut c, 3);
+    c.pass(Duration::from_secs(2), &[1]);
+    assert_eq!(move_to(&mut c, 1), [BrokerId(3)], "broker 3 may have the last copy");
+    c.ask(Request::UnregisterBroker { broker: BrokerId(3) });
+    assert_eq!(move_to(&mut c, 1), [BrokerId(1)]);
+    c.ask(Request::ElectLeaders { kind: ElectionKind::Unclean, partitions: None });
+    assert_eq!(*c.partition("t", 0).replicas, [BrokerId(1)]);
+}

@@ -194,21 +194,45 @@ fn converted_groups_count_for_the_host_that_converted_them() {
     let data = tempfile::tempdir().expect("a directory");
     let (broker, mut hostile) = with_8_megabytes(data.path());
     create_with(&mut hostile, "wide", 2_000);
-    // Version 0 of a subscription: one topic, and no user data.
-    let metadata = b"\0\0\0\0\0\x01\0\x04wide\xff\xff\xff\xff";
-    let converted = (0..30).map_while(|group: usize| {
-        let request = JoinGroupRequest {
-            group_id: &group.to_string(),
-            session_timeout_ms: 600_000,
-            protocol_type: "consumer",
-            protocols: vec![JoinGroupRequestProtocol { name: "range", metadata }].into(),
-            ..Default::default()
-        };
-        hostile.call_in(&request, 0).unwrap();
+    let converted = (0..30).map_while(|group| {
+        assert_eq!(subscribe(&mut hostile, group), ErrorCode::None);
         beat(&mut hostile, group, 0, None).ok()
     });
     assert_eq!(converted.count(), 5, "each takes a megabyte");
     assert!(beat(&mut broker.client_elsewhere(), 2_000, 0, None).is_ok());
+}
+
+#[test]
+fn a_static_member_returns_although_its_host_has_had_its_share() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (broker, mut client) = with_8_megabytes(data.path());
+    create_with(&mut client, "wide", 100);
+    assert_eq!([0, 1].map(|group| subscribe(&mut client, group)), [ErrorCode::None; 2]);
+    beat(&mut client, 1, 0, None).expect("the second group is converted");
+    let fill = |client: &mut Client, from: usize, until: usize| {
+        (from..until).all(|group| beat(client, group, 0, None).is_ok())
+    };
+    assert!(!fill(&mut client, 2, 10_000));
+    // Others take more, so that the host is well beyond its share.
+    assert!(fill(&mut broker.client_elsewhere(), 10_000, 10_050));
+    assert_eq!([0, 1].map(|group| subscribe(&mut client, group)), [ErrorCode::None; 2]);
+}
+
+/// A static classic member joins without an id, and subscribes to the topic `wide`.
+fn subscribe(client: &mut Client, group: usize) -> ErrorCode {
+    // Version 0 of a subscription: one topic, and no user data.
+    let metadata = b"\0\0\0\0\0\x01\0\x04wide\xff\xff\xff\xff";
+    let request = JoinGroupRequest {
+        group_id: &group.to_string(),
+        group_instance_id: Some("static"),
+        session_timeout_ms: 600_000,
+        protocol_type: "consumer",
+        protocols: vec![JoinGroupRequestProtocol { name: "range", metadata }].into(),
+        ..Default::default()
+    };
+    until("a final answer", || {
+        Some(client.call_in(&request, 5).unwrap().error_code).filter(|code| !code.is_retriable())
+    })
 }
 
 /// The error, the generation and the member id of a JoinGroup.

@@ -178,7 +178,10 @@ fn moves(cluster: &Cluster, then: &Partition, now: &Partition) {
         return;
     }
     assert!(now.epoch > then.epoch, "EpochsOnlyGrow: {then:?} {now:?}");
-    let is_kept = then.replicas.iter().all(|one| now.replicas.contains(one));
+    let is_kept = then
+        .replicas
+        .iter()
+        .all(|one| now.replicas.contains(one) || cluster.broker(*one).is_none());
     assert!(is_kept || now.leader.is_some(), "OfflineKeepsItsCopies: {then:?} {now:?}");
     let same = now.leader == then.leader;
     let grown = now.leader_epoch > then.leader_epoch;
