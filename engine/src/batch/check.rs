@@ -13,7 +13,7 @@ use std::ops::{ControlFlow, Deref};
 
 use zerocopy::IntoBytes;
 
-use super::compress::{Inflate, foreign};
+use super::compress::{Inflate, foreign, lacks_size};
 use super::records::{Cursor, Entry, RecordFault, Strict, WalkError, walk};
 use super::{
     Batch, Codec, Compression, Header, Producer, ShapeError, Stamp, TimestampType, stamp,
@@ -489,6 +489,10 @@ fn check_records(
                             codec,
                             why: "bytes follow the first member",
                         });
+                    }
+                    if walked.is_ok() && lacks_size(codec, batch.payload(), max - source.left()) {
+                        let why = "it inflates to over 33 MB, and does not state its size";
+                        return Err(BatchError::Foreign { codec, why });
                     }
                     walked
                 }

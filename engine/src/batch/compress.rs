@@ -32,6 +32,9 @@ impl From<Codec> for Compression {
 const WINDOW_BYTES: usize = 32 * 1024;
 /// Largest zstd window, as a power of two: 128 MiB, as zstd and Kafka have it by default.
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+/// Most bytes that zstd may inflate to without stating its size. librdkafka triples its buffer until the
+/// records fit, and gives up above `receive.message.max.bytes` (100,000,000).
+const UNSIZED_BYTES_MAX: u64 = 33_000_000;
 /// Highest zstd level that a broker uses, whatever a topic asks for. Above it a megabyte costs up
 /// to two seconds, in which the shard does nothing else.
 pub const ZSTD_LEVEL_MAX: i32 = 9;
@@ -187,7 +190,12 @@ pub(super) fn deflate(
         },
         Codec::Zstd => {
             let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL).min(ZSTD_LEVEL_MAX);
-            zstd::stream::copy_encode(bytes, out, level)?;
+            let mut encoder = zstd::stream::Encoder::new(out, level)?;
+            encoder.set_pledged_src_size(
+                Some(bytes.len() as u64).filter(|it| *it > UNSIZED_BYTES_MAX),
+            )?;
+            encoder.write_all(bytes)?;
+            encoder.finish()?;
         }
     }
     Ok(())
@@ -278,6 +286,13 @@ pub(super) fn foreign(codec: Codec, bytes: &[u8]) -> Option<&'static str> {
         Codec::Zstd => zstd_fault(bytes).err(),
         Codec::None | Codec::Gzip => None,
     }
+}
+
+/// Whether librdkafka may be unable to read these compressed bytes, which inflate to so many.
+pub(super) fn lacks_size(codec: Codec, bytes: &[u8], inflated: u64) -> bool {
+    codec == Codec::Zstd
+        && inflated > UNSIZED_BYTES_MAX
+        && zstd::zstd_safe::get_frame_content_size(bytes).ok().flatten() != Some(inflated)
 }
 
 /// Refuses frames from before zstd 0.8, which only the C library reads. The decoder reports damage.

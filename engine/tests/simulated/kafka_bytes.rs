@@ -101,11 +101,33 @@ fn batches_of_another_implementation_pass_in_every_codec() {
 fn with_payload(codec: Codec, payload: &[u8]) -> Vec<u8> {
     let mut bytes = [&golden("none")[..HEADER_BYTES], payload].concat();
     bytes[22] = codec.id();
+    sealed(bytes)
+}
+
+/// Sets the length and the checksum of a batch.
+fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let length = (bytes.len() - 12) as i32;
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
     let crc = crc32c::crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     bytes
+}
+
+/// librdkafka finds the size of such a batch by trial, and may give up.
+#[test]
+fn a_huge_zstd_batch_states_its_size() {
+    let value = vec![0; 33_000_000];
+    let build = |codec| {
+        let mut builder = BatchBuilder::new(u32::MAX >> 1).codec(codec);
+        builder.push(&NewRecord { value: Some(&value), ..NewRecord::default() }).unwrap();
+        builder.build().unwrap()
+    };
+    let rules = Rules { decompressed_bytes_max: 64 << 20, ..rules(TimestampType::CreateTime) };
+    let mut batch = build(Codec::Zstd);
+    assert!(check(&batch, &rules).is_ok(), "a batch that is built here states it");
+    batch.truncate(HEADER_BYTES);
+    batch.extend(zstd::encode_all(&build(Codec::None)[HEADER_BYTES..], 1).unwrap());
+    assert!(matches!(check(&sealed(batch), &rules), Err(BatchError::Foreign { .. })));
 }
 
 /// Each of these stops Java's readers for ever: `Lz4BlockInputStream` and `SnappyInputStream` throw,

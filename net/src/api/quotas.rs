@@ -12,10 +12,14 @@ use engine::time::Instant;
 
 use super::context::{RequestContext, Role};
 use crate::broker::usage::{Meter, Usage};
+use crate::wire::api_versions::ApiVersionsRequest;
+use crate::wire::client_quotas::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use crate::wire::create_partitions::CreatePartitionsRequest;
 use crate::wire::create_topics::CreateTopicsRequest;
 use crate::wire::delete_topics::DeleteTopicsRequest;
+use crate::wire::describe_cluster::DescribeClusterRequest;
 use crate::wire::fetch::FetchRequest;
+use crate::wire::metadata::MetadataRequest;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{ErrorCode, Message};
 
@@ -23,8 +27,16 @@ use crate::wire::{ErrorCode, Message};
 pub const BURST: Duration = Duration::from_secs(1);
 /// The same for controller mutations: Kafka's eleven windows.
 const MUTATIONS_BURST: Duration = Duration::from_secs(11);
-/// Longest pause for request time, as in Kafka's `ClientRequestQuotaManager`. That quota covers all APIs,
-/// also the one that raises it again.
+/// The APIs that an operator needs to raise a quota. A tiny `request_percentage` must not lock them out.
+const TO_RAISE: [i16; 5] = [
+    ApiVersionsRequest::KEY,
+    MetadataRequest::KEY,
+    DescribeClusterRequest::KEY,
+    DescribeClientQuotasRequest::KEY,
+    AlterClientQuotasRequest::KEY,
+];
+/// Their longest pause for request time. Kafka's `ClientRequestQuotaManager` has it for all APIs, which
+/// lets a client with many connections exceed its quota.
 const TIME_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The quotas of one request. The default has no limit.
@@ -36,6 +48,8 @@ pub struct Quotas {
     refuses: bool,
     /// Time on the connection's shard, in hundredths of a second.
     time: Option<Meter>,
+    /// Whether the API is one of [`TO_RAISE`].
+    raises: bool,
 }
 
 impl Quotas {
@@ -58,7 +72,8 @@ impl Quotas {
     pub fn throttle_time(&self, usage: &Usage, now: Instant) -> Duration {
         let pause = |meter| usage.charge(meter, 0.0, now);
         let own = self.own.map(|(_, meter)| pause(meter));
-        own.max(self.time.map(|meter| pause(meter).min(TIME_PAUSE_MAX))).unwrap_or_default()
+        let most = if self.raises { TIME_PAUSE_MAX } else { Duration::MAX };
+        own.max(self.time.map(|meter| pause(meter).min(most))).unwrap_or_default()
     }
 
     /// Charges bytes or partitions, if the request has a quota of this kind.
@@ -94,7 +109,8 @@ impl RequestContext<'_> {
             _ => (None, false),
         };
         let own = kind.and_then(|kind| Some((kind, self.meter(kind)?)));
-        Quotas { own, refuses, time: self.meter(Kind::RequestPercentage) }
+        let time = self.meter(Kind::RequestPercentage);
+        Quotas { own, refuses, time, raises: time.is_some() && TO_RAISE.contains(&self.api.key) }
     }
 
     fn meter(&self, kind: Kind) -> Option<Meter> {
@@ -123,12 +139,10 @@ impl RequestContext<'_> {
 }
 
 #[test]
-fn a_pause_for_request_time_is_bounded_and_one_for_bytes_is_not() {
-    let (usage, now, meter) = (Usage::default(), Instant::ZERO, |key| Meter::new(key, 1.0, BURST));
-    let quotas =
-        Quotas { own: Some((Kind::Produce, meter(0))), refuses: false, time: Some(meter(1)) };
+fn a_pause_for_request_time_is_bounded_only_on_the_way_to_a_higher_quota() {
+    let (usage, now) = (Usage::default(), Instant::ZERO);
+    let quotas = Quotas { time: Some(Meter::new((), 1.0, BURST)), ..Quotas::default() };
     quotas.charge_time(&usage, Duration::from_secs(5), now);
-    assert_eq!(quotas.delay(&usage, now), TIME_PAUSE_MAX);
-    quotas.charge(&usage, Kind::Produce, 61, now);
-    assert_eq!(quotas.delay(&usage, now), Duration::from_secs(60));
+    assert_eq!(quotas.delay(&usage, now), Duration::from_secs(499));
+    assert_eq!(Quotas { raises: true, ..quotas }.delay(&usage, now), TIME_PAUSE_MAX);
 }

@@ -274,8 +274,19 @@ impl<E: NetEnv> ReplicaRequest<E> {
     }
 
     /// The parts that can be sent now. Partitions with nothing to send are watched.
+    ///
+    /// Each shard reads at least one batch, however long. So batches that find the response full wait for
+    /// the next one, except those of the shard whose partition has waited longest.
     async fn compose(&self, shard: &Shard<E>, seq: u64) -> Vec<Part> {
         let reads = self.session.stream.borrow().reads(seq);
+        let eldest = reads.first().map(|read| shard.owner(read.id));
+        let mut total = 0;
+        let mut fits = |owner: usize, found: &ReadOne| {
+            let len = found.iter().flat_map(|(pieces, ..)| pieces).map(Piece::size).sum::<usize>();
+            let fits = len == 0 || total < self.bytes_max || Some(owner) == eldest;
+            total += if fits { len } else { 0 };
+            fits
+        };
         let mut shares: BTreeMap<usize, Vec<Read>> = BTreeMap::new();
         for read in reads {
             shares.entry(shard.owner(read.id)).or_default().push(read);
@@ -299,14 +310,14 @@ impl<E: NetEnv> ReplicaRequest<E> {
         }
         let mut parts = Vec::new();
         let found = read(shard, &call(own.clone())).await;
-        for (read, found) in own.iter().zip(found) {
+        for (read, found) in own.iter().zip(found).filter(|(_, it)| fits(shard.0.index, it)) {
             if let Some(wait) = self.enter(read, found, &mut parts) {
                 self.session.ready_set.borrow_mut().post(wait.id, watches(shard, &wait));
             }
         }
         for (owner, reads, call) in calls {
             let found = call.answer().await;
-            for (read, found) in reads.iter().zip(found) {
+            for (read, found) in reads.iter().zip(found).filter(|(_, it)| fits(owner, it)) {
                 if let Some(wait) = self.enter(read, found, &mut parts) {
                     self.session.park(owner, wait);
                 }

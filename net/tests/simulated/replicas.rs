@@ -21,6 +21,8 @@ use replication::Partition;
 
 #[path = "replicas/log_dirs.rs"]
 mod log_dirs;
+#[path = "replicas/responses.rs"]
+mod responses;
 #[path = "replicas/uncommitted.rs"]
 mod uncommitted;
 #[path = "replicas/world.rs"]

@@ -1,0 +1,45 @@
+//! The size of a leader's responses to a follower.
+
+use super::*;
+
+#[test]
+fn a_full_response_takes_no_batch_of_a_further_shard() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let ids = world.create(24).await;
+        produce_to_all(&world, &ids, -1, &[7; 1_000]).await;
+        world.settle(&ids).await;
+        let [leader, follower, _] = BROKERS;
+        let replica_epoch = world.decider.image().broker(follower).expect("registered").epoch.0;
+        let led = ids.iter().filter(|id| world.leader(**id) == Some(leader));
+        let partitions = Vec::from_iter(led.map(|id| RequestPartition {
+            partition: id.partition.0,
+            partition_max_bytes: 1 << 20,
+            current_leader_epoch: 0,
+            durable_end: 0,
+            partition_epoch: 100,
+            ..Default::default()
+        }));
+        let topic_id = ids[0].topic;
+        let topics =
+            [RequestTopic { topic_id, partitions: (&partitions[..]).into(), ..Default::default() }];
+        let request = FetchRequest {
+            replica_state: ReplicaState { replica_id: follower.0, replica_epoch },
+            max_bytes: 100,
+            session_id: 1,
+            session_epoch: 0,
+            stream_seq: 0,
+            topics: (&topics).into(),
+            ..Default::default()
+        };
+        // The connections land on both shards. The shard of the first partition always gives a batch.
+        let mut counts = std::collections::BTreeSet::new();
+        for _ in 0..8 {
+            let mut link = world.connect(leader, PEERS).await;
+            let answer = call(&mut link, &request, VERSION).await;
+            let response: FetchResponse<'_> = answer.decode(VERSION).expect("an answer");
+            counts.insert(response.topics.first().map_or(0, |topic| topic.partitions.len()));
+        }
+        assert_eq!(counts, [1, 2].into());
+    });
+}
