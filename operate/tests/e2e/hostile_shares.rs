@@ -225,6 +225,7 @@ fn subscribe(client: &mut Client, group: usize) -> ErrorCode {
     let request = JoinGroupRequest {
         group_id: &group.to_string(),
         group_instance_id: Some("static"),
+        rebalance_timeout_ms: 600_000,
         session_timeout_ms: 600_000,
         protocol_type: "consumer",
         protocols: vec![JoinGroupRequestProtocol { name: "range", metadata }].into(),
