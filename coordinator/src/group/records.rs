@@ -3,9 +3,13 @@
 //! a value or as a tombstone. Records of consumer groups are in [`consumer::records`]. Kafka's
 //! schemas are `OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey` and `GroupMetadataValue`.
 //!
-//! Values are written as Kafka 4 writes them: version 3, version 4 for an offset with a topic id, and
-//! version 1 for one that brings its own expiry. All versions up to 4 are read. Keys of types that are not known here belong to
-//! newer brokers, and are passed over.
+//! Values are written as version 3, or as version 1 for an offset that brings its own expiry. All
+//! versions up to 4 are read. Keys of types that are not known here belong to newer brokers, and are
+//! passed over.
+//!
+//! Kafka 4.4 writes version 4, which has a tag for an offset's topic id. Lag monitors that know only
+//! version 3 show nothing then (seen with prometheus-kafka-consumer-group-exporter 0.5.5). So here the
+//! id follows the last field of version 3, where those readers and Kafka's own do not look.
 
 use std::rc::Rc;
 
@@ -157,15 +161,6 @@ impl OffsetKey {
 
 impl OffsetValue {
     fn store(&self) -> Vec<u8> {
-        if let Some(id) = self.topic_id {
-            let mut value = consumer::bytes::Writer::flexible(4);
-            value.i64(self.offset);
-            value.i32(self.leader_epoch.map_or(-1, |epoch| epoch.0));
-            value.string(&self.metadata);
-            value.i64(self.committed.0);
-            value.tagged(&[(TOPIC_ID_TAG, id.bytes().to_vec())]);
-            return value.bytes;
-        }
         // Only version 1 can say when it expires.
         let mut value = Writer::new(if self.expires.is_some() { 1 } else { 3 });
         value.i64(self.offset);
@@ -176,6 +171,8 @@ impl OffsetValue {
         value.i64(self.committed.0);
         if let Some(expires) = self.expires {
             value.i64(expires.0);
+        } else if let Some(id) = self.topic_id {
+            value.0.extend_from_slice(&id.bytes()[..]);
         }
         value.0
     }
@@ -187,8 +184,11 @@ impl OffsetValue {
         let metadata = value.string()?.into();
         let committed = Timestamp(value.i64()?);
         let expires = if version == 1 { value.i64()? } else { NONE };
-        let id = value.tagged_field(TOPIC_ID_TAG)?.map(<[u8; 16]>::try_from);
-        let id = id.transpose().map_err(|_| RecordError::Length)?;
+        let id = match version {
+            3 => Some(value.rest()).filter(|rest| !rest.is_empty()),
+            _ => value.tagged_field(TOPIC_ID_TAG)?,
+        };
+        let id = id.map(<[u8; 16]>::try_from).transpose().map_err(|_| RecordError::Length)?;
         Ok(OffsetValue {
             offset,
             leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),

@@ -77,7 +77,10 @@ fn an_offset_is_written_and_read_in_every_version() {
         OffsetValue { topic_id: Some(TopicId::from_bytes(*b"sixteen bytes id")), ..value.clone() };
     let tagged =
         bytes![4i16, value.offset, 9i32, 3u8, "md", now, 1u8, 0u8, 16u8, "sixteen bytes id"];
-    assert_eq!(with_id.store(), tagged);
+    let trailing = [&v3[..], b"sixteen bytes id"].concat();
+    assert_eq!(with_id.store(), trailing);
+    assert_eq!(OffsetValue::load(&trailing).as_ref(), Ok(&with_id));
+    assert_eq!(OffsetValue::load(&trailing[..v3.len() + 15]), Err(RecordError::Length));
     for (bytes, expected) in [
         (tagged, &with_id),
         (bytes![0i16].into_iter().chain(short.clone()).collect(), &without_epoch),

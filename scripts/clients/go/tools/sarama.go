@@ -64,8 +64,7 @@ func kafkaExporter(client sarama.Client, admin sarama.ClusterAdmin) {
 	})
 }
 
-// Burrow reads offsets up to version 4, and groups up to version 3 (its kafka_client.go of October 2025).
-// kmsg decodes them here, as in kminion.
+// Burrow knows the versions up to 3 of both kinds of value. kmsg decodes them here, as in kminion.
 func burrow(client sarama.Client) {
 	messages, consumer := make(chan *sarama.ConsumerMessage, 1000), must(sarama.NewConsumerFromClient(client))
 	for _, at := range must(client.Partitions("__consumer_offsets")) {
@@ -77,8 +76,8 @@ func burrow(client sarama.Client) {
 			}
 		}()
 	}
-	commits, owner, versions := map[string]int64{}, "", map[string]bool{}
-	want := "map[billing/orders/0:4 billing/orders/1:4 billing/orders/2:4] biller /127.0.0.1 3 map[group3:true offset4:true]"
+	commits, owner, versions := map[string]int64{}, "", map[int16]bool{}
+	want := "map[billing/orders/0:4 billing/orders/1:4 billing/orders/2:4] biller /127.0.0.1 3 map[3:true]"
 	sees("Burrow: commits and owners from __consumer_offsets", want, func() []any {
 		for len(messages) > 0 {
 			switch message := <-messages; message.Key[1] {
@@ -86,14 +85,14 @@ func burrow(client sarama.Client) {
 				key, value := kmsg.NewOffsetCommitKey(), kmsg.NewOffsetCommitValue()
 				check(key.ReadFrom(message.Key))
 				check(value.ReadFrom(message.Value))
-				versions[fmt.Sprint("offset", value.Version)] = true
+				versions[value.Version] = true
 				if time.Since(time.UnixMilli(value.CommitTimestamp)).Abs() < time.Hour {
 					commits[fmt.Sprint(key.Group, "/", key.Topic, "/", key.Partition)] = value.Offset
 				}
 			case 2:
 				value, assigned := kmsg.NewGroupMetadataValue(), kmsg.NewConsumerMemberAssignment()
 				check(value.ReadFrom(message.Value))
-				versions[fmt.Sprint("group", value.Version)] = true
+				versions[value.Version] = true
 				for _, member := range value.Members {
 					check(assigned.ReadFrom(member.Assignment))
 					owner = fmt.Sprint(member.ClientID, " ", member.ClientHost, " ", len(assigned.Topics[0].Partitions))
