@@ -13,7 +13,7 @@ use std::ops::{ControlFlow, Deref};
 
 use zerocopy::IntoBytes;
 
-use super::compress::{Inflate, foreign, lacks_size};
+use super::compress::{Inflate, foreign, size_fault};
 use super::records::{Cursor, Entry, RecordFault, Strict, WalkError, walk};
 use super::{
     Batch, Codec, Compression, Header, Producer, ShapeError, Stamp, TimestampType, stamp,
@@ -490,8 +490,9 @@ fn check_records(
                             why: "bytes follow the first member",
                         });
                     }
-                    if walked.is_ok() && lacks_size(codec, batch.payload(), max - source.left()) {
-                        let why = "it inflates to over 33 MB, and does not state its size";
+                    if walked.is_ok()
+                        && let Some(why) = size_fault(codec, batch.payload(), max - source.left())
+                    {
                         return Err(BatchError::Foreign { codec, why });
                     }
                     walked

@@ -288,24 +288,64 @@ pub(super) fn foreign(codec: Codec, bytes: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// Whether librdkafka may be unable to read these compressed bytes, which inflate to so many.
-pub(super) fn lacks_size(codec: Codec, bytes: &[u8], inflated: u64) -> bool {
-    codec == Codec::Zstd
-        && inflated > UNSIZED_BYTES_MAX
-        && zstd::zstd_safe::get_frame_content_size(bytes).ok().flatten() != Some(inflated)
+/// Why librdkafka may be unable to read these compressed bytes, which inflate to so many.
+pub(super) fn size_fault(codec: Codec, bytes: &[u8], inflated: u64) -> Option<&'static str> {
+    if codec != Codec::Zstd {
+        return None;
+    }
+    let is_one_frame = zstd::zstd_safe::find_frame_compressed_size(bytes) == Ok(bytes.len());
+    match zstd::zstd_safe::get_frame_content_size(bytes) {
+        Ok(Some(stated)) if stated == inflated => None,
+        Ok(Some(_)) | Err(_) if is_one_frame => Some("the frame states a wrong size"),
+        _ if inflated > UNSIZED_BYTES_MAX => {
+            Some("it inflates to over 33 MB, and does not state its size")
+        }
+        _ => None,
+    }
 }
 
-/// Refuses frames from before zstd 0.8, which only the C library reads. The decoder reports damage.
-fn zstd_fault(mut bytes: &[u8]) -> Result<(), &'static str> {
-    loop {
+/// Refuses what only some of zstd's decoders read. Ringbolt and Java use the streaming decoder, and
+/// librdkafka uses the stricter one for whole buffers. The decoder reports all other damage.
+fn zstd_fault(all: &[u8]) -> Result<(), &'static str> {
+    let mut bytes = all;
+    while !bytes.is_empty() {
         if let [0x1e..=0x27, 0xb5, 0x2f, 0xfd, ..] = bytes {
             return Err("a frame has a format from before RFC 8878");
         }
-        match zstd::zstd_safe::find_frame_compressed_size(bytes) {
-            Ok(len) if (1..bytes.len()).contains(&len) => bytes = &bytes[len..],
-            _ => return Ok(()),
+        let len = zstd::zstd_safe::find_frame_compressed_size(bytes).unwrap_or(0);
+        let Some(frame) = bytes.split_off(..len).filter(|_| len > 0) else { break };
+        // Other frames are skippable.
+        let [0x28, 0xb5, 0x2f, 0xfd, flags, rest @ ..] = frame else { continue };
+        // RFC 8878 §3.1.1.1: the window's size, a dictionary's id, the content's size.
+        let is_single_segment = usize::from(flags >> 5 & 1);
+        let size_bytes = [is_single_segment, 2, 4, 8][usize::from(flags >> 6)];
+        let header = 1 - is_single_segment + [0, 1, 2, 4][usize::from(flags & 3)] + size_bytes;
+        // After an empty last block the streaming decoder does not compare the stated size.
+        // `size_fault` does, if there is only this frame.
+        let ends_empty = zstd_ends_empty(rest.get(header..).unwrap_or_default())?;
+        if ends_empty && size_bytes > 0 && len < all.len() {
+            return Err("one of several frames states its size, and ends with an empty block");
         }
     }
+    Ok(())
+}
+
+/// Walks over the blocks of a frame (RFC 8878 §3.1.1.2), and tells whether the last one is empty.
+fn zstd_ends_empty(mut blocks: &[u8]) -> Result<bool, &'static str> {
+    const REPEATED: u32 = 1;
+    const COMPRESSED: u32 = 2;
+    while let Some(([low, middle, high], rest)) = blocks.split_first_chunk() {
+        let header = u32::from_le_bytes([*low, *middle, *high, 0]);
+        let (is_last, kind, size) = (header & 1 == 1, header >> 1 & 3, (header >> 3) as usize);
+        if kind == COMPRESSED && size == 0 {
+            return Err("a compressed block is empty");
+        }
+        if is_last {
+            return Ok(size == 0);
+        }
+        blocks = rest.get(if kind == REPEATED { 1 } else { size }..).unwrap_or_default();
+    }
+    Ok(false)
 }
 
 /// Walks over the blocks of the one frame that `bytes` must be.

@@ -130,6 +130,46 @@ fn a_huge_zstd_batch_states_its_size() {
     assert!(matches!(check(&sealed(batch), &rules), Err(BatchError::Foreign { .. })));
 }
 
+/// librdkafka inflates a batch in one call, which is stricter than the streaming decoder.
+#[test]
+fn zstd_passes_only_if_one_call_inflates_it() {
+    let records = &golden("none")[HEADER_BYTES..];
+    let block = |kind: usize, size: usize, last: bool, content: &[u8]| {
+        [&(size << 3 | kind << 1 | usize::from(last)).to_le_bytes()[..3], content].concat()
+    };
+    let frames = |content: &[u8]| {
+        let (len, mut all) = (content.len() as u64, Vec::new());
+        let data = |last| block(0, content.len(), last, content);
+        let mut bodies = vec![data(true)];
+        for (kind, byte) in [(0, &[][..]), (1, &[0]), (2, &[])] {
+            bodies.push([block(kind, 0, false, byte), data(true)].concat());
+            bodies.push([data(false), block(kind, 0, true, byte)].concat());
+        }
+        let stated = [len, len + 1, len / 2, 100_000, u64::MAX - 1];
+        let headers = stated.map(|size| [&[0xc0, 0x58][..], &size.to_le_bytes()].concat());
+        for header in headers.iter().chain([&vec![0, 0x58]]) {
+            all.extend(bodies.iter().map(|body| [b"\x28\xb5\x2f\xfd", &header[..], body].concat()));
+        }
+        all
+    };
+    let mut cases: Vec<_> = frames(records).into_iter().map(|it| (it, true)).collect();
+    for cut in [0, 7, records.len()] {
+        let (first, second) = (frames(&records[..cut]), frames(&records[cut..]));
+        for one in &first {
+            cases.extend(second.iter().map(|other| ([&one[..], other].concat(), false)));
+        }
+    }
+    let mut passed = 0;
+    for (payload, is_one_frame) in cases {
+        let batch = with_payload(Codec::Zstd, &payload);
+        let passes = check(&batch, &rules(TimestampType::CreateTime)).is_ok();
+        let inflates = zstd::zstd_safe::decompress(&mut vec![0; 200_000][..], &payload).is_ok();
+        assert!(passes == inflates || inflates && !is_one_frame, "{passes}: {payload:x?}");
+        passed += usize::from(passes);
+    }
+    assert!(passed > 100, "{passed}");
+}
+
 /// Each of these stops Java's readers for ever: `Lz4BlockInputStream` and `SnappyInputStream` throw,
 /// or take an empty block for the end.
 #[test]
