@@ -5,10 +5,11 @@
 //!
 //! The shard's time is divided likewise. After a handler that has kept the shard for long, the next
 //! handler of the same client waits until the shard has looked at its sockets ([`Queues::pace`]).
+//! After a very long one it waits until other clients have had time for a whole exchange.
 //! That holds on the shard of the connection, and on each shard that coordinates for it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -26,6 +27,11 @@ use crate::broker::shares::Tenant;
 
 /// A handler that runs for longer without waiting is slow.
 const RUN_MAX: Duration = Duration::from_micros(200);
+/// A handler that runs for longer stalls the shard. Another client's connection and request take a
+/// dozen turns of the shard, and must not wait for such a handler in each.
+const STALL: Duration = Duration::from_millis(25);
+/// The pause of a client that has stalled the shard.
+const STALL_PAUSE: Duration = Duration::from_millis(5);
 /// Most clients that are remembered as slow.
 const SLOW_MAX: usize = 1_000;
 /// Checking one client's batches may take the shard half of each such period.
@@ -102,8 +108,8 @@ type All = RefCell<BTreeMap<(Tenant, Work), (Turns, usize)>>;
 #[derive(Default)]
 pub struct Queues {
     all: Rc<All>,
-    /// The clients that have had a slow handler, and have not given way since.
-    slow: RefCell<BTreeSet<Tenant>>,
+    /// The clients that have had a slow handler, and have not given way since, with its time.
+    slow: RefCell<BTreeMap<Tenant, Duration>>,
     /// For each client, the time that checking its batches has taken in the period.
     checks: RefCell<BTreeMap<Tenant, Duration>>,
     /// The end of that period.
@@ -144,7 +150,8 @@ impl Queues {
             if slow.len() >= SLOW_MAX {
                 slow.pop_first();
             }
-            slow.insert(tenant);
+            let longest = slow.entry(tenant).or_default();
+            *longest = took.max(*longest);
         }
     }
 
@@ -166,9 +173,12 @@ impl Queues {
 
     /// Waits until the client's next handler may start. Without a slow handler that is at once.
     pub async fn pace(&self, env: &impl Env, tenant: Tenant) {
-        let is_slow = || self.slow.borrow().contains(&tenant);
+        let is_slow = || self.slow.borrow().contains_key(&tenant);
         if is_slow() || self.is_busy(tenant, Work::Pace) {
             let _place = self.enter(tenant, Work::Pace).await;
+            if self.slow.borrow().get(&tenant).is_some_and(|took| *took > STALL) {
+                env.sleep_until(env.now().after(STALL_PAUSE)).await;
+            }
             if is_slow() {
                 // A task that comes from the shard's line has a new budget, so `turn` alone would let the
                 // client's whole crowd run. Two yields, because a caller with a deadline polls twice at once.
@@ -279,6 +289,27 @@ mod tests {
         }
         assert!(!queues.may_check(one, start) && queues.may_check(Tenant::BROKER, start));
         assert!(queues.may_check(one, start.after(PERIOD)));
+    }
+
+    #[test]
+    fn a_client_that_has_stalled_the_shard_pauses_once() {
+        let sim = engine::env::sim::Sim::new(1);
+        let (node, queues) = (sim.node(), Rc::new(Queues::default()));
+        let [one, other] =
+            [1, 2].map(|n| Tenant::of(&Principal::anonymous(), [10, 0, 0, n].into()));
+        let pauses = |tenant| {
+            let (env, queues) = (node.env(), queues.clone());
+            let paced = node.run(async move {
+                let begun = env.now();
+                queues.pace(&env, tenant).await;
+                env.now().since(begun) >= STALL_PAUSE
+            });
+            paced.unwrap()
+        };
+        queues.ran(other, STALL);
+        queues.ran(one, 2 * STALL);
+        queues.ran(one, 2 * RUN_MAX);
+        assert_eq!([other, one, one].map(pauses), [false, true, false]);
     }
 
     #[test]

@@ -38,9 +38,20 @@ impl ConnectionLimits {
         self.overrides.get(&address.to_canonical()).copied().unwrap_or(self.per_ip)
     }
 
-    /// Whether some address has a limit of its own.
+    /// Whether a limit of its own lets some address in.
     pub fn has_overrides(&self) -> bool {
-        !self.overrides.is_empty()
+        self.overrides.values().any(|max| *max > 0)
+    }
+
+    /// If only named addresses get in, those that `file` lets in do so too. An operator who is locked out
+    /// can thus name an address in the broker's file.
+    pub(super) fn keep_open(&mut self, file: &ConnectionLimits) {
+        if self.per_ip == 0 {
+            for (address, max) in &file.overrides {
+                let own = self.overrides.entry(*address).or_default();
+                *own = if *own == 0 { *max } else { *own };
+            }
+        }
     }
 
     /// Refuses limits that let no address in, as Kafka does.

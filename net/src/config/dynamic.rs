@@ -178,6 +178,7 @@ impl Dynamic {
                 tracing::warn!(name, error, "a dynamic setting of the cluster is ignored");
             }
         }
+        config.connections.keep_open(connections);
         // Each change was valid, but together they let nobody in.
         if let Err(error) = config.connections.check() {
             tracing::warn!(error, "the dynamic limits on connections are ignored");
@@ -235,6 +236,21 @@ mod tests {
         let of = ["::ffff:10.0.0.1", "::1", "::2"].map(|ip| limits.max_of(ip.parse().unwrap()));
         assert_eq!((limits.max, limits.rate, of), (9, Some(1.0), [2, 3, 5]));
         assert!(check(connections::OVERRIDES.name, "localhost:1").is_err());
+    }
+
+    #[test]
+    fn dynamic_connection_limits_leave_a_way_in() {
+        let gets_in = |file, overrides| {
+            let mut started = BrokerConfig::default();
+            connections::OVERRIDES.apply(&mut started, file).unwrap();
+            let all = [(connections::PER_IP.name, "0"), (connections::OVERRIDES.name, overrides)];
+            let BrokerConfig { log, engine, connections, .. } = &started;
+            let limits = Dynamic::new(log, engine, connections, given(&[]), given(&all));
+            limits.connections.max_of("10.0.0.1".parse().unwrap()) > 0
+        };
+        assert!(gets_in("", "10.0.0.2:0"), "limits that let nobody in are ignored");
+        assert!(!gets_in("", "10.0.0.2:1"));
+        assert!(gets_in("10.0.0.1:1", "10.0.0.2:1") && gets_in("10.0.0.1:1", "10.0.0.1:0,[::2]:1"));
     }
 
     #[test]

@@ -67,8 +67,8 @@ const QUEUED_MAX: Duration = Duration::from_secs(15);
 const THROTTLE_STEP: Duration = Duration::from_secs(1);
 /// Longest delay that a request waits out after its client has hung up, as one with acks=0 may.
 const ORPHAN_DELAY_MAX: Duration = Duration::from_secs(30);
-/// Longest time that an unread response keeps a deleted segment on its device.
-const DELETED_HOLD_MAX: Duration = Duration::from_secs(10);
+/// An unread response keeps a deleted segment on its device for at least so long, and at most twice that.
+const DELETED_HOLD: Duration = Duration::from_secs(5);
 
 /// The work that is left of a started request.
 enum Pending<E: NetEnv> {
@@ -506,8 +506,9 @@ impl<E: NetEnv> Connection<E> {
         let runs = || answers.iter().flat_map(Outgoing::runs);
         let env = self.shard.env();
         while runs().any(|run| matches!(run, Run::File(_))) {
-            env.sleep_until(env.now().after(DELETED_HOLD_MAX)).await;
+            env.sleep_until(env.now().after(DELETED_HOLD)).await;
             if runs().any(is_deleted) {
+                env.sleep_until(env.now().after(DELETED_HOLD)).await;
                 return Err(End::KeepsDeleted);
             }
         }
