@@ -61,6 +61,10 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     fn is_relayed(_request: &Self::Request) -> bool {
         false
     }
+    /// Whether the machine's shard must have the image with which another shard has checked the request.
+    fn needs_image(_request: &Self::Request) -> bool {
+        false
+    }
     /// The lowest leader epoch in which a machine may answer the request.
     fn epoch_min(_request: &Self::Request) -> i32 {
         0
@@ -247,7 +251,14 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
         shard.env().turn().await;
         return reply;
     }
+    let checked_at = M::needs_image(&request).then(|| shard.0.metadata.image_offset.value());
     let there = async move |shard: &Shard<E>| {
+        let image_offset = &shard.0.metadata.image_offset;
+        if let Some(offset) = checked_at.filter(|offset| *offset > image_offset.value()) {
+            let until = Some(shard.env().now().after(M::topic(shard).commit_max));
+            let reached = deadline::in_time(shard, until, image_offset.reach(offset)).await;
+            reached.and_then(Result::ok).ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+        }
         shard.0.queues.paced(shard.env(), tenant, serve::<E, M>(shard, tenant, id, request)).await
     };
     shard.call(owner, there).answer().await

@@ -60,6 +60,11 @@ impl<E: NetEnv> Hosted<E> for Transactions {
         matches!(request, Request::AddPartitions(_))
     }
 
+    // A partition that the shard does not know yet would count as deleted, and get no marker.
+    fn needs_image(request: &Request) -> bool {
+        matches!(request, Request::AddPartitions(_))
+    }
+
     fn epoch_min(request: &Request) -> i32 {
         let Request::AddPartitions(all) = request else { return 0 };
         all.iter().map(|add| add.coordinator_epoch_min).fold(0, i32::max)
