@@ -5,7 +5,8 @@
 //! from the allowance of its path and host, so slow pages and slow readers keep no probe or scrape
 //! waiting. The liveness probe needs no thread. A connection carries one request.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
@@ -21,7 +22,8 @@ pub mod routes;
 
 pub use message::{Request, Response};
 
-/// Most connections whose request is not whole yet. A new one pushes out the oldest.
+/// Most connections whose request is not whole yet. A new one pushes out the oldest of the host
+/// that has most.
 const WAITING_CLIENTS_MAX: usize = 128;
 /// Most requests in progress for each of [`OWN_ALLOWANCE`], and for all other paths together.
 const REQUESTS_MAX: usize = 12;
@@ -87,17 +89,31 @@ impl Server {
             let client = if is_ready { self.read(client) } else { Some(client) };
             self.waiting.extend(client.filter(|it| until(it.deadline).is_ok()));
         }
-        let (stream, peer) = match self.listener.accept() {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-            accepted => accepted?,
-        };
-        stream.set_nonblocking(true)?;
-        if self.waiting.len() == WAITING_CLIENTS_MAX {
-            self.waiting.pop_front();
+        // Many in one turn, so that a probe does not wait a turn for each connection before it.
+        for _ in 0..WAITING_CLIENTS_MAX / 2 {
+            let (stream, peer) = match self.listener.accept() {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                accepted => accepted?,
+            };
+            stream.set_nonblocking(true)?;
+            if self.waiting.len() == WAITING_CLIENTS_MAX {
+                self.push_out();
+            }
+            let deadline = Instant::now() + TRANSFER_TIME_MAX;
+            self.waiting.push_back(Client { stream, peer, received: Vec::new(), deadline });
         }
-        let deadline = Instant::now() + TRANSFER_TIME_MAX;
-        self.waiting.push_back(Client { stream, peer, received: Vec::new(), deadline });
         Ok(())
+    }
+
+    fn push_out(&mut self) {
+        // Each host's number of connections, and the place of its oldest.
+        let mut hosts = BTreeMap::new();
+        for (at, client) in self.waiting.iter().enumerate() {
+            hosts.entry(host_of(client.peer.ip())).or_insert((0, Reverse(at))).0 += 1;
+        }
+        if let Some((_, Reverse(oldest))) = hosts.into_values().max() {
+            self.waiting.remove(oldest);
+        }
     }
 
     /// Gives the client back if its request is not whole yet.
@@ -213,6 +229,18 @@ mod tests {
         assert!(matches!(idle[0].read(&mut [0]), Ok(0)), "the oldest makes room");
         gate.wait();
         assert!(slow.into_iter().all(|stream| status(stream) == "200"));
+    }
+
+    #[test]
+    fn a_crowd_pushes_out_no_other_host() {
+        let address = serve(([127, 0, 0, 1], 0).into(), |_| Response::text(200, "")).unwrap();
+        let mut other = TcpStream::connect(address).unwrap();
+        const WITHOUT_BODY: &str = "/ HTTP/1.1\r\nContent-Length: 1\r\nRest:";
+        let crowd = (0..WAITING_CLIENTS_MAX).map(|_| ask_from(2, address, WITHOUT_BODY));
+        let _crowd: Vec<_> = crowd.collect();
+        assert_eq!(status(ask_from(3, address, LIVENESS)), "200");
+        other.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+        assert_eq!(status(other), "200");
     }
 
     #[test]

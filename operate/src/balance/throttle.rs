@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use net::config::dynamic::{FOLLOWER_RATE, LEADER_RATE};
+use net::wire::ErrorCode;
 
 use super::layout::Layout;
 use super::plan::Move;
-use crate::admin::{Admin, Alter, Config, Resource, Result, all};
+use crate::admin::{Admin, Alter, Config, Error, Resource, Result, all};
 
 const RATES: [&str; 3] =
     [LEADER_RATE, FOLLOWER_RATE, "replica.alter.log.dirs.io.max.bytes.per.second"];
@@ -77,7 +78,13 @@ pub fn set(admin: &mut Admin, layout: &Layout, wave: &[Move<'_>], rate: u64) -> 
     for (topic, configs) in all(admin.configs_of(&topics, Some(&LISTS))?)? {
         let now = |name| configs.iter().find(|it| it.name == name).map_or("", text);
         let values = [0, 1].map(|at| (LISTS[at], listed(now(LISTS[at]), &lists[&topic][at])));
-        alter(admin, &topic, &values)?;
+        // A topic's owner may have filled its lists. That must not hold up the whole plan.
+        match alter(admin, &topic, &values) {
+            Err(error @ Error::Refused(ErrorCode::InvalidConfig, _)) => {
+                tracing::warn!(%error, "{topic} moves without a throttle");
+            }
+            altered => altered?,
+        }
     }
     Ok(())
 }
