@@ -89,13 +89,14 @@ struct Peer {
     log_start: Offset,
     /// How far it had compacted its log then.
     cleaned: Offset,
-    /// When the replica last reached the log end, or the log end as of its previous fetch.
+    /// When the replica last reached the log end, or the log end as of an earlier fetch.
     caught_up_at: Instant,
     /// The leader has proposed an ISR without it, and it has not caught up since.
     is_late: bool,
     /// The last attempt to add it that the controller refused, because of this replica or another.
     refused: Option<u64>,
-    /// When it last fetched, and this log's end then.
+    /// The time of a fetch, and this log's end then. It stays until the replica has reached that end.
+    /// Kafka takes the previous fetch, but with several in flight a promise may never reach that one's end.
     fetched: Option<(Instant, Offset)>,
     /// A position sent with an older partition epoch predates the (re-)adding of the replica and
     /// does not count.
@@ -380,7 +381,9 @@ impl Leader {
         };
         peer.caught_up_at = peer.caught_up_at.max(caught_up.unwrap_or(Instant::ZERO));
         peer.is_late &= now >= peer.caught_up_at.after(config.lag_max);
-        peer.fetched = Some((now, end));
+        if caught_up.is_some() || peer.fetched.is_none() {
+            peer.fetched = Some((now, end));
+        }
         self.advance();
         Ok(LogMatch::Fits)
     }

@@ -187,3 +187,24 @@ fn a_dead_replica_keeps_no_live_one_out_of_the_isr() {
         assert!((0..3).any(is_acceptable));
     }
 }
+
+/// With fetches in flight, a promise covers less than the log had at the previous one.
+#[test]
+fn a_replica_that_is_always_three_fetches_behind_is_not_late() {
+    let mut two = leader(&[ME, OTHER], 0, 0, 1);
+    promise(&mut two, 0, Some(0), 0);
+    for round in 1..3_000u64 {
+        let now = Instant::from_nanos(round * 10_000_000);
+        two.on_append(Offset::new(round), now);
+        promise(&mut two, round.saturating_sub(3), None, round * 10);
+        assert_eq!(two.ask(now), None, "30 ms behind in round {round}");
+    }
+    // From now on it copies one record of ten.
+    let is_late = |round: u64| {
+        let now = Instant::from_nanos(round * 10_000_000);
+        two.on_append(Offset::new(round), now);
+        promise(&mut two, 2_700 + round / 10, None, round * 10);
+        two.ask(now).is_some()
+    };
+    assert!((3_000..4_200).any(is_late));
+}
