@@ -8,6 +8,7 @@
 //! lost response means a lost connection, which ends the session.
 //!
 //! When a limit cuts a response short, the partitions that got nothing come first in the next one.
+//! A response has only a part of a wide topic, because the follower applies all of it before the next.
 //!
 //! Only cursors that may have data are read: new ones, and those that had batches. A cursor that
 //! found nothing is *calm*. The stream's driver watches its partition and reports changes
@@ -21,6 +22,11 @@ use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 
 use crate::leader::LogMatch;
 use crate::messages::{FetchAsk, FetchFault, FetchPart, Outcome, ReplicaFetch};
+
+/// A response may always read this many partitions of one topic.
+const TOPIC_READS_MIN: usize = 128;
+/// It may read more, so that no topic needs more responses than this.
+const RESPONSES_PER_TOPIC_MAX: usize = 16;
 
 /// One follower's session.
 #[derive(Debug, Clone)]
@@ -229,18 +235,31 @@ impl Stream {
         told
     }
 
-    /// The reads for the response to `seq`: every cursor that is not calm. Skips cursors that a
-    /// newer request positioned, since the follower waits for the newer response.
+    /// The reads for the response to `seq`: the cursors that are not calm, up to each topic's share. Skips
+    /// cursors that a newer request positioned, since the follower waits for the newer response.
     pub fn reads(&self, seq: u64) -> Vec<Read> {
-        let reads = self.turns.values().filter_map(|id| {
-            let cursor = &self.cursors[id];
-            if cursor.placed > seq {
-                return None;
+        let share = TOPIC_READS_MIN.max(self.cursors.len() / RESPONSES_PER_TOPIC_MAX);
+        let (mut reads, mut counts) = (Vec::new(), BTreeMap::new());
+        for id in self.turns.values() {
+            let count = counts.entry(id.topic).or_insert(0);
+            if *count < share
+                && let Some(read) = self.read(*id, seq)
+            {
+                *count += 1;
+                reads.push(read);
             }
-            let Cursor { leader_epoch, told, placed, .. } = *cursor;
-            Some(Read { id: *id, leader_epoch, from: cursor.next?, told, placed })
-        });
-        reads.collect()
+        }
+        reads
+    }
+
+    /// Whether [`Stream::reads`] has any.
+    pub fn has_reads(&self, seq: u64) -> bool {
+        self.turns.values().any(|id| self.read(*id, seq).is_some())
+    }
+
+    fn read(&self, id: TopicPartition, seq: u64) -> Option<Read> {
+        let Cursor { leader_epoch, told, placed, next, .. } = self.cursors[&id];
+        (placed <= seq).then_some(Read { id, leader_epoch, from: next?, told, placed })
     }
 
     /// Records that a partition was read from `from` up to `next`. Returns whether it belongs in

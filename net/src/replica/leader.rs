@@ -269,7 +269,12 @@ impl<E: NetEnv> ReplicaRequest<E> {
             if !parts.is_empty() || superseded || now >= self.until || stopping {
                 return self.encode(parts);
             }
-            self.wait(shard, arrived, self.until.since(now)).await;
+            // A wide topic is read in parts.
+            let has_more = self.session.stream.borrow().has_reads(seq);
+            match has_more {
+                true => shard.env().turn().await,
+                false => self.wait(shard, arrived, self.until.since(now)).await,
+            }
         }
     }
 

@@ -162,3 +162,24 @@ fn what_is_read_while_a_position_is_said_anew_does_not_count() {
     let new = stream.reads(1)[0];
     assert!(stream.on_read(&new, Offset::new(5), head(6)), "the watermark is told yet");
 }
+
+#[test]
+fn a_wide_topic_leaves_room_for_others_and_is_read_to_its_end() {
+    for (width, share) in [(TOPIC_READS_MIN + 1, TOPIC_READS_MIN), (3_200, 200)] {
+        let other = TopicPartition { topic: TopicId::from_bytes([2; 16]), ..id(0) };
+        let wide = (0..width as i32).map(|index| part(index, Some(0)));
+        let parts = wide.chain([FetchPart { id: other, ..part(0, Some(0)) }]).collect();
+        let mut stream = new();
+        fits(&mut stream, &ask(7, 0, parts));
+        let first = stream.reads(0);
+        assert_eq!((first.len(), first[share].id), (share + 1, other));
+        let mut seen = BTreeSet::new();
+        for _ in 0..RESPONSES_PER_TOPIC_MAX {
+            for read in stream.reads(0) {
+                stream.on_read(&read, read.from.plus(1), head(0));
+                seen.insert(read.id);
+            }
+        }
+        assert_eq!(seen.len(), width + 1);
+    }
+}
