@@ -524,7 +524,7 @@ impl Producers {
             let last = match (below, entry.window.last()) {
                 (Some(batch), _) => LastWritten::Ends(batch.last_offset()),
                 (None, Some(_)) => LastWritten::Unknown,
-                (None, None) => LastWritten::Markers(entry.epoch),
+                (None, None) => LastWritten::Markers(entry.epoch, Offset::ZERO),
             };
             (id, last)
         })

@@ -24,6 +24,11 @@ impl Aborts {
         }
     }
 
+    /// The offset of a producer's last marker.
+    pub fn last_marker(&self, id: ProducerId) -> Option<Offset> {
+        self.last.get(&id).copied()
+    }
+
     /// Whether a batch belongs to an aborted transaction.
     pub fn hold(&self, batch: &Batch<'_>) -> bool {
         let attributes = batch.attributes();

@@ -18,8 +18,8 @@ use crate::time::Timestamp;
 pub enum LastWritten {
     /// The batch with this last offset.
     Ends(Offset),
-    /// Control batches of this epoch: the producer wrote nothing else.
-    Markers(ProducerEpoch),
+    /// Control batches of this epoch, from this offset on: the producer wrote nothing with a sequence.
+    Markers(ProducerEpoch, Offset),
     /// Somewhere below the dirty part: all of the producer's batches stay.
     Unknown,
 }
@@ -183,8 +183,9 @@ impl Filter {
         let Some(producer) = batch.producer() else { return false };
         match self.producers.get(&producer.id) {
             Some(LastWritten::Ends(offset)) => batch.last_offset() == *offset,
-            Some(LastWritten::Markers(epoch)) => {
-                batch.attributes().is_control() && producer.epoch == *epoch
+            Some(LastWritten::Markers(epoch, from)) => {
+                let is_late = batch.last_offset() >= *from;
+                batch.attributes().is_control() && producer.epoch == *epoch && is_late
             }
             Some(LastWritten::Unknown) => true,
             None => false,

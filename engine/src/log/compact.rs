@@ -178,6 +178,13 @@ fn timed<E: Env, T>(batch: &Batch<'_>, work: impl FnOnce() -> T) -> (T, u64) {
     (done, begun.map_or(0, |it| (E::processor_time() - it).as_nanos() as u64 / NANOS_PER_BYTE))
 }
 
+/// The last offsets of a producer's data and of its markers.
+#[derive(Default, Clone, Copy)]
+struct Written {
+    data: Option<Offset>,
+    marker: Option<Offset>,
+}
+
 /// The right to compact a log.
 struct Claim<'a, E: Env>(&'a Inner<E>);
 
@@ -304,7 +311,7 @@ impl<E: Env> Round<'_, E> {
         let map = Arc::new(map);
         let hasty = self.log.shared.bounds.has(Mutant::RemoveMarksEarly);
         let retention = self.config.delete_retention_ms;
-        let producers = self.producers(map.known_to(), &written);
+        let producers = self.producers(map.known_to(), &written, &aborts);
         let mut filter = Filter::new(&map, &aborts, self.now, retention, producers)
             .holding(self.tombstones_held)
             .hasty(hasty)
@@ -347,22 +354,29 @@ impl<E: Env> Round<'_, E> {
         self.segments.drain(..count).collect()
     }
 
-    /// Each producer's last batch below `end`. `written` has their last offsets in the dirty part.
+    /// Each producer's last batch below `end`. `written` has their last ones in the dirty part.
     fn producers(
         &self,
         end: Offset,
-        written: &BTreeMap<ProducerId, Offset>,
+        written: &BTreeMap<ProducerId, Written>,
+        aborts: &Aborts,
     ) -> BTreeMap<ProducerId, LastWritten> {
         let state = self.log.state.borrow();
-        let known =
-            state.producers.last_below(end).map(|(id, last)| match (last, written.get(&id)) {
-                (LastWritten::Unknown, Some(&offset)) => (id, LastWritten::Ends(offset)),
-                (last, _) => (id, last),
-            });
+        let known = state.producers.last_below(end).map(|(id, last)| {
+            let Written { data, marker } = written.get(&id).copied().unwrap_or_default();
+            let marker = marker.or(aborts.last_marker(id).filter(|at| *at < end));
+            match last {
+                LastWritten::Unknown => (id, data.map_or(last, LastWritten::Ends)),
+                LastWritten::Markers(epoch, from) => {
+                    (id, LastWritten::Markers(epoch, marker.unwrap_or(from)))
+                }
+                LastWritten::Ends(_) => (id, last),
+            }
+        });
         known.collect()
     }
 
-    /// Reads the dirty part until the map is full. Returns the last offset of each producer that
+    /// Reads the dirty part until the map is full. Returns the last batches of each producer that
     /// the log remembers, within the range that the map covers.
     async fn fill(
         &self,
@@ -370,8 +384,8 @@ impl<E: Env> Round<'_, E> {
         aborts: &Arc<Aborts>,
         dirty: Survey,
         scratch: &mut Scratch,
-    ) -> Result<BTreeMap<ProducerId, Offset>, CompactError> {
-        let mut written = BTreeMap::new();
+    ) -> Result<BTreeMap<ProducerId, Written>, CompactError> {
+        let mut written = BTreeMap::<_, Written>::new();
         for (segment, extent) in self.segments.iter().zip(&self.extents) {
             if extent.end <= dirty.from || extent.base >= dirty.to {
                 continue;
@@ -396,11 +410,14 @@ impl<E: Env> Round<'_, E> {
                 if learnt?.is_err() {
                     return Ok(written);
                 }
-                let id = batch.producer().map(|producer| producer.id);
-                if let Some(id) = id.filter(|_| !batch.attributes().is_control())
-                    && self.log.state.borrow().producers.knows(id)
+                if let Some(producer) = batch.producer()
+                    && self.log.state.borrow().producers.knows(producer.id)
                 {
-                    written.insert(id, batch.last_offset());
+                    let last = written.entry(producer.id).or_default();
+                    match batch.attributes().is_control() {
+                        true => last.marker = Some(batch.last_offset()),
+                        false => last.data = Some(batch.last_offset()),
+                    }
                 }
                 self.take_turn(scratch).await?;
             }

@@ -33,6 +33,11 @@ const WRITE_BACK_BYTES: u64 = 2 << 20;
 /// with the larger step, and 4 ms with this one.
 pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
 
+/// The percentage of a full volume's reserve that markers of open transactions may use beyond their log's share.
+const MARKER_PERCENT: u8 = 25;
+/// The same for other markers.
+const EMPTY_MARKER_PERCENT: u8 = 10;
+
 /// Why batches were not put into their segment.
 pub(super) enum PutError {
     Epochs(TooManyEpochs),
@@ -42,6 +47,23 @@ pub(super) enum PutError {
 impl From<io::Error> for PutError {
     fn from(error: io::Error) -> PutError {
         PutError::Device(error)
+    }
+}
+
+impl<E: Env> State<E> {
+    /// How much of the volume's reserve these batches leave free. Markers may take a little of it, so that
+    /// transactions can end. Those that end no transaction here get less: a client can cause any number.
+    fn reserve_percent<'a>(&self, run: impl Iterator<Item = &'a Checked<'a>>) -> u8 {
+        let mut allowance = EMPTY_MARKER_PERCENT;
+        for batch in run {
+            if !batch.attributes().is_control() {
+                return self.config.reserve_percent;
+            }
+            if batch.producer().is_some_and(|it| self.producers.has_transaction(it.id)) {
+                allowance = MARKER_PERCENT;
+            }
+        }
+        self.config.reserve_percent.saturating_sub(allowance)
     }
 }
 
@@ -98,9 +120,7 @@ impl<E: Env> Inner<E> {
         let (last, at) = run.last().expect("there is a first one");
         let end = at.base_offset.plus(u64::from(last.last_offset_delta()) + 1);
         let file = self.file_to_write(segment)?;
-        // A marker may go further, so that open transactions can end.
-        let are_markers = run.iter().all(|(batch, _)| batch.attributes().is_control());
-        let kept = state.config.reserve_percent / if are_markers { 2 } else { 1 };
+        let kept = state.reserve_percent(run.iter().map(|(batch, _)| *batch));
         if kept > 0 && !self.shared.disk.has_room(&*file, &self.dir, len as u64, kept) {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }

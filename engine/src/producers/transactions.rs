@@ -97,6 +97,11 @@ impl Producers {
         entry.is_some_and(|entry| entry.transaction.is_some() && entry.epoch == epoch)
     }
 
+    /// Whether the producer has an open transaction, in any epoch.
+    pub fn has_transaction(&self, id: ProducerId) -> bool {
+        self.entries.get(&id).is_some_and(|entry| entry.transaction.is_some())
+    }
+
     /// The last stable offset, given that everything below `high_watermark` is committed.
     pub fn last_stable(&self, high_watermark: Offset) -> Offset {
         let Transactions { open, ended, .. } = &self.transactions;

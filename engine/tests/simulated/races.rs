@@ -369,3 +369,79 @@ fn the_round_after_an_unfinished_one_removes_no_marker() {
         assert_eq!(horizon().await, None, "the marker is gone");
     });
 }
+
+/// Appends a marker for a producer that may have no transaction here. Returns whether the log took it.
+fn mark(log: &Log<SimEnv>, id: i64) -> bool {
+    let (id, epoch) = (ProducerId(id), ProducerEpoch(0));
+    let producer = Producer { id, epoch, base_sequence: None };
+    let bytes = BatchBuilder::marker(Marker::Commit, producer, 0, Timestamp(1)).build().unwrap();
+    let ending = Ending { producer: id, epoch, coordinator_epoch: 0, bumped: false };
+    log.append_marker(&check_trusted(&bytes).unwrap(), &ending, LeaderEpoch(0)).is_ok()
+}
+
+/// Begins a transaction as a group coordinator does: without a sequence.
+fn begin_transaction(log: &Log<SimEnv>, id: i64) {
+    let producer = Producer { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence: None };
+    let mut builder = BatchBuilder::new(1 << 20).producer(producer).transactional();
+    let key = Some(&b"offset"[..]);
+    builder.push(&NewRecord { key, value: key, ..NewRecord::default() }).unwrap();
+    log.append(&check_trusted(&builder.build().unwrap()).unwrap(), LeaderEpoch(0)).unwrap();
+}
+
+#[test]
+fn a_producer_that_keeps_its_epoch_leaves_one_marker() {
+    let (compacts, segment_bytes, delete_retention_ms, min_dirty_ppm) = (true, 1_000, 0, 0);
+    let config = LogConfig {
+        compacts,
+        segment_bytes,
+        delete_retention_ms,
+        min_dirty_ppm,
+        ..LogConfig::default()
+    };
+    with_log(config, async |env, log| {
+        let mut markers = 0;
+        for round in 0..8 {
+            for _ in 0..if round < 4 { 100 } else { 0 } {
+                begin_transaction(log, 1);
+                assert!(mark(log, 1));
+            }
+            append(log, env.wall(), 0..200);
+            append(log, env.wall(), 0..200);
+            env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+            log.compact(&mut Cleaner::new(1 << 20), log.end()).await.unwrap().expect("dirty");
+        }
+        let mut from = Offset::ZERO;
+        while from < log.end() {
+            let limit = Limit { bytes_max: 1 << 20, bound: log.end(), at_least_one: true };
+            let chunk = log.read(from, limit).await.unwrap();
+            let all = chunk.slices.iter().flat_map(|slice| batches(slice)).flatten();
+            markers += all.filter(|it| it.attributes().is_control()).count();
+            from = chunk.next;
+        }
+        // The last batch of a segment stays, too.
+        assert!((1..=3).contains(&markers), "{markers} of 400 markers are left");
+    });
+}
+
+#[test]
+fn markers_that_end_nothing_leave_room_for_transactions_and_coordinators() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    node.disk().set_capacity(Some(8 << 20));
+    let env = node.env();
+    node.run(async {
+        let config = LogConfig { reserve_percent: 100, ..LogConfig::default() };
+        let log = open(&env, 0, config, &Shared::new(Bounds::default())).await;
+        env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        let space = node.disk().space();
+        let file = env.open(Path::new("/filler"), Open::Create).expect("it is new");
+        let nearly_all = space.usable_bytes - space.reserved_bytes() - 8_192;
+        file.allocate(0, nearly_all).await.expect("it fits");
+        begin_transaction(&log, 0);
+        let taken = (1..100_000).take_while(|id| mark(&log, *id)).count();
+        assert!(taken > 200, "a producer whose records were refused can abort");
+        assert!(mark(&log, 0), "an open transaction can end");
+        assert!(node.disk().space().usable_bytes > space.reserved_bytes() * 3 / 4);
+    })
+    .expect("it runs");
+}

@@ -143,7 +143,7 @@ fn a_batch_of_which_nothing_stays_goes_or_leaves_its_place() {
 
     use LastWritten::{Ends, Markers, Unknown};
     let ends = |offset| Ends(Offset::new(offset));
-    let (epoch, unknown) = (Markers(ProducerEpoch(3)), Unknown);
+    let (epoch, unknown) = (Markers(ProducerEpoch(3), Offset::ZERO), Unknown);
     for (last, stays) in
         [(ends(101), true), (ends(100), false), (ends(500), false), (epoch, false), (unknown, true)]
     {
@@ -283,7 +283,7 @@ fn a_marker_stays_for_as_long_as_its_data_and_then_until_its_horizon() {
     assert_eq!(left(&mut filter(&map, horizon - 1), &marked, false).unwrap(), marked);
     assert_eq!(left(&mut filter(&map, horizon), &marked, false), None);
     // Its producer wrote nothing since: the epoch has to be known.
-    let last = LastWritten::Markers(ProducerEpoch(3));
+    let last = LastWritten::Markers(ProducerEpoch(3), Offset::ZERO);
     let producers = BTreeMap::from([(ProducerId(4), last)]);
     let mut needed = Filter::new(&map, &NONE, Timestamp(horizon), RETENTION, producers);
     let empty = left(&mut needed, &marked, false).unwrap();
