@@ -61,14 +61,13 @@ pub(super) fn end(
         true => Some(end.new_id.ok_or(Fault::NeedsProducerId)?),
         false => None,
     };
-    let updated = known.after(wall);
     let decided = Transaction {
         producer: if bumps { known.producer.next() } else { known.producer },
         previous_id: None,
         next_id,
         state: if end.commit { State::PrepareCommit } else { State::PrepareAbort },
-        updated,
-        started: if known.state == State::Ongoing { known.started } else { Some(updated) },
+        updated: known.after(wall),
+        started: if known.state == State::Ongoing { known.started } else { Some(wall) },
         bumped: bumps,
         ..(**known).clone()
     };

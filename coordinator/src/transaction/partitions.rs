@@ -69,11 +69,10 @@ fn add_one(
         return Ok(Missing::new());
     }
     let begins = known.state != State::Ongoing;
-    let updated = known.after(seen.at.wall);
     let mut grown = Transaction {
         state: State::Ongoing,
-        updated,
-        started: if begins { Some(updated) } else { known.started },
+        updated: known.after(seen.at.wall),
+        started: if begins { Some(seen.at.wall) } else { known.started },
         previous_id: None,
         bumped: false,
         ..(**known).clone()

@@ -303,7 +303,8 @@ fn several_transactions_in_one_request_do_not_mix() {
 #[test]
 fn transactions_are_described_and_listed() {
     let mut t = alone();
-    let me = t.init(None).unwrap();
+    // Each change is a millisecond after the one before, but a start is what the clock says.
+    let me = (0..2_000).map(|_| t.init(None).unwrap()).last().unwrap();
     t.pass_ms(500);
     t.add(me, &[2, 0]).unwrap();
     t.pass_ms(1_000);
