@@ -118,7 +118,7 @@ impl RequestContext<'_> {
         let quota = self.policy.image.borrow().cluster().quotas().find(user, client, kind)?;
         let owner = (kind as u8, quota.by_user.then_some(user), quota.by_client.then_some(client));
         let burst = if kind == Kind::ControllerMutations { MUTATIONS_BURST } else { BURST };
-        let meter = Meter::new(owner, quota.value, burst);
+        let meter = Meter::new(owner, quota.value, burst).used_by(self.tenant());
         Some(if quota.by_client { meter.among((kind as u8, self.tenant())) } else { meter })
     }
 

@@ -6,6 +6,9 @@
 //! A counter is the time at which all charges so far are paid off at the quota's rate (the generic cell
 //! rate algorithm, ITU-T I.371). Kafka averages over eleven windows of a second instead, which lets a
 //! client alternate between long bursts and long pauses.
+//!
+//! Several tenants may share a counter. One of them can leave the others a debt of [`SHARED_DEBT_MAX`] at most,
+//! and pays the rest alone.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,6 +21,8 @@ use engine::time::Instant;
 /// Most counters of single clients. Beyond that, new clients share a counter with their [group](Meter::among).
 /// Beyond twice as many, all new clients with the same rate share one.
 const COUNTERS_MAX: usize = 100_000;
+/// Longest pause that a tenant can leave behind for others: the time that Kafka's windows cover.
+const SHARED_DEBT_MAX: Duration = Duration::from_secs(11);
 /// How often counters that are paid off are removed.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
@@ -26,6 +31,8 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 pub struct Meter {
     key: u64,
     group: u64,
+    /// The counter for the sender's own debt, if others may use this meter too.
+    sender: Option<u64>,
     /// Units that the client may use in a second; above zero.
     pub per_second: f64,
     burst: Duration,
@@ -35,12 +42,17 @@ impl Meter {
     /// The meter of `owner`, which may be ahead of its rate by `burst`. A changed rate starts a new counter.
     pub fn new(owner: impl Hash, per_second: f64, burst: Duration) -> Meter {
         let key = key(owner, per_second);
-        Meter { key, group: key, per_second, burst }
+        Meter { key, group: key, sender: None, per_second, burst }
     }
 
     /// Its owner is one of any number that `group` can invent. Only that group pays for doing so.
     pub fn among(self, group: impl Hash) -> Meter {
         Meter { group: key(group, self.per_second), ..self }
+    }
+
+    /// The meter as `tenant` uses it, who may be one of several.
+    pub fn used_by(self, tenant: impl Hash) -> Meter {
+        Meter { sender: Some(key((self.key, tenant), self.per_second)), ..self }
     }
 }
 
@@ -81,9 +93,17 @@ impl Usage {
         let keys = [(meter.key, COUNTERS_MAX), (meter.group, 2 * COUNTERS_MAX)].into_iter();
         let mut open = keys.filter(|(key, max)| paid_at.len() < *max || paid_at.contains_key(key));
         let key = open.next().map_or(meter.per_second.to_bits(), |(key, _)| key);
-        let at = paid_at.entry(key).or_default();
+        let has_room = paid_at.len() < 2 * COUNTERS_MAX;
+        let own = meter.sender.and_then(|sender| paid_at.get(&sender)).copied();
+        let shared = paid_at.entry(key).or_default();
         let cost = Duration::try_from_secs_f64(units / meter.per_second).unwrap_or(Duration::MAX);
-        *at = now.max(*at).after(cost);
+        *shared = now.max(*shared).after(cost);
+        let at = own.map_or(*shared, |own| own.after(cost).max(*shared));
+        let most = now.after(meter.burst + SHARED_DEBT_MAX);
+        if let Some(sender) = meter.sender.filter(|_| own.is_some() || has_room && at > most) {
+            *shared = most.min(*shared);
+            paid_at.insert(sender, at);
+        }
         at.since(now.after(meter.burst))
     }
 
@@ -129,6 +149,21 @@ mod tests {
         assert_eq!(usage.charge(Meter::new("bob", 100.0, SECOND), 1.0, at(0)), Duration::ZERO);
         assert_eq!(usage.charge(meter, 0.0, at(2)), SECOND);
         assert_eq!(usage.charge(meter, 200.0, at(1_000)), SECOND, "idle time is not saved up");
+    }
+
+    #[test]
+    fn a_tenant_pays_its_large_debt_alone() {
+        let usage = Usage::default();
+        let charge = |tenant: &str, units, seconds| {
+            let meter = Meter::new("billing", 100.0, SECOND).used_by(tenant);
+            usage.charge(meter, units, Instant::ZERO.after(SECOND * seconds))
+        };
+        assert_eq!(charge("bob", 300.0, 0), 2 * SECOND);
+        assert_eq!(charge("eve", 0.0, 0), 2 * SECOND, "a small debt is shared");
+        assert_eq!(charge("eve", 9_800.0, 0), 100 * SECOND);
+        assert_eq!(charge("bob", 0.0, 0), SHARED_DEBT_MAX);
+        assert_eq!(charge("bob", 100.0, 12), Duration::ZERO);
+        assert_eq!(charge("eve", 100.0, 12), 89 * SECOND);
     }
 
     #[test]
