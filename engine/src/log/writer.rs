@@ -33,10 +33,11 @@ const WRITE_BACK_BYTES: u64 = 2 << 20;
 /// with the larger step, and 4 ms with this one.
 pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
 
-/// The percentage of a full volume's reserve that markers of open transactions may use beyond their log's share.
-const MARKER_PERCENT: u8 = 25;
-/// The same for other markers.
-const EMPTY_MARKER_PERCENT: u8 = 10;
+/// Markers of open transactions leave this percentage of what their log's records leave of a volume's reserve.
+/// It is below the coordinators' half, so that offset commits cannot keep a transaction from ending.
+const MARKER_PERCENT: u16 = 40;
+/// The same for other markers. It is above the coordinators' half, because a client can cause any number.
+const EMPTY_MARKER_PERCENT: u16 = 60;
 
 /// Why batches were not put into their segment.
 pub(super) enum PutError {
@@ -51,19 +52,18 @@ impl From<io::Error> for PutError {
 }
 
 impl<E: Env> State<E> {
-    /// How much of the volume's reserve these batches leave free. Markers may take a little of it, so that
-    /// transactions can end. Those that end no transaction here get less: a client can cause any number.
+    /// How much of the volume's reserve these batches leave free, in percent.
     fn reserve_percent<'a>(&self, run: impl Iterator<Item = &'a Checked<'a>>) -> u8 {
-        let mut allowance = EMPTY_MARKER_PERCENT;
+        let mut share = EMPTY_MARKER_PERCENT;
         for batch in run {
             if !batch.attributes().is_control() {
                 return self.config.reserve_percent;
             }
             if batch.producer().is_some_and(|it| self.producers.has_transaction(it.id)) {
-                allowance = MARKER_PERCENT;
+                share = MARKER_PERCENT;
             }
         }
-        self.config.reserve_percent.saturating_sub(allowance)
+        (u16::from(self.config.reserve_percent) * share / 100) as u8
     }
 }
 

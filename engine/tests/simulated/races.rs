@@ -440,8 +440,11 @@ fn markers_that_end_nothing_leave_room_for_transactions_and_coordinators() {
         begin_transaction(&log, 0);
         let taken = (1..100_000).take_while(|id| mark(&log, *id)).count();
         assert!(taken > 200, "a producer whose records were refused can abort");
-        assert!(mark(&log, 0), "an open transaction can end");
-        assert!(node.disk().space().usable_bytes > space.reserved_bytes() * 3 / 4);
+        let left = node.disk().space().usable_bytes;
+        assert!(left > space.reserved_bytes() * 55 / 100, "the coordinators have room");
+        let commits = env.open(Path::new("/commits"), Open::Create).expect("it is new");
+        commits.allocate(0, left - space.reserved_bytes() / 2).await.expect("it fits");
+        assert!(mark(&log, 0), "an open transaction can end when they have used it");
     })
     .expect("it runs");
 }
