@@ -31,6 +31,8 @@ use crate::wire::{ErrorCode, Outgoing, encode_response};
 
 /// How often all partitions of a stream are checked, even without a notification.
 const LOOK_AT_ALL: Duration = Duration::from_secs(5);
+/// How often a stream that is too busy to wait renews its waits on other shards.
+const POST_EVERY: Duration = Duration::from_millis(10);
 
 /// One follower's stream. A connection has only one: a follower that begins another stream, or has
 /// registered again, reconnects.
@@ -50,6 +52,8 @@ pub struct Session<E: NetEnv> {
     parked: RefCell<BTreeMap<usize, Parked<E>>>,
     /// When all partitions were last checked. Retention wakes no task when it moves a start.
     looked_at_all: Cell<Instant>,
+    /// When the waits were last sent to the other shards.
+    posted_at: Cell<Instant>,
 }
 
 /// The waits on another shard, and the call that waits there. `None`: waits were added since the
@@ -114,6 +118,7 @@ impl<E: NetEnv> Session<E> {
                 ready_set: RefCell::default(),
                 parked: RefCell::default(),
                 looked_at_all: Cell::new(now),
+                posted_at: Cell::new(now),
             })
         })
     }
@@ -131,7 +136,19 @@ impl<E: NetEnv> Session<E> {
         let none = || Parked { waits: BTreeMap::new(), call: None };
         let parked = parked.entry(owner).or_insert_with(none);
         if parked.waits.insert(wait.id, wait) != Some(wait) {
-            parked.call = None;
+            // An answered call stays: it stirs all waits.
+            parked.call.take_if(|call| !call.is_answered());
+        }
+    }
+
+    /// Sends each other shard its waits, unless it has them already.
+    fn post(&self, shard: &Shard<E>, wait_max: Duration) {
+        self.posted_at.set(shard.env().now());
+        for (owner, parked) in &mut *self.parked.borrow_mut() {
+            parked.call.get_or_insert_with(|| {
+                let waits: Vec<_> = parked.waits.values().copied().collect();
+                shard.park(*owner, async move |shard| grew(shard, &waits, wait_max).await)
+            });
         }
     }
 
@@ -267,6 +284,9 @@ impl<E: NetEnv> ReplicaRequest<E> {
             let now = shard.env().now();
             let stopping = shard.0.phase.stopping.value() > 0;
             if !parts.is_empty() || superseded || now >= self.until || stopping {
+                if !parts.is_empty() && now >= self.session.posted_at.get().after(POST_EVERY) {
+                    self.session.post(shard, LOOK_AT_ALL);
+                }
                 return self.encode(parts);
             }
             // A wide topic is read in parts.
@@ -296,7 +316,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
         for read in reads {
             shares.entry(shard.owner(read.id)).or_default().push(read);
         }
-        let share_bytes = self.bytes_max / shares.len().max(1);
+        let share_bytes = (self.bytes_max / shares.len().max(1)).max(1);
         let call = |reads: Vec<Read>| ReplicaRead {
             replica: self.session.follower,
             reads,
@@ -359,12 +379,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
     /// Waits until one of the partitions has news, another request has come, or the time is up.
     async fn wait(&self, shard: &Shard<E>, arrived: u64, wait_max: Duration) {
         let session = &self.session;
-        for (owner, parked) in &mut *session.parked.borrow_mut() {
-            parked.call.get_or_insert_with(|| {
-                let waits: Vec<_> = parked.waits.values().copied().collect();
-                shard.park(*owner, async move |shard| grew(shard, &waits, wait_max).await)
-            });
-        }
+        session.post(shard, wait_max);
         let elsewhere = std::future::poll_fn(|cx| {
             let mut parked = session.parked.borrow_mut();
             let mut calls = parked.values_mut().filter_map(|parked| parked.call.as_mut());
