@@ -8,7 +8,7 @@
 //! client alternate between long bursts and long pauses.
 //!
 //! Several tenants may share a counter. One of them can leave the others a debt of [`SHARED_DEBT_MAX`] at most,
-//! and pays the rest alone.
+//! and pays the rest alone. The price: tenants pay such debts at the same time, so together they can exceed the quota.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -93,15 +93,16 @@ impl Usage {
         let keys = [(meter.key, COUNTERS_MAX), (meter.group, 2 * COUNTERS_MAX)].into_iter();
         let mut open = keys.filter(|(key, max)| paid_at.len() < *max || paid_at.contains_key(key));
         let key = open.next().map_or(meter.per_second.to_bits(), |(key, _)| key);
-        let has_room = paid_at.len() < 2 * COUNTERS_MAX;
+        let has_room = paid_at.len() < COUNTERS_MAX;
         let own = meter.sender.and_then(|sender| paid_at.get(&sender)).copied();
         let shared = paid_at.entry(key).or_default();
         let cost = Duration::try_from_secs_f64(units / meter.per_second).unwrap_or(Duration::MAX);
-        *shared = now.max(*shared).after(cost);
+        let before = *shared;
+        *shared = now.max(before).after(cost);
         let at = own.map_or(*shared, |own| own.after(cost).max(*shared));
         let most = now.after(meter.burst + SHARED_DEBT_MAX);
         if let Some(sender) = meter.sender.filter(|_| own.is_some() || has_room && at > most) {
-            *shared = most.min(*shared);
+            *shared = most.max(before).min(*shared);
             paid_at.insert(sender, at);
         }
         at.since(now.after(meter.burst))
