@@ -7,7 +7,7 @@
 //! rate algorithm, ITU-T I.371). Kafka averages over eleven windows of a second instead, which lets a
 //! client alternate between long bursts and long pauses.
 //!
-//! Several tenants may share a counter. One of them can leave the others a debt of [`SHARED_DEBT_MAX`] at most,
+//! Several tenants may share a counter. One of them can leave the others a debt of 11 s at most,
 //! and pays the rest alone. The price: tenants pay such debts at the same time, so together they can exceed the quota.
 
 use std::collections::BTreeMap;
