@@ -267,6 +267,17 @@ fn a_move_keeps_few_segments_open() {
     .expect("it runs");
 }
 
+/// Small segments, of which every round removes all that it may.
+fn eagerly_compacted() -> LogConfig {
+    LogConfig {
+        compacts: true,
+        segment_bytes: 1_000,
+        delete_retention_ms: 0,
+        min_dirty_ppm: 0,
+        ..LogConfig::default()
+    }
+}
+
 /// Runs `case` on one log with a journal.
 fn with_log(config: LogConfig, case: impl AsyncFnOnce(&SimEnv, &Log<SimEnv>)) {
     let sim = Sim::new(1);
@@ -277,15 +288,7 @@ fn with_log(config: LogConfig, case: impl AsyncFnOnce(&SimEnv, &Log<SimEnv>)) {
 
 #[test]
 fn a_marker_that_compaction_removes_during_a_read_commits_nothing() {
-    let (compacts, segment_bytes, delete_retention_ms, min_dirty_ppm) = (true, 1_000, 0, 0);
-    let config = LogConfig {
-        compacts,
-        segment_bytes,
-        delete_retention_ms,
-        min_dirty_ppm,
-        ..LogConfig::default()
-    };
-    with_log(config, async |env, log| {
+    with_log(eagerly_compacted(), async |env, log| {
         abort(log, ProducerId(1));
         let rounds = async {
             for _ in 0..4 {
@@ -328,15 +331,7 @@ fn a_shorter_flush_interval_does_not_wait_for_the_longer_one() {
 
 #[test]
 fn the_round_after_an_unfinished_one_removes_no_marker() {
-    let (compacts, segment_bytes, delete_retention_ms, min_dirty_ppm) = (true, 1_000, 0, 0);
-    let config = LogConfig {
-        compacts,
-        segment_bytes,
-        delete_retention_ms,
-        min_dirty_ppm,
-        ..LogConfig::default()
-    };
-    with_log(config, async |env, log| {
+    with_log(eagerly_compacted(), async |env, log| {
         abort(log, ProducerId(1));
         let limit = Limit { bytes_max: 1, bound: log.end(), at_least_one: true };
         let horizon = async || {
@@ -390,15 +385,7 @@ fn begin_transaction(log: &Log<SimEnv>, id: i64) {
 
 #[test]
 fn a_producer_that_keeps_its_epoch_leaves_one_marker() {
-    let (compacts, segment_bytes, delete_retention_ms, min_dirty_ppm) = (true, 1_000, 0, 0);
-    let config = LogConfig {
-        compacts,
-        segment_bytes,
-        delete_retention_ms,
-        min_dirty_ppm,
-        ..LogConfig::default()
-    };
-    with_log(config, async |env, log| {
+    with_log(eagerly_compacted(), async |env, log| {
         let mut markers = 0;
         for round in 0..8 {
             for _ in 0..if round < 4 { 100 } else { 0 } {
