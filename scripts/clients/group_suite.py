@@ -9,6 +9,7 @@ stays the same process. With several of them members are made of each in turn.
 import argparse
 import json
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -162,7 +163,13 @@ class Suite:
             except subprocess.TimeoutExpired:
                 raise Refused(f"{m.name} does not close") from None
             if status:
-                raise Refused(f"{m.name} ended with {status}")
+                raise Refused(f"{m.name} ended with {status}: {self.last_error(m)}")
+
+    def last_error(self, member):
+        """The last line of its log that names an error. CI shows the line of a failure, and little else."""
+        with open(f"{self.out}/{member.name}.log") as log:
+            errors = [line.strip() for line in log if re.match(r"\S.*(Error|Exception|panic).*: ", line)]
+        return errors[-1] if errors else "its log names no error"
 
     def refresh(self):
         for m in self.members:
@@ -178,7 +185,7 @@ class Suite:
             for m in self.members:
                 status = self.processes[m.name].poll()
                 if status is not None and not m.killed and not m.closed:
-                    raise Refused(f"{m.name} ended with {status} while waiting until {what}")
+                    raise Refused(f"{m.name} ended with {status} while waiting until {what}: {self.last_error(m)}")
             if time.monotonic() > deadline:
                 state = {m.name: sorted(m.owned) for m in self.members if not m.closed and not m.killed}
                 raise Refused(f"not within {patience} s: {what}; they have {state}")

@@ -75,4 +75,6 @@ while (!stopped) {
   }
 }
 member.closing()
+// 2.12 waits a second before it repeats a join that a rebalance cut short. A close in that second ends the join with an error event.
+consumer.on('error', error => member.complain('close', error))
 await consumer.close(true)
