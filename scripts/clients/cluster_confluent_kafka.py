@@ -42,6 +42,10 @@ class Confluent(Workload):
             if error is not None:
                 op, fields = "fail" if error.code() in NEVER_SENT else "info", {}
                 self.fatal |= error.fatal()
+            elif message.offset() is None:
+                # Kafka allows that, and Ringbolt avoids it (net/src/api/refusals.rs). scripts/chaos looks for the line.
+                self.complain("delivered without an offset", value.rstrip("."))
+                fields = {}
             self.counts[op] += 1
             self.history.write(op, name, self.topic, partition=partition, value=value, **fields)
 
