@@ -92,6 +92,8 @@ pub struct Setup {
     identities: bool,
     /// A client deletes records. No seed draws that.
     deletions: bool,
+    /// Brokers have different numbers of shards, and another number after each start. No seed draws that.
+    uneven: bool,
     mutant: Option<Mutant>,
     is_shown: bool,
 }
@@ -152,6 +154,12 @@ fn a_cluster_keeps_its_promises() {
 fn deleted_records_stay_deleted() {
     let setup = Setup { deletions: true, ..Setup::default() };
     assert_mean(&run_seeds(setup, 6, &[49]), "deletions", 20.0, |run| Some(run.deletions));
+}
+
+#[test]
+fn shards_may_be_uneven_and_change() {
+    let runs = run_seeds(Setup { uneven: true, ..Setup::default() }, 12, &[]);
+    assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
 }
 
 #[test]

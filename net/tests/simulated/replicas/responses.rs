@@ -1,4 +1,4 @@
-//! The size of a leader's responses to a follower.
+//! The size of a leader's responses to a follower, and who gets into them.
 
 use super::*;
 
@@ -41,5 +41,32 @@ fn a_full_response_takes_no_batch_of_a_further_shard() {
             counts.insert(response.topics.first().map_or(0, |topic| topic.partitions.len()));
         }
         assert_eq!(counts, [1, 2].into());
+    });
+}
+
+#[test]
+fn a_stream_that_never_waits_still_sees_the_partitions_of_other_shards() {
+    each_seed(4, |seed| {
+        // Each follower has one stream, which spans all shards of the leader.
+        let world = World::with_shards(seed, [3, 1, 1], |_| ());
+        world.sim.run_until(async {
+            let ids = world.create(24).await;
+            world.settle(&ids).await;
+            let [leader, follower, _] = BROKERS;
+            let led =
+                Vec::from_iter(ids.into_iter().filter(|id| world.leader(*id) == Some(leader)));
+            world.net.set_rate(world.machine(leader), world.machine(follower), 1_000_000);
+            let end = |broker, id| world.partition(broker, id).expect("it is open").log().end();
+            let mut link = world.connect(leader, CLIENTS).await;
+            // A backlog of four seconds.
+            for _ in 0..400 {
+                world.produce(&mut link, led[0], 1, &[7; 10_000]).await.expect("it is taken");
+            }
+            for &id in led[1..].iter().chain(&led[1..]) {
+                world.produce(&mut link, id, 1, b"small").await.expect("it is taken");
+                world.until("it is copied", || end(follower, id) == end(leader, id)).await;
+                assert!(end(follower, led[0]) < end(leader, led[0]), "{id} waited for the backlog");
+            }
+        });
     });
 }

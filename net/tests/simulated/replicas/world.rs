@@ -1,4 +1,4 @@
-//! Three brokers of two shards each on a simulated network, with the real controller's decisions in
+//! Three brokers, usually of two shards each, on a simulated network, with the real controller's decisions in
 //! memory: what replication on the wire needs, and nothing else.
 
 use std::cell::{Cell, RefCell};
@@ -40,7 +40,6 @@ use net::transport::link::{Link, ResponseFrame};
 use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
 use net::wire::{ErrorCode, Records, Request as WireRequest};
 
-const SHARDS: usize = 2;
 pub const CLIENTS: u16 = 9_092;
 pub const PEERS: u16 = 9_093;
 /// How long a leader holds an empty fetch. Far longer than anything here may take, so that this
@@ -91,23 +90,30 @@ pub struct World {
     pub topic: Cell<TopicId>,
     lives: Rc<RefCell<BTreeMap<BrokerId, Vec<Shard<SimEnv>>>>>,
     options: Vec<Arc<Options>>,
+    shards: [usize; 3],
     pub sim: Sim,
 }
 
 impl World {
     /// Three running brokers without partitions. `change` modifies the options of each.
     pub fn new(seed: u64, change: impl Fn(&mut Options)) -> World {
+        World::with_shards(seed, [2; 3], change)
+    }
+
+    /// The same, with so many shards on each broker.
+    pub fn with_shards(seed: u64, shards: [usize; 3], change: impl Fn(&mut Options)) -> World {
         let sim = Sim::new(seed);
         let machines: Vec<Node> = (0..3).map(|_| sim.node()).collect();
         let cluster = ClusterId::random([seed, 1]);
         let options = machines.iter().zip(1..).map(|(machine, id)| {
-            let mut options = options(machine, BrokerId(id), &cluster);
+            let mut options = options(machine, BrokerId(id), &cluster, shards[id as usize - 1]);
             change(&mut options);
             Arc::new(options)
         });
         let world = World {
             net: SimNet::of(sim.executor()),
             options: options.collect(),
+            shards,
             machines,
             env: sim.node().env(),
             decider: Rc::new(Decider {
@@ -146,17 +152,18 @@ impl World {
     pub fn begin_with(&self, id: BrokerId, dirs: LogDirs) {
         let (machine, options) = (self.machine(id), &self.options[id.0 as usize - 1]);
         let options = Arc::new(Options { dirs: Arc::new(dirs), ..(**options).clone() });
-        let calls = mesh::<SimEnv, _>(SHARDS, LANE_LEN_MAX);
-        let answers = mesh::<SimEnv, _>(SHARDS, LANE_LEN_MAX);
+        let count = self.shards[id.0 as usize - 1];
+        let calls = mesh::<SimEnv, _>(count, LANE_LEN_MAX);
+        let answers = mesh::<SimEnv, _>(count, LANE_LEN_MAX);
         let ends = calls.into_iter().zip(answers).enumerate();
         let shards: Vec<_> = ends
             .map(|(index, (calls, answers))| {
                 let ends = Ends { calls, answers };
-                Shard::new(&machine.env(), index, SHARDS, options.clone(), ends, |_, _| {})
+                Shard::new(&machine.env(), index, count, options.clone(), ends, |_, _| {})
             })
             .collect();
         let [clients, peers] =
-            [CLIENTS, PEERS].map(|port| self.net.bind(machine, port, SHARDS).expect("it is free"));
+            [CLIENTS, PEERS].map(|port| self.net.bind(machine, port, count).expect("it is free"));
         let bindings: Vec<_> = clients
             .into_iter()
             .zip(peers)
@@ -244,7 +251,7 @@ impl World {
     /// Whether a broker knows that it misses no partition.
     pub fn is_whole(&self, broker: BrokerId) -> bool {
         let lives = self.lives.borrow();
-        lives.get(&broker).is_some_and(|shards| shards[0].options().dirs.is_whole(SHARDS))
+        lives.get(&broker).is_some_and(|shards| shards[0].options().dirs.is_whole(shards.len()))
     }
 
     /// The reason why a broker takes its device for failed.
@@ -384,12 +391,12 @@ pub async fn call<'q>(
     link.call(request, version, PATIENCE).await.expect("an answer comes")
 }
 
-fn options(machine: &Node, me: BrokerId, cluster: &ClusterId) -> Options {
+fn options(machine: &Node, me: BrokerId, cluster: &ClusterId, shards: usize) -> Options {
     let own = [("listeners", format!("PLAINTEXT://{}:1", SimNet::address(machine)))];
     let own = own.into_iter().chain([("log.dirs", "/data".to_owned())]);
     let flags = own.map(|(name, value)| ("--test", name, value)).collect();
     let resolved = resolve(Inputs { flags, ..Inputs::default() }).expect("good settings");
-    let mut options = Options::new(resolved, cluster.clone(), SHARDS);
+    let mut options = Options::new(resolved, cluster.clone(), shards);
     let replication = ReplicationConfig {
         fetch_wait_max: WAIT_MAX,
         fetch_bytes_max: 60_000,

@@ -33,8 +33,8 @@ pub const CLIENT_PORT: u16 = 9092;
 pub const PEER_PORT: u16 = 9093;
 /// … and the clients of a controller.
 pub const CONTROL_PORT: u16 = 9090;
-/// Shards of each broker in a cluster of several.
-pub const SHARDS: usize = 2;
+/// Shards of each broker in a cluster of several, unless they are uneven.
+const SHARDS: usize = 2;
 /// The cluster's name.
 const CLUSTER: &str = "simulated";
 
@@ -75,6 +75,8 @@ pub struct Numbers {
     pub single: Option<Limits>,
     /// Whether all listeners authenticate and authorize.
     pub is_secure: bool,
+    /// If set, it decides how many shards, 1 to 4, each life of each broker has.
+    pub uneven: Option<u64>,
     pub mutant: Option<Mutant>,
 }
 
@@ -94,6 +96,7 @@ impl Numbers {
             groups,
             single: None,
             is_secure: false,
+            uneven: None,
             mutant,
         }
     }
@@ -207,7 +210,10 @@ impl Machine {
     }
 
     fn shards(&self) -> usize {
-        self.numbers.single.as_ref().map_or(SHARDS, |limits| limits.shards)
+        let life = self.lives.get() * 7 + self.id as u64;
+        let uneven =
+            self.numbers.uneven.map(|bits| 1 + bits.rotate_left(2 * life as u32) as usize % 4);
+        self.numbers.single.as_ref().map_or(uneven.unwrap_or(SHARDS), |limits| limits.shards)
     }
 
     fn resolved(&self) -> Resolved {
@@ -328,7 +334,7 @@ impl Machine {
         };
         listen(self.client_listener(), CLIENT_PORT, self.shards());
         if self.role != Role::Single {
-            listen("REPLICATION", PEER_PORT, SHARDS);
+            listen("REPLICATION", PEER_PORT, self.shards());
         }
         if self.role.votes() {
             listen("CONTROLLER", CONTROL_PORT, 1);

@@ -164,6 +164,7 @@ impl World {
         let copies = has(&sim.workload(COPY_STREAM), 2) || setup.copies;
         let is_secure = has(&sim.workload(IDENTITY_STREAM), 3) || setup.identities;
         let mut numbers = Numbers::draw(&random, groups.clone(), setup.mutant);
+        numbers.uneven = setup.uneven.then(|| random.below(u64::MAX));
         numbers.single = setup.is_single.then(|| Limits::draw(&random));
         numbers.is_secure = is_secure;
         let roles: Vec<(i32, Role)> = match random.chance(1, 3) {
