@@ -282,7 +282,7 @@ impl<E: NetEnv> Connection<E> {
                 return Ok(());
             }
             self.times.starts.set(Some(self.times.asked.get()));
-            let started = self.start(authentication.client(), frame).await?;
+            let started = self.start(&authentication, frame).await?;
             self.times.starts.set(None);
             let count = self.started.value();
             // The first request is always counted: it shows whether the peer is a follower.

@@ -16,6 +16,8 @@ mod costly;
 mod entries;
 #[path = "wire/frames.rs"]
 mod frames;
+#[path = "simulated/late.rs"]
+mod late;
 #[path = "simulated/long_batches.rs"]
 mod long_batches;
 #[path = "simulated/replicas.rs"]

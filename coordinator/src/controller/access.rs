@@ -40,6 +40,10 @@ const ITERATIONS_MAX: i32 = 16_384;
 const TOKENS_MAX: usize = 10_000;
 /// Most tokens of one owner. Every user may create tokens, and must leave room for the others.
 const OWNER_TOKENS_MAX: usize = 1_000;
+/// Most tokens of one requester, who may act for many owners (KIP-373).
+const REQUESTER_TOKENS_MAX: usize = TOKENS_MAX / 2;
+/// Most bytes of the names in one token.
+const TOKEN_NAMES_BYTES_MAX: usize = 2 << 10;
 /// Most renewers of a token.
 const RENEWERS_MAX: usize = 16;
 
@@ -206,9 +210,13 @@ impl Pending<'_> {
         let tokens = &self.access.tokens;
         limit_names(token.principals())?;
         limit(token.renewers.len(), RENEWERS_MAX, "renewers")?;
+        let bytes = token.principals().map(str::len).sum();
+        limit(bytes, TOKEN_NAMES_BYTES_MAX, "bytes in the names of a delegation token")?;
         limit(tokens.len() + 1, TOKENS_MAX, "delegation tokens")?;
         let owned = tokens.iter().filter(|(_, other)| other.owner == token.owner).count();
         limit(owned + 1, OWNER_TOKENS_MAX, "delegation tokens of one owner")?;
+        let asked = tokens.iter().filter(|(_, other)| other.requester == token.requester).count();
+        limit(asked + 1, REQUESTER_TOKENS_MAX, "delegation tokens of one requester")?;
         self.write(AccessChange::Token(token));
         Ok(())
     }

@@ -210,7 +210,7 @@ impl RequestContext<'_> {
     /// Returns how long the client then has to pause.
     fn charge_trail(&self, bytes: usize) -> Duration {
         let meter = Meter::new((AUDIT_CHANGE, self.tenant()), TRAIL_BYTES_MAX, TRAIL_AHEAD_MAX);
-        self.policy.usage.charge(meter, bytes as f64, self.received_at)
+        self.policy.usage.charge(meter, bytes as f64, self.begun_at)
     }
 
     /// Names come from clients: they stand last, where a long one hides nothing, and cannot start a line.

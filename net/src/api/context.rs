@@ -83,8 +83,8 @@ pub struct RequestContext<'c> {
     pub listener: &'c Listener,
     /// The client's address.
     pub peer: SocketAddr,
-    /// When the last byte of the request arrived.
-    pub received_at: Instant,
+    /// When its handler began. For Produce and Fetch, when the last byte of the request arrived.
+    pub begun_at: Instant,
     pub(super) policy: &'c Policy<'c>,
 }
 
@@ -99,7 +99,7 @@ impl<'c> RequestContext<'c> {
         header: &RequestHeader<'c>,
         client: &'c Client,
         policy: &'c Policy<'c>,
-        received_at: Instant,
+        begun_at: Instant,
     ) -> Self {
         let RequestHeader { api, version, correlation_id, client_id } = *header;
         let Client { listener, peer, principal } = client;
@@ -111,7 +111,7 @@ impl<'c> RequestContext<'c> {
             principal,
             listener,
             peer: *peer,
-            received_at,
+            begun_at,
             policy,
         }
     }

@@ -23,7 +23,7 @@ use engine::wait::Watch;
 use futures_lite::future;
 use replication::Isolation;
 
-use super::context::RequestContext;
+use super::context::{Client, Policy, RequestContext};
 use super::leaders::Leaders;
 use crate::broker::deadline;
 use crate::broker::errors;
@@ -40,7 +40,7 @@ use crate::wire::fetch::{
     AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, ResponsePartition,
     ResponseTopic,
 };
-use crate::wire::{Encoded, ErrorCode, Message, Outgoing, Records, encode_response};
+use crate::wire::{Encoded, ErrorCode, Message, Outgoing, Records, RequestHeader, encode_response};
 
 /// First version whose response names the current leader (KIP-951).
 const LEADERS_VERSION_MIN: i16 = 16;
@@ -60,8 +60,8 @@ const PARTITION_BYTES: usize = size_of::<((Key, Want), Part)>();
 /// A Fetch in progress.
 pub struct Fetch {
     tenant: Tenant,
-    version: i16,
-    correlation_id: i32,
+    /// The request's header, without the client id.
+    header: RequestHeader<'static>,
     max_wait: Duration,
     min_bytes: usize,
     bytes_max: usize,
@@ -69,6 +69,8 @@ pub struct Fetch {
     plan: Result<Plan, (ErrorCode, String)>,
     /// For each partition of the plan, whether the client may read it. Empty without an authorizer.
     allowed: Vec<Result<(), ErrorCode>>,
+    /// The offset of the image that `allowed` goes by.
+    allowed_at: Offset,
 }
 
 /// One partition's outcome.
@@ -107,6 +109,7 @@ pub async fn start<E: NetEnv>(
     request: &FetchRequest<'_>,
     takes: impl Fn(usize) -> bool,
 ) -> Fetch {
+    let allowed_at = shard.image().offset();
     find_session(shard, request).await;
     // A request of a few bytes copies its whole session. Without memory, the client must name all anew.
     if !takes(shard.0.sessions.borrow().partitions(request.session_id) * PARTITION_BYTES) {
@@ -123,15 +126,16 @@ pub async fn start<E: NetEnv>(
         }
     }
     let bytes_max = shard.options().broker.fetch_bytes_max.min(context.quotas().fetch_bytes_max());
+    let RequestContext { api, version, correlation_id, .. } = context;
     Fetch {
         tenant: context.tenant(),
-        version: context.version,
-        correlation_id: context.correlation_id,
+        header: RequestHeader { api, version, correlation_id, client_id: None },
         max_wait: deadline::patience(request.max_wait_ms),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
         isolation: read::isolation(request.isolation_level),
         allowed,
+        allowed_at,
         plan,
     }
 }
@@ -218,7 +222,7 @@ impl Fetch {
     pub async fn finish<E: NetEnv>(
         mut self,
         shard: &Shard<E>,
-        listener: &str,
+        client: &Client,
         (account, left): (&Arc<Account>, &Watch),
     ) -> Outgoing {
         let plan = match std::mem::replace(&mut self.plan, Err((ErrorCode::None, String::new()))) {
@@ -232,6 +236,7 @@ impl Fetch {
         loop {
             let (room, held) = self.room(shard, account, left).await;
             let begun = shard.env().now();
+            self.authorize_again(shard, client, &plan);
             let (targets, parts) = self.read(shard, &plan, room).await;
             drop(held);
             let bytes: usize = parts.iter().map(|part| part.bytes).sum();
@@ -260,7 +265,7 @@ impl Fetch {
                             part.bytes as u64;
                     }
                 }
-                return self.encode(shard, listener, &plan, parts);
+                return self.encode(shard, &client.listener.name, &plan, parts);
             }
             let seen: Vec<_> = targets
                 .into_iter()
@@ -282,6 +287,18 @@ impl Fetch {
             future::or(growth, left).await;
             shard.took(FetchRequest::KEY, Stage::Parked, now);
         }
+    }
+
+    /// Checks the client's rights again if the metadata has changed. A client decides how long its Fetch
+    /// waits behind others, and must not read what is written after it has lost its rights.
+    fn authorize_again<E: NetEnv>(&mut self, shard: &Shard<E>, client: &Client, plan: &Plan) {
+        if self.allowed.is_empty() || self.allowed_at == shard.image().offset() {
+            return;
+        }
+        let (image, now) = (shard.image(), shard.env().now());
+        let policy = Policy::new(shard.options(), image.clone());
+        let context = RequestContext::new(&self.header, client, &policy, now);
+        (self.allowed, self.allowed_at) = (authorize(context, &image, plan), image.offset());
     }
 
     /// Reserves memory for the read: as much as the client wants, or less while memory is short.
@@ -340,7 +357,7 @@ impl Fetch {
 
     fn refused(&self, error_code: ErrorCode) -> Encoded {
         let response = FetchResponse { error_code, ..Default::default() };
-        encode_response(&response, self.version, self.correlation_id)
+        encode_response(&response, self.header.version, self.header.correlation_id)
     }
 
     fn encode<E: NetEnv>(
@@ -369,7 +386,7 @@ impl Fetch {
             }
             current = Some(&key.0);
             let mut response = part.response(key.1, records.len() as u32, self.isolation);
-            if self.version >= LEADERS_VERSION_MIN {
+            if self.header.version >= LEADERS_VERSION_MIN {
                 response.current_leader = leaders.of(part.error, id_of(&image, key));
             }
             partitions.push(response);
@@ -384,7 +401,8 @@ impl Fetch {
             node_endpoints: leaders.endpoints().into(),
             ..Default::default()
         };
-        encode_response(&response, self.version, self.correlation_id).with_records(records)
+        encode_response(&response, self.header.version, self.header.correlation_id)
+            .with_records(records)
     }
 }
 

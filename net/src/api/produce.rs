@@ -171,7 +171,7 @@ pub async fn start<E: NetEnv>(
         timeout,
         topics: Vec::with_capacity(request.topics.len()),
         own: None,
-        received_at: context.received_at,
+        received_at: context.begun_at,
         bytes: frame.len(),
         calls: Vec::new(),
     };

@@ -129,7 +129,7 @@ impl RequestContext<'_> {
     /// (`strict`). Nothing is charged then.
     pub fn mutate(&self, partitions: usize, strict: bool) -> Result<(), ErrorCode> {
         let Some(meter) = self.meter(Kind::ControllerMutations) else { return Ok(()) };
-        let charge = |units: usize| self.policy.usage.charge(meter, units as f64, self.received_at);
+        let charge = |units: usize| self.policy.usage.charge(meter, units as f64, self.begun_at);
         if strict && !charge(0).is_zero() {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }

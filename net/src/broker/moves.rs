@@ -68,7 +68,7 @@ impl Moves {
     }
 
     /// Cancels a partition's move, and returns whether it had one. A move in its last step still arrives.
-    fn cancel(&self, id: TopicPartition) -> bool {
+    pub(crate) fn cancel(&self, id: TopicPartition) -> bool {
         let under_way = self.all.borrow_mut().remove(&id);
         under_way.inspect(|it| it.progress.is_cancelled.set(true)).is_some()
     }

@@ -480,6 +480,7 @@ impl<E: NetEnv> Partitions<E> {
 
     async fn purge_one(&self, shard: &Shard<E>, id: TopicPartition) {
         self.deleted.borrow_mut().remove(&id);
+        shard.0.moves.cancel(id);
         let _taken = self.take_out(id, || false).await;
         if shard.0.stores.place(id).is_some() {
             let (dir, _) = shard.0.stores.of(id);
@@ -497,6 +498,7 @@ impl<E: NetEnv> Partitions<E> {
 
     /// Removes the files of a partition that is taken out.
     async fn discard(&self, shard: &Shard<E>, id: TopicPartition) {
+        shard.0.moves.cancel(id);
         if shard.0.stores.place(id).is_some() {
             let (dir, _) = shard.0.stores.of(id);
             if let Err(error) = discard(shard.env(), &dir).await {

@@ -1,6 +1,10 @@
 //! Reads partitions for Fetch on the shard that owns them: hot data without waiting, the rest from
 //! the device. Waits for growth without polling.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use engine::env::Piece;
@@ -18,10 +22,29 @@ use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
-use crate::transport::budget::Held;
+use crate::transport::budget::{Account, Budget, Held};
 
 /// Longest wait of a Fetch behind its client's other reads of batches that exceed their limit.
 const OVERSIZED_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The memory of first batches that exceed their Fetch's limit (KIP-74), until their responses are built.
+#[derive(Default)]
+pub struct Oversized(RefCell<BTreeMap<Tenant, Weak<Account>>>);
+
+impl Oversized {
+    /// Counts a batch of `bytes`, unless all of them would exceed the budget. A tenant that holds none
+    /// may go up to twice the budget, so that one tenant cannot starve the others.
+    fn hold(&self, budget: &Budget, tenant: Tenant, bytes: usize) -> Option<Held> {
+        let mut accounts = self.0.borrow_mut();
+        accounts.retain(|_, account| account.strong_count() > 0);
+        let known = accounts.get(&tenant).and_then(Weak::upgrade);
+        let bytes_max = budget.bytes_max().max(bytes) * if known.is_some() { 1 } else { 2 };
+        // All accounts have one host, which gives their sum.
+        let account = known.unwrap_or_else(|| budget.account(Ipv4Addr::UNSPECIFIED.into()));
+        accounts.insert(tenant, Arc::downgrade(&account));
+        (account.held_by_host() + bytes <= bytes_max).then(|| account.hold(bytes))
+    }
+}
 
 /// The parameters for reading one partition.
 #[derive(Clone, Copy, Debug)]
@@ -116,7 +139,7 @@ pub async fn read<E: NetEnv>(
     for spec in specs {
         let left = bytes_max.saturating_sub(taken + wasted);
         let left = left.min(spec.bytes_max);
-        let mut part = read_one(shard, spec, left, false).await;
+        let mut part = read_one(shard, spec, left, None).await;
         if taken == 0 && part.has_more(spec) {
             let until = *until.get_or_insert_with(|| shard.env().now().after(OVERSIZED_WAIT_MAX));
             part =
@@ -142,16 +165,17 @@ async fn read_oversized<E: NetEnv>(
         return None;
     }
     let _place = in_time(shard, Some(until), shard.0.queues.enter(tenant, Work::Oversized)).await?;
-    let part = read_one(shard, spec, bytes_max, true).await;
+    let part = read_one(shard, spec, bytes_max, Some(tenant)).await;
     shard.env().turn().await;
     Some(part)
 }
 
+/// Gives a batch that is longer than `bytes_max` only if `oversized_for` names who asks for it.
 async fn read_one<E: NetEnv>(
     shard: &Shard<E>,
     spec: &ReadSpec,
     bytes_max: usize,
-    at_least_one: bool,
+    oversized_for: Option<Tenant>,
 ) -> ReadPart {
     let partition = match shard.0.partitions.get(shard, spec.id).await {
         Ok(partition) if partition.is_leader() => partition,
@@ -184,7 +208,7 @@ async fn read_one<E: NetEnv>(
             ..Found::default()
         }));
     }
-    let read = partition.read(spec.from, bytes_max, at_least_one, spec.isolation).await;
+    let read = partition.read(spec.from, bytes_max, oversized_for.is_some(), spec.isolation).await;
     let chunk = match read {
         Ok(chunk) => chunk,
         Err(error) => {
@@ -193,10 +217,11 @@ async fn read_one<E: NetEnv>(
         }
     };
     // No Fetch has reserved memory for such a batch. Without memory its client has to ask again.
-    let held = (chunk.bytes > bytes_max).then(|| shard.0.oversized.hold(chunk.bytes));
-    if held.is_some() && shard.0.oversized.held() > shard.0.budget.bytes_max().max(chunk.bytes) {
-        return answer(Ok(Found::default()));
-    }
+    let hold = |tenant| shard.0.oversized.hold(&shard.0.budget, tenant, chunk.bytes);
+    let held = match oversized_for.filter(|_| chunk.bytes > bytes_max).map(hold) {
+        Some(None) => return answer(Ok(Found::default())),
+        held => held.flatten(),
+    };
     let aborted = match spec.isolation {
         Isolation::Uncommitted => Vec::new(),
         Isolation::Committed => match partition.aborted(&chunk).await {
@@ -252,4 +277,18 @@ pub async fn grew<E: NetEnv>(shard: &Shard<E>, growth: &Growth) {
     }
     let until = shard.env().now().after(growth.wait_max);
     future::or(wait::any(&watches), shard.env().sleep_until(until)).await;
+}
+
+#[test]
+fn a_tenant_that_holds_no_oversized_batch_gets_one() {
+    let (budget, oversized) = (Budget::new(100), Oversized::default());
+    let hold = |host, bytes| {
+        let anonymous = security::Principal::anonymous();
+        oversized.hold(&budget, Tenant::of(&anonymous, [10, 0, 0, host].into()), bytes)
+    };
+    let held = [(1, 50), (1, 50), (1, 1), (2, 60), (2, 1), (3, 41), (3, 40)];
+    let held = held.map(|(host, bytes)| hold(host, bytes));
+    assert_eq!(held.each_ref().map(Option::is_some), [true, true, false, true, false, false, true]);
+    drop(held);
+    assert!(hold(1, 1_000).is_some() && budget.held() == 0);
 }

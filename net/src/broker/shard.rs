@@ -8,7 +8,6 @@ use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -42,6 +41,7 @@ use crate::broker::peers::Peers;
 use crate::broker::producers::ProducerShares;
 use crate::broker::query::{self, Query, QueryResult};
 use crate::broker::queues::{Place, Queues, Work};
+use crate::broker::read::Oversized;
 use crate::broker::roles;
 use crate::broker::shares::{Shares, Tenant};
 use crate::broker::throttle::{Throttle, Throttled};
@@ -52,7 +52,7 @@ use crate::config::{BrokerConfig, Resolved, Shown};
 use crate::env::NetEnv;
 use crate::metrics::survey::Traffic;
 use crate::metrics::{Metrics, ShardMetrics, Stage};
-use crate::transport::budget::{Account, Budget};
+use crate::transport::budget::Budget;
 
 /// The operator's settings, and the per-shard values derived from them. Constant for the life of
 /// the process.
@@ -277,7 +277,7 @@ pub(crate) struct Inner<E: NetEnv> {
     /// The memory that connections hold on this shard.
     pub budget: Budget,
     /// Its part for first batches that exceed their Fetch's limit (KIP-74), until their responses are built.
-    pub oversized: Arc<Account>,
+    pub oversized: Oversized,
     /// The bytes that this shard has appended, and has sent to consumers.
     pub traffic: RefCell<BTreeMap<TopicId, Traffic>>,
     /// The clients' shares of the remembered producers.
@@ -336,7 +336,7 @@ impl<E: NetEnv> Shard<E> {
             lines: Lines::default(),
             peers: Peers::default(),
             throttled: Throttled::default(),
-            oversized: budget.account(Ipv4Addr::UNSPECIFIED.into()),
+            oversized: Oversized::default(),
             budget,
             traffic: RefCell::default(),
             producers: ProducerShares::default(),

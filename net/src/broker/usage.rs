@@ -86,6 +86,8 @@ impl Usage {
     /// Charges `units`, which may be zero. Returns how long the client then has to pause.
     pub fn charge(&self, meter: Meter, units: f64, now: Instant) -> Duration {
         let Counters { paid_at, swept_at, .. } = &mut *self.lock();
+        // A charge that lay before a sweep would be forgotten by the next one.
+        let now = now.max(*swept_at);
         if now.since(*swept_at) >= SWEEP_EVERY {
             paid_at.retain(|_, at| *at > now);
             *swept_at = now;
@@ -150,6 +152,17 @@ mod tests {
         assert_eq!(usage.charge(Meter::new("bob", 100.0, SECOND), 1.0, at(0)), Duration::ZERO);
         assert_eq!(usage.charge(meter, 0.0, at(2)), SECOND);
         assert_eq!(usage.charge(meter, 200.0, at(1_000)), SECOND, "idle time is not saved up");
+    }
+
+    #[test]
+    fn a_late_charge_is_not_forgotten() {
+        let (usage, meter) = (Usage::default(), Meter::new("eve", 1.0, SECOND));
+        let at = |seconds| Instant::ZERO.after(SECOND * seconds);
+        let sweep = |seconds| usage.charge(Meter::new("bob", 1.0, SECOND), 0.0, at(seconds));
+        sweep(20);
+        usage.charge(meter, 10.0, at(0));
+        sweep(21);
+        assert_eq!(usage.charge(meter, 0.0, at(0)), 8 * SECOND);
     }
 
     #[test]

@@ -101,6 +101,11 @@ impl Authentication {
         &self.client
     }
 
+    /// The end of the session, if it has one.
+    pub fn expires_at(&self) -> Option<Instant> {
+        self.expires_at
+    }
+
     /// Whether the client has never completed its authentication.
     pub fn is_stranger(&self) -> bool {
         self.stranger_frames.is_some()
@@ -211,12 +216,15 @@ impl Authentication {
                     Err(failure) => self.close(&failure.for_log, None),
                 }
             }
+            (State::Done, key)
+                if key != SaslHandshakeRequest::KEY
+                    && self.expires_at.is_some_and(|at| now > at) =>
+            {
+                self.close("the session has expired", None)
+            }
             (_, SaslHandshakeRequest::KEY | SaslAuthenticateRequest::KEY) => {
                 let intercepted = self.on_sasl(frame, stored, now, wall);
                 intercepted.unwrap_or_else(|| self.close("a SASL request is malformed", None))
-            }
-            (State::Done, _) if self.expires_at.is_some_and(|at| now > at) => {
-                self.close("the session has expired", None)
             }
             (State::Done, _) | (State::Start, API_VERSIONS) => return None,
             _ => self.close(

@@ -73,7 +73,7 @@ const DELETED_HOLD: Duration = Duration::from_secs(5);
 /// The work that is left of a started request.
 enum Pending<E: NetEnv> {
     Produce(Produce<E>, Memory),
-    Fetch(Fetch, Memory),
+    Fetch(Fetch, Memory, Arc<Client>),
     Replica(ReplicaRequest<E>),
     /// All other handlers run when the requests ahead are answered, and see their changes.
     Other(Frame, Arc<Client>),
@@ -96,6 +96,8 @@ pub(super) struct Started<E: NetEnv> {
     quotas: Quotas,
     /// Its client, if it is a Produce or Fetch that has to be paced.
     wide: Option<Tenant>,
+    /// The end of the session in which it came.
+    expires_at: Option<Instant>,
 }
 
 impl<E: NetEnv> Started<E> {
@@ -154,9 +156,10 @@ impl<E: NetEnv> Connection<E> {
     /// The reader's half of a request. A Produce is appended here, so that batches keep their order.
     pub(super) async fn start(
         &self,
-        client: &Arc<Client>,
+        authentication: &Authentication,
         frame: Frame,
     ) -> Result<Started<E>, End> {
+        let (client, expires_at) = (authentication.client(), authentication.expires_at());
         let (shard, received_at) = (&self.shard, self.times.asked.get());
         let mut body = Reader::of_request(&frame);
         let header = RequestHeader::decode(&mut body)?;
@@ -164,6 +167,7 @@ impl<E: NetEnv> Connection<E> {
         let malformed = |error| End::Body { api: header.api.name, error };
         if key == ProduceRequest::KEY {
             self.answered.reach(self.last_other.get()).await.map_err(|_| End::Closed)?;
+            self.check_session(expires_at)?;
         } else if body.remaining() > BODY_BYTES_MAX {
             return Err(malformed(body.error(DecodeErrorKind::CountTooLarge)));
         }
@@ -202,9 +206,9 @@ impl<E: NetEnv> Connection<E> {
                     let entries = wanted.chain(gone).sum();
                     let wide = count(entries);
                     let memory = self.reserve(client, wide.map(|_| entries)).await?;
-                    let start = pin!(self.start_fetch(context, &request, memory));
+                    let start = pin!(self.start_fetch(context, client, &request, memory));
                     let pending = self.paced(wide, start).await;
-                    if let Pending::Fetch(fetch, _) = &pending {
+                    if let Pending::Fetch(fetch, ..) = &pending {
                         // Those of its session count, too.
                         count(fetch.partitions());
                     }
@@ -222,7 +226,15 @@ impl<E: NetEnv> Connection<E> {
             Pending::Other(..) => received_at,
             _ => shard.took(key, Stage::Local, received_at),
         };
-        Ok(Started { pending, key, since, quotas, wide: wide.get() })
+        Ok(Started { pending, key, since, quotas, wide: wide.get(), expires_at })
+    }
+
+    /// Fails if a request's turn has come only after its session. Kafka takes one request at a time, and checks then.
+    fn check_session(&self, expires_at: Option<Instant>) -> Result<(), End> {
+        match expires_at.is_some_and(|at| self.shard.env().now() > at) {
+            true => Err(End::Unauthenticated),
+            false => Ok(()),
+        }
     }
 
     /// Counts the memory of a request with so many entries, if it is `wide`. It takes up to twenty times
@@ -316,6 +328,7 @@ impl<E: NetEnv> Connection<E> {
     async fn start_fetch(
         &self,
         context: RequestContext<'_>,
+        client: &Arc<Client>,
         request: &FetchRequest<'_>,
         mut memory: Memory,
     ) -> Pending<E> {
@@ -326,7 +339,7 @@ impl<E: NetEnv> Connection<E> {
         }
         let fetch = fetch::start(&self.shard, context, request, |bytes| self.takes(bytes)).await;
         memory.held.resize(fetch.size());
-        Pending::Fetch(fetch, memory)
+        Pending::Fetch(fetch, memory, client.clone())
     }
 
     /// The replication stream that a Fetch belongs to, if a follower has sent it.
@@ -354,20 +367,22 @@ impl<E: NetEnv> Connection<E> {
         let shard = &self.shard;
         while self.started.reach(self.answered.value() + 1).await.is_ok() {
             let next = self.queue.borrow_mut().pop_front();
-            let Started { pending, key, mut since, quotas, wide } =
+            let Started { pending, key, mut since, quotas, wide, expires_at } =
                 next.expect("a started request is queued");
             self.times.waits.set(Some(since));
             self.tenant.get().adopt_task(shard.env());
+            if matches!(pending, Pending::Fetch(..) | Pending::Other(..)) {
+                self.check_session(expires_at)?;
+            }
             let response = match pending {
                 Pending::Produce(..) => {
-                    let count =
-                        self.answer_produces(Started { pending, key, since, quotas, wide }).await?;
+                    let first = Started { pending, key, since, quotas, wide, expires_at };
+                    let count = self.answer_produces(first).await?;
                     self.answered.raise(self.answered.value() + count);
                     continue;
                 }
-                Pending::Fetch(fetch, _held) => {
-                    let finish =
-                        pin!(fetch.finish(shard, &self.listener.name, (&self.account, &self.left)));
+                Pending::Fetch(fetch, _held, client) => {
+                    let finish = pin!(fetch.finish(shard, &client, (&self.account, &self.left)));
                     let finish = pin!(self.timed(&quotas, finish));
                     Some(self.paced_in_steps(wide, finish).await)
                 }
@@ -464,7 +479,7 @@ impl<E: NetEnv> Connection<E> {
             }
         }
         let policy = Policy::new(self.shard.options(), self.shard.image());
-        let context = RequestContext::new(&header, client, &policy, received_at);
+        let context = RequestContext::new(&header, client, &policy, env.now());
         let handler = pin!(dispatch(&self.shard, context, body));
         let handled = async { Some(queues.timed(env, tenant, handler).await) };
         let left = async {

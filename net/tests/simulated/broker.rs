@@ -12,11 +12,13 @@ use coordinator::cluster::ClusterId;
 use engine::env::Env;
 use engine::env::sim::{End, Fault, Node, Sim, SimEnv};
 use engine::wait::Watch;
+use net::broker::log_dirs::{LogDir, LogDirs};
 use net::broker::shard::Options;
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{NetEnv, Stream};
 use net::wire::{FRAME_LEN_BYTES, Message, Request, decode_response, encode_request};
+use security::Security;
 
 use crate::sim_cluster::machine::start_shards;
 
@@ -61,9 +63,14 @@ impl Broker {
     fn begin(&self) {
         let cluster = ClusterId::random([self.sim.executor().seed(), 1]);
         let mut options = Options::new(self.configuration(), cluster, self.shards);
+        options.security = Arc::new(Security::load(&options.broker.security).expect("no files"));
         // The simulated disk is memory.
         options.journal.part_bytes = 256 << 10;
         options.journal.batch_bytes_max = 64 << 10;
+        if let Some((_, dirs)) = self.settings.iter().find(|(name, _)| *name == "log.dirs") {
+            let dirs = dirs.split(',').map(|dir| LogDir::new(dir.as_ref(), false));
+            options.dirs = Arc::new(LogDirs::new(dirs.collect()));
+        }
         let options = Arc::new(options);
         let net = SimNet::of(self.sim.executor());
         let bindings = net.bind(&self.machine, PORT, self.shards).expect("the port is free");
@@ -154,14 +161,28 @@ impl Answer {
 impl Connection {
     /// Asks and waits.
     pub async fn call<'a>(&self, request: &impl Request<'a>, version: i16) -> Answer {
+        self.send(request, version).await;
+        self.receive(version).await.expect("the connection stays open")
+    }
+
+    /// Asks, and does not wait.
+    pub async fn send<'a>(&self, request: &impl Request<'a>, version: i16) {
         let frame = encode_request(request, version, 7, Some("test")).into_bytes();
-        let frame = self.exchange(&frame).await.expect("the connection stays open");
-        Answer { frame, version }
+        self.0.write_all(&[IoSlice::new(&frame)]).await.expect("the connection is open");
+    }
+
+    /// The next response; `None` if the broker closes the connection instead.
+    pub async fn receive(&self, version: i16) -> Option<Answer> {
+        Some(Answer { frame: self.read_frame().await?, version })
     }
 
     /// Sends a frame and reads one; `None` if the broker closes the connection instead.
     pub async fn exchange(&self, frame: &[u8]) -> Option<Vec<u8>> {
         self.0.write_all(&[IoSlice::new(frame)]).await.ok()?;
+        self.read_frame().await
+    }
+
+    async fn read_frame(&self) -> Option<Vec<u8>> {
         let len = self.read(FRAME_LEN_BYTES).await?;
         let len = u32::from_be_bytes(len.try_into().expect("four bytes"));
         self.read(len as usize).await

@@ -25,7 +25,7 @@ use crate::broker::{Broker, Connection};
 use crate::consumer_groups::find;
 use crate::long_batches::{base_of, produce};
 
-async fn create(on: &Connection, num_partitions: i32, settings: &[(&str, &str)]) {
+pub async fn create(on: &Connection, num_partitions: i32, settings: &[(&str, &str)]) {
     let setting = |&(name, value)| RequestConfig { name, value: Some(value) };
     let configs = Vec::from_iter(settings.iter().map(setting)).into();
     let topics = [NewTopic {

@@ -37,7 +37,7 @@ mod group_member;
 #[path = "sim_cluster/groups.rs"]
 mod groups;
 #[path = "sim_cluster/identities.rs"]
-mod identities;
+pub mod identities;
 #[path = "sim_cluster/intruder.rs"]
 mod intruder;
 #[path = "sim_cluster/ledger.rs"]

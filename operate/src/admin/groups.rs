@@ -22,8 +22,8 @@ use super::{Admin, Each, Error, Result, To, TopicPartition, check, nest, only};
 const TOPIC_BYTES_MAX: usize = 249;
 /// Most partitions that are read from the assignments of one response.
 const ASSIGNED_MAX: usize = 200_000;
-/// Most groups whose offsets come in one response.
-const FETCHED_GROUPS_MAX: usize = 10;
+/// Most groups whose offsets come in one response. Each may bring 32 MiB of metadata.
+const FETCHED_GROUPS_MAX: usize = 3;
 /// Bytes of an offset beyond the name of its topic.
 const OFFSET_BYTES: usize = 64;
 

@@ -51,9 +51,9 @@ pub(super) fn replicas(visit: &mut Visit<'_>) -> Result<Page> {
     let dirs =
         dirs.ok_or_else(|| Error::Unreached(format!("broker {id} is down or does not exist")))??;
     let all = dirs.iter().flat_map(|dir| dir.replicas.iter().map(move |it| (dir, it)));
-    let mut all = Vec::from_iter(
-        all.filter(|(dir, it)| view::passes(request, &format!("{} {}", it.id, dir.path))),
-    );
+    let passes = view::filter(request);
+    let mut all =
+        Vec::from_iter(all.filter(|(dir, it)| passes(&format!("{} {}", it.id, dir.path))));
     all.sort_by_key(|it| Reverse(it.1.bytes));
     let (rows, foot) = view::paged(request, &all);
     let content = html! {

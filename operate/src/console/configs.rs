@@ -16,7 +16,8 @@ pub(super) fn of_topic(visit: &mut Visit<'_>) -> Result<Page> {
 
 fn page(visit: &mut Visit<'_>, resource: &Resource) -> Result<Page> {
     let mut all = visit.admin.configs(resource)?;
-    all.retain(|it| view::passes(visit.request, &it.name));
+    let passes = view::filter(visit.request);
+    all.retain(|it| passes(&it.name));
     all.sort_by_key(|it| (it.source == "default", it.source == "static"));
     let (rows, foot) = view::paged(visit.request, &all);
     let rows = html! {

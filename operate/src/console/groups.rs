@@ -24,7 +24,8 @@ fn listed(visit: &mut Visit<'_>) -> (Vec<GroupListing>, Markup) {
     let missing =
         html! { @for error in errors.take(1) { .foot { "Groups may be missing: " (error) "." } } };
     let all = each.unwrap_or_default().into_values().flatten().flatten();
-    let mut all = Vec::from_iter(all.filter(|it| view::passes(visit.request, &it.name)));
+    let passes = view::filter(visit.request);
+    let mut all = Vec::from_iter(all.filter(|it| passes(&it.name)));
     all.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     all.sort_by_cached_key(|it| Reverse(history(visit, &it.name).last().map(|it| it.1)));
     (all, missing)
@@ -83,8 +84,8 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
     let owners = BTreeMap::from_iter(
         group.members.iter().flat_map(|it| it.assignment.iter().map(move |id| (id, it))),
     );
-    let mut all =
-        Vec::from_iter(lags.iter().filter(|it| view::passes(request, &it.id.to_string())));
+    let passes = view::filter(request);
+    let mut all = Vec::from_iter(lags.iter().filter(|it| passes(&it.id.to_string())));
     match request.field("sort") {
         "lag" => all.sort_by_key(|it| Reverse(it.lag)),
         _ => all.sort_by_key(|it| it.lag.is_some()),
@@ -130,7 +131,8 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
 
 pub(super) fn members(visit: &mut Visit<'_>) -> Result<Page> {
     let mut all = visit.admin.group(visit.request.field("name"))?.members;
-    all.retain(|it| view::passes(visit.request, &format!("{} {}", it.client_id, it.host)));
+    let passes = view::filter(visit.request);
+    all.retain(|it| passes(&format!("{} {}", it.client_id, it.host)));
     let (rows, foot) = view::paged(visit.request, &all);
     let table = table(
         &["Client", "Host", "Partitions.n", "Instance.wide", "Member id.wide"],

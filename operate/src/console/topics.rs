@@ -18,7 +18,8 @@ pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
     let size = |topic: &Topic| {
         topic.ids().iter().filter_map(|id| sizes.get(id).copied()).reduce(u64::saturating_add)
     };
-    let all = snapshot.topics.iter().filter(|it| view::passes(request, &it.name));
+    let passes = view::filter(request);
+    let all = snapshot.topics.iter().filter(|it| passes(&it.name));
     let mut all = Vec::from_iter(all.map(|it| (it, size(it), worst.get(&it.name))));
     match request.field("sort") {
         "size" => all.sort_by_key(|it| Reverse(it.1)),

@@ -123,9 +123,10 @@ pub fn heading(request: &Request, title: &str, hint: Option<&str>) -> Markup {
     }
 }
 
-/// Whether the text passes the filter of [`heading`].
-pub fn passes(request: &Request, text: &str) -> bool {
-    text.to_lowercase().contains(&request.field("q").trim().to_lowercase())
+/// The filter of [`heading`]: whether a text passes it.
+pub fn filter(request: &Request) -> impl Fn(&str) -> bool + use<> {
+    let wanted = request.field("q").trim().to_lowercase();
+    move |text| text.to_lowercase().contains(&wanted)
 }
 
 /// The rows of the requested page, and the line below their table.

@@ -89,7 +89,7 @@ fn token(id: usize, owner: usize, renewers: usize) -> Arc<Token> {
     Arc::new(Token {
         id: id.to_string(),
         owner: format!("User:{owner}"),
-        requester: "User:requester".into(),
+        requester: format!("User:requester-{}", id % 3),
         renewers: vec!["User:renewer".into(); renewers],
         issued_ms: 0,
         expires_ms: 100,
@@ -186,6 +186,24 @@ fn tokens_are_bounded() {
         token(TOKENS_MAX, 99, 0),
     ];
     assert_eq!(Bench::with(all).why(new.map(AccessEdit::CreateToken)), [LIMIT, LIMIT, None, LIMIT]);
+}
+
+#[test]
+fn one_requester_leaves_room_for_the_tokens_of_others() {
+    let all = (1..REQUESTER_TOKENS_MAX).map(|n| AccessChange::Token(token(3 * n, n, 0)));
+    let with_names = |id, bytes: usize| {
+        let mut token = Token::clone(&token(id, 0, 0));
+        let left = bytes - token.owner.len() - token.requester.len();
+        token.renewers = (0..8).map(|nth| "r".repeat((left + nth) / 8)).collect();
+        Arc::new(token)
+    };
+    let new = [
+        token(0, 0, 0),
+        token(3 * TOKENS_MAX, 0, 0),
+        with_names(1, TOKEN_NAMES_BYTES_MAX),
+        with_names(2, TOKEN_NAMES_BYTES_MAX + 1),
+    ];
+    assert_eq!(Bench::with(all).why(new.map(AccessEdit::CreateToken)), [None, LIMIT, None, LIMIT]);
 }
 
 #[test]

@@ -1,0 +1,159 @@
+//! Work that waits so long that its reason is gone: the client's right, its session, or the topic.
+
+use std::time::Duration;
+
+use coordinator::cluster::acl::Operation;
+use engine::batch::{BatchBuilder, NewRecord};
+use net::wire::ErrorCode;
+use net::wire::alter_acls::{AclCreation, CreateAclsRequest};
+use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
+use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
+use net::wire::delete_topics::DeleteTopicsRequest;
+use net::wire::describe_configs::RESOURCE_BROKER;
+use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use net::wire::fetch::{self, FetchRequest, FetchResponse};
+use net::wire::sasl::{SaslAuthenticateRequest, SaslHandshakeRequest};
+
+use crate::broker::{Broker, Client, Connection};
+use crate::costly::create;
+use crate::long_batches::{base_of, produce};
+use crate::sim_cluster::identities::{self, INTRUDER, NODE};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A broker whose sessions last for so many milliseconds.
+fn secure(session_ms: &str) -> Broker {
+    let shared = identities::settings();
+    let mut settings = Vec::from_iter(shared.iter().map(|(name, value)| (*name, value.as_str())));
+    settings.push(("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"));
+    settings.push(("connections.max.reauth.ms", session_ms));
+    Broker::start(1, 2, &settings)
+}
+
+async fn log_in(client: &Client, user: &str) -> Connection {
+    let (on, token) = (client.connect().await, format!("\0{user}\0{}", identities::password(user)));
+    on.call(&SaslHandshakeRequest { mechanism: "PLAIN" }, 1).await;
+    on.call(&SaslAuthenticateRequest { auth_bytes: token.as_bytes() }, 2).await;
+    on
+}
+
+async fn write(on: &Connection, bytes: usize) -> i64 {
+    let (mut builder, value) = (BatchBuilder::new(1 << 20), vec![1; bytes]);
+    builder.push(&NewRecord { value: Some(&value), ..Default::default() }).expect("it has room");
+    let frame = produce(0, &builder.build().expect("uncompressed"));
+    base_of(&on.exchange(&frame).await.expect("an answer"))
+}
+
+/// Sends a Fetch that waits 5 s for the first record.
+async fn park(on: &Connection) {
+    let partitions = [fetch::RequestPartition { partition_max_bytes: 999, ..Default::default() }];
+    let partitions = (&partitions).into();
+    let topics = [fetch::RequestTopic { topic: "t", partitions, ..Default::default() }];
+    let topics = (&topics).into();
+    on.send(&FetchRequest { topics, max_wait_ms: 5_000, min_bytes: 1, ..Default::default() }, 12)
+        .await;
+}
+
+fn deletion() -> DeleteTopicsRequest<'static> {
+    DeleteTopicsRequest { topic_names: vec!["t"].into(), timeout_ms: 5_000, ..Default::default() }
+}
+
+#[test]
+fn a_fetch_that_waits_loses_its_rights_with_its_client() {
+    const DENY: i8 = 2;
+    const ALLOW: i8 = 3;
+    secure("0").client(async |client| {
+        let (root, eve) = (log_in(&client, NODE).await, log_in(&client, INTRUDER).await);
+        create(&root, 1, &[]).await;
+        let reading = async |permission_type| {
+            let creations = [AclCreation {
+                resource_type: 2,
+                resource_name: "t",
+                resource_pattern_type: 3,
+                principal: "User:intruder",
+                host: "*",
+                operation: Operation::Read as i8,
+                permission_type,
+            }];
+            root.call(&CreateAclsRequest { creations: (&creations).into() }, 3).await;
+        };
+        reading(ALLOW).await;
+        for _ in 0..3 {
+            park(&eve).await;
+        }
+        client.sleep(7 * SECOND).await;
+        reading(DENY).await;
+        write(&root, 10).await;
+        // One has ended before, one is parked, and one is queued.
+        let denied = ErrorCode::TopicAuthorizationFailed;
+        for expected in [ErrorCode::None, denied, denied] {
+            let answer = eve.receive(12).await.expect("an answer");
+            let response: FetchResponse<'_> = answer.read();
+            let part = response.topics.first().and_then(|it| it.partitions.first()).expect("one");
+            let bytes = part.records.map_or(0, |records| records.bytes().len());
+            assert_eq!((part.error_code, bytes), (expected, 0));
+        }
+    });
+}
+
+#[test]
+fn a_request_whose_turn_comes_after_its_session_does_not_run() {
+    secure("2000").client(async |client| {
+        let on = log_in(&client, NODE).await;
+        create(&on, 1, &[]).await;
+        park(&on).await;
+        on.send(&deletion(), 5).await;
+        assert!(on.receive(12).await.is_some() && on.receive(5).await.is_none());
+        assert_eq!(write(&log_in(&client, NODE).await, 10).await, 0, "the topic is still there");
+    });
+}
+
+#[test]
+fn only_a_handshake_keeps_the_connection_of_an_expired_session() {
+    secure("2000").client(async |client| {
+        let (one, other) = (log_in(&client, NODE).await, log_in(&client, NODE).await);
+        client.sleep(3 * SECOND).await;
+        one.send(&SaslAuthenticateRequest { auth_bytes: b"" }, 2).await;
+        assert!(one.receive(2).await.is_none());
+        other.call(&SaslHandshakeRequest { mechanism: "PLAIN" }, 1).await;
+    });
+}
+
+#[test]
+fn the_move_of_a_deleted_topic_ends() {
+    const DIRS: [&str; 2] = ["/data", "/more"];
+    Broker::start(1, 1, &[("log.dirs", &DIRS.join(","))]).client(async |client| {
+        let on = client.connect().await;
+        let name = "replica.alter.log.dirs.io.max.bytes.per.second";
+        let configs = [ChangedEntry { name, config_operation: SET, value: Some("1000000") }];
+        let (resource_type, configs) = (RESOURCE_BROKER, (&configs).into());
+        let resources = [Change { resource_type, resource_name: "", configs }];
+        let resources = (&resources).into();
+        on.call(&IncrementalAlterConfigsRequest { resources, validate_only: false }, 1).await;
+        let place = async || {
+            let answer = on.call(&DescribeLogDirsRequest::default(), 4).await;
+            let response: DescribeLogDirsResponse<'_> = answer.read();
+            let found = response.results.iter().find(|dir| {
+                let topic = dir.topics.iter().find(|topic| topic.name == "t");
+                topic.is_some_and(|topic| topic.partitions.iter().any(|it| !it.is_future_key))
+            });
+            found.expect("it is somewhere").log_dir.into_owned()
+        };
+        // Makes the topic, begins its move, and tells whether it has arrived after 4 s.
+        let arrives = async |batches| {
+            create(&on, 1, &[]).await;
+            for _ in 0..batches {
+                write(&on, 500_000).await;
+            }
+            let path = DIRS[usize::from(place().await == DIRS[0])];
+            let topics = [RequestTopic { name: "t", partitions: (&[0]).into() }];
+            let dirs = [RequestDir { path, topics: (&topics).into() }];
+            on.call(&AlterReplicaLogDirsRequest { dirs: (&dirs).into() }, 2).await;
+            client.sleep(4 * SECOND).await;
+            place().await == path
+        };
+        assert!(!arrives(40).await, "it takes 20 s");
+        on.call(&deletion(), 5).await;
+        assert!(arrives(1).await, "the next move does not wait for it");
+    });
+}
