@@ -792,6 +792,15 @@ fn matching(member: &str, pattern: &str) -> Beat {
 }
 
 #[test]
+fn a_member_may_join_with_stale_matches_if_its_broker_says_so() {
+    let mut fixture = Fixture::new();
+    let early = fixture.topics.view().with("t.*".into(), fixture.topics.find("t.*"));
+    fixture.topics.set("t2", 1);
+    fixture.see();
+    fixture.beat_seeing("g", matching("a", "t.*"), early.taking_stale(true)).expect("it joins");
+}
+
+#[test]
 fn each_expression_in_use_is_looked_for_once_when_topics_come() {
     let mut fixture = Fixture::new();
     // A member's new pattern is resolved against the current topics.

@@ -45,9 +45,9 @@ fn is_on<E: NetEnv>(shard: &Shard<E>, image: &Image) -> bool {
 /// Most topics that a member may name. A regular expression can match more.
 const TOPICS_MAX: usize = 10_000;
 
-/// Most attempts to resolve a member's regular expression before the member must retry. A result
-/// goes stale when topics are created or deleted.
-const SEARCHES_MAX: usize = 5;
+/// Most attempts to resolve a member's regular expression. A result goes stale when topics are created
+/// or deleted. The last one counts even so: else a client that creates topics keeps others from joining.
+const SEARCHES_MAX: usize = 2;
 /// Longest wait behind the same client's other searches. After that the member has to retry.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -99,10 +99,18 @@ pub async fn heartbeat<E: NetEnv>(
                 };
                 let found = patterns::search(shard, text).await;
                 topics = view(shard, context).with(text.into(), found);
+                topics = topics.taking_stale(searches == SEARCHES_MAX);
             }
             answer => break answer,
         }
     };
+    if searches == SEARCHES_MAX {
+        // Topics come faster than searches end, and the group's shard has to catch up with them.
+        patterns::look_soon(shard);
+        for call in shard.call_others(patterns::look_soon) {
+            call.answer().await;
+        }
+    }
     let answer = match answer {
         Ok(Reply::ConsumerHeartbeat(Ok(told))) => ConsumerGroupHeartbeatResponse {
             member_id: Some(told.member.into()),

@@ -115,7 +115,7 @@ pub async fn start<E: NetEnv>(
     if !takes(shard.0.sessions.borrow().partitions(request.session_id) * PARTITION_BYTES) {
         shard.0.sessions.borrow_mut().take(request.session_id);
     }
-    let (mut plan, mut allowed) = (plan(shard, request, context.version), Vec::new());
+    let (mut plan, mut allowed) = (plan(shard, request, context), Vec::new());
     if let Ok(plan) = &mut plan
         && context.has_authorizer()
     {
@@ -159,7 +159,7 @@ fn authorize(
 fn plan<E: NetEnv>(
     shard: &Shard<E>,
     request: &FetchRequest<'_>,
-    version: i16,
+    context: RequestContext<'_>,
 ) -> Result<Plan, (ErrorCode, String)> {
     if request.replica_id >= 0 || request.replica_state.replica_id >= 0 {
         let why = "replicas do not fetch from a client listener";
@@ -172,7 +172,7 @@ fn plan<E: NetEnv>(
     }
     // Names of existing topics are shared, not copied.
     let image = shard.image();
-    let key = |name: &str, id| match version {
+    let key = |name: &str, id| match context.version {
         13.. => TopicKey::Id(id),
         _ => TopicKey::Name(match image.topic(name) {
             Some(topic) => topic.name.clone(),
@@ -202,7 +202,7 @@ fn plan<E: NetEnv>(
     let session = (request.session_id, request.session_epoch);
     let mut sessions = shard.0.sessions.borrow_mut();
     sessions
-        .plan(now, session, wants, forgotten, random)
+        .plan((context.tenant(), now), session, wants, forgotten, random)
         .map_err(|error| (errors::of_fetch_session(&error), error.to_string()))
 }
 

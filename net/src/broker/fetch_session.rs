@@ -4,6 +4,9 @@
 //! Each shard has one table. A session moves to the shard on which its client continues
 //! ([`Sessions::take`], [`Sessions::put`]). A missing session is reported as unknown, and the
 //! client starts a new one: sessions are an optimization, never a promise.
+//!
+//! In a full table, a new session replaces an idle one, or one of a tenant that has much more than
+//! its own. Kafka prefers larger sessions instead, which lets one client take all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +14,8 @@ use std::time::Duration;
 
 use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Instant;
+
+use crate::broker::shares::Tenant;
 
 /// Partitions that one session may hold.
 pub const SESSION_PARTITIONS_MAX: usize = 100_000;
@@ -69,6 +74,7 @@ pub struct Reported {
 
 /// The broker's state for one client.
 pub struct Session {
+    tenant: Tenant,
     /// The epoch that the next request must carry.
     epoch: i32,
     partitions: BTreeMap<Key, (Want, Option<Reported>)>,
@@ -181,7 +187,7 @@ impl Sessions {
     /// Plans a request's reads: `id` and `epoch` are its session fields, `random` a fresh number.
     pub fn plan(
         &mut self,
-        now: Instant,
+        (tenant, now): (Tenant, Instant),
         (id, epoch): (i32, i32),
         wants: Vec<(Key, Want)>,
         forgotten: impl Iterator<Item = Key>,
@@ -190,7 +196,7 @@ impl Sessions {
         if epoch <= 0 {
             let wants = each_once(wants);
             self.take(id);
-            let session = if epoch == 0 { self.begin(now, &wants, random) } else { 0 };
+            let session = if epoch == 0 { self.begin(tenant, now, &wants, random) } else { 0 };
             return Ok(Plan { session, incremental: false, wants });
         }
         let session = self.sessions.get_mut(&id).ok_or(SessionError::Unknown(id))?;
@@ -253,19 +259,36 @@ impl Sessions {
         self.sessions.len() < self.sessions_max && self.bytes + bytes <= SESSIONS_BYTES_MAX
     }
 
-    fn begin(&mut self, now: Instant, wants: &[(Key, Want)], random: u64) -> i32 {
+    /// The session that has to go for a new one of `bytes`, if any.
+    fn victim(&self, tenant: Tenant, now: Instant, bytes: usize) -> Option<i32> {
+        let idlest = |of: Option<Tenant>| {
+            let all = self.sessions.iter().filter(|(_, it)| of.is_none_or(|of| it.tenant == of));
+            all.min_by_key(|(_, session)| session.used)
+        };
+        let (&id, session) = idlest(None)?;
+        if now.since(session.used) >= EVICTABLE_AFTER {
+            return Some(id);
+        }
+        // A place counts as its share of the memory.
+        let weight = |bytes| bytes + SESSIONS_BYTES_MAX / self.sessions_max;
+        let mut held = BTreeMap::<_, usize>::from([(tenant, weight(bytes))]);
+        for session in self.sessions.values() {
+            *held.entry(session.tenant).or_default() += weight(session.bytes);
+        }
+        let (&richest, &most) = held.iter().max_by_key(|(_, held)| **held)?;
+        let (&id, session) = idlest(Some(richest))?;
+        (most - weight(session.bytes) >= held[&tenant]).then_some(id)
+    }
+
+    fn begin(&mut self, tenant: Tenant, now: Instant, wants: &[(Key, Want)], random: u64) -> i32 {
         let is_large = wants.len() > SESSION_PARTITIONS_MAX;
         let bytes = wants.iter().map(|(key, _)| bytes_of(key)).sum::<usize>();
         if wants.is_empty() || is_large {
             return 0;
         }
         while !self.has_room(bytes) {
-            let idlest = self.sessions.iter().min_by_key(|(id, session)| (session.used, **id));
-            let Some((&idlest, session)) = idlest else { return 0 };
-            if now.since(session.used) < EVICTABLE_AFTER {
-                return 0;
-            }
-            self.take(idlest);
+            let Some(victim) = self.victim(tenant, now, bytes) else { return 0 };
+            self.take(victim);
         }
         // Never 0; ids in use are skipped.
         let mut id = ((random as i32) & i32::MAX).max(1);
@@ -276,7 +299,7 @@ impl Sessions {
             wants.iter().map(|(key, want)| (key.clone(), (*want, None))).collect();
         // A few may have been named twice.
         let bytes = partitions.keys().map(bytes_of).sum();
-        self.put(id, Session { epoch: 1, partitions, bytes, used: now, rotation: 0 });
+        self.put(id, Session { tenant, epoch: 1, partitions, bytes, used: now, rotation: 0 });
         id
     }
 }
@@ -293,8 +316,22 @@ mod tests {
         (TopicKey::Name("t".into()), index)
     }
 
-    fn at(seconds: u64) -> Instant {
-        Instant::ZERO.after(Duration::from_secs(seconds))
+    fn at(seconds: u64) -> (Tenant, Instant) {
+        (Tenant::BROKER, Instant::ZERO.after(Duration::from_secs(seconds)))
+    }
+
+    #[test]
+    fn two_tenants_that_want_all_sessions_get_half_each() {
+        let mut sessions = Sessions::new(10);
+        let other = Tenant::of(&security::Principal::anonymous(), [10, 0, 0, 1].into());
+        let mut granted = |tenant| {
+            let mut begin = |random| {
+                let all = vec![(key(0), want(0))];
+                sessions.plan((tenant, Instant::ZERO), (0, 0), all, [].into_iter(), random)
+            };
+            (1..20).filter(|&random| begin(random).unwrap().session != 0).count()
+        };
+        assert_eq!([Tenant::BROKER, other, Tenant::BROKER].map(&mut granted), [10, 5, 0]);
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! Requests between brokers, other than replication. Each request has a connection to itself while
-//! it runs. A few idle connections are kept for reuse.
+//! it runs. Idle connections are kept for reuse: each closed one blocks a port for a minute, and
+//! bursts of requests would use up the ports.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::ids::BrokerId;
+use engine::time::Instant;
 use engine::wait::Turns;
 
 use crate::broker::deadline::in_time;
@@ -14,15 +16,20 @@ use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError, ResponseFrame};
 use crate::wire::Request;
 
-/// Idle connections to one broker that are kept.
-const IDLE_MAX: usize = 4;
+/// Idle connections to one broker that are kept however long they are not used.
+const KEPT_MAX: usize = 4;
+/// How long the others are kept.
+const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Most requests of one shard to one broker at a time. Clients cause them, and each takes a descriptor
 /// on both brokers.
 const CALLS_MAX: u64 = 128;
 
+/// Connections with the time of their last use, the oldest first.
+type Idle<E> = Vec<(Link<E>, Instant)>;
+
 /// The idle connections of one shard to other brokers.
 pub struct Peers<E: NetEnv> {
-    idle: RefCell<BTreeMap<BrokerId, Vec<Link<E>>>>,
+    idle: RefCell<BTreeMap<BrokerId, Idle<E>>>,
     calls: RefCell<BTreeMap<BrokerId, Turns>>,
 }
 
@@ -57,18 +64,22 @@ impl<E: NetEnv> Peers<E> {
             }
         };
         let answer = link.call(request, version, within).await?;
-        let mut idle = self.idle.borrow_mut();
-        let links = idle.entry(to).or_default();
-        if links.len() < IDLE_MAX {
-            links.push(link);
-        }
+        self.idle.borrow_mut().entry(to).or_default().push((link, shard.env().now()));
         Ok(answer)
+    }
+
+    /// Closes the connections that a past burst has left.
+    pub fn close_idle(&self, now: Instant) {
+        for links in self.idle.borrow_mut().values_mut() {
+            let old = links.partition_point(|(_, used)| now.since(*used) > IDLE_MAX);
+            links.drain(..old.min(links.len().saturating_sub(KEPT_MAX)));
+        }
     }
 
     /// An idle connection that is still open.
     async fn idle(&self, to: BrokerId) -> Option<Link<E>> {
         loop {
-            let link = self.idle.borrow_mut().get_mut(&to)?.pop()?;
+            let (link, _) = self.idle.borrow_mut().get_mut(&to)?.pop()?;
             if link.is_quiet().await {
                 return Some(link);
             }

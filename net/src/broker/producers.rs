@@ -3,6 +3,9 @@
 //! Producer ids are not authenticated, so a client can invent a new one for each batch. Up to half of
 //! `shard.producers.max` a shard remembers all producers until they expire. Beyond that it forgets those
 //! that have been silent for [`engine::producers::RETRY_MS`], and markers add none.
+//!
+//! A shard admits by the partitions that it leads. Followed ones are limited by their leaders: counted
+//! again here, the shares of one client at two leaders would lock all others out of a common follower.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -115,7 +118,8 @@ pub(super) async fn count<E: NetEnv>(shard: Shard<E>, every: Duration) {
             }
         }
         all.iter().for_each(|(_, partition)| partition.log().set_crowded(total > max / 2));
-        shares.shard.borrow_mut().count(total, max);
+        let led = all.iter().filter(|(_, partition)| partition.is_leader());
+        shares.shard.borrow_mut().count_exact(led.map(|(_, partition)| len(partition)).sum(), max);
         shares.verifications.set(0);
         all.sort_by_key(|(_, partition)| partition.verifications());
         let mut kept = 0;

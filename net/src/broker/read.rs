@@ -28,21 +28,30 @@ use crate::transport::budget::{Account, Budget, Held};
 const OVERSIZED_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The memory of first batches that exceed their Fetch's limit (KIP-74), until their responses are built.
-#[derive(Default)]
-pub struct Oversized(RefCell<BTreeMap<Tenant, Weak<Account>>>);
+///
+/// It has a budget of its own. In that of the connections it would belong to no host, and take the
+/// part that is promised to the hosts that hold little.
+pub struct Oversized {
+    budget: Budget,
+    accounts: RefCell<BTreeMap<Tenant, Weak<Account>>>,
+}
 
 impl Oversized {
-    /// Counts a batch of `bytes`, unless all of them would exceed the budget. A tenant that holds none
-    /// may go up to twice the budget, so that one tenant cannot starve the others.
-    fn hold(&self, budget: &Budget, tenant: Tenant, bytes: usize) -> Option<Held> {
-        let mut accounts = self.0.borrow_mut();
+    /// Holds at most `bytes_max`, or two batches.
+    pub fn new(bytes_max: usize) -> Oversized {
+        Oversized { budget: Budget::new(bytes_max), accounts: RefCell::default() }
+    }
+
+    /// Counts a batch of `bytes`, if it fits. The upper half is for tenants that hold none.
+    fn hold(&self, tenant: Tenant, bytes: usize) -> Option<Held> {
+        let mut accounts = self.accounts.borrow_mut();
         accounts.retain(|_, account| account.strong_count() > 0);
         let known = accounts.get(&tenant).and_then(Weak::upgrade);
-        let bytes_max = budget.bytes_max().max(bytes) * if known.is_some() { 1 } else { 2 };
-        // All accounts have one host, which gives their sum.
-        let account = known.unwrap_or_else(|| budget.account(Ipv4Addr::UNSPECIFIED.into()));
+        let half = (self.budget.bytes_max() / 2).max(bytes);
+        let fits = self.budget.held() + bytes <= if known.is_some() { half } else { 2 * half };
+        let account = known.unwrap_or_else(|| self.budget.account(Ipv4Addr::UNSPECIFIED.into()));
         accounts.insert(tenant, Arc::downgrade(&account));
-        (account.held_by_host() + bytes <= bytes_max).then(|| account.hold(bytes))
+        fits.then(|| account.hold(bytes))
     }
 }
 
@@ -217,7 +226,7 @@ async fn read_one<E: NetEnv>(
         }
     };
     // No Fetch has reserved memory for such a batch. Without memory its client has to ask again.
-    let hold = |tenant| shard.0.oversized.hold(&shard.0.budget, tenant, chunk.bytes);
+    let hold = |tenant| shard.0.oversized.hold(tenant, chunk.bytes);
     let held = match oversized_for.filter(|_| chunk.bytes > bytes_max).map(hold) {
         Some(None) => return answer(Ok(Found::default())),
         held => held.flatten(),
@@ -281,14 +290,14 @@ pub async fn grew<E: NetEnv>(shard: &Shard<E>, growth: &Growth) {
 
 #[test]
 fn a_tenant_that_holds_no_oversized_batch_gets_one() {
-    let (budget, oversized) = (Budget::new(100), Oversized::default());
+    let oversized = Oversized::new(200);
     let hold = |host, bytes| {
         let anonymous = security::Principal::anonymous();
-        oversized.hold(&budget, Tenant::of(&anonymous, [10, 0, 0, host].into()), bytes)
+        oversized.hold(Tenant::of(&anonymous, [10, 0, 0, host].into()), bytes)
     };
     let held = [(1, 50), (1, 50), (1, 1), (2, 60), (2, 1), (3, 41), (3, 40)];
     let held = held.map(|(host, bytes)| hold(host, bytes));
     assert_eq!(held.each_ref().map(Option::is_some), [true, true, false, true, false, false, true]);
     drop(held);
-    assert!(hold(1, 1_000).is_some() && budget.held() == 0);
+    assert!(hold(1, 1_000).is_some() && oversized.budget.held() == 0);
 }

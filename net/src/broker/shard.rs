@@ -276,7 +276,7 @@ pub(crate) struct Inner<E: NetEnv> {
     pub throttled: Throttled,
     /// The memory that connections hold on this shard.
     pub budget: Budget,
-    /// Its part for first batches that exceed their Fetch's limit (KIP-74), until their responses are built.
+    /// As much again for first batches that exceed their Fetch's limit.
     pub oversized: Oversized,
     /// The bytes that this shard has appended, and has sent to consumers.
     pub traffic: RefCell<BTreeMap<TopicId, Traffic>>,
@@ -336,7 +336,7 @@ impl<E: NetEnv> Shard<E> {
             lines: Lines::default(),
             peers: Peers::default(),
             throttled: Throttled::default(),
-            oversized: Oversized::default(),
+            oversized: Oversized::new(budget.bytes_max()),
             budget,
             traffic: RefCell::default(),
             producers: ProducerShares::default(),

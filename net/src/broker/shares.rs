@@ -122,6 +122,13 @@ impl Shares {
         (self.counted, self.charged) = (used as i64, 0);
     }
 
+    /// Like [`Shares::count`], where the charges are exact. Use that nobody was charged for, such as that of
+    /// partitions taken over, counts only up to three quarters of the limit: it must not lock all clients out.
+    pub fn count_exact(&mut self, used: usize, max: usize) {
+        let charged = usize::try_from(self.counted + self.charged).unwrap_or(0);
+        self.count(used.min(charged.max(max / 4 * 3)), max);
+    }
+
     /// Takes note of the real use, where it is not known whose it is.
     pub fn count(&mut self, used: usize, max: usize) {
         let (used, upper) = (used as i64, used.saturating_sub(max / 2) as i64);
@@ -139,6 +146,18 @@ impl Shares {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn use_that_was_taken_over_leaves_room_but_not_without_end() {
+        let (mut shares, mut used) = (Shares::default(), 16_000);
+        shares.count_exact(used, 12_000);
+        while shares.take(Tenant(1), 1, 12_000) && used < 99_000 {
+            used += 1;
+            shares.count_exact(used, 12_000);
+        }
+        assert_eq!(used, 17_000);
+        assert!(shares.take(Tenant(2), 1, 12_000));
+    }
 
     #[test]
     fn one_client_stops_at_two_thirds_however_wrong_the_estimates_are() {

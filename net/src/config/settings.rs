@@ -667,7 +667,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(100, 1 << 30),
         "1000000",
         "producers",
-        "Most idempotent producers that one shard remembers, counted once for each partition.",
+        "Most idempotent producers in the partitions that one shard leads, counted once for each.",
         Apply::Number(|config, n| config.shard_producers_max = n as usize),
     ),
     row(

@@ -254,6 +254,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
         // Memory that other shards free wakes no waiter.
         budget.look_again();
         budget.forget_hosts();
+        shard.0.peers.close_idle(shard.env().now());
         let untold = connections.complaints.replace(0).saturating_sub(COMPLAINTS_MAX);
         if untold > 0 {
             tracing::warn!(untold, "more connections were closed because of client errors");

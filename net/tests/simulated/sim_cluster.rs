@@ -94,6 +94,8 @@ pub struct Setup {
     deletions: bool,
     /// Brokers have different numbers of shards, and another number after each start. No seed draws that.
     uneven: bool,
+    /// More settings for every node of a cluster.
+    settings: &'static [(&'static str, &'static str)],
     mutant: Option<Mutant>,
     is_shown: bool,
 }

@@ -73,7 +73,7 @@ impl Newcomers {
         };
         let first = known.began.base_sequence.filter(|_| known.began.epoch == epoch);
         // Sequences wrap at 2³¹.
-        let is_later = |first: i32| (1..1 << 30).contains(&(found.to_wire().wrapping_sub(first)));
+        let is_later = |first: i32| (1..1 << 30).contains(&((found.to_wire() - first) & i32::MAX));
         if first.is_some_and(|first| is_later(first.to_wire())) {
             return Err(ProducerError::OutOfOrder { id, epoch, found, last: None });
         }
@@ -104,7 +104,8 @@ mod tests {
         assert!(newcomers.admit(producer(7, 0, 3), now).is_ok());
         assert!(newcomers.admit(producer(7, 0, 0), now).is_ok(), "what went before was given up");
         assert!(newcomers.admit(producer(7, 0, 3), now).is_err());
-        assert!(newcomers.admit(producer(8, 0, 3), now).is_ok());
+        assert!(newcomers.admit(producer(8, 0, i32::MAX), now).is_ok());
+        assert!(newcomers.admit(producer(8, 0, 0), now).is_err(), "sequences wrap");
     }
 
     #[test]

@@ -201,7 +201,7 @@ fn check_pattern(
         return Ok(());
     }
     match inputs.topics.matching(text) {
-        Some(found) if found.version >= inputs.topics.changed() => {
+        Some(found) if found.version >= inputs.topics.changed() || inputs.topics.takes_stale() => {
             found.topics.map(|_| ()).map_err(Fault::InvalidRegularExpression)
         }
         _ => Err(Fault::PatternUnknown),

@@ -30,6 +30,10 @@ pub trait Topics {
     fn matching(&self, _pattern: &str) -> Option<Found> {
         None
     }
+    /// Whether a member may join with matches that are older than the topics.
+    fn takes_stale(&self) -> bool {
+        false
+    }
     /// How many times all expressions have been resolved.
     fn looks(&self) -> u64 {
         0
@@ -62,6 +66,7 @@ pub struct View {
     looks: u64,
     /// The result for the expression that a request brings.
     brought: Option<(Arc<str>, Found)>,
+    takes_stale: bool,
     /// The rights of that request's client.
     visible: Option<Arc<Visible>>,
 }
@@ -80,6 +85,11 @@ impl View {
         View { brought: Some((pattern, found)), ..self }
     }
 
+    /// Lets a member join with matches that lack the newest topics. The caller has them resolved again afterwards.
+    pub fn taking_stale(self, takes_stale: bool) -> View {
+        View { takes_stale, ..self }
+    }
+
     /// Limits regular expressions to the topics that a client may describe.
     pub fn limited_to(self, visible: Option<Arc<Visible>>) -> View {
         View { visible, ..self }
@@ -93,6 +103,7 @@ impl View {
     /// Takes the matches and rights that a request brings, replacing those brought before.
     pub(crate) fn take_brought(&mut self, from: &mut View) {
         self.brought = from.brought.take();
+        self.takes_stale = from.takes_stale;
         self.visible = from.visible.take();
     }
 
@@ -145,6 +156,10 @@ impl Topics for View {
     fn matching(&self, pattern: &str) -> Option<Found> {
         let brought = self.brought.as_ref().filter(|(text, _)| **text == *pattern);
         brought.map(|(_, found)| found).or_else(|| self.matches.get(pattern)).cloned()
+    }
+
+    fn takes_stale(&self) -> bool {
+        self.takes_stale
     }
 
     fn looks(&self) -> u64 {

@@ -77,6 +77,8 @@ pub struct Numbers {
     pub is_secure: bool,
     /// If set, it decides how many shards, 1 to 4, each life of each broker has.
     pub uneven: Option<u64>,
+    /// Settings beyond the usual ones.
+    pub settings: &'static [(&'static str, &'static str)],
     pub mutant: Option<Mutant>,
 }
 
@@ -97,6 +99,7 @@ impl Numbers {
             single: None,
             is_secure: false,
             uneven: None,
+            settings: &[],
             mutant,
         }
     }
@@ -202,6 +205,7 @@ impl Machine {
         if self.numbers.is_secure {
             settings.extend(identities::settings());
         }
+        settings.extend(self.numbers.settings.iter().map(|&(name, value)| (name, value.into())));
         settings
     }
 

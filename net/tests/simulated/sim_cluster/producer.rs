@@ -230,7 +230,7 @@ impl Producing {
     }
 }
 
-async fn send(line: &Line, place: Place, bytes: &[u8], acks: i16) -> Come {
+pub async fn send(line: &Line, place: Place, bytes: &[u8], acks: i16) -> Come {
     let records = Some(Records::Here(bytes));
     let partitions = [RequestPartition { index: place.partition, records }];
     let topics = [RequestTopic {
@@ -262,7 +262,7 @@ async fn behind_refused(line: &Line, place: Place, left: usize, why: ErrorCode) 
     gone(format!("{place:?}: {why}"))
 }
 
-async fn receive(line: &Line, place: Place) -> Come<(ErrorCode, i64)> {
+pub async fn receive(line: &Line, place: Place) -> Come<(ErrorCode, i64)> {
     let answer = line.receive(VERSION).await?;
     let response: ProduceResponse<'_> = answer.read()?;
     let part = response.topics.first().and_then(|topic| topic.partitions.first());

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use coordinator::cluster::Topic;
 use coordinator::image::Image;
+use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
 use engine::env::sim::End;
-use engine::ids::BrokerId;
+use engine::ids::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId};
 use net::hosted::groups::OFFSETS_TOPIC;
 use net::wire::alter_configs::{
     Change, ChangedEntry, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, SET,
@@ -26,11 +27,17 @@ use net::wire::{ErrorCode, describe_topic_partitions};
 use super::Setup;
 use super::line::{Client, Line, Stop};
 use super::machine::{CLIENT_PORT, Role};
-use super::world::World;
+use super::oracle::Place;
+use super::producer;
+use super::world::{TOPICS, World};
 
 /// Three running controllers, and brokers 1–3, which are not started.
 fn world() -> World {
-    let mut worlds = (0..).map(|seed| World::new(seed, Setup::default()));
+    world_with(Setup::default())
+}
+
+fn world_with(setup: Setup) -> World {
+    let mut worlds = (0..).map(|seed| World::new(seed, setup));
     let world = worlds
         .find(|world| world.machines.len() == 6 && world.intruder.is_none())
         .expect("one seed in two");
@@ -244,5 +251,53 @@ fn brokers_leave_a_controller_whose_disk_is_full() {
             world.sim.sleep(Duration::from_secs(5)).await;
         }
         assert!(passed >= 2, "only the active controller refuses changes, but {passed} passed");
+    });
+}
+
+/// Writes the first batch of the producer `id`.
+async fn introduce(line: &Line, partition: i32, id: i64) -> ErrorCode {
+    let (id, epoch, base_sequence) = (ProducerId(id), ProducerEpoch(0), Some(Sequence::ZERO));
+    let mut builder = BatchBuilder::new(1_000).producer(Producer { id, epoch, base_sequence });
+    builder.push(&NewRecord::default()).expect("it has room");
+    let place = Place { topic: 0, partition };
+    good(producer::send(line, place, &builder.build().expect("uncompressed"), -1).await);
+    good(producer::receive(line, place).await).0
+}
+
+#[test]
+fn producers_that_one_client_invents_at_every_leader_lock_nobody_out() {
+    const PARTITIONS: i32 = 12;
+    let world =
+        world_with(Setup { settings: &[("shard.producers.max", "100")], ..Setup::default() });
+    (1..=3).for_each(|id| world.begin_broker(id));
+    world.sim.run_until(async {
+        world.until("three brokers", |image| (1..=3).all(|id| is_up(image, id))).await;
+        let (name, num_partitions) = (TOPICS[0].name, PARTITIONS);
+        let topics =
+            [RequestTopic { name, num_partitions, replication_factor: 3, ..Default::default() }];
+        let request = CreateTopicsRequest { topics: (&topics).into(), ..Default::default() };
+        good(world.line_to(1).await.call(&request, 7).await);
+        let image = world.until("the topic", |image| image.topic(name).is_some()).await;
+        world.sim.sleep(Duration::from_secs(1)).await;
+        let leader = |partition| {
+            let known = image.topic(name).and_then(|it| it.partition(PartitionIndex(partition)));
+            known.and_then(|it| it.leader).expect("it has one").0
+        };
+        // Each line comes from a host of its own.
+        let mut floods = Vec::new();
+        for broker in 1..=3 {
+            floods.push(world.line_to(broker).await);
+        }
+        let mut ids = 0..;
+        for partition in 0..PARTITIONS {
+            let line = &floods[leader(partition) as usize - 1];
+            while introduce(line, partition, ids.next().expect("endless")).await.is_none() {}
+        }
+        assert!(ids.start > 200, "{ids:?}");
+        world.sim.sleep(Duration::from_secs(3)).await;
+        for partition in 0..PARTITIONS {
+            let line = world.line_to(leader(partition)).await;
+            assert_eq!(introduce(&line, partition, 1 << 40).await, ErrorCode::None, "{partition}");
+        }
     });
 }

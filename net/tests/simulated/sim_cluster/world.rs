@@ -167,6 +167,7 @@ impl World {
         numbers.uneven = setup.uneven.then(|| random.below(u64::MAX));
         numbers.single = setup.is_single.then(|| Limits::draw(&random));
         numbers.is_secure = is_secure;
+        numbers.settings = setup.settings;
         let roles: Vec<(i32, Role)> = match random.chance(1, 3) {
             _ if setup.is_single => vec![(1, Role::Single)],
             true => (1..=3).map(|id| (id, Role::Both)).collect(),
