@@ -50,7 +50,9 @@ async fn park(on: &Connection) {
     let partitions = (&partitions).into();
     let topics = [fetch::RequestTopic { topic: "t", partitions, ..Default::default() }];
     let topics = (&topics).into();
-    on.send(&FetchRequest { topics, max_wait_ms: 5_000, min_bytes: 1, ..Default::default() }, 12)
+    // A Fetch that reserves much memory would keep the broker from reading the next request.
+    let (max_wait_ms, min_bytes, max_bytes) = (5_000, 1, 999);
+    on.send(&FetchRequest { topics, max_wait_ms, min_bytes, max_bytes, ..Default::default() }, 12)
         .await;
 }
 
