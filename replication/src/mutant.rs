@@ -46,9 +46,6 @@ pub enum Mutant {
     /// A batch sent after a refused one is rejected as out of order once the cause has passed.
     /// librdkafka then writes other batches twice.
     RefusalsForgotten,
-    /// A batch sent after a refused one is acknowledged. librdkafka then reports the refused one as
-    /// delivered without an offset.
-    AckedBehindRefused,
     /// DeleteRecords is answered when the leader alone has deleted.
     DeletesAlone,
 }

@@ -29,7 +29,7 @@ use replication::{Acks, Ticket};
 use super::admin;
 use super::context::RequestContext;
 use super::leaders::Leaders;
-use super::refusals::{Refusals, Sequences};
+use super::refusals::Refusals;
 use crate::broker::append::{self, Appended, Appending, Failure, Outcome, Part, ProduceCall, done};
 use crate::broker::calls::Awaited;
 use crate::broker::deadline::{self, in_time};
@@ -69,15 +69,7 @@ type Sent<E> = (Vec<(usize, usize)>, Awaited<E, Vec<Outcome>>);
 struct Topic {
     name: String,
     id: TopicId,
-    partitions: Vec<Entry>,
-}
-
-/// One partition of the request.
-struct Entry {
-    index: i32,
-    sent: Option<Sequences>,
-    /// `None` while its shard works on it.
-    outcome: Option<Outcome>,
+    partitions: Vec<(i32, Option<Outcome>)>,
 }
 
 /// One shard's part of a request: where its outcomes belong, and what to append.
@@ -240,7 +232,7 @@ impl<E: NetEnv> Produce<E> {
     /// About how many bytes it takes while it waits.
     pub fn size(&self) -> usize {
         // Another shard may hold a part and a ticket for each.
-        let partition = size_of::<(Entry, Part, Result<Ticket, Failure>)>();
+        let partition = size_of::<((i32, Option<Outcome>), Part, Result<Ticket, Failure>)>();
         let size =
             |of: &Topic| size_of::<Topic>() + of.name.len() + of.partitions.len() * partition;
         self.topics.iter().map(size).sum()
@@ -264,7 +256,6 @@ impl<E: NetEnv> Produce<E> {
             for part in asked.partitions.iter() {
                 let index = PartitionIndex(part.index);
                 let known = found.and_then(|topic| Some((topic.id, topic.partition(index)?)));
-                let sent = part.records.and_then(|records| Sequences::of(records.bytes()));
                 let failure = match (refused(at), known, part.records) {
                     (Some((code, why)), ..) => Failure::Request(code, why),
                     (None, None, _) if found.is_none() && self.version >= 13 => {
@@ -301,13 +292,13 @@ impl<E: NetEnv> Produce<E> {
                                 let share = shares.entry(shard.owner(id)).or_default();
                                 share.0.push((at, partitions.len()));
                                 share.1.push(Part { id, range, guard });
-                                partitions.push(Entry { index: part.index, sent, outcome: None });
+                                partitions.push((part.index, None));
                                 continue;
                             }
                         }
                     }
                 };
-                partitions.push(Entry { index: part.index, sent, outcome: Some(Err(failure)) });
+                partitions.push((part.index, Some(Err(failure))));
             }
             let (name, id) = (asked.name.to_owned(), asked.topic_id);
             self.topics.push(Topic { name, id, partitions });
@@ -328,22 +319,21 @@ impl<E: NetEnv> Produce<E> {
             for ((topic, partition), ticket) in places.into_iter().zip(appended.0) {
                 let outcome = in_time(shard, deadline, done(ticket)).await;
                 let outcome = outcome.unwrap_or(Err(Failure::TimedOut));
-                self.topics[topic].partitions[partition].outcome = Some(outcome);
+                self.topics[topic].partitions[partition].1 = Some(outcome);
             }
         }
         for (places, call) in std::mem::take(&mut self.calls) {
             for ((topic, partition), outcome) in places.into_iter().zip(call.answer().await) {
-                self.topics[topic].partitions[partition].outcome = Some(outcome);
+                self.topics[topic].partitions[partition].1 = Some(outcome);
             }
         }
         let image = shard.image();
-        let mutant = shard.options().broker.replication.mutant;
-        if mutant != Some(Mutant::RefusalsForgotten) {
-            self.share_refusals(&image, &mut refusals.borrow_mut(), mutant);
+        if shard.options().broker.replication.mutant != Some(Mutant::RefusalsForgotten) {
+            self.share_refusals(&image, &mut refusals.borrow_mut());
         }
         // Quick refusals would make an outage look fast. They count as errors.
         let mut outcomes = self.topics.iter().flat_map(|topic| &topic.partitions);
-        if outcomes.any(|it| matches!(it.outcome, Some(Ok(_) | Err(Failure::TimedOut)))) {
+        if outcomes.any(|(_, it)| matches!(it, Some(Ok(_) | Err(Failure::TimedOut)))) {
             shard.metrics().produced(
                 self.acks,
                 self.bytes,
@@ -353,17 +343,16 @@ impl<E: NetEnv> Produce<E> {
         self.encode(&image, listener)
     }
 
-    fn share_refusals(&mut self, image: &Image, refusals: &mut Refusals, mutant: Option<Mutant>) {
+    fn share_refusals(&mut self, image: &Image, refusals: &mut Refusals) {
         for Topic { name, id, partitions } in &mut self.topics {
-            for Entry { index, sent, outcome } in partitions {
+            for (index, outcome) in partitions {
                 if let Some(outcome) = outcome
                     && (outcome.is_err() || !refusals.is_empty())
                     && let Some(topic) = topic_of(image, name, *id)
                     && topic.partition(PartitionIndex(*index)).is_some()
                 {
                     let id = TopicPartition { topic: topic.id, partition: PartitionIndex(*index) };
-                    let sent = sent.filter(|_| mutant != Some(Mutant::AckedBehindRefused));
-                    refusals.on_outcome(id, sent, outcome);
+                    refusals.on_outcome(id, outcome);
                 }
             }
         }
@@ -373,7 +362,7 @@ impl<E: NetEnv> Produce<E> {
         if self.acks == Acks::None {
             let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
             return match partitions
-                .filter_map(|entry| entry.outcome.as_ref()?.as_ref().err())
+                .filter_map(|(_, outcome)| outcome.as_ref()?.as_ref().err())
                 .next()
             {
                 Some(failure) => Err(errors::of_produce(failure)),
@@ -405,7 +394,7 @@ impl<E: NetEnv> Produce<E> {
 }
 
 fn response_of(
-    Entry { index, outcome, .. }: &Entry,
+    (index, outcome): &(i32, Option<Outcome>),
     topic: Option<TopicId>,
     leaders: &mut Leaders<'_>,
     named: &mut usize,

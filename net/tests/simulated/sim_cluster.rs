@@ -196,11 +196,10 @@ fn replication_mutants_are_caught() {
         (ReadToEnd, 0),
         (AdvanceUnderMinIsr, 116),
         (RefusalsForgotten, 0),
-        (AckedBehindRefused, 7),
     ];
     catch(Setup::default(), Mutant::Replication, &known);
     let deleting = Setup { deletions: true, ..Setup::default() };
-    catch(deleting, Mutant::Replication, &[(DeletesAlone, 37)]);
+    catch(deleting, Mutant::Replication, &[(DeletesAlone, 22)]);
 }
 
 #[test]

@@ -20,8 +20,6 @@ pub enum Invariant {
     /// A batch of an idempotent producer is there once, and none before it is missing; any other
     /// batch is there at most once for each time that it was sent.
     NoDuplicateSequence,
-    /// An idempotent producer learns the offset of a batch before it learns that a later one is written.
-    AcksHaveOffsets,
     /// Offsets have no gaps.
     OffsetsContiguous,
     /// Nothing is read that is not committed.

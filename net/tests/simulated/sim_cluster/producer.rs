@@ -245,19 +245,13 @@ pub async fn send(line: &Line, place: Place, bytes: &[u8], acks: i16) -> Come {
 
 /// Reads the responses to the `left` batches sent behind one that was refused with the retriable
 /// `why`. None may be reported out of order: librdkafka would begin a new epoch for all partitions,
-/// and resend its uncertain batches elsewhere. None may be acknowledged: librdkafka would report
-/// the refused one as delivered without an offset.
+/// and resend its uncertain batches elsewhere.
 async fn behind_refused(line: &Line, place: Place, left: usize, why: ErrorCode) -> Come {
     for _ in 0..left {
-        let (broken, does) = match receive(line, place).await?.0 {
-            ErrorCode::OutOfOrderSequenceNumber => {
-                (Invariant::ErrorsHaveCauses, "calls out of order")
-            }
-            ErrorCode::None => (Invariant::AcksHaveOffsets, "acknowledges"),
-            _ => continue,
-        };
-        let how = format!("{place:?} {does} a batch behind one refused by {why:?}");
-        return Err(Broken(broken, how).into());
+        if let (ErrorCode::OutOfOrderSequenceNumber, _) = receive(line, place).await? {
+            let how = format!("{place:?} calls a batch out of order behind one refused by {why:?}");
+            return Err(Broken(Invariant::ErrorsHaveCauses, how).into());
+        }
     }
     gone(format!("{place:?}: {why}"))
 }
