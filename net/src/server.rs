@@ -119,6 +119,8 @@ enum End {
     Queued,
     #[error("its authentication failed")]
     Unauthenticated,
+    #[error("its session expired while a request waited")]
+    Expired,
     #[error(
         "a request of {0} bytes came before authentication; check the client's security.protocol"
     )]

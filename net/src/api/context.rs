@@ -64,6 +64,11 @@ impl Policy<'_> {
         let (settings, usage) = (&options.broker.security, &*options.usage);
         Policy { settings, usage, image: image.into(), is_denied: Cell::new(false) }
     }
+
+    /// Goes by this newer metadata from now on.
+    pub fn renew(&self, image: Arc<Image>) {
+        self.image.replace(image);
+    }
 }
 
 /// Everything that a handler knows about a request besides its body.

@@ -109,7 +109,7 @@ pub async fn start<E: NetEnv>(
     request: &FetchRequest<'_>,
     takes: impl Fn(usize) -> bool,
 ) -> Fetch {
-    let allowed_at = shard.image().offset();
+    let allowed_at = context.policy.image.borrow().offset();
     find_session(shard, request).await;
     // A request of a few bytes copies its whole session. Without memory, the client must name all anew.
     if !takes(shard.0.sessions.borrow().partitions(request.session_id) * PARTITION_BYTES) {

@@ -91,6 +91,8 @@ pub struct Sessions {
     sessions_max: usize,
     /// Memory that all sessions take.
     bytes: usize,
+    /// From when a session that is in use may be evicted again.
+    evicts_at: Instant,
 }
 
 /// Why a session cannot be used; the client begins a new one.
@@ -144,7 +146,7 @@ fn each_once(wants: Vec<(Key, Want)>) -> Vec<(Key, Want)> {
 impl Sessions {
     /// An empty table for at most `sessions_max`.
     pub fn new(sessions_max: usize) -> Sessions {
-        Sessions { sessions: BTreeMap::new(), sessions_max, bytes: 0 }
+        Sessions { sessions: BTreeMap::new(), sessions_max, bytes: 0, evicts_at: Instant::ZERO }
     }
 
     /// How many there are.
@@ -260,7 +262,7 @@ impl Sessions {
     }
 
     /// The session that has to go for a new one of `bytes`, if any.
-    fn victim(&self, tenant: Tenant, now: Instant, bytes: usize) -> Option<i32> {
+    fn victim(&mut self, tenant: Tenant, now: Instant, bytes: usize) -> Option<i32> {
         let idlest = |of: Option<Tenant>| {
             let all = self.sessions.iter().filter(|(_, it)| of.is_none_or(|of| it.tenant == of));
             all.min_by_key(|(_, session)| session.used)
@@ -268,6 +270,9 @@ impl Sessions {
         let (&id, session) = idlest(None)?;
         if now.since(session.used) >= EVICTABLE_AFTER {
             return Some(id);
+        }
+        if now < self.evicts_at {
+            return None;
         }
         // A place counts as its share of the memory.
         let weight = |bytes| bytes + SESSIONS_BYTES_MAX / self.sessions_max;
@@ -277,7 +282,12 @@ impl Sessions {
         }
         let (&richest, &most) = held.iter().max_by_key(|(_, held)| **held)?;
         let (&id, session) = idlest(Some(richest))?;
-        (most - weight(session.bytes) >= held[&tenant]).then_some(id)
+        if most - weight(session.bytes) < held[&tenant] {
+            return None;
+        }
+        // A client that begins and ends sessions must not keep those of others from lasting.
+        self.evicts_at = now.after(EVICTABLE_AFTER.div_f64(self.sessions_max as f64));
+        Some(id)
     }
 
     fn begin(&mut self, tenant: Tenant, now: Instant, wants: &[(Key, Want)], random: u64) -> i32 {
@@ -324,14 +334,19 @@ mod tests {
     fn two_tenants_that_want_all_sessions_get_half_each() {
         let mut sessions = Sessions::new(10);
         let other = Tenant::of(&security::Principal::anonymous(), [10, 0, 0, 1].into());
-        let mut granted = |tenant| {
+        let mut granted = |(tenant, seconds)| {
+            let now = at(seconds).1;
+            sessions.sessions.values_mut().for_each(|session| session.used = now);
             let mut begin = |random| {
                 let all = vec![(key(0), want(0))];
-                sessions.plan((tenant, Instant::ZERO), (0, 0), all, [].into_iter(), random)
+                sessions.plan((tenant, now), (0, 0), all, [].into_iter(), random)
             };
             (1..20).filter(|&random| begin(random).unwrap().session != 0).count()
         };
-        assert_eq!([Tenant::BROKER, other, Tenant::BROKER].map(&mut granted), [10, 5, 0]);
+        assert_eq!(granted((Tenant::BROKER, 0)), 10);
+        let later = [0, 11, 12, 24, 36, 48, 60].map(|seconds| granted((other, seconds)));
+        assert_eq!(later, [1, 0, 1, 1, 1, 1, 0], "one in a tenth of two minutes");
+        assert_eq!(granted((Tenant::BROKER, 72)), 0);
     }
 
     #[test]

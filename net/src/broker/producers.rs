@@ -28,11 +28,16 @@ use crate::env::NetEnv;
 const RECOUNT: Duration = Duration::from_secs(1);
 /// Most verifications (KIP-890) that a count leaves to a shard. So many new ones cause a count.
 const VERIFICATIONS_MAX: usize = 100_000;
+/// Most pairs of a client and a partition whose charges are remembered.
+const PLACES_MAX: usize = 100_000;
 
 /// The use of both limits on one shard.
 #[derive(Default)]
 pub(crate) struct ProducerShares {
     shard: RefCell<Shares>,
+    /// Where clients were charged in the shard's upper half. They cannot have more producers in a partition than it
+    /// has, so those that have expired are refunded. `None` stands for the partitions beyond [`PLACES_MAX`].
+    places: RefCell<BTreeMap<(Tenant, Option<TopicPartition>), usize>>,
     /// Only for the partitions that have many producers.
     partitions: RefCell<BTreeMap<TopicPartition, Shares>>,
     /// Rises when a count should come soon.
@@ -53,6 +58,30 @@ impl ProducerShares {
         if self.verifications.get() > VERIFICATIONS_MAX {
             self.doubts.raise(self.doubts.value() + 1);
         }
+    }
+
+    /// Charges a client for a new producer of a partition. False: it has had its share of the shard.
+    fn take(&self, tenant: Tenant, id: TopicPartition, max: usize) -> bool {
+        let (mut shard, mut places) = (self.shard.borrow_mut(), self.places.borrow_mut());
+        let fits = shard.take(tenant, 1, max);
+        if fits && shard.knows(tenant) {
+            let has_room = places.len() < PLACES_MAX || places.contains_key(&(tenant, Some(id)));
+            *places.entry((tenant, has_room.then_some(id))).or_default() += 1;
+        }
+        self.doubts.raise(self.doubts.value() + u64::from(!fits));
+        fits
+    }
+
+    /// Takes note of how many producers each led partition has.
+    fn count(&self, led: &BTreeMap<TopicPartition, usize>, max: usize) {
+        let (mut shard, mut places) = (self.shard.borrow_mut(), self.places.borrow_mut());
+        let mut most = BTreeMap::<_, usize>::new();
+        for ((tenant, id), count) in places.iter_mut() {
+            *count = id.map_or(*count, |id| led.get(&id).map_or(0, |len| *len.min(count)));
+            *most.entry(*tenant).or_default() += *count;
+        }
+        shard.count_exact(led.values().sum(), |tenant| most.get(&tenant).copied(), max);
+        places.retain(|(tenant, _), count| *count > 0 && shard.knows(*tenant));
     }
 
     /// Forgets a deleted topic.
@@ -76,12 +105,8 @@ pub(crate) fn admit<E: NetEnv>(
         shares.count(busy, max);
         shares.take(tenant, 1, max)
     };
-    let fits_shard = || {
-        let fits =
-            shares.shard.borrow_mut().take(tenant, 1, shard.options().broker.shard_producers_max);
-        shares.doubts.raise(shares.doubts.value() + u64::from(!fits));
-        fits
-    };
+    let fits_shard =
+        || shares.take(tenant, log.identity(), shard.options().broker.shard_producers_max);
     let fits = log.with_producers(|all| {
         let busy =
             (all.len() >= max / 2).then(|| all.busy_without(producer.id, shard.env().wall()));
@@ -119,7 +144,7 @@ pub(super) async fn count<E: NetEnv>(shard: Shard<E>, every: Duration) {
         }
         all.iter().for_each(|(_, partition)| partition.log().set_crowded(total > max / 2));
         let led = all.iter().filter(|(_, partition)| partition.is_leader());
-        shares.shard.borrow_mut().count_exact(led.map(|(_, partition)| len(partition)).sum(), max);
+        shares.count(&led.map(|(id, partition)| (*id, len(partition))).collect(), max);
         shares.verifications.set(0);
         all.sort_by_key(|(_, partition)| partition.verifications());
         let mut kept = 0;
@@ -130,5 +155,24 @@ pub(super) async fn count<E: NetEnv>(shard: Shard<E>, every: Duration) {
                 env.turn().await;
             }
         }
+    }
+}
+
+#[test]
+fn a_client_whose_producers_expire_gets_its_share_back() {
+    let [greedy, other] = [1, 2].map(|index| {
+        let partition = engine::ids::PartitionIndex(index.into());
+        let tenant = Tenant::of(&security::Principal::anonymous(), [10, 0, 0, index].into());
+        (tenant, TopicPartition { topic: TopicId::ZERO, partition })
+    });
+    let shares = ProducerShares::default();
+    let fill = |(tenant, id)| (0..).take_while(|_| shares.take(tenant, id, 1_200)).count();
+    assert_eq!(fill(greedy), 800);
+    for _ in 0..3 {
+        assert_eq!(fill(other), 133);
+        shares.count(&[(greedy.1, 800), (other.1, 133)].into(), 1_200);
+        assert_eq!(fill(other), 0);
+        shares.count(&[(greedy.1, 800)].into(), 1_200);
+        assert_eq!(fill(greedy), 0);
     }
 }

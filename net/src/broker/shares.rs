@@ -80,6 +80,8 @@ pub struct Shares {
     charged: i64,
     /// The same for each client, in the upper half.
     tenants: BTreeMap<Tenant, (i64, i64)>,
+    /// The use that the last count left out.
+    ignored: i64,
 }
 
 impl Shares {
@@ -103,7 +105,7 @@ impl Shares {
     /// Whether a client could take `units` if the next count found no growth.
     pub fn may_fit_later(&self, tenant: Tenant, units: usize, max: usize) -> bool {
         let own = self.tenants.get(&tenant).map_or(0, |(counted, _)| *counted);
-        Shares { counted: self.counted, charged: 0, tenants: [(tenant, (own, 0))].into() }
+        Shares { counted: self.counted, tenants: [(tenant, (own, 0))].into(), ..Shares::default() }
             .take(tenant, units, max)
     }
 
@@ -122,11 +124,27 @@ impl Shares {
         (self.counted, self.charged) = (used as i64, 0);
     }
 
-    /// Like [`Shares::count`], where the charges are exact. Use that nobody was charged for, such as that of
-    /// partitions taken over, counts only up to three quarters of the limit: it must not lock all clients out.
-    pub fn count_exact(&mut self, used: usize, max: usize) {
-        let charged = usize::try_from(self.counted + self.charged).unwrap_or(0);
-        self.count(used.min(charged.max(max / 4 * 3)), max);
+    /// Whether a client has been charged in the upper half.
+    pub fn knows(&self, tenant: Tenant) -> bool {
+        self.tenants.contains_key(&tenant)
+    }
+
+    /// Takes note of the real use, where charges are exact. `most` tells how much a client can still have,
+    /// if that is known.
+    ///
+    /// Use that nobody was charged for, such as that of partitions taken over, counts only up to three
+    /// quarters of the limit: it must not lock all clients out.
+    pub fn count_exact(&mut self, used: usize, most: impl Fn(Tenant) -> Option<usize>, max: usize) {
+        let (used, max) = (used as i64, max as i64);
+        let charged = self.counted + std::mem::take(&mut self.charged);
+        self.ignored = self.ignored.max(used - charged).min(used - max / 4 * 3).max(0);
+        self.counted = used - self.ignored;
+        let upper = self.counted - max / 2;
+        self.tenants.retain(|tenant, (counted, charged)| {
+            let most = most(*tenant).map_or(upper, |most| upper.min(most as i64));
+            *counted = most.min(*counted + std::mem::take(charged));
+            *counted > 0
+        });
     }
 
     /// Takes note of the real use, where it is not known whose it is.
@@ -150,13 +168,19 @@ mod tests {
     #[test]
     fn use_that_was_taken_over_leaves_room_but_not_without_end() {
         let (mut shares, mut used) = (Shares::default(), 16_000);
-        shares.count_exact(used, 12_000);
+        shares.count_exact(used, |_| None, 12_000);
         while shares.take(Tenant(1), 1, 12_000) && used < 99_000 {
             used += 1;
-            shares.count_exact(used, 12_000);
+            shares.count_exact(used, |_| None, 12_000);
         }
         assert_eq!(used, 17_000);
-        assert!(shares.take(Tenant(2), 1, 12_000));
+        // Another client's use comes and goes.
+        for _ in 0..10 {
+            assert!(shares.take(Tenant(2), 600, 12_000));
+            shares.count_exact(used + 600, |_| None, 12_000);
+            shares.count_exact(used, |tenant| (tenant == Tenant(2)).then_some(0), 12_000);
+        }
+        assert!(!shares.take(Tenant(1), 1, 12_000));
     }
 
     #[test]

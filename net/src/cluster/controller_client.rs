@@ -9,6 +9,7 @@ use coordinator::controller::{Reply, Request};
 use coordinator::quorum::since::Since;
 use coordinator::runtime::Answer;
 use engine::ids::{BrokerId, Offset};
+use engine::time::Instant;
 use security::Connector;
 
 use crate::env::NetEnv;
@@ -32,8 +33,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const NEWS_WAIT: Duration = Duration::from_secs(5);
 /// Roughly how many bytes of metadata come at once.
 const NEWS_BYTES_MAX: i32 = 4 << 20;
-/// Idle connections that are kept.
-const IDLE_LINKS_MAX: usize = 8;
+/// How long an idle connection is kept. Each closed one blocks a port for a minute, so those of a burst stay.
+const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// The client for the controllers.
 pub struct Controllers<E: NetEnv> {
@@ -45,7 +46,8 @@ pub struct Controllers<E: NetEnv> {
     voters: RefCell<Vec<(BrokerId, String)>>,
     /// Index of the one that led last, or that is tried next.
     leader: Cell<usize>,
-    idle: RefCell<Vec<(usize, Link<E>)>>,
+    /// Connections with the index of their voter and the time of their last use, the oldest first.
+    idle: RefCell<Vec<(usize, Link<E>, Instant)>>,
 }
 
 /// Why a request has no known result.
@@ -104,7 +106,7 @@ impl<E: NetEnv> Controllers<E> {
             match self.position(id) {
                 Some(at) if self.address(at) == address => {}
                 Some(at) => {
-                    self.idle.borrow_mut().retain(|(of, _)| *of != at);
+                    self.idle.borrow_mut().retain(|(of, ..)| *of != at);
                     self.voters.borrow_mut()[at].1 = address;
                 }
                 None => self.voters.borrow_mut().push((id, address)),
@@ -194,8 +196,8 @@ impl<E: NetEnv> Controllers<E> {
     async fn link(&self, at: usize) -> Result<Link<E>, LinkError> {
         let idle = {
             let mut idle = self.idle.borrow_mut();
-            let found = idle.iter().position(|(of, _)| *of == at);
-            found.map(|found| idle.swap_remove(found).1)
+            let found = idle.iter().rposition(|(of, ..)| *of == at);
+            found.map(|found| idle.remove(found).1)
         };
         match idle {
             // A connection that died while idle fails on use, which leaves the request's outcome
@@ -206,10 +208,10 @@ impl<E: NetEnv> Controllers<E> {
     }
 
     fn give_back(&self, at: usize, link: Link<E>) {
-        let mut idle = self.idle.borrow_mut();
-        if idle.len() < IDLE_LINKS_MAX {
-            idle.push((at, link));
-        }
+        // Heartbeats come here, so old connections do not stay.
+        let (mut idle, now) = (self.idle.borrow_mut(), self.env.now());
+        idle.retain(|(.., used)| now.since(*used) <= IDLE_MAX);
+        idle.push((at, link, now));
     }
 
     /// Fetches the metadata committed since `from`, waiting a few seconds for some. Asks voter

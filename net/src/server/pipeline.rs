@@ -167,7 +167,6 @@ impl<E: NetEnv> Connection<E> {
         let malformed = |error| End::Body { api: header.api.name, error };
         if key == ProduceRequest::KEY {
             self.answered.reach(self.last_other.get()).await.map_err(|_| End::Closed)?;
-            self.check_session(expires_at)?;
         } else if body.remaining() > BODY_BYTES_MAX {
             return Err(malformed(body.error(DecodeErrorKind::CountTooLarge)));
         }
@@ -181,6 +180,11 @@ impl<E: NetEnv> Connection<E> {
             }
             wide.get()
         };
+        // After the waits for a quota, for memory and for its turn.
+        let begin = || {
+            policy.renew(shard.image());
+            self.check_session(expires_at)
+        };
         let handle = pin!(async {
             Ok::<_, End>(match key {
                 ProduceRequest::KEY => {
@@ -188,14 +192,12 @@ impl<E: NetEnv> Connection<E> {
                     let entries = request.topics.iter().map(|it| 1 + it.partitions.len()).sum();
                     let wide = count(entries);
                     let mut memory = self.reserve(client, wide.map(|_| entries)).await?;
-                    let start = pin!(produce::start(
-                        shard,
-                        context,
-                        (self.number, &self.account),
-                        &frame,
-                        &request
-                    ));
-                    let produce = self.paced(wide, start).await;
+                    let start = pin!(async {
+                        begin()?;
+                        let from = (self.number, &self.account);
+                        Ok::<_, End>(produce::start(shard, context, from, &frame, &request).await)
+                    });
+                    let produce = self.paced(wide, start).await?;
                     memory.held.resize(produce.size());
                     Pending::Produce(produce, memory)
                 }
@@ -206,8 +208,11 @@ impl<E: NetEnv> Connection<E> {
                     let entries = wanted.chain(gone).sum();
                     let wide = count(entries);
                     let memory = self.reserve(client, wide.map(|_| entries)).await?;
-                    let start = pin!(self.start_fetch(context, client, &request, memory));
-                    let pending = self.paced(wide, start).await;
+                    let start = pin!(async {
+                        begin()?;
+                        Ok::<_, End>(self.start_fetch(context, client, &request, memory).await)
+                    });
+                    let pending = self.paced(wide, start).await?;
                     if let Pending::Fetch(fetch, ..) = &pending {
                         // Those of its session count, too.
                         count(fetch.partitions());
@@ -232,7 +237,7 @@ impl<E: NetEnv> Connection<E> {
     /// Fails if a request's turn has come only after its session. Kafka takes one request at a time, and checks then.
     fn check_session(&self, expires_at: Option<Instant>) -> Result<(), End> {
         match expires_at.is_some_and(|at| self.shard.env().now() > at) {
-            true => Err(End::Unauthenticated),
+            true => Err(End::Expired),
             false => Ok(()),
         }
     }
@@ -289,6 +294,10 @@ impl<E: NetEnv> Connection<E> {
         // A client that has not logged in yet has no quota.
         if quotas == Quotas::default() || self.is_stranger.get() {
             return Ok(Quotas::default());
+        }
+        if header.api.key != ProduceRequest::KEY {
+            // Those ahead are charged only when they run, so a pipeline of them would pass for free.
+            self.answered.reach(self.started.value()).await.map_err(|_| End::Closed)?;
         }
         let until = env.now().after(quotas.delay(&options.usage, env.now()));
         while env.now() < until && current() == quotas && self.shard.0.phase.stopping.value() == 0 {
