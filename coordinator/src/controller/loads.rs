@@ -16,6 +16,8 @@ use crate::machine::Observed;
 const LOAD_BYTES_MAX: usize = BATCH_BYTES_MAX as usize - (1 << 20);
 /// The same for a broker that gets no new replica. A move away from it lengthens its records for a while.
 const MOVING_BYTES_MAX: usize = BATCH_BYTES_MAX as usize - (64 << 10);
+/// New internal topics may exceed [`LOAD_BYTES_MAX`] by so much: 1,500 partitions with three replicas.
+pub(super) const INTERNAL_BYTES: usize = 256 << 10;
 
 /// Most bytes of the record about one partition, even if it is the only one of its topic.
 fn bytes_of(replicas: usize) -> usize {
@@ -39,6 +41,15 @@ impl<'a> Loads<'a> {
         &mut self,
         partitions: impl Iterator<Item = (&'r [BrokerId], &'r [BrokerId])>,
     ) -> Result<(), Refusal> {
+        self.take_beyond(partitions, 0)
+    }
+
+    /// The same with a limit that is higher by `extra` bytes.
+    pub fn take_beyond<'r>(
+        &mut self,
+        partitions: impl Iterator<Item = (&'r [BrokerId], &'r [BrokerId])>,
+        extra: usize,
+    ) -> Result<(), Refusal> {
         let Observed { hard, config, .. } = self.seen;
         let most = hard.partition_count() + config.request_partitions_max;
         if most * bytes_of(hard.broker_count()) <= LOAD_BYTES_MAX {
@@ -51,7 +62,9 @@ impl<'a> Loads<'a> {
         });
         let added = growth(partitions);
         let load = |broker| loads.get(broker).copied().unwrap_or(0);
-        if let Some((broker, _)) = added.iter().find(|(id, (more, max))| load(id) + more > *max) {
+        if let Some((broker, _)) =
+            added.iter().find(|(id, (more, max))| load(id) + more > max + extra)
+        {
             let message = format!("Broker {broker} has as many replicas as one broker may have.");
             return Err(Refusal::new(Why::LimitReached, message));
         }

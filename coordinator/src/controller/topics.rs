@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use engine::ids::{BrokerId, PartitionIndex, TopicId};
 
-use super::loads::Loads;
+use super::loads::{INTERNAL_BYTES, Loads};
 use super::random::Random;
 use super::{
     Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, TopicRef, Why,
@@ -30,6 +30,8 @@ struct Taking<'a> {
     loads: Loads<'a>,
     /// Unified names (see [`unify`]) of topics that this request creates.
     unified: BTreeMap<String, String>,
+    /// Whether the topic at hand is an internal one. It is made even if others have filled the cluster.
+    is_internal: bool,
 }
 
 impl<'a> Taking<'a> {
@@ -43,6 +45,7 @@ impl<'a> Taking<'a> {
             settings,
             loads: Loads::new(seen),
             unified: BTreeMap::new(),
+            is_internal: false,
         }
     }
 
@@ -55,9 +58,13 @@ impl<'a> Taking<'a> {
         };
         if self.tried + partitions > config.request_partitions_max {
             limit("partitions created by one request", config.request_partitions_max)
-        } else if cluster.topic_count() + self.topics + topics > config.topics_max {
+        } else if !self.is_internal
+            && cluster.topic_count() + self.topics + topics > config.topics_max
+        {
             limit("topics in the cluster", config.topics_max)
-        } else if cluster.partition_count() + self.partitions + partitions > config.partitions_max {
+        } else if !self.is_internal
+            && cluster.partition_count() + self.partitions + partitions > config.partitions_max
+        {
             limit("partitions in the cluster", config.partitions_max)
         } else {
             self.tried += partitions;
@@ -66,7 +73,8 @@ impl<'a> Taking<'a> {
     }
 
     fn take(&mut self, topics: usize, placed: &[Partition]) -> Result<(), Refusal> {
-        self.loads.take(placed.iter().map(|partition| (&[][..], &*partition.replicas)))?;
+        let placed_anew = placed.iter().map(|partition| (&[][..], &*partition.replicas));
+        self.loads.take_beyond(placed_anew, if self.is_internal { INTERNAL_BYTES } else { 0 })?;
         self.topics += topics;
         self.partitions += placed.len();
         Ok(())
@@ -135,6 +143,12 @@ fn create_one(
         return Err(Refusal::new(Why::TopicExists, message));
     }
     let unified = unify(&new.name);
+    if let Some(internal) = unified.as_ref().filter(|it| is_internal(it) && **it != new.name) {
+        // The internal topic is made when it is first needed, and could not be made then.
+        let message = format!("Topic '{}' collides with internal topic: {internal}", new.name);
+        return Err(Refusal::new(Why::TopicNameInvalid, message));
+    }
+    taking.is_internal = is_internal(&new.name);
     let with_existing = seen.hard.colliding(&new.name).map(|name| &**name);
     let with_new = || unified.as_ref().and_then(|unified| taking.unified.get(unified));
     if let Some(other) = with_existing.or_else(|| with_new().map(String::as_str)) {
@@ -144,7 +158,7 @@ fn create_one(
     taking.settings.check(new.overrides.iter().filter_map(|(_, value)| value.as_ref()))?;
     let overrides = configs::of_new_topic(seen, &new.overrides)?;
     let placed = place_new(taking, &new, random)?;
-    if !is_internal(&new.name) {
+    if !taking.is_internal {
         taking.settings.take("", &Overrides::new(), &overrides)?;
     }
     taking.take(1, &placed)?;

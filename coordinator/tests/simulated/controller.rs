@@ -189,6 +189,9 @@ fn limits_count_what_the_same_request_makes() {
     assert_eq!(c.create_one(topic("e", 1, 1)), Some(Why::LimitReached), "3 topics, not 4");
     assert_eq!(c.widen(more("d", 4)), None);
     assert_eq!(c.widen(more("d", 5)), Some(Why::LimitReached));
+    // Nothing that clients create keeps groups and transactions from getting their topics.
+    assert_eq!(c.create_one(topic("__consumer.offsets", 1, 1)), Some(Why::TopicNameInvalid));
+    assert_eq!(c.create_one(topic("__consumer_offsets", 6, 1)), None);
 }
 
 #[test]

@@ -18,6 +18,13 @@ use crate::machine::Moment;
 /// a group that becomes a classic one. Both must fit one batch, and each record repeats the group's name.
 /// Further members are refused; a larger group stays a consumer group, which serves classic members, too.
 pub const DEPARTURE_BYTES_MAX: usize = BATCH_BYTES_MAX as usize / 4;
+/// The size of a member's record beyond names, topics and partitions.
+const MEMBER_BYTES: usize = 128;
+/// The size of a topic and of a partition in that record.
+const TOPIC_BYTES: usize = 24;
+const PARTITION_BYTES: usize = 4;
+/// The size of the group's own record beyond its name.
+const GROUP_BYTES: usize = 128;
 
 /// The context of a decision, beyond the group itself.
 #[derive(Clone, Copy)]
@@ -165,16 +172,19 @@ impl<'a> PendingGroup<'a> {
             let patterns = now.patterns + usize::from(before.is_none());
             let outgrows = before.as_ref().is_some_and(|before| before.topics.len() < topics.len())
                 && self.group().wishes(Some((&text, topics.len()))) > GROUP_WISHES_MAX;
-            if patterns > most.patterns || names + topics.len() > most.names || outgrows {
+            let count = topics.len();
+            let value = PatternValue { topics, version, resolved: self.inputs.at.wall };
+            let change = [Change::Pattern(text.clone(), Some(Rc::new(value)))];
+            let outgrows = outgrows || before.is_some() && !self.has_room_for(&change);
+            if patterns > most.patterns || names + count > most.names || outgrows {
                 // A member that brings a new pattern gets an error.
                 if before.is_some() {
-                    tracing::warn!(group = %self.name, %text, names = topics.len(), ?most,
+                    tracing::warn!(group = %self.name, %text, names = count, ?most,
                         "there is no room for all topics that a regular expression matches");
                 }
                 continue;
             }
-            let value = PatternValue { topics, version, resolved: self.inputs.at.wall };
-            self.put(Change::Pattern(text, Some(Rc::new(value))));
+            change.into_iter().for_each(|change| self.put(change));
         }
         soft.patterns = self.group().patterns();
     }
@@ -205,7 +215,13 @@ impl<'a> PendingGroup<'a> {
             return;
         }
         let target = self.group().new_target(self.inputs.config, self.inputs.topics);
-        let fits = self.bytes(&target) <= self.inputs.config.records_bytes_max;
+        let fits = match bump {
+            true => {
+                self.bytes(&target).max(self.step_bytes(&target))
+                    <= self.inputs.config.records_bytes_max
+            }
+            false => self.has_room_for(&target),
+        };
         self.is_too_large = bump && !fits;
         if !is_due {
             return;
@@ -220,14 +236,33 @@ impl<'a> PendingGroup<'a> {
         }
     }
 
+    /// Whether growth that no member has asked for leaves room for the rest of the request. Otherwise it is
+    /// put off: [`PendingGroup::check_size`] would refuse every heartbeat because of it.
+    fn has_room_for(&self, growth: &[Change]) -> bool {
+        let bytes = self.bytes(&self.changes) + self.bytes(growth) + self.step_bytes(growth);
+        // A new epoch may follow.
+        let epoch = self.name.len() + GROUP_BYTES;
+        bytes + epoch <= self.inputs.config.records_bytes_max
+    }
+
+    /// Most bytes of one member's step towards its present target, or towards one among `changes`.
+    fn step_bytes(&self, changes: &[Change]) -> usize {
+        let new = changes.iter().filter_map(|change| match change {
+            Change::Target(id, Some(target)) => Some((id, target)),
+            _ => None,
+        });
+        let each = new.chain(&self.group().targets).map(|(id, target)| {
+            // Each partition comes with the epoch in which it was assigned.
+            let partitions =
+                target.values().map(|all| TOPIC_BYTES + 2 * PARTITION_BYTES * all.len());
+            MEMBER_BYTES + self.name.len() + id.len() + partitions.sum::<usize>()
+        });
+        each.max().unwrap_or(0)
+    }
+
     /// Whether a target of all of its members could be more than one batch; an estimate from above,
     /// which costs no assignment.
     fn may_be_too_large(&self) -> bool {
-        /// The size of a member's record beyond names, topics and partitions.
-        const MEMBER_BYTES: usize = 128;
-        /// The size of a topic and of a partition in that record.
-        const TOPIC_BYTES: usize = 24;
-        const PARTITION_BYTES: usize = 4;
         if self.inputs.config.mutant == Some(Mutant::LateTargetUnchecked) {
             return false;
         }

@@ -460,3 +460,33 @@ fn a_member_that_is_refused_leaves_no_deadline() {
     assert!(refused.generation.is_err());
     assert!(Groups::deadline(&f.g.soft) > Some(f.g.now.after(Duration::from_secs(1))));
 }
+
+#[test]
+fn no_growth_of_topics_stops_the_heartbeats_of_a_group() {
+    let mut last = Vec::new();
+    for size in (1..120).step_by(3) {
+        for by_pattern in [false, true] {
+            let mut f = Fixture::new();
+            f.g.config.consumer.records_bytes_max = 4_000;
+            f.topics.set("large", 1);
+            let mut epoch = f.beat(matching("a", "l.*")).expect("it joins").epoch;
+            match by_pattern {
+                true => (0..size).for_each(|n| _ = f.topics.set(&format!("l{n:030}"), 1)),
+                false => _ = f.topics.set("large", 10 * size),
+            }
+            let found = [("l.*".into(), f.topics.find("l.*"))];
+            f.see();
+            f.g.now(Request::Matches(Arc::new(found.into())));
+            let mut has = 1;
+            for _ in 0..3 {
+                let told = f.beat(living("a", epoch));
+                let told = told.unwrap_or_else(|fault| panic!("{size}, {by_pattern}: {fault}"));
+                has = told.assignment.map_or(has, |all| all.values().map(|it| it.len()).sum());
+                epoch = told.epoch;
+            }
+            last.push(has);
+        }
+    }
+    assert_eq!(last[..4], [10, 2, 40, 5], "what fits is assigned");
+    assert_eq!(last[last.len() - 2..], [1, 1], "the rest is put off");
+}
