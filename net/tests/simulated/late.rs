@@ -8,10 +8,13 @@ use net::wire::ErrorCode;
 use net::wire::alter_acls::{AclCreation, CreateAclsRequest};
 use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
 use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
+use net::wire::client_quotas::{AlterClientQuotasRequest, Alteration, EntityPart, QuotaOp};
+use net::wire::create_topics::{self, CreateTopicsRequest};
 use net::wire::delete_topics::DeleteTopicsRequest;
 use net::wire::describe_configs::RESOURCE_BROKER;
 use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
+use net::wire::message::Float;
 use net::wire::sasl::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use crate::broker::{Broker, Client, Connection};
@@ -118,6 +121,38 @@ fn only_a_handshake_keeps_the_connection_of_an_expired_session() {
         one.send(&SaslAuthenticateRequest { auth_bytes: b"" }, 2).await;
         assert!(one.receive(2).await.is_none());
         other.call(&SaslHandshakeRequest { mechanism: "PLAIN" }, 1).await;
+    });
+}
+
+#[test]
+fn requests_behind_a_parked_fetch_pay_their_quota() {
+    Broker::start(1, 1, &[]).client(async |client| {
+        let on = client.connect().await;
+        create(&on, 1, &[]).await;
+        let entity = [EntityPart { entity_type: "client-id", entity_name: None }];
+        let ops = [QuotaOp { key: "controller_mutation_rate", value: Float(1.0), remove: false }];
+        let entries = [Alteration { entity: (&entity).into(), ops: (&ops).into() }];
+        let request = AlterClientQuotasRequest { entries: (&entries).into(), validate_only: false };
+        on.call(&request, 1).await;
+        let begun = client.now();
+        park(&on).await;
+        for name in ["a", "b", "c", "d", "e"] {
+            let (num_partitions, replication_factor) = (10, 1);
+            let topics = [create_topics::RequestTopic {
+                name,
+                num_partitions,
+                replication_factor,
+                ..Default::default()
+            }];
+            // This version is delayed, and never refused.
+            on.send(&CreateTopicsRequest { topics: (&topics).into(), ..Default::default() }, 4)
+                .await;
+        }
+        for _ in 0..6 {
+            on.receive(4).await.expect("an answer");
+        }
+        // The Fetch takes 5 s. Then the last one waits for 40 partitions, of which 11 are free.
+        assert_eq!(client.now().since(begun).as_secs(), 34);
     });
 }
 

@@ -227,11 +227,12 @@ impl<'a> PendingGroup<'a> {
             return;
         }
         soft.assigned_at = Some(self.inputs.at.now);
+        let epoch = self.group().epoch();
         if fits {
             target.into_iter().for_each(|change| self.put(change));
-        } else if !bump {
+        } else if !bump && soft.outgrown_in.replace(epoch) != Some(epoch) {
             // Topics have grown. All members keep their current partitions.
-            let (group, epoch) = (self.name, self.group().epoch());
+            let group = self.name;
             tracing::error!(%group, epoch, "its target is larger than one batch of the log holds");
         }
     }

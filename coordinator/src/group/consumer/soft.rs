@@ -34,6 +34,8 @@ pub struct Soft {
     pub(super) topics_seen: Option<(i64, u64)>,
     /// When the target was last made.
     pub(super) assigned_at: Option<Instant>,
+    /// The last epoch whose target was reported as too large.
+    pub(super) outgrown_in: Option<i32>,
     /// The expressions that members use.
     pub(super) patterns: Amount,
 }
