@@ -167,6 +167,8 @@ impl<E: NetEnv> Connection<E> {
         let malformed = |error| End::Body { api: header.api.name, error };
         if key == ProduceRequest::KEY {
             self.answered.reach(self.last_other.get()).await.map_err(|_| End::Closed)?;
+            // Not after the waits below: the client cannot avoid those, and with acks=0 would lose its batch.
+            self.check_session(expires_at)?;
         } else if body.remaining() > BODY_BYTES_MAX {
             return Err(malformed(body.error(DecodeErrorKind::CountTooLarge)));
         }
@@ -181,10 +183,7 @@ impl<E: NetEnv> Connection<E> {
             wide.get()
         };
         // After the waits for a quota, for memory and for its turn.
-        let begin = || {
-            policy.renew(shard.image());
-            self.check_session(expires_at)
-        };
+        let begin = || policy.renew(shard.image());
         let handle = pin!(async {
             Ok::<_, End>(match key {
                 ProduceRequest::KEY => {
@@ -193,11 +192,11 @@ impl<E: NetEnv> Connection<E> {
                     let wide = count(entries);
                     let mut memory = self.reserve(client, wide.map(|_| entries)).await?;
                     let start = pin!(async {
-                        begin()?;
+                        begin();
                         let from = (self.number, &self.account);
-                        Ok::<_, End>(produce::start(shard, context, from, &frame, &request).await)
+                        produce::start(shard, context, from, &frame, &request).await
                     });
-                    let produce = self.paced(wide, start).await?;
+                    let produce = self.paced(wide, start).await;
                     memory.held.resize(produce.size());
                     Pending::Produce(produce, memory)
                 }
@@ -209,10 +208,10 @@ impl<E: NetEnv> Connection<E> {
                     let wide = count(entries);
                     let memory = self.reserve(client, wide.map(|_| entries)).await?;
                     let start = pin!(async {
-                        begin()?;
-                        Ok::<_, End>(self.start_fetch(context, client, &request, memory).await)
+                        begin();
+                        self.start_fetch(context, client, &request, memory).await
                     });
-                    let pending = self.paced(wide, start).await?;
+                    let pending = self.paced(wide, start).await;
                     if let Pending::Fetch(fetch, ..) = &pending {
                         // Those of its session count, too.
                         count(fetch.partitions());

@@ -471,8 +471,8 @@ fn no_growth_of_topics_stops_the_heartbeats_of_a_group() {
             f.topics.set("large", 1);
             let mut epoch = f.beat(matching("a", "l.*")).expect("it joins").epoch;
             match by_pattern {
-                true => (0..size).for_each(|n| _ = f.topics.set(&format!("l{n:030}"), 1)),
-                false => _ = f.topics.set("large", 10 * size),
+                true => (0..size).for_each(|n| f.topics.set(&format!("l{n:030}"), 1)),
+                false => f.topics.set("large", 10 * size),
             }
             let found = [("l.*".into(), f.topics.find("l.*"))];
             f.see();
