@@ -52,6 +52,7 @@ use crate::wire::{DecodeError, HeaderError, RESPONSE_BYTES_MAX};
 pub(crate) mod accept;
 mod affinity;
 pub mod authentication;
+mod backlog;
 pub(crate) mod guard;
 pub mod pipeline;
 

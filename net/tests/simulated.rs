@@ -7,6 +7,8 @@ mod admin;
 mod any_request;
 #[path = "simulated/broker.rs"]
 mod broker;
+#[path = "simulated/connections.rs"]
+mod connections;
 #[path = "simulated/consumer_groups.rs"]
 mod consumer_groups;
 #[path = "simulated/costly.rs"]

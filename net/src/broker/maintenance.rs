@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coordinator::controller::Request;
+use coordinator::controller::{Request, is_internal};
 use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
 use engine::log::{Cleaner, CompactError, ReadError};
@@ -141,7 +141,7 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
         env.spawn(Queue::Background, strays::sweep(shard.clone(), every));
     }
     let costly = Rc::default();
-    for lane in [Lane::Ordinary, Lane::Costly] {
+    for lane in [Lane::Ordinary, Lane::Costly, Lane::Internal] {
         env.spawn(Queue::Background, compact(shard.clone(), lane, Rc::clone(&costly)));
     }
 }
@@ -159,12 +159,14 @@ const TURN_MAX: Duration = Duration::from_secs(1);
 /// next one may write gigabytes and fail again.
 const PAUSE_FACTOR: u32 = 100;
 
-/// A kilobyte can decompress to 30 MB. Topics with such batches are compacted beside all others, so
-/// that they delay only each other.
+/// The topics of a lane are compacted beside all others, so they delay only each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lane {
     Ordinary,
+    /// A kilobyte can decompress to 30 MB.
     Costly,
+    /// A round of a client's topic may take minutes. A coordinator's log would grow meanwhile, and with it the time of a failover.
+    Internal,
 }
 
 /// The right to compact in a lane, which one shard of a broker has at a time.
@@ -210,9 +212,14 @@ async fn compact<E: NetEnv>(
     lane: Lane,
     costly: Rc<RefCell<BTreeMap<TopicId, TopicPartition>>>,
 ) {
-    let new = |bytes| Cleaner::new(bytes).giving_up(lane == Lane::Ordinary);
+    let new = |bytes| Cleaner::new(bytes).giving_up(lane != Lane::Costly);
     let mut dedupe_bytes = shard.options().limits.dedupe_bytes;
     let mut cleaner = new(dedupe_bytes);
+    let lane_of = |topic| match shard.image().topic_by_id(topic) {
+        _ if costly.borrow().contains_key(&topic) => Lane::Costly,
+        Some(topic) if is_internal(&topic.name) => Lane::Internal,
+        _ => Lane::Ordinary,
+    };
     let mut more = false;
     let mut paused: BTreeMap<TopicPartition, Instant> = BTreeMap::new();
     loop {
@@ -234,9 +241,9 @@ async fn compact<E: NetEnv>(
             if !shard.knows_time() {
                 break;
             }
-            if costly.borrow().contains_key(&id.topic) != (lane == Lane::Costly)
+            if !partition.log().config().compacts
+                || lane_of(id.topic) != lane
                 || paused.contains_key(&id)
-                || !partition.log().config().compacts
             {
                 continue;
             }

@@ -84,9 +84,9 @@ pub struct Options {
     pub retain_every: Duration,
     /// How often a shard looks for a log that is worth compacting.
     pub compact_every: Duration,
-    /// Whether a shard is compacting an ordinary topic, and a costly one. Shards take turns, so each
+    /// Whether a shard is compacting an ordinary topic, a costly one, and an internal one. Shards take turns, so each
     /// gets all the memory for keys.
-    pub compacting: [Arc<AtomicBool>; 2],
+    pub compacting: [Arc<AtomicBool>; 3],
     /// The mebibytes that the broker's leaders have above their high watermarks.
     pub uncommitted_mib: Arc<AtomicU64>,
     /// The cluster that the data directory belongs to.

@@ -1,16 +1,22 @@
 //! Accepts connections within their limits.
 //!
-//! At `max.connections` and `max.connection.creation.rate` new clients wait in the kernel's backlog. An
+//! At `max.connections` and `max.connection.creation.rate` new clients wait in a backlog. An
 //! address that exceeds `max.connections.per.ip` or its `connection_creation_rate` loses the new
 //! connection. Other brokers are exempt. Source: KIP-402, KIP-612.
+//!
+//! Kafka leaves the backlog to the kernel, so one host can lock all others out. Here hosts take turns, and a
+//! host that has far more connections than one that waits gives one up.
 
+use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use engine::env::Queue;
+use engine::wait::Watch;
 use futures_lite::future;
 
 use super::authentication::Authentication;
+use super::backlog::Backlog;
 use super::{Arrival, serve};
 use crate::api::context::Role;
 use crate::api::quotas::BURST;
@@ -23,75 +29,140 @@ use crate::env::{Listener, NetEnv, Stream};
 const PAUSE: Duration = Duration::from_millis(50);
 /// Longest delay of a connection for the rate of its address, as in Kafka.
 const DELAY_MAX: Duration = Duration::from_secs(1);
+/// Most connections that wait at one listener of one shard, if the shard has descriptors to spare.
+const WAITING_MAX: usize = 1_024;
+
+/// A connection, and its delay for the rate of its address.
+type Accepted<E> = (<E as NetEnv>::Stream, Duration);
+
+/// One listener on one shard.
+struct Acceptor<E: NetEnv> {
+    shard: Shard<E>,
+    name: String,
+    role: Role,
+    backlog: RefCell<Backlog<Accepted<E>>>,
+    /// Rises with each connection that has to wait.
+    queued: Watch,
+}
 
 /// Serves the listener `name` on one shard, until the shard stops.
 pub(crate) async fn run<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name: String) {
-    let (env, options) = (shard.env(), shard.options());
+    let options = shard.options();
     let is_of_peers = options.quorum.as_ref().is_some_and(|quorum| quorum.peer_listener == name);
     let role = if is_of_peers { Role::Replica } else { Role::Client };
-    loop {
-        let stopping = async {
-            let _ = shard.0.phase.stopping.reach(1).await;
-            None
-        };
-        let next = async { Some(next(&shard, &listener, role).await) };
-        let Some((stream, delay)) = future::or(stopping, next).await else { return };
-        let peer = stream.peer();
-        let counted = (role == Role::Client).then(|| count(&shard, peer.ip().to_canonical()));
+    let backlog = Backlog::new((options.connections_max / 8).clamp(2, WAITING_MAX)).into();
+    let acceptor = Acceptor { shard, name, role, backlog, queued: Watch::new(0) };
+    let stopping = async { _ = acceptor.shard.0.phase.stopping.reach(1).await };
+    future::or(stopping, future::or(acceptor.serve_backlog(), acceptor.accept(&listener))).await;
+}
+
+impl<E: NetEnv> Acceptor<E> {
+    /// Takes the listener's connections, and never returns.
+    async fn accept(&self, listener: &E::Listener) {
+        let shard = &self.shard;
+        loop {
+            shard.env().turn().await;
+            match listener.accept().await {
+                Ok(stream) if self.role != Role::Client => self.begin((stream, Duration::ZERO)),
+                Ok(stream) if is_crowding(shard, stream.peer().ip()) => {}
+                // This comes first: a connection that is refused must not use up the broker's rate.
+                Ok(stream) => match admit(shard, stream.peer().ip().to_canonical()) {
+                    Ok(delay) => self.on_client((stream, delay)).await,
+                    Err(limit) => complain(shard, stream.peer(), limit),
+                },
+                Err(error) => {
+                    tracing::warn!(%error, "a connection was not accepted");
+                    self.sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn on_client(&self, accepted: Accepted<E>) {
+        let max = self.shard.options().connections_max;
+        while self.shard.connections().len() + self.backlog.borrow().len() > max + max / 2 {
+            self.sleep(PAUSE).await;
+        }
+        if self.backlog.borrow().len() == 0 && !self.is_full() && self.charge(0.0).is_zero() {
+            self.charge(1.0);
+            return self.begin(accepted);
+        }
+        let host = host_of(accepted.0.peer().ip());
+        if let Some((stream, _)) = self.backlog.borrow_mut().push(host, accepted) {
+            complain(&self.shard, stream.peer(), "its share of the connections that may wait");
+        }
+        self.queued.raise(self.queued.value() + 1);
+    }
+
+    /// Lets in the connections that wait, and never returns.
+    async fn serve_backlog(&self) {
+        loop {
+            while self.backlog.borrow().len() == 0 {
+                let _ = self.queued.reach(self.queued.value() + 1).await;
+            }
+            self.sleep(self.charge(1.0).min(DELAY_MAX)).await;
+            let (host, _place) = self.place().await;
+            let next = self.backlog.borrow_mut().pop(host);
+            next.into_iter().for_each(|accepted| self.begin(accepted));
+        }
+    }
+
+    /// Waits for a place among `max.connections`, and returns the host that gets it. A place that another
+    /// host has given up is still counted, so that no other shard takes it.
+    async fn place(&self) -> (IpAddr, Option<Counted>) {
+        let (shard, usage) = (&self.shard, &self.shard.options().usage);
+        while self.is_full() {
+            let exchange = usage.exchange(self.backlog.borrow().hosts());
+            if let Some((giver, taker)) = exchange {
+                let give_up = move |shard: &Shard<E>| shard.connections().give_up_place(giver);
+                let (mut place, mut others) = (give_up(shard), shard.others());
+                while let (None, Some(other)) = (&place, others.next()) {
+                    place = shard.call_now(other, give_up).answer().await;
+                }
+                if place.is_some() {
+                    return (taker, place);
+                }
+            }
+            self.sleep(PAUSE).await;
+        }
+        (self.backlog.borrow().hosts().next().expect("only the caller shortens the backlog"), None)
+    }
+
+    fn is_full(&self) -> bool {
+        self.shard.options().usage.connections() >= self.shard.dynamic().connections.max
+    }
+
+    /// Charges connections to the broker's rate, and returns the pause that is due.
+    fn charge(&self, count: f64) -> Duration {
+        let Some(rate) = self.shard.dynamic().connections.rate else { return Duration::ZERO };
+        let meter = Meter::new((), rate, BURST);
+        self.shard.options().usage.charge(meter, count, self.shard.env().now())
+    }
+
+    async fn sleep(&self, pause: Duration) {
+        self.shard.env().sleep_until(self.shard.env().now().after(pause)).await;
+    }
+
+    /// Counts a connection, and starts its task.
+    fn begin(&self, (stream, delay): Accepted<E>) {
+        let (shard, options, peer) = (self.shard.clone(), self.shard.options(), stream.peer());
+        let counted = (self.role == Role::Client).then(|| count(&shard, peer.ip().to_canonical()));
         let Ok(counted) = counted.transpose().map_err(|limit| complain(&shard, peer, limit)) else {
-            continue;
+            return;
         };
         if shard.connections().len() >= options.connections_max {
             shard.connections().make_way();
         }
         let Some(pass) = shard.0.phase.gate.enter() else { return };
-        let authentication = Authentication::new(&options.security, &name, role, peer);
+        let authentication = Authentication::new(&options.security, &self.name, self.role, peer);
         let arrival = Arrival { authentication, counted, tls: None, unhandled: None };
-        let shard = shard.clone();
-        env.spawn(Queue::Request, async move {
+        self.shard.env().spawn(Queue::Request, async move {
             if !delay.is_zero() {
                 shard.env().sleep_until(shard.env().now().after(delay)).await;
             }
             serve(shard, stream, arrival, pass).await;
         });
     }
-}
-
-/// The next connection, as soon as the broker has room for it, and its delay.
-async fn next<E: NetEnv>(
-    shard: &Shard<E>,
-    listener: &E::Listener,
-    role: Role,
-) -> (E::Stream, Duration) {
-    let (env, options) = (shard.env(), shard.options());
-    let admitted = loop {
-        env.turn().await;
-        match listener.accept().await {
-            Ok(stream) if role != Role::Client => return (stream, Duration::ZERO),
-            Ok(stream) if is_crowding(shard, stream.peer().ip()) => {}
-            // This comes first: a connection that is refused must not use up the broker's rate.
-            Ok(stream) => match admit(shard, stream.peer().ip().to_canonical()) {
-                Ok(delay) => break (stream, delay),
-                Err(limit) => complain(shard, stream.peer(), limit),
-            },
-            Err(error) => {
-                tracing::warn!(%error, "a connection was not accepted");
-                env.sleep_until(env.now().after(PAUSE)).await;
-            }
-        }
-    };
-    if let Some(rate) = shard.dynamic().connections.rate {
-        let delay = options.usage.charge(Meter::new((), rate, BURST), 1.0, env.now());
-        if !delay.is_zero() {
-            env.sleep_until(env.now().after(delay.min(DELAY_MAX))).await;
-        }
-    }
-    while options.usage.connections() >= shard.dynamic().connections.max
-        || shard.connections().len() > options.connections_max + options.connections_max / 2
-    {
-        env.sleep_until(env.now().after(PAUSE)).await;
-    }
-    admitted
 }
 
 fn complain<E: NetEnv>(shard: &Shard<E>, peer: SocketAddr, limit: &str) {

@@ -6,6 +6,7 @@ use std::io::IoSlice;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use coordinator::cluster::ClusterId;
@@ -33,6 +34,8 @@ pub struct Broker {
     settings: Vec<(&'static str, String)>,
     /// Whether shards may end by themselves.
     may_fail: Rc<Cell<bool>>,
+    /// See [`Options::compacting`].
+    pub compacting: [Arc<AtomicBool>; 3],
     sim: Sim,
 }
 
@@ -42,7 +45,8 @@ impl Broker {
         let sim = Sim::new(seed);
         let (machine, clients) = (sim.node(), sim.node());
         let settings = settings.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let broker = Broker { machine, clients, shards, settings, may_fail: Rc::default(), sim };
+        let (may_fail, compacting) = Default::default();
+        let broker = Broker { machine, clients, shards, settings, may_fail, compacting, sim };
         broker.begin();
         broker
     }
@@ -64,6 +68,7 @@ impl Broker {
         let cluster = ClusterId::random([self.sim.executor().seed(), 1]);
         let mut options = Options::new(self.configuration(), cluster, self.shards);
         options.security = Arc::new(Security::load(&options.broker.security).expect("no files"));
+        options.compacting = self.compacting.clone();
         // The simulated disk is memory.
         options.journal.part_bytes = 256 << 10;
         options.journal.batch_bytes_max = 64 << 10;
@@ -98,6 +103,11 @@ impl Broker {
     pub fn leave_free(&self, parts: u64) {
         let disk = self.machine.disk();
         disk.set_capacity(Some(disk.used() * 1_024 / (1_024 - parts)));
+    }
+
+    /// A client on a machine of its own.
+    pub fn other_host(&self) -> Client {
+        Client { env: self.sim.node().env(), broker: self.address() }
     }
 
     /// Runs a client until it has done what it came for.

@@ -1,5 +1,6 @@
 //! Small requests that cause much work, on a whole broker.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine::batch::{Batch, BatchBuilder, Codec, NewRecord};
@@ -36,6 +37,19 @@ pub async fn create(on: &Connection, num_partitions: i32, settings: &[(&str, &st
         ..Default::default()
     }];
     on.call(&CreateTopicsRequest { topics: (&topics).into(), ..Default::default() }, 7).await;
+}
+
+/// Where the first batch of a topic begins.
+async fn first_offset(on: &Connection, topic: &str) -> u64 {
+    let partitions = [fetch::RequestPartition { partition_max_bytes: 1, ..Default::default() }];
+    let topics =
+        [fetch::RequestTopic { topic, partitions: (&partitions).into(), ..Default::default() }];
+    let request = FetchRequest { topics: (&topics).into(), ..Default::default() };
+    let answer = on.call(&request, 12).await;
+    let response: FetchResponse<'_> = answer.read();
+    let part = response.topics.first().and_then(|topic| topic.partitions.first());
+    let records = part.and_then(|part| part.records).expect("records");
+    Batch::first(records.bytes()).expect("one").base_offset().value()
 }
 
 #[test]
@@ -88,18 +102,7 @@ fn a_topic_that_is_too_costly_for_the_ordinary_cleaner_is_compacted_all_the_same
             base_of(&on.exchange(&produce(0, batch)).await.expect("an answer"));
         }
         client.sleep(Duration::from_secs(60)).await;
-        let partitions = [fetch::RequestPartition { partition_max_bytes: 1, ..Default::default() }];
-        let topics = [fetch::RequestTopic {
-            topic: "t",
-            partitions: (&partitions).into(),
-            ..Default::default()
-        }];
-        let request = FetchRequest { topics: (&topics).into(), ..Default::default() };
-        let answer = on.call(&request, 12).await;
-        let response: FetchResponse<'_> = answer.read();
-        let part = response.topics.first().and_then(|topic| topic.partitions.first());
-        let records = part.and_then(|part| part.records).expect("records");
-        assert_eq!(Batch::first(records.bytes()).expect("one").base_offset().value(), 20);
+        assert_eq!(first_offset(&on, "t").await, 20);
     });
 }
 
@@ -211,5 +214,26 @@ fn the_settings_of_a_topic_are_read_once_for_a_request() {
             ratios.push(took("t").await.div_duration_f64(took("u").await));
         }
         assert!(ratios.iter().any(|ratio| *ratio < 4.0), "{ratios:?} times an unknown topic");
+    });
+}
+
+#[test]
+fn offsets_are_compacted_while_the_rounds_of_other_topics_last() {
+    let settings =
+        [("offsets.topic.num.partitions", "1"), ("offsets.topic.segment.bytes", "1048576")];
+    let broker = Broker::start(1, 1, &settings);
+    broker.compacting[..2].iter().for_each(|busy| busy.store(true, Ordering::Relaxed));
+    broker.client(async |client| {
+        let (on, group_id) = (client.connect().await, &*"g".repeat(32_000));
+        create(&on, 1, &[]).await;
+        find(&client, &on).await;
+        let partitions = vec![OffsetCommitRequestPartition::default()].into();
+        let topics = vec![OffsetCommitRequestTopic { name: "t", partitions, ..Default::default() }];
+        let request = OffsetCommitRequest { group_id, topics: topics.into(), ..Default::default() };
+        for _ in 0..50 {
+            on.call(&request, 8).await;
+        }
+        client.sleep(Duration::from_secs(60)).await;
+        assert!(first_offset(&on, "__consumer_offsets").await > 20);
     });
 }
