@@ -400,6 +400,7 @@ fn append<E: NetEnv>(
     }
     let ticket = ticket?;
     if !ticket.appended.duplicate {
+        partition.set_writer(call.tenant.to_wire().cast_unsigned());
         let mut topics = shard.0.traffic.borrow_mut();
         let traffic = topics.entry(partition.log().identity().topic).or_default();
         traffic.records_in += ticket.appended.end.value() - ticket.appended.base.value();

@@ -88,8 +88,8 @@ pub struct ReplicaRead {
     pub partition_bytes_max: usize,
 }
 
-/// The result for one partition: batches, the offset after them, and the head.
-pub type ReadOne = Result<(Vec<Piece>, Offset, Head), FetchFault>;
+/// The result for one partition: batches, the offset after them, the head, and [`Partition::writer`].
+pub type ReadOne = Result<(Vec<Piece>, Offset, Head, Option<u64>), FetchFault>;
 
 /// A request that waits for its response.
 pub struct ReplicaRequest<E: NetEnv> {
@@ -363,7 +363,8 @@ impl<E: NetEnv> ReplicaRequest<E> {
                 stream.on_unreadable(read, fault);
                 None
             }
-            Ok((pieces, next, head)) => {
+            Ok((pieces, next, head, writer)) => {
+                stream.on_writer(read.id, writer);
                 if stream.on_read(read, next, head) {
                     let len: usize = pieces.iter().map(Piece::size).sum();
                     let outcome = Outcome::Records((len > 0).then_some(len));
@@ -470,7 +471,7 @@ async fn read_one<E: NetEnv>(
     let (epoch, from) = (read.leader_epoch, read.from);
     partition.may_show(replica, epoch)?;
     if bytes_max == 0 {
-        return Ok((Vec::new(), from, partition.head()));
+        return Ok((Vec::new(), from, partition.head(), partition.writer()));
     }
     // Only a replica that catches up gets a span: batches above the high watermark may be truncated.
     let (pieces, next) = match partition.span(from, bytes_max, Isolation::Uncommitted).await {
@@ -484,7 +485,7 @@ async fn read_one<E: NetEnv>(
     if bytes > 0 {
         throttle::spend(shard, partition, read.id, replica, bytes);
     }
-    Ok((pieces, next, partition.head()))
+    Ok((pieces, next, partition.head(), partition.writer()))
 }
 
 /// The watches that signal a partition's next change; `None` if it has already changed.
