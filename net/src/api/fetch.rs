@@ -217,6 +217,11 @@ impl Fetch {
         self.plan.as_ref().map_or(0, |plan| plan.wants.len())
     }
 
+    /// Shortens its wait for records to `most`.
+    pub fn limit_wait(&mut self, most: Duration) {
+        self.max_wait = self.max_wait.min(most);
+    }
+
     /// Reads, waits if there is too little data, and responds. `account` counts the connection's
     /// memory. `left` is raised to 1 when the client stops waiting.
     pub async fn finish<E: NetEnv>(

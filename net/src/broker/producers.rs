@@ -176,3 +176,16 @@ fn a_client_whose_producers_expire_gets_its_share_back() {
         assert_eq!(fill(greedy), 0);
     }
 }
+
+#[test]
+fn charges_beyond_the_last_place_share_one_and_stay() {
+    let (shares, tenant, max) = (ProducerShares::default(), Tenant::of_key(""), 12 * PLACES_MAX);
+    let id = |index: usize| TopicPartition {
+        topic: TopicId::ZERO,
+        partition: engine::ids::PartitionIndex(index as i32),
+    };
+    let taken = (0..).take_while(|index| shares.take(tenant, id(*index), max)).count();
+    assert_eq!((taken, shares.places.borrow().len()), (8 * PLACES_MAX, PLACES_MAX + 1));
+    shares.count(&(0..taken).map(|index| (id(index), 1)).collect(), max);
+    assert!(!shares.take(tenant, id(0), max));
+}

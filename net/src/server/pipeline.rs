@@ -67,6 +67,8 @@ const QUEUED_MAX: Duration = Duration::from_secs(15);
 const THROTTLE_STEP: Duration = Duration::from_secs(1);
 /// Longest delay that a request waits out after its client has hung up, as one with acks=0 may.
 const ORPHAN_DELAY_MAX: Duration = Duration::from_secs(30);
+/// How long a Fetch may still wait for records after its session has ended.
+const EXPIRED_WAIT_MAX: Duration = Duration::from_secs(1);
 /// An unread response keeps a deleted segment on its device for at least so long, and at most twice that.
 const DELETED_HOLD: Duration = Duration::from_secs(5);
 
@@ -389,7 +391,10 @@ impl<E: NetEnv> Connection<E> {
                     self.answered.raise(self.answered.value() + count);
                     continue;
                 }
-                Pending::Fetch(fetch, _held, client) => {
+                Pending::Fetch(mut fetch, _held, client) => {
+                    if let Some(at) = expires_at {
+                        fetch.limit_wait(at.after(EXPIRED_WAIT_MAX).since(shard.env().now()));
+                    }
                     let finish = pin!(fetch.finish(shard, &client, (&self.account, &self.left)));
                     let finish = pin!(self.timed(&quotas, finish));
                     Some(self.paced_in_steps(wide, finish).await)

@@ -194,3 +194,14 @@ fn the_move_of_a_deleted_topic_ends() {
         assert!(arrives(1).await, "the next move does not wait for it");
     });
 }
+
+#[test]
+fn a_parked_fetch_ends_soon_after_its_session() {
+    secure("2000").client(async |client| {
+        let (begun, on) = (client.now(), log_in(&client, NODE).await);
+        create(&on, 1, &[]).await;
+        park(&on).await;
+        on.receive(12).await.expect("an answer");
+        assert_eq!(client.now().since(begun).as_secs(), 3);
+    });
+}
