@@ -190,9 +190,9 @@ impl Machine for Transactions {
 /// The memory of a transactional id with a few partitions, beyond its name, in bytes.
 const ID_BYTES: usize = 2 << 10;
 
-/// The memory of some partitions of a topic in a transaction, in bytes.
+/// The memory of some partitions of a topic in a transaction, in bytes. Two thirds are for markers that wait.
 fn topic_bytes(name: &str, partitions: usize) -> usize {
-    128 + name.len() + 12 * partitions
+    128 + name.len() + 36 * partitions
 }
 
 fn partitions_bytes(transaction: &Transaction) -> usize {

@@ -19,16 +19,18 @@
 //! [`transactions`] follows the transactions. A producer with an open one is neither expired nor
 //! evicted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::batch::{Batch, EndMarker, Header, Producer, Sequence};
 use crate::compaction::filter::LastWritten;
 use crate::ids::{Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
 
+mod idle;
 mod snapshot;
 pub mod transactions;
 
+use idle::Idle;
 use transactions::Transactions;
 
 pub use snapshot::{ProducerSnapshot, ProducersSnapshot, SnapshotError, WrittenSnapshot};
@@ -255,7 +257,7 @@ pub struct Producers {
     limits: ProducerLimits,
     entries: BTreeMap<ProducerId, Entry>,
     /// Producers without an open transaction, by last activity. The first is evicted next.
-    idle: BTreeSet<(Timestamp, ProducerId)>,
+    idle: Idle,
     transactions: Transactions,
     /// All batches below this offset have been passed to `update`.
     end: Offset,
@@ -432,11 +434,10 @@ impl Producers {
 
     /// How many producers cannot be evicted at `now`; `None` if this producer is one of them.
     pub fn busy_without(&self, id: ProducerId, now: Timestamp) -> Option<usize> {
-        let is_recent = |active| now.millis_since(active) < RETRY_MS;
-        let is_busy = |it: &Entry| it.transaction.is_some() || is_recent(it.last_active);
-        let recent = self.idle.iter().rev().take_while(|(active, _)| is_recent(*active));
+        let since = Timestamp(now.0.saturating_sub_unsigned(RETRY_MS - 1));
+        let is_busy = |it: &Entry| it.transaction.is_some() || it.last_active >= since;
         (!self.entries.get(&id).is_some_and(is_busy))
-            .then(|| recent.count() + self.transactions.open.len())
+            .then(|| self.idle.count_since(since) + self.transactions.open.len())
     }
 
     fn make_room_for(&mut self, id: ProducerId) -> Option<ProducerId> {

@@ -303,7 +303,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
     } else if M::writes(&request) {
-        writes::turn(shard, tenant).await;
+        writes::turn(shard, tenant).await?;
     }
     let machine = machine::<E, M>(shard, id).await?;
     if machine.epoch().0 < M::epoch_min(&request) {

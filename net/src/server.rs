@@ -302,7 +302,7 @@ impl<E: NetEnv> Connection<E> {
 
     /// Finds out whether the peer is another broker, and which tenant it is otherwise.
     fn identify(&self, client: &Client) {
-        let policy = Policy::new(self.shard.options(), self.shard.image());
+        let policy = Policy::of(&self.shard);
         self.is_peer.set(!self.is_stranger.get() && policy.is_peer(client));
         self.tenant.set(match self.is_peer.get() {
             true => Tenant::BROKER,

@@ -45,7 +45,7 @@ pub use transactions::{Isolation, Marker};
 pub use verifications::{Guard, Verification};
 
 use newcomers::Newcomers;
-use ticket::{End, Reach};
+use ticket::{Latest, Reach};
 use uncommitted::Uncommitted;
 use verifications::Verifications;
 
@@ -69,7 +69,8 @@ struct Inner<E: Env> {
     /// Follows the last stable offset likewise.
     stable: RefCell<Watch>,
     /// Set when the present leader epoch has ended; another one for each leader epoch.
-    ended: RefCell<Rc<End>>,
+    ended: RefCell<Rc<Cell<bool>>>,
+    latest: RefCell<Latest>,
     /// A follower's log end differs from its stream's cursor: the position must be sent again.
     misplaced: Cell<bool>,
     /// See [`Accepted::Paused`].
@@ -134,6 +135,7 @@ impl<E: Env> Partition<E> {
             high_watermark: high_watermark.into(),
             stable: stable.into(),
             ended: RefCell::default(),
+            latest: RefCell::default(),
             misplaced: Cell::new(false),
             is_paused: Cell::new(false),
             is_damaged: Cell::new(false),
@@ -256,7 +258,11 @@ impl<E: Env> Partition<E> {
         if all || partition.high_watermark.borrow().is_awaited() {
             partition.log.hurry();
         }
-        let reach = (acks != Acks::None).then(|| Reach { commit: self.commit(), all });
+        let reach = (acks != Acks::None).then(|| Reach {
+            commit: self.commit(),
+            latest: partition.latest.borrow().clone(),
+            all,
+        });
         partition.start_following();
         Ok(Ticket { appended, log_start: partition.log.start(), reach })
     }
@@ -578,13 +584,15 @@ impl<E: Env> Inner<E> {
                 let stable = self.log.last_stable(high_watermark);
                 let high_watermark = Watch::new(high_watermark.value());
                 if led && matches!(change, Change::Leads) {
-                    *ended.next.borrow_mut() = Some(Commit {
+                    *self.latest.borrow().borrow_mut() = Some(Commit {
                         written: self.log.written(),
                         high_watermark: high_watermark.clone(),
                         ended: self.ended.borrow().clone(),
                     });
+                } else {
+                    self.latest.take();
                 }
-                ended.is.set(true);
+                ended.set(true);
                 self.is_paused.set(false);
                 self.high_watermark.replace(high_watermark).close();
                 self.stable.replace(Watch::new(stable.value())).close();

@@ -148,7 +148,8 @@ fn create_one(
         let message = format!("Topic '{}' collides with internal topic: {internal}", new.name);
         return Err(Refusal::new(Why::TopicNameInvalid, message));
     }
-    taking.is_internal = is_internal(&new.name);
+    // No broker creates the topic of share groups, so a client must not get the reserve for it.
+    taking.is_internal = is_internal(&new.name) && new.name != "__share_group_state";
     let with_existing = seen.hard.colliding(&new.name).map(|name| &**name);
     let with_new = || unified.as_ref().and_then(|unified| taking.unified.get(unified));
     if let Some(other) = with_existing.or_else(|| with_new().map(String::as_str)) {

@@ -310,12 +310,10 @@ impl Live {
         context: &mut ClassicContext<'_>,
         request: &CommitOffsets,
     ) -> Result<(), GroupFault> {
-        let stranger =
-            request.generation < 0 && request.member.is_empty() && request.instance.is_none();
         if self.phase == Phase::Empty && request.generation < 0 {
             return Ok(());
         }
-        if stranger {
+        if request.names_no_member() {
             // Old producers do not say for which member they commit.
             let told = request.transactional.then_some(());
             return told.ok_or(GroupFault::UnknownMemberId);

@@ -45,6 +45,7 @@ fn name_per_offset(name: &str) -> usize {
 }
 
 /// The same for each member, which has three records, or a timer that is found by comparing the name.
+/// A long member id costs as much.
 fn name_per_member(name: &str) -> usize {
     3 * name_per_offset(name)
 }
@@ -153,7 +154,11 @@ fn stored_group(value: &ClassicValue) -> usize {
     let members = value.members.iter().map(|it| {
         let strings =
             len(&value.protocol) + it.subscription.len() + it.client_id.len() + len(&it.instance);
-        MEMBER_BYTES + PROTOCOL_BYTES + METADATA_WEIGHT * strings + assignment(&it.assignment)
+        MEMBER_BYTES
+            + PROTOCOL_BYTES
+            + METADATA_WEIGHT * strings
+            + name_per_member(&it.id)
+            + assignment(&it.assignment)
     });
     LISTED_WEIGHT * value.protocol_type.len() + members.sum::<usize>()
 }
@@ -170,9 +175,13 @@ fn patterns(some: Amount, all: Amount) -> usize {
 }
 
 fn classic_group(live: &Live, each: usize) -> usize {
-    let members = live.members().values().map(|it| classic_member(it) + assignment(&it.assignment));
+    let members = live
+        .members()
+        .iter()
+        .map(|(id, it)| name_per_member(id) + classic_member(it) + assignment(&it.assignment));
     let (pending, protocol_type) = live.pending_and_type();
     members.sum::<usize>()
+        + live.subscribed_bytes()
         + pending * MEMBER_BYTES
         + (live.members().len() + pending) * each
         + LISTED_WEIGHT * protocol_type.len()
@@ -223,7 +232,9 @@ fn consumer_group(group: &ConsumerGroup) -> usize {
         }
     }
     let assigned = topics.into_values().map(|(target, held)| target.max(held) * ASSIGNED_BYTES);
-    let members = group.members().map(|(id, member)| id.len() + consumer_member(member));
+    let members = group
+        .members()
+        .map(|(id, member)| id.len() + name_per_member(id) + consumer_member(member));
     members.chain(assigned).chain(group.lists().into_iter().map(|list| names(list.iter()))).sum()
 }
 
@@ -264,7 +275,8 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
     };
     let known = classic.or_else(converted);
     let (protocols, strings) = known.unwrap_or_default();
-    let own = known.map_or(MEMBER_BYTES + name_per_member(&join.group), |_| 0)
+    let own = known
+        .map_or(MEMBER_BYTES + name_per_member(&join.group) + name_per_member(id), |_| 0)
         + offered(join.protocols.len(), member::bytes(&join.protocols)).saturating_sub(protocols)
         + METADATA_WEIGHT * longer([join.client_id.len(), len(&join.instance)], strings);
     let known_type = match consumers {
@@ -298,7 +310,8 @@ fn heartbeat(
     let member = group.and_then(|group| group.member(&beat.member));
     let strings = [beat.client_id.len(), len(&beat.instance), len(&beat.rack)];
     let known = member.map(|it| [it.client_id.len(), len(&it.instance), len(&it.rack)]);
-    let own = member.map_or(MEMBER_BYTES + each + beat.member.len(), |_| 0)
+    let own = member
+        .map_or(MEMBER_BYTES + each + beat.member.len() + name_per_member(&beat.member), |_| 0)
         + METADATA_WEIGHT * longer(strings, known.unwrap_or_default())
         + longer(
             [len(&beat.pattern), stored_bytes(beat.topics.iter().flatten())],

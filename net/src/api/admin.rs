@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -124,6 +125,40 @@ pub(super) fn charge_partitions<E: NetEnv>(
             context.mutate(count, strict)
         }
         _ => Ok(()),
+    }
+}
+
+/// The partitions of a request that this broker expects the controller to refuse, by topic. The controller may know
+/// better, so they are charged afterwards unless it has refused them.
+#[derive(Default)]
+pub(super) struct Uncharged(RefCell<BTreeMap<String, i32>>);
+
+impl Uncharged {
+    /// Notes a topic. A client that is over its quota gets the `expected` error at once.
+    pub fn add(
+        &self,
+        context: RequestContext<'_>,
+        (topic, count): (&str, i32),
+        expected: ErrorCode,
+    ) -> Result<(), ErrorCode> {
+        context.mutate(0, true).map_err(|_| expected)?;
+        self.0.borrow_mut().insert(topic.to_owned(), count);
+        Ok(())
+    }
+
+    /// Charges a topic of the response, if it may have got its partitions.
+    pub fn settle<E: NetEnv>(
+        &self,
+        shard: &Shard<E>,
+        context: RequestContext<'_>,
+        topic: &str,
+        code: ErrorCode,
+    ) {
+        if let Some(count) = self.0.borrow_mut().remove(topic)
+            && matches!(code, ErrorCode::None | ErrorCode::RequestTimedOut)
+        {
+            let _ = charge_partitions(shard, context, count, false);
+        }
     }
 }
 

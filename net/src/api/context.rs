@@ -4,15 +4,16 @@
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use coordinator::image::Image;
 use engine::time::Instant;
 use security::{Principal, Protocol, Settings};
 
-use crate::broker::shard::Options;
+use crate::broker::shard::{Options, Shard};
 use crate::broker::shares::Tenant;
 use crate::broker::usage::Usage;
+use crate::env::NetEnv;
 use crate::wire::apis::Api;
 use crate::wire::{Encoded, Message, RequestHeader, encode_response};
 
@@ -53,21 +54,22 @@ pub struct Client {
 pub struct Policy<'p> {
     pub(super) settings: &'p Settings,
     pub(super) usage: &'p Usage,
-    pub(super) image: RefCell<Arc<Image>>,
+    /// Always the newest. Thousands of requests that wait must not each keep another version.
+    pub(super) image: &'p RefCell<Arc<Image>>,
     /// Whether the audit trail has a denial of this request already.
     pub(super) is_denied: Cell<bool>,
 }
 
-impl Policy<'_> {
+impl<'p> Policy<'p> {
     /// The rules of a node with these options and this metadata.
-    pub fn new(options: &Options, image: Arc<Image>) -> Policy<'_> {
+    pub fn new(options: &'p Options, image: &'p RefCell<Arc<Image>>) -> Policy<'p> {
         let (settings, usage) = (&options.broker.security, &*options.usage);
-        Policy { settings, usage, image: image.into(), is_denied: Cell::new(false) }
+        Policy { settings, usage, image, is_denied: Cell::new(false) }
     }
 
-    /// Goes by this newer metadata from now on.
-    pub fn renew(&self, image: Arc<Image>) {
-        self.image.replace(image);
+    /// The rules of a shard.
+    pub fn of<E: NetEnv>(shard: &'p Shard<E>) -> Policy<'p> {
+        Policy::new(shard.options(), &shard.0.metadata.image)
     }
 }
 
@@ -121,13 +123,6 @@ impl<'c> RequestContext<'c> {
         }
     }
 
-    /// Lets go of the metadata before a long wait: thousands of requests would each keep another version of it.
-    /// The handler must check no right afterwards.
-    pub(super) fn release_image(&self) {
-        static EMPTY: LazyLock<Arc<Image>> = LazyLock::new(|| Image::empty().into());
-        self.policy.image.replace(EMPTY.clone());
-    }
-
     /// Encodes the response. The pipeline sets its throttle time.
     pub fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
         encode_response(response, self.version, self.correlation_id)
@@ -147,7 +142,7 @@ impl<'c> RequestContext<'c> {
         let policy = Policy {
             settings,
             usage,
-            image: Arc::new(Image::empty()).into(),
+            image: Box::leak(Box::new(Arc::new(Image::empty()).into())),
             is_denied: Cell::new(false),
         };
         let api = crate::wire::apis::lookup(3).expect("Metadata is served");

@@ -27,14 +27,18 @@ pub async fn create_topics<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = CreateTopicsRequest::decode(&mut body, context.version)?;
+    let uncharged = admin::Uncharged::default();
     let check = |topic: &RequestTopic<'_>| {
         context.authorize_topic_or_cluster(Operation::Create, topic.name)?;
         let count = match (topic.assignments.len(), topic.num_partitions) {
-            _ if request.validate_only || shard.image().topic(topic.name).is_some() => 0,
+            _ if request.validate_only => return Ok(()),
             (0, -1) => shard.options().broker.topics.num_partitions,
             (0, count) => count,
             (assigned, _) => assigned as i32,
         };
+        if shard.image().topic(topic.name).is_some() {
+            return uncharged.add(context, (topic.name, count), ErrorCode::TopicAlreadyExists);
+        }
         admin::charge_partitions(shard, context, count, context.version >= 6)
     };
     let (admitted, denied) = admin::admit(request.topics.iter(), |topic| topic.name, check);
@@ -60,6 +64,7 @@ pub async fn create_topics<E: NetEnv>(
             }
         }
     }
+    topics.iter().for_each(|it| uncharged.settle(shard, context, &it.name, it.error_code));
     Ok(context.encode(&CreateTopicsResponse { topics: topics.into(), ..Default::default() }))
 }
 

@@ -301,7 +301,7 @@ impl Fetch {
             return;
         }
         let (image, now) = (shard.image(), shard.env().now());
-        let policy = Policy::new(shard.options(), image.clone());
+        let policy = Policy::of(shard);
         let context = RequestContext::new(&self.header, client, &policy, now);
         (self.allowed, self.allowed_at) = (authorize(context, &image, plan), image.offset());
     }

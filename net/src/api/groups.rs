@@ -52,7 +52,6 @@ async fn ask_and_wait<E: NetEnv>(
     request: impl FnOnce(View) -> Request,
 ) -> Result<Reply, ErrorCode> {
     context.authorize(Operation::Read, Resource::Group(group))?;
-    context.release_image();
     let hash =
         BuildHasherDefault::<DefaultHasher>::new().hash_one((group, instance.unwrap_or(member)));
     let _place = match instance.is_some() || !member.is_empty() {

@@ -410,7 +410,9 @@ fn response_of(
         Err(failure) => {
             let message = failure.to_string();
             let records = match failure {
-                Failure::Batch(error) => error.records(NAMED_MAX.saturating_sub(*named).max(1)),
+                Failure::Batch(error) | Failure::Records(error, _) => {
+                    error.records(NAMED_MAX.saturating_sub(*named).max(1))
+                }
                 _ => Vec::new(),
             };
             *named += records.len();

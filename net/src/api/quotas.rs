@@ -58,6 +58,11 @@ impl Quotas {
         self.time.is_some()
     }
 
+    /// Only the API's own quota.
+    pub fn without_time(self) -> Quotas {
+        Quotas { time: None, ..self }
+    }
+
     /// Most bytes of one Fetch response: the quota of one second.
     pub fn fetch_bytes_max(&self) -> usize {
         self.own.map_or(usize::MAX, |(_, meter)| meter.per_second as usize)

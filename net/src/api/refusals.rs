@@ -5,7 +5,8 @@
 //! all partitions, and write uncertain batches a second time. So the second gets the first one's error.
 //!
 //! The second may also succeed, if the first is in the log in spite of its error. librdkafka then reports the
-//! first one's records as delivered without offsets. That success stands. We tried to answer it with
+//! first one's records as delivered without offsets. That success stands, as in Kafka 4.4 (7 of 1,722
+//! records beside a paused follower). We tried to answer it with
 //! REQUEST_TIMED_OUT: if the first expired in the client meanwhile, librdkafka wrote the second twice.
 //!
 //! The connection remembers the error, because it sees every refusal, in the order in which the client does.

@@ -122,12 +122,17 @@ pub async fn create_partitions<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = CreatePartitionsRequest::decode(&mut body, context.version)?;
-    let image = shard.image();
+    let uncharged = admin::Uncharged::default();
     let check = |topic: &create_partitions::RequestTopic<'_>| {
         context.authorize(Operation::Alter, Resource::Topic(topic.name))?;
-        let known = image.topic(topic.name).filter(|_| !request.validate_only);
-        let more =
-            known.map_or(0, |known| topic.count.saturating_sub(known.partitions.len() as i32));
+        let more = match shard.image().topic(topic.name) {
+            _ if request.validate_only => 0,
+            Some(known) => topic.count.saturating_sub(known.partitions.len() as i32),
+            None => {
+                let expected = ErrorCode::UnknownTopicOrPartition;
+                return uncharged.add(context, (topic.name, topic.count), expected);
+            }
+        };
         admin::charge_partitions(shard, context, more, context.version >= 3)
     };
     let (admitted, denied) = admin::admit(request.topics.iter(), |topic| topic.name, check);
@@ -153,6 +158,7 @@ pub async fn create_partitions<E: NetEnv>(
             }
         }
     }
+    topics.iter().for_each(|it| uncharged.settle(shard, context, &it.name, it.error_code));
     Ok(context.encode(&CreatePartitionsResponse { topics: topics.into(), ..Default::default() }))
 }
 

@@ -34,7 +34,7 @@ use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
-use crate::transport::budget::Account;
+use crate::transport::budget::{Account, Held};
 use crate::transport::frame::Frame;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{ErrorCode, Message};
@@ -81,6 +81,9 @@ pub enum Failure {
     /// The batch is invalid for a client to append.
     #[error(transparent)]
     Batch(#[from] BatchError),
+    /// The same, with a list of records that may be longer than the batch. It counts for the connection.
+    #[error("{0}")]
+    Records(BatchError, Arc<Held>),
     /// The partition refuses it.
     #[error(transparent)]
     Refused(#[from] Refused),
@@ -164,6 +167,17 @@ impl Appending {
         Appending { call, inflatable, appended, is_held_up: false }
     }
 
+    fn push(&mut self, done: Result<Ticket, Failure>) {
+        self.appended.push(done.map_err(|failure| match failure {
+            Failure::Batch(BatchError::Records { count, mut named }) => {
+                named.shrink_to_fit();
+                let held = self.call.account.hold(size_of_val(&named[..]));
+                Failure::Records(BatchError::Records { count, named }, held.into())
+            }
+            failure => failure,
+        }));
+    }
+
     /// Appends batches up to the first that takes longer than a turn. Returns whether all are done.
     async fn begin<E: NetEnv>(&mut self, shard: &Shard<E>) -> bool {
         while let Some(part) = self.call.parts.get(self.appended.len()) {
@@ -171,7 +185,7 @@ impl Appending {
                 self.is_held_up = true;
                 return false;
             };
-            self.appended.push(done);
+            self.push(done);
             if self.call.parts.len() > 1 {
                 shard.env().turn().await;
             }
@@ -187,7 +201,7 @@ impl Appending {
             let until = *until.get_or_insert_with(|| shard.env().now().after(AHEAD_WAIT_MAX));
             let done = aside(shard, &self.call, part, &mut self.inflatable, until);
             let done = Box::pin(future::or(dropped(shard.env(), &self.call.account), done)).await;
-            self.appended.push(done);
+            self.push(done);
             self.is_held_up = false;
         }
         Appended(self.appended)
@@ -458,9 +472,14 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
     }
     let is_open = |part: &Part| shard.0.partitions.opened(part.id).is_some();
     let is_short = call.parts.len() <= IN_LANE_PARTS_MAX && call.parts.iter().all(is_open);
+    let (allowance, tenant, begun) = (&shard.0.queues.in_lanes, call.tenant, shard.env().now());
     let mut appending = Appending::new(shard, call);
-    if is_short && appending.begin(shard).await {
-        return answer(shard, Appended(appending.appended), appending.call.timeout, reply);
+    if is_short && allowance.has_time(tenant, begun) {
+        let is_done = appending.begin(shard).await;
+        allowance.charge(tenant, shard.env().now().since(begun));
+        if is_done {
+            return answer(shard, Appended(appending.appended), appending.call.timeout, reply);
+        }
     }
     shard.0.lines.0.borrow_mut().insert(connection, VecDeque::new());
     let of = shard.clone();

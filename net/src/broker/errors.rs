@@ -65,7 +65,7 @@ pub fn of_batch(error: &BatchError) -> ErrorCode {
 pub fn of_produce(error: &Failure) -> ErrorCode {
     match error {
         Failure::Unavailable(error) => of_unavailable(error),
-        Failure::Batch(error) => of_batch(error),
+        Failure::Batch(error) | Failure::Records(error, _) => of_batch(error),
         Failure::Refused(refused) => of_refused(refused),
         Failure::Lost(Lost::GivenUp) => ErrorCode::KafkaStorageError,
         // The next leader may have the batch: a client must not take this for "no".

@@ -34,7 +34,7 @@ const STALL: Duration = Duration::from_millis(25);
 const STALL_PAUSE: Duration = Duration::from_millis(5);
 /// Most clients that are remembered as slow.
 const SLOW_MAX: usize = 1_000;
-/// Checking one client's batches may take the shard half of each such period.
+/// The period of an [`Allowance`].
 const PERIOD: Duration = Duration::from_millis(40);
 /// A shorter check is free.
 const CHECK_MIN: Duration = Duration::from_micros(20);
@@ -110,10 +110,34 @@ pub struct Queues {
     all: Rc<All>,
     /// The clients that have had a slow handler, and have not given way since, with its time.
     slow: RefCell<BTreeMap<Tenant, Duration>>,
-    /// For each client, the time that checking its batches has taken in the period.
-    checks: RefCell<BTreeMap<Tenant, Duration>>,
-    /// The end of that period.
+    /// For checking batches.
+    checks: Allowance,
+    /// For appending batches from other shards while the calls of all other clients wait behind them.
+    pub in_lanes: Allowance,
+}
+
+/// Lets one kind of a client's work take half of the shard's time.
+#[derive(Default)]
+pub struct Allowance {
+    /// The time that each client has taken in the period.
+    used: RefCell<BTreeMap<Tenant, Duration>>,
     period_end: Cell<Option<Instant>>,
+}
+
+impl Allowance {
+    /// Notes time that the client has taken.
+    pub fn charge(&self, tenant: Tenant, took: Duration) {
+        *self.used.borrow_mut().entry(tenant).or_default() += took;
+    }
+
+    /// Whether the client has time left in the present period.
+    pub fn has_time(&self, tenant: Tenant, now: Instant) -> bool {
+        if self.period_end.get().is_none_or(|end| now >= end) {
+            self.period_end.set(Some(now.after(PERIOD)));
+            self.used.borrow_mut().clear();
+        }
+        self.used.borrow().get(&tenant).is_none_or(|took| *took < PERIOD / 2)
+    }
 }
 
 /// A place in a queue. The next request proceeds when it is dropped.
@@ -158,17 +182,13 @@ impl Queues {
     /// Notes how long the shard has checked a batch of the client.
     pub fn checked(&self, tenant: Tenant, took: Duration) {
         if took >= CHECK_MIN {
-            *self.checks.borrow_mut().entry(tenant).or_default() += took;
+            self.checks.charge(tenant, took);
         }
     }
 
     /// Whether the shard itself may check the client's next batch. If not, another thread does.
     pub fn may_check(&self, tenant: Tenant, now: Instant) -> bool {
-        if self.period_end.get().is_none_or(|end| now >= end) {
-            self.period_end.set(Some(now.after(PERIOD)));
-            self.checks.borrow_mut().clear();
-        }
-        self.checks.borrow().get(&tenant).is_none_or(|took| *took < PERIOD / 2)
+        self.checks.has_time(tenant, now)
     }
 
     /// Waits until the client's next handler may start. Without a slow handler that is at once.

@@ -225,6 +225,8 @@ pub(crate) struct MetadataView {
     pub image: RefCell<Arc<Image>>,
     /// Raised to the image's offset.
     pub image_offset: Watch,
+    /// How many images the shard has taken.
+    pub images: Watch,
     /// On shard 0: raised to the offset of the image that every shard has.
     pub published: Watch,
     /// Settings that may change while the broker runs, as the image has them.
@@ -316,6 +318,7 @@ impl<E: NetEnv> Shard<E> {
             metadata: MetadataView {
                 image: RefCell::new(Arc::new(Image::empty())),
                 image_offset: Watch::new(0),
+                images: Watch::new(0),
                 published: Watch::new(0),
                 dynamic: RefCell::new(Rc::new(dynamic)),
                 control: RefCell::new(None),
@@ -561,6 +564,7 @@ impl<E: NetEnv> Shard<E> {
             self.0.traffic.borrow_mut().remove(&topic.id);
         }
         (self.0.on_image)(self, &delta);
+        self.0.metadata.images.raise(self.0.metadata.images.value() + 1);
         self.0.metadata.image_offset.raise(image.offset().value());
     }
 

@@ -234,7 +234,8 @@ impl<E: NetEnv> Server<E> {
 
     /// Everything here except ApiVersions is for super users, if there is an authorizer.
     fn authorize(&self, client: &Client, header: &RequestHeader<'_>) -> Result<(), String> {
-        let policy = Policy::new(&self.options, self.metadata.image());
+        let image = self.metadata.image().into();
+        let policy = Policy::new(&self.options, &image);
         let context = RequestContext::new(header, client, &policy, self.env.now());
         if header.api.key != API_VERSIONS {
             context

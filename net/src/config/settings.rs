@@ -723,7 +723,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1024, 1 << 40),
         "134217728",
         "bytes",
-        "Memory for the keys of a log being compacted, 24 bytes each, up to 2 GiB. At most three are at a time.",
+        "Memory for the keys of a log being compacted, 24 bytes each, up to 2 GiB. At most three at a time.",
         // Kafka's `LogCleaner` has the same limit. An allocation that fails would end the broker.
         Apply::Number(|config, n| config.engine.dedupe_bytes = n.min(i32::MAX.into()) as usize),
     ),

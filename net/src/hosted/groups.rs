@@ -175,7 +175,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
         }
     };
     let writer = journal::InTransaction { producer, epoch, guard };
-    writes::turn(shard, by.tenant).await;
+    writes::turn(shard, by.tenant).await?;
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
     let request = Request::CommitOffsets(commit);
     super::memory::admit(shard, (id, &runtime), by.tenant, &request)?;

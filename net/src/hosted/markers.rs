@@ -11,11 +11,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::group::Groups;
-use coordinator::image::Image;
 use coordinator::transaction::Transactions;
 use coordinator::transaction::request::{Decision, Request, WriteMarkers};
 use engine::ids::{
-    BrokerId, LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, TopicPartition,
+    BrokerId, LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };
 use futures_lite::future;
 use replication::Marker;
@@ -145,16 +144,19 @@ async fn write_all<E: NetEnv>(
         let Some(partition) = known.partition(PartitionIndex(index)) else { continue };
         by_leader.entry(partition.leader).or_default().push((topic, index));
     }
+    // Thousands may wait below, and each would keep another version.
+    drop(image);
     let mut again = by_leader.remove(&None).unwrap_or_default();
-    let tries = by_leader.into_iter().map(|(leader, partitions)| {
-        let (image, leader) = (&image, leader.expect("taken out above"));
+    let tries = by_leader.into_iter().map(|(leader, mut partitions)| {
+        partitions.shrink_to_fit();
+        let leader = leader.expect("taken out above");
         async move {
             let work = if partitions.len() > FEW_MAX { Work::MarkMany } else { Work::Mark };
             let _place = shard.0.queues.enter(tenant, work(leader)).await;
             let mut codes = Vec::with_capacity(partitions.len());
             for some in partitions.chunks(REQUEST_PARTITIONS_MAX) {
                 codes.extend(match leader == shard.options().me {
-                    true => write_here(shard, image, marker, some).await,
+                    true => write_here(shard, marker, some).await,
                     false => write_there(shard, leader, marker, some).await,
                 });
             }
@@ -186,12 +188,12 @@ fn is_done(topic: &str, index: i32, marker: &Marker, code: ErrorCode) -> bool {
 
 async fn write_here<E: NetEnv>(
     shard: &Shard<E>,
-    image: &Image,
     marker: &Marker,
     partitions: &[(Rc<str>, i32)],
 ) -> Vec<ErrorCode> {
     let each = partitions.iter().map(|(topic, index)| {
-        let topic = image.topic(topic).expect("it was found there").id;
+        // A topic that is gone by now fails, and the next try leaves it out.
+        let topic = shard.image().topic(topic).map_or(TopicId::ZERO, |topic| topic.id);
         (TopicPartition { topic, partition: PartitionIndex(*index) }, *marker)
     });
     write(shard, each.collect()).await
@@ -299,8 +301,8 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
         marker.coordinator_epoch = coordinator;
     }
     let marker = &marker;
-    let image = shard.image();
-    let name = image.topic_by_id(id.topic).map(|topic| &*topic.name);
+    let name = shard.image().topic_by_id(id.topic).map(|topic| topic.name.clone());
+    let name = name.as_deref();
     if name == Some(TRANSACTIONS_TOPIC) {
         // An older release let transactions add this topic. They wrote nothing there, and a marker
         // would make its machine reload.

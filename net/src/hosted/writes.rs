@@ -11,12 +11,14 @@ use std::time::Duration;
 
 use coordinator::runtime::Runtime;
 use engine::time::Instant;
+use futures_lite::future;
 
 use super::Hosted;
 use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
+use crate::wire::ErrorCode;
 
 /// The bytes that any request may write without a charge, besides those that it [carries](Hosted::carries).
 const FREE_BYTES: u64 = 2 << 10;
@@ -24,6 +26,9 @@ const FREE_BYTES: u64 = 2 << 10;
 const BYTES_PER_SECOND_MAX: u64 = 4 << 20;
 /// A client may be so far ahead of that rate: 128 MiB.
 const AHEAD_MAX: Duration = Duration::from_secs(32);
+/// Most images that the waiting requests keep. Each request has the one that it was checked with, and each
+/// image may have megabytes of its own.
+const IMAGES_MAX: u64 = 16;
 
 /// For each client, the time at which its charges are paid off.
 #[derive(Default)]
@@ -53,15 +58,27 @@ pub(super) fn is_in_debt<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) -> bool {
 }
 
 /// Waits until the client may write again. Its requests keep their order.
-pub(super) async fn turn<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) {
-    let (env, queues) = (shard.env(), &shard.0.queues);
+///
+/// # Errors
+/// COORDINATOR_LOAD_IN_PROGRESS, which clients retry, after [`IMAGES_MAX`] changes of the metadata.
+pub(super) async fn turn<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) -> Result<(), ErrorCode> {
+    let (env, queues, images) = (shard.env(), &shard.0.queues, &shard.0.metadata.images);
     let wait = || shard.state::<Debts>().wait(tenant, env.now());
-    if wait().is_some() || queues.is_busy(tenant, Work::Rewrite) {
+    if wait().is_none() && !queues.is_busy(tenant, Work::Rewrite) {
+        return Ok(());
+    }
+    let paid = async {
         let _place = queues.enter(tenant, Work::Rewrite).await;
         if let Some(wait) = wait() {
             env.sleep_until(env.now().after(wait)).await;
         }
-    }
+        Ok(())
+    };
+    let outdated = async {
+        let _ = images.reach(images.value() + IMAGES_MAX).await;
+        Err(ErrorCode::CoordinatorLoadInProgress)
+    };
+    future::or(paid, outdated).await
 }
 
 /// Awaits the response to a request that carries so many bytes, and charges what the machine writes

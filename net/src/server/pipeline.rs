@@ -175,7 +175,7 @@ impl<E: NetEnv> Connection<E> {
             return Err(malformed(body.error(DecodeErrorKind::CountTooLarge)));
         }
         let quotas = self.throttle(&header, client, frame.len()).await?;
-        let policy = Policy::new(shard.options(), shard.image());
+        let policy = Policy::of(shard);
         let context = RequestContext::new(&header, client, &policy, received_at);
         let wide = Cell::new(None);
         let count = |entries: usize| {
@@ -184,8 +184,6 @@ impl<E: NetEnv> Connection<E> {
             }
             wide.get()
         };
-        // After the waits for a quota, for memory and for its turn.
-        let begin = || policy.renew(shard.image());
         let handle = pin!(async {
             Ok::<_, End>(match key {
                 ProduceRequest::KEY => {
@@ -194,7 +192,6 @@ impl<E: NetEnv> Connection<E> {
                     let wide = count(entries);
                     let mut memory = self.reserve(client, wide.map(|_| entries)).await?;
                     let start = pin!(async {
-                        begin();
                         let from = (self.number, &self.account);
                         produce::start(shard, context, from, &frame, &request).await
                     });
@@ -209,10 +206,7 @@ impl<E: NetEnv> Connection<E> {
                     let entries = wanted.chain(gone).sum();
                     let wide = count(entries);
                     let memory = self.reserve(client, wide.map(|_| entries)).await?;
-                    let start = pin!(async {
-                        begin();
-                        self.start_fetch(context, client, &request, memory).await
-                    });
+                    let start = pin!(self.start_fetch(context, client, &request, memory));
                     let pending = self.paced(wide, start).await;
                     if let Pending::Fetch(fetch, ..) = &pending {
                         // Those of its session count, too.
@@ -288,7 +282,7 @@ impl<E: NetEnv> Connection<E> {
     ) -> Result<Quotas, End> {
         let (env, options) = (self.shard.env(), self.shard.options());
         let current = || {
-            let policy = Policy::new(options, self.shard.image());
+            let policy = Policy::of(&self.shard);
             RequestContext::new(header, client, &policy, self.times.asked.get()).quotas()
         };
         let quotas = current();
@@ -475,6 +469,7 @@ impl<E: NetEnv> Connection<E> {
             Handling::Plain | Handling::Waits => None,
         };
         let _place = match work {
+            Some(Work::Decide) => Some(self.enter_to_decide(&header, client).await?),
             Some(work) => Some(self.enter(client, work).await?),
             None => None,
         };
@@ -491,7 +486,7 @@ impl<E: NetEnv> Connection<E> {
                 return Err(End::Closed);
             }
         }
-        let policy = Policy::new(self.shard.options(), self.shard.image());
+        let policy = Policy::of(&self.shard);
         let context = RequestContext::new(&header, client, &policy, env.now());
         let handler = pin!(dispatch(&self.shard, context, body));
         let handled = async { Some(queues.timed(env, tenant, handler).await) };
@@ -518,6 +513,28 @@ impl<E: NetEnv> Connection<E> {
         };
         let until = Some(self.shard.env().now().after(QUEUED_MAX));
         in_time(&self.shard, until, future::or(entered, left)).await.ok_or(End::Queued)?
+    }
+
+    /// The same for a request to the controller. Those ahead in the queue may have used up its quota of mutations.
+    async fn enter_to_decide(
+        &self,
+        header: &RequestHeader<'_>,
+        client: &Client,
+    ) -> Result<Place, End> {
+        let (shard, env, policy) = (&self.shard, self.shard.env(), Policy::of(&self.shard));
+        let context = RequestContext::new(header, client, &policy, env.now());
+        loop {
+            let place = self.enter(client, Work::Decide).await?;
+            let delay = context.quotas().without_time().delay(&shard.options().usage, env.now());
+            if delay.is_zero() {
+                return Ok(place);
+            }
+            drop(place);
+            env.sleep_until(env.now().after(delay.min(THROTTLE_STEP))).await;
+            if self.left.value() > 0 || shard.0.phase.stopping.value() > 0 {
+                return Err(End::Closed);
+            }
+        }
     }
 
     /// Charges the bytes of a Fetch response, and tells the client how long to pause.

@@ -237,3 +237,52 @@ fn offsets_are_compacted_while_the_rounds_of_other_topics_last() {
         assert!(first_offset(&on, "__consumer_offsets").await > 20);
     });
 }
+
+#[test]
+fn requests_that_wait_for_their_debt_keep_few_versions_of_the_metadata() {
+    for (changes, expected) in [(15, false), (16, true)] {
+        Broker::start(1, 1, &[("offsets.topic.num.partitions", "1")]).client(async |client| {
+            let (mut on, admin) = (client.connect().await, client.connect().await);
+            create(&on, 32, &[]).await;
+            find(&client, &on).await;
+            let of = |partition_index| OffsetCommitRequestPartition {
+                partition_index,
+                ..Default::default()
+            };
+            let (partitions, group_id) = ((0..32).map(of).collect(), &*"g".repeat(32_000));
+            let topics =
+                vec![OffsetCommitRequestTopic { name: "t", partitions, ..Default::default() }];
+            let request =
+                OffsetCommitRequest { group_id, topics: topics.into(), ..Default::default() };
+            let mut others = Vec::new();
+            for _ in 0..160 {
+                others.push(std::mem::replace(&mut on, client.connect().await));
+                on.send(&request, 8).await;
+            }
+            client.sleep(Duration::from_secs(1)).await;
+            for name in (0..changes).map(|n| n.to_string()) {
+                let topics = [NewTopic {
+                    name: &name,
+                    num_partitions: 1,
+                    replication_factor: 1,
+                    ..Default::default()
+                }];
+                admin
+                    .call(
+                        &CreateTopicsRequest { topics: (&topics).into(), ..Default::default() },
+                        7,
+                    )
+                    .await;
+            }
+            let mut is_refused = false;
+            for on in &others[1..] {
+                let answer = on.receive(8).await.expect("an answer");
+                let response: OffsetCommitResponse<'_> = answer.read();
+                let first = response.topics.first().and_then(|topic| topic.partitions.first());
+                is_refused |=
+                    first.expect("one").error_code == ErrorCode::CoordinatorLoadInProgress;
+            }
+            assert_eq!(is_refused, expected);
+        });
+    }
+}

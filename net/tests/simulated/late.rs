@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use coordinator::cluster::acl::Operation;
 use engine::batch::{BatchBuilder, NewRecord};
+use futures_lite::future;
 use net::wire::ErrorCode;
 use net::wire::alter_acls::{AclCreation, CreateAclsRequest};
 use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
 use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
 use net::wire::client_quotas::{AlterClientQuotasRequest, Alteration, EntityPart, QuotaOp};
+use net::wire::create_partitions::{self, CreatePartitionsRequest, CreatePartitionsResponse};
 use net::wire::create_topics::{self, CreateTopicsRequest};
 use net::wire::delete_topics::DeleteTopicsRequest;
 use net::wire::describe_configs::RESOURCE_BROKER;
@@ -129,11 +131,7 @@ fn requests_behind_a_parked_fetch_pay_their_quota() {
     Broker::start(1, 1, &[]).client(async |client| {
         let on = client.connect().await;
         create(&on, 1, &[]).await;
-        let entity = [EntityPart { entity_type: "client-id", entity_name: None }];
-        let ops = [QuotaOp { key: "controller_mutation_rate", value: Float(1.0), remove: false }];
-        let entries = [Alteration { entity: (&entity).into(), ops: (&ops).into() }];
-        let request = AlterClientQuotasRequest { entries: (&entries).into(), validate_only: false };
-        on.call(&request, 1).await;
+        limit_mutations(&on).await;
         let begun = client.now();
         park(&on).await;
         for name in ["a", "b", "c", "d", "e"] {
@@ -203,5 +201,79 @@ fn a_parked_fetch_ends_soon_after_its_session() {
         park(&on).await;
         on.receive(12).await.expect("an answer");
         assert_eq!(client.now().since(begun).as_secs(), 3);
+    });
+}
+
+/// One partition a second for each client.
+async fn limit_mutations(on: &Connection) {
+    let entity = [EntityPart { entity_type: "client-id", entity_name: None }];
+    let ops = [QuotaOp { key: "controller_mutation_rate", value: Float(1.0), remove: false }];
+    let entries = [Alteration { entity: (&entity).into(), ops: (&ops).into() }];
+    let request = AlterClientQuotasRequest { entries: (&entries).into(), validate_only: false };
+    on.call(&request, 1).await;
+}
+
+#[test]
+fn partitions_for_a_topic_that_is_just_being_created_pay_their_quota() {
+    let raced = (0..12).filter(|seed| {
+        Broker::start(*seed, 2, &[]).client(async |client| {
+            let (one, other) = (client.connect().await, client.connect().await);
+            limit_mutations(&one).await;
+            let topics =
+                vec![create_partitions::RequestTopic { name: "t", count: 40, assignments: None }];
+            let request = CreatePartitionsRequest { topics: topics.into(), ..Default::default() };
+            let ((), answer) = future::zip(create(&one, 1, &[]), other.call(&request, 3)).await;
+            let response: CreatePartitionsResponse<'_> = answer.read();
+            let has_grown = response.topics.first().expect("one").error_code == ErrorCode::None;
+            assert_eq!(response.throttle_time_ms > 0, has_grown, "seed {seed}");
+            has_grown
+        })
+    });
+    assert!(raced.count() > 0);
+}
+
+#[test]
+fn lists_of_refused_records_count_as_the_memory_of_their_connection() {
+    let batch = |key, count| {
+        let mut builder = BatchBuilder::new(1 << 20);
+        (0..count)
+            .for_each(|_| builder.push(&NewRecord { key, ..Default::default() }).expect("room"));
+        produce(1, &builder.build().expect("uncompressed"))
+    };
+    let (bad, good) = (batch(None, 100_000), batch(Some(b"k"), 1));
+    Broker::start(1, 1, &[]).client(async |client| {
+        let (on, other) = (client.connect().await, client.connect().await);
+        create(&on, 2, &[("cleanup.policy", "compact")]).await;
+        park(&on).await;
+        let all = [bad.repeat(20), good.clone()].concat();
+        future::or(async { _ = on.exchange(&all).await }, client.sleep(4 * SECOND)).await;
+        let base = base_of(&other.exchange(&good).await.expect("an answer"));
+        assert_eq!(base, 0, "the broker has stopped reading the first connection");
+    });
+}
+
+#[test]
+fn old_mutations_on_many_connections_do_not_pass_their_quota_together() {
+    Broker::start(1, 1, &[]).client(async |client| {
+        let (admin, mut all) = (client.connect().await, Vec::new());
+        limit_mutations(&admin).await;
+        create(&admin, 12, &[]).await;
+        let (begun, num_partitions, replication_factor) = (client.now(), 3, 1);
+        for name in ["a", "b", "c", "d"] {
+            let topics = [create_topics::RequestTopic {
+                name,
+                num_partitions,
+                replication_factor,
+                ..Default::default()
+            }];
+            let on = client.connect().await;
+            on.send(&CreateTopicsRequest { topics: (&topics).into(), ..Default::default() }, 4)
+                .await;
+            all.push(on);
+        }
+        for on in all {
+            on.receive(4).await.expect("an answer");
+        }
+        assert!(client.now().since(begun) > 9 * SECOND);
     });
 }

@@ -266,7 +266,7 @@ impl<E: Env> Partition<E> {
         self.0.env.spawn(Queue::Replication, async move {
             let Inner { env, log, notices, .. } = &*this.0;
             let turns = (notices.turn_to_prepare().await, this.0.turn.take().await);
-            if role_ended.is.get() || !log.is_open() {
+            if role_ended.get() || !log.is_open() {
                 return;
             }
             if let Err(error) = Box::pin(this.prepare(preparation)).await
@@ -277,7 +277,7 @@ impl<E: Env> Partition<E> {
                 drop(turns);
                 env.sleep_until(env.now().after(pause)).await;
             }
-            if !role_ended.is.get() {
+            if !role_ended.get() {
                 this.0.is_paused.set(false);
                 this.0.misplaced.set(true);
                 notices.note(log.identity());

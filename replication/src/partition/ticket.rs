@@ -21,6 +21,7 @@ pub struct Ticket {
 /// The watermark that must reach the batch's end.
 pub(super) struct Reach {
     pub commit: Commit,
+    pub latest: Latest,
     /// Whether it must be committed, or only written.
     pub all: bool,
 }
@@ -34,18 +35,13 @@ pub struct Commit {
     pub(super) written: Watch,
     /// The high watermark of this leader epoch, closed with it.
     pub(super) high_watermark: Watch,
-    /// The end of this leader epoch.
-    pub(super) ended: Rc<End>,
+    /// Whether this leader epoch has ended.
+    pub(super) ended: Rc<Cell<bool>>,
 }
 
-/// How a leader epoch ends.
-#[derive(Default)]
-pub(super) struct End {
-    /// Whether the epoch has ended.
-    pub is: Cell<bool>,
-    /// The watches of the next epoch if this broker stays leader, which leaves its log unchanged.
-    pub next: RefCell<Option<Commit>>,
-}
+/// The watches of the latest epoch of an unbroken leadership, if that has had several. The log stays as it
+/// is between them. A ticket may be held for minutes, and must not keep all epochs since.
+pub(super) type Latest = Rc<RefCell<Option<Commit>>>;
 
 /// The batch is not known to become durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -80,7 +76,7 @@ impl Commit {
     }
 
     fn lost(&self) -> Lost {
-        if self.ended.is.get() { Lost::NotLeader } else { Lost::GivenUp }
+        if self.ended.get() { Lost::NotLeader } else { Lost::GivenUp }
     }
 }
 
@@ -98,11 +94,12 @@ impl Ticket {
     pub async fn done(&self) -> Result<(), Lost> {
         match &self.reach {
             None => Ok(()),
-            Some(Reach { commit, all: true }) => {
+            Some(Reach { commit, latest, all: true }) => {
                 let mut commit = commit.clone();
                 loop {
                     let reached = commit.reach(self.appended.end).await;
-                    let next = commit.ended.next.borrow().clone();
+                    let next = latest.borrow().clone();
+                    let next = next.filter(|next| !Rc::ptr_eq(&next.ended, &commit.ended));
                     let (Err(Lost::NotLeader), Some(next)) = (reached, next) else {
                         return reached;
                     };
@@ -111,7 +108,7 @@ impl Ticket {
                     commit = Commit { written: commit.written, ..next };
                 }
             }
-            Some(Reach { commit, all: false }) => commit.reach_written(self.appended.end).await,
+            Some(Reach { commit, all: false, .. }) => commit.reach_written(self.appended.end).await,
         }
     }
 }

@@ -689,3 +689,33 @@ fn a_lower_minimum_waits_for_the_role_that_came_with_it() {
         });
     }
 }
+
+/// A ticket once kept a list of all later epochs, and dropping it overflowed the stack.
+#[test]
+fn a_ticket_outlasts_any_number_of_epochs_but_no_other_leader() {
+    in_world(1, async |world, _| {
+        let (partition, other) = (&world.partition, BrokerId(2));
+        let assign = async |epoch, isr: &[BrokerId]| {
+            let (leader_epoch, partition_epoch) = (LeaderEpoch(epoch), PartitionEpoch(epoch));
+            let (leader, replicas, isr) = (Some(isr[0]), vec![ME, other], isr.to_vec());
+            let _ = partition
+                .assign(Assignment { leader, leader_epoch, partition_epoch, replicas, isr })
+                .await;
+        };
+        let mut builder = BatchBuilder::new(999);
+        builder.push(&NewRecord::default()).unwrap();
+        let bytes = builder.build().unwrap();
+        let append = || partition.append(&check_trusted(&bytes).unwrap(), Acks::All).unwrap();
+        assign(4, &[ME, other]).await;
+        let deposed = append();
+        assign(5, &[ME, other]).await;
+        assign(6, &[other, ME]).await;
+        assign(7, &[ME, other]).await;
+        let kept = append();
+        for epoch in 8..200_000 {
+            assign(epoch, &[ME, other]).await;
+        }
+        assign(200_000, &[ME]).await;
+        assert_eq!((kept.done().await, deposed.done().await), (Ok(()), Err(Lost::NotLeader)));
+    });
+}

@@ -49,6 +49,11 @@ fn hash_of(topic: &str) -> u64 {
 }
 
 impl Live {
+    /// The memory of the last generation's topics, in bytes. They stay while the members change.
+    pub(in crate::group) fn subscribed_bytes(&self) -> usize {
+        self.subscribed.as_ref().map_or(0, |all| size_of_val(&all.0[..]))
+    }
+
     /// The topics of all members in the generation's protocol. `None` if the members are not
     /// consumers, a subscription is unreadable, or there are too many topics.
     pub(super) fn subscriptions(&self) -> Option<Subscribed> {

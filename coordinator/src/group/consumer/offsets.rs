@@ -56,7 +56,7 @@ impl Current {
         topic: Option<TopicId>,
         partition: PartitionIndex,
     ) -> Result<(), Fault> {
-        if epoch < 0 || epoch == self.epoch {
+        if epoch == self.epoch {
             return Ok(());
         }
         let of = |assigned: &Assigned| {

@@ -178,7 +178,8 @@ impl<'a> PendingGroup<'a> {
             let count = topics.len();
             let value = PatternValue { topics, version, resolved: self.inputs.at.wall };
             let change = [Change::Pattern(text.clone(), Some(Rc::new(value)))];
-            let outgrows = outgrows || before.is_some() && !self.has_room_for(&change);
+            let outgrows =
+                outgrows || before.is_some() && !self.has_room_for(&self.changes, &change);
             if patterns > most.patterns || names + count > most.names || outgrows {
                 // A member that brings a new pattern gets an error.
                 if before.is_some() {
@@ -219,13 +220,8 @@ impl<'a> PendingGroup<'a> {
             return;
         }
         let target = self.group().new_target(self.inputs.config, self.inputs.topics);
-        let fits = match bump {
-            true => {
-                self.bytes(&target).max(self.step_bytes(&target))
-                    <= self.inputs.config.records_bytes_max
-            }
-            false => self.has_room_for(&target),
-        };
+        // A target that is not due yet comes with a later heartbeat, without this one's changes.
+        let fits = self.has_room_for(if bump { &[] } else { &self.changes }, &target);
         self.is_too_large = bump && !fits;
         if !is_due {
             return;
@@ -243,8 +239,8 @@ impl<'a> PendingGroup<'a> {
 
     /// Whether growth that no member has asked for leaves room for the rest of the request. Otherwise it is
     /// put off: [`PendingGroup::check_size`] would refuse every heartbeat because of it.
-    fn has_room_for(&self, growth: &[Change]) -> bool {
-        let bytes = self.bytes(&self.changes) + self.bytes(growth) + self.step_bytes(growth);
+    fn has_room_for(&self, beside: &[Change], growth: &[Change]) -> bool {
+        let bytes = self.bytes(beside) + self.bytes(growth) + self.step_bytes(growth);
         // A new epoch may follow.
         let epoch = self.name.len() + GROUP_BYTES;
         bytes + epoch <= self.inputs.config.records_bytes_max
@@ -277,8 +273,10 @@ impl<'a> PendingGroup<'a> {
         let partitions: usize = counts.sum();
         let names: usize = group.members().map(|(id, _)| id.len()).sum();
         let each = MEMBER_BYTES + self.name.len() + TOPIC_BYTES * wanted.len();
-        let bytes = names + group.members().len() * each + PARTITION_BYTES * partitions;
-        bytes > self.inputs.config.records_bytes_max
+        let target = names + group.members().len() * each + PARTITION_BYTES * partitions;
+        // One member may get all partitions, and the group has two records of its own.
+        let step = names + each + 2 * PARTITION_BYTES * partitions;
+        target + step + 2 * (self.name.len() + GROUP_BYTES) > self.inputs.config.records_bytes_max
     }
 
     /// How many bytes of a batch `changes` take, at the most.

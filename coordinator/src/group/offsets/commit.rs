@@ -36,6 +36,12 @@ pub(in crate::group) fn commit(
     }
 }
 
+impl CommitOffsets {
+    pub(in crate::group) fn names_no_member(&self) -> bool {
+        self.generation < 0 && self.member.is_empty() && self.instance.is_none()
+    }
+}
+
 /// Whether the log can hold the names.
 fn check_names(request: &CommitOffsets) -> Result<(), GroupFault> {
     let topics = request.topics.iter().map(|(topic, _)| topic);
@@ -57,9 +63,13 @@ fn admit<'h>(
         // A client without membership needs no group beforehand.
         (None, _) if request.generation < 0 => Ok(None),
         (None, _) => Err(GroupFault::GroupIdNotFound),
+        // Old producers do not say for which member they commit.
+        (Some(Group::Consumer(_)), _) if request.transactional && request.names_no_member() => {
+            Ok(None)
+        }
         (Some(Group::Consumer(group)), _) => {
             group.check_commit(&request.member, request.generation, request.is_old)?;
-            Ok(Some(group))
+            Ok(Some(group).filter(|group| group.members().len() > 0))
         }
         (Some(Group::Classic(_)), Some(live)) => live.admit_commit(context, request).map(|()| None),
         (Some(Group::Classic(_)), None) if request.generation < 0 => Ok(None),

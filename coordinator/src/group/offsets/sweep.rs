@@ -45,8 +45,6 @@ struct Walk {
     from: Bound<Rc<str>>,
     /// The offset of that group that was looked at last, if it is not done.
     inside: Option<(Rc<str>, i32)>,
-    /// That group has offsets that stay.
-    stays: bool,
     /// Deleted topics. Only offsets committed before the deletion are removed, because the topic
     /// may have been created again.
     gone: BTreeMap<String, Timestamp>,
@@ -135,7 +133,6 @@ pub(in crate::group) fn step(
         pending: (!sweep.gone.is_empty()).then(OffsetKey::default),
         from: Bound::Unbounded,
         inside: None,
-        stays: false,
         gone: std::mem::take(&mut sweep.gone),
         expire: now >= sweep.expiry,
     });
@@ -181,7 +178,7 @@ impl Walk {
         let from = from.as_ref().map(|name| &**name);
         for (name, group) in seen.hard.groups.iter_from(from) {
             if !matches!(&self.from, Bound::Included(begun) if begun == name) {
-                (self.inside, self.stays) = (None, false);
+                self.inside = None;
             }
             self.from = Bound::Included(name.clone());
             let life = match group {
@@ -219,7 +216,7 @@ impl Walk {
         room: &mut Room,
         records: &mut Vec<Record>,
     ) -> bool {
-        let inside = self.inside.clone();
+        let (inside, first) = (self.inside.clone(), records.len());
         let after = inside.as_ref().map(|(topic, partition)| (&**topic, *partition));
         let (names, is_pending) = (OnceCell::new(), seen.hard.pending.lookup(name));
         let is_subscribed = |topic: &str| match life {
@@ -236,7 +233,6 @@ impl Walk {
                 return false;
             }
             self.inside = Some((topic.clone(), partition));
-            self.stays |= !goes;
             if goes {
                 let key =
                     OffsetKey { group: name.to_string(), topic: topic.to_string(), partition };
@@ -246,8 +242,9 @@ impl Walk {
         if let (Life::Consumer(group), Some(names)) = (&life, names.get()) {
             room.looks = room.looks.saturating_sub(group.members().len() + names.len());
         }
-        // A group without members and offsets is no longer needed.
-        if self.expire && !self.stays && life.is_idle() && !seen.hard.pending.has_group(name) {
+        // A group without members and offsets is no longer needed. A commit may have come between two steps.
+        let is_empty = seen.hard.offsets.size_of(name).0 == records.len() - first;
+        if self.expire && is_empty && life.is_idle() && !seen.hard.pending.has_group(name) {
             life.end(name, room, records);
         }
         true

@@ -490,3 +490,79 @@ fn no_growth_of_topics_stops_the_heartbeats_of_a_group() {
     assert_eq!(last[..4], [10, 2, 40, 5], "what fits is assigned");
     assert_eq!(last[last.len() - 2..], [1, 1], "the rest is put off");
 }
+
+#[test]
+fn a_member_that_is_accepted_between_two_targets_gets_its_partitions() {
+    let sizes = (10..1_000).step_by(10).filter(|size| {
+        let mut f = Fixture::with(GroupConfig::default());
+        f.g.config.consumer.records_bytes_max = 4_000;
+        f.topics.set("large", *size);
+        f.beat(joining("a")).expect("it joins");
+        let Ok(joined) = f.beat(wanting_much("b")) else { return false };
+        f.g.pass_ms(2_000);
+        assert!(f.beat(living("b", joined.epoch)).unwrap().assignment.is_some(), "{size}");
+        true
+    });
+    assert!((20..40).contains(&sizes.count()));
+}
+
+#[test]
+fn the_topics_of_the_last_generation_count_while_its_members_change() {
+    let (mut f, names) = (Fixture::new(), Vec::from_iter((0..9_000).map(|n| n.to_string())));
+    let (member, _) = f.g.enter(consumer_of(&Vec::from_iter(names.iter().map(String::as_str))));
+    f.g.pass_ms(3_100);
+    // An id that nobody uses keeps the next rebalance open.
+    f.g.join(consumer());
+    f.g.join(Join { member, ..consumer() });
+    assert_eq!(f.g.state(), "PreparingRebalance");
+    assert!(bytes(&f) > 8 * names.len(), "{}", bytes(&f));
+}
+
+#[test]
+fn a_long_member_id_counts_in_both_kinds_of_group() {
+    let mut f = Fixture::new();
+    f.beat(joining("a")).expect("it joins");
+    f.classic_join(Join { member: "m".repeat(LONG), ..classic(&Named::new(), -1) });
+    let before = bytes(&f);
+    f.beat(living("a", -1)).expect("it leaves");
+    assert_eq!(f.kinds(), ["classic"]);
+    assert!(before.min(bytes(&f)) > 3 * LONG, "{before}, {}", bytes(&f));
+}
+
+/// The expectations are the answers of Kafka 4.4.
+#[test]
+fn only_a_transaction_commits_without_an_epoch_while_there_are_members() {
+    let mut f = Fixture::new();
+    f.beat(joining("a")).expect("it joins");
+    let (group, topics) = ("g".into(), vec![("t".into(), vec![OffsetOf::default()])]);
+    let old =
+        CommitOffsets { group, generation: -1, topics, transactional: true, ..Default::default() };
+    let outcomes = [f.g.commit("a", -1, 1), f.g.commit_with(old)];
+    assert_eq!(outcomes, [Some(GroupFault::StaleMemberEpoch), None]);
+    f.beat(living("a", -1)).expect("it leaves");
+    assert_eq!(f.g.commit("", -1, 1), None);
+}
+
+#[test]
+fn a_commit_behind_the_sweep_keeps_its_group() {
+    let (offsets_retention, offsets_retention_check) =
+        (Duration::from_secs(2), Duration::from_secs(3));
+    let mut f = Fixture::with(GroupConfig {
+        offsets_retention,
+        offsets_retention_check,
+        ..Default::default()
+    });
+    let epoch = f.beat(joining("a")).expect("it joins").epoch;
+    // With one more, the last step has room for the group's tombstones.
+    f.g.commit("a", epoch, 1);
+    commit_many(&mut f, "a", epoch);
+    f.beat(living("a", -1)).expect("it leaves");
+    while f.g.fetch("u", 0).is_some() {
+        f.g.pass_ms(1);
+    }
+    assert!(f.g.fetch("u", 9_999).is_some(), "the sweep takes several steps");
+    let (group, topics) = ("g".into(), vec![("u".into(), vec![OffsetOf::default()])]);
+    f.g.commit_with(CommitOffsets { group, generation: -1, topics, ..Default::default() });
+    f.g.pass_ms(1_000);
+    assert_eq!((f.g.fetch("u", 9_999), f.kinds()), (None, vec!["consumer"]));
+}
