@@ -285,7 +285,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     shard: &Shard<E>,
     tenant: Tenant,
     id: TopicPartition,
-    mut request: M::Request,
+    request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
     let (mut tenant, mut debtor) = (tenant, tenant);
     if M::takes_over(&request) {
@@ -309,11 +309,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     if machine.epoch().0 < M::epoch_min(&request) {
         return Err(ErrorCode::NotCoordinator);
     }
-    while let Err(code) = memory::admit(shard, (id, &machine), tenant, &request) {
-        if !M::postpone_growth(&mut request) {
-            return Err(code);
-        }
-    }
+    memory::admit(shard, (id, &machine), tenant, &request)?;
     let _place = M::waits(&request).then(|| M::host(shard).parked.enter(tenant)).transpose()?;
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));

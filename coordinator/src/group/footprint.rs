@@ -109,11 +109,6 @@ impl Footprint for Groups {
             _ => 0,
         }
     }
-
-    fn postpone_growth(request: &mut Request) -> bool {
-        let Request::ConsumerHeartbeat(it) = request else { return false };
-        it.topics.postpone()
-    }
 }
 
 fn listed(name: &str) -> usize {

@@ -18,8 +18,6 @@ use std::time::Duration;
 
 use engine::time::Instant;
 
-use crate::broker::shares::host_of;
-
 /// Most counters of single clients. Beyond that, new clients share a counter with their [group](Meter::among).
 /// Beyond twice as many, all new clients with the same rate share one.
 const COUNTERS_MAX: usize = 100_000;
@@ -73,7 +71,6 @@ struct Counters {
     paid_at: BTreeMap<u64, Instant>,
     swept_at: Instant,
     by_address: BTreeMap<IpAddr, usize>,
-    by_host: BTreeMap<IpAddr, usize>,
     connections: usize,
 }
 
@@ -118,22 +115,12 @@ impl Usage {
         self.lock().connections
     }
 
-    /// A host that has to give up a connection, and the first of the `waiting` hosts that may take its place.
-    /// The giver has over an eighth of all connections, and keeps at least twice as many as the taker.
-    pub fn exchange(&self, mut waiting: impl Iterator<Item = IpAddr>) -> Option<(IpAddr, IpAddr)> {
-        let Counters { by_host, connections, .. } = &*self.lock();
-        let (giver, most) = by_host.iter().max_by_key(|(_, count)| **count)?;
-        let taker = waiting.find(|host| *most > 2 * (by_host.get(host).unwrap_or(&0) + 1))?;
-        (*most > connections / 8).then_some((*giver, taker))
-    }
-
     /// Counts a connection, unless its address has `max` connections already.
     pub fn connect(self: &Arc<Self>, from: IpAddr, max: usize) -> Option<Counted> {
         let mut counters = self.lock();
         let count = counters.by_address.get(&from).copied().unwrap_or(0);
         (count < max).then(|| {
             counters.by_address.insert(from, count + 1);
-            *counters.by_host.entry(host_of(from)).or_default() += 1;
             counters.connections += 1;
             Counted(self.clone(), from)
         })
@@ -142,12 +129,10 @@ impl Usage {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        let Counters { by_address, by_host, connections, .. } = &mut *self.0.lock();
-        *connections -= 1;
-        for (counts, key) in [(by_address, self.1), (by_host, host_of(self.1))] {
-            if let Some(count @ 2..) = counts.remove(&key) {
-                counts.insert(key, count - 1);
-            }
+        let mut counters = self.0.lock();
+        counters.connections -= 1;
+        if let Some(count @ 2..) = counters.by_address.remove(&self.1) {
+            counters.by_address.insert(self.1, count - 1);
         }
     }
 }

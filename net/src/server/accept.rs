@@ -4,8 +4,8 @@
 //! address that exceeds `max.connections.per.ip` or its `connection_creation_rate` loses the new
 //! connection. Other brokers are exempt. Source: KIP-402, KIP-612.
 //!
-//! Kafka leaves the backlog to the kernel, so one host can lock all others out. Here hosts take turns, and a
-//! host that has far more connections than one that waits gives one up.
+//! Kafka leaves the backlog to the kernel, so one host can use up the rate. Here hosts take turns. No open
+//! connection gives way to one that waits: a client without a login could then close those of others.
 
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
@@ -101,31 +101,12 @@ impl<E: NetEnv> Acceptor<E> {
                 let _ = self.queued.reach(self.queued.value() + 1).await;
             }
             self.sleep(self.charge(1.0).min(DELAY_MAX)).await;
-            let (host, _place) = self.place().await;
-            let next = self.backlog.borrow_mut().pop(host);
+            while self.is_full() {
+                self.sleep(PAUSE).await;
+            }
+            let next = self.backlog.borrow_mut().pop();
             next.into_iter().for_each(|accepted| self.begin(accepted));
         }
-    }
-
-    /// Waits for a place among `max.connections`, and returns the host that gets it. A place that another
-    /// host has given up is still counted, so that no other shard takes it.
-    async fn place(&self) -> (IpAddr, Option<Counted>) {
-        let (shard, usage) = (&self.shard, &self.shard.options().usage);
-        while self.is_full() {
-            let exchange = usage.exchange(self.backlog.borrow().hosts());
-            if let Some((giver, taker)) = exchange {
-                let give_up = move |shard: &Shard<E>| shard.connections().give_up_place(giver);
-                let (mut place, mut others) = (give_up(shard), shard.others());
-                while let (None, Some(other)) = (&place, others.next()) {
-                    place = shard.call_now(other, give_up).answer().await;
-                }
-                if place.is_some() {
-                    return (taker, place);
-                }
-            }
-            self.sleep(PAUSE).await;
-        }
-        (self.backlog.borrow().hosts().next().expect("only the caller shortens the backlog"), None)
     }
 
     fn is_full(&self) -> bool {

@@ -20,11 +20,6 @@ impl<T> Backlog<T> {
         self.len
     }
 
-    /// The hosts that wait, in the order of their turns.
-    pub fn hosts(&self) -> impl Iterator<Item = IpAddr> {
-        self.lines.iter().map(|(host, _)| *host)
-    }
-
     /// Adds a connection. If that is one too many, returns the newest of the host that has most.
     pub fn push(&mut self, host: IpAddr, new: T) -> Option<T> {
         match self.lines.iter_mut().find(|(of, _)| *of == host) {
@@ -40,10 +35,9 @@ impl<T> Backlog<T> {
         dropped
     }
 
-    /// Takes the oldest connection of a host, whose next turn is then the last.
-    pub fn pop(&mut self, host: IpAddr) -> Option<T> {
-        let at = self.hosts().position(|of| of == host)?;
-        let (_, mut line) = self.lines.remove(at)?;
+    /// Takes the oldest connection of the host whose turn it is.
+    pub fn pop(&mut self) -> Option<T> {
+        let (host, mut line) = self.lines.pop_front()?;
         let oldest = line.pop_front();
         self.len -= 1;
         if !line.is_empty() {
@@ -58,10 +52,7 @@ fn hosts_take_turns_and_the_longest_line_gives_way() {
     let mut backlog = Backlog::new(4);
     let dropped = [10, 11, 12, 13, 14, 20].map(|n| backlog.push([10, 0, 0, n / 10].into(), n));
     assert_eq!(dropped, [None, None, None, None, Some(14), Some(13)]);
-    let served = std::iter::from_fn(|| {
-        let host = backlog.hosts().next()?;
-        backlog.pop(host)
-    });
+    let served = std::iter::from_fn(|| backlog.pop());
     assert_eq!(Vec::from_iter(served), [10, 20, 11, 12]);
     assert_eq!(backlog.len(), 0);
 }

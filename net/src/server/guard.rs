@@ -23,7 +23,6 @@ use crate::api::context::Role;
 use crate::broker::queues::Handshakes;
 use crate::broker::shard::Shard;
 use crate::broker::shares::host_of;
-use crate::broker::usage::Counted;
 use crate::env::{NetEnv, Stream};
 
 impl<E: NetEnv> Shard<E> {
@@ -101,16 +100,6 @@ impl<E: NetEnv> Connections<E> {
     pub(super) fn may_complain(&self) -> bool {
         self.complaints.set(self.complaints.get() + 1);
         self.complaints.get() <= COMPLAINTS_MAX
-    }
-
-    /// Closes the connection of a host that has been silent for longest, and returns its place among `max.connections`.
-    pub(super) fn give_up_place(&self, host: IpAddr) -> Option<Counted> {
-        let mut all = self.all();
-        all.retain(|one| host_of(one.channel.socket.peer().ip()) == host);
-        all.sort_by_key(|one| (!one.is_stranger.get(), one.times.asked.get()));
-        let (one, place) = all.iter().find_map(|one| Some((one, one.counted.take()?)))?;
-        one.end("max.connections is reached, and a host with far fewer connections waits");
-        Some(place)
     }
 
     /// Closes some connections to make room for new ones. Picks the address with the most

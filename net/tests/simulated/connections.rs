@@ -29,21 +29,17 @@ async fn connect(client: &Client, count: usize) -> Vec<Connection> {
 }
 
 #[test]
-fn a_host_that_has_all_connections_gives_a_third_to_another() {
-    each_seed(9, |seed| {
-        let broker = Broker::start(seed, 1 + seed as usize % 3, &[("max.connections", "12")]);
-        let other = broker.other_host();
-        broker.client(async |greedy| {
-            let hosts = [connect(&greedy, 30).await, connect(&other, 9).await];
-            let mut served = [0; 2];
-            for (count, all) in served.iter_mut().zip(&hosts) {
-                for on in all {
-                    *count += usize::from(is_served(&greedy, on).await);
-                }
-            }
-            // Shards may decide at the same moment.
-            assert!(matches!(served, [8, 4] | [7, 5] | [6, 6]), "{served:?}");
-        });
+fn a_full_broker_closes_nothing_and_gives_free_places_in_turn() {
+    let broker = Broker::start(1, 1, &[("max.connections", "4")]);
+    let other = broker.other_host();
+    broker.client(async |greedy| {
+        let (mut open, _waiting) = (connect(&greedy, 4).await, connect(&greedy, 20).await);
+        let late = connect(&other, 1).await;
+        for on in &open {
+            assert!(is_served(&greedy, on).await);
+        }
+        open.truncate(2);
+        assert!(is_served(&other, &late[0]).await);
     });
 }
 

@@ -8,7 +8,7 @@ use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
 use super::patterns::{Amount, Found};
 use super::records::{Change, Current, GroupValue, MemberValue, PatternValue};
 use super::soft::Soft;
-use super::topics::{Postponed, Topics, UNKNOWN};
+use super::topics::{Topics, UNKNOWN};
 use super::{ConsumerConfig, ConsumerGroup, Fault, Mutant, Record, Times};
 use crate::config::BATCH_BYTES_MAX;
 use crate::group::assignor::Partitions;
@@ -154,9 +154,6 @@ impl<'a> PendingGroup<'a> {
                 continue;
             };
             let before = self.group().patterns.get(&text).cloned();
-            if before.is_some() && self.inputs.topics.postponed() != Postponed::Nothing {
-                continue;
-            }
             let topics = match self.inputs.topics.visible() {
                 None => topics,
                 // Each name costs an ACL check, which is too much for every member that joins.
@@ -197,7 +194,6 @@ impl<'a> PendingGroup<'a> {
     /// Computes a new target if the current one is from an older epoch and has stood long enough.
     pub(super) fn advance(&mut self, soft: &mut Soft, bump: bool) {
         let seen = Some((self.inputs.topics.changed(), self.inputs.topics.looks()));
-        let postponed = self.inputs.topics.postponed();
         if bump || soft.topics_seen != seen {
             self.resolve_patterns(soft, soft.topics_seen != seen);
             let hash = self.group().hash_of_topics(self.inputs.topics);
@@ -205,11 +201,11 @@ impl<'a> PendingGroup<'a> {
                 let value = GroupValue::next(self.group(), hash, self.inputs.at.wall);
                 self.put(Change::Group(Some(value)));
             }
-            soft.topics_seen = seen.filter(|_| postponed == Postponed::Nothing);
+            soft.topics_seen = seen;
         }
         let rested = |at| self.inputs.at.now.since(at) >= self.inputs.times.assignment_interval;
         let is_old = self.group().epoch() > self.group().target_epoch();
-        let is_due = soft.assigned_at.is_none_or(rested) && postponed != Postponed::Target;
+        let is_due = soft.assigned_at.is_none_or(rested);
         // The member that brings more than the log can hold must get the error, not the members
         // that send a heartbeat when the target is due.
         if !is_old || !(is_due || (bump && self.may_be_too_large())) {

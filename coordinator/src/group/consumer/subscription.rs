@@ -8,7 +8,7 @@ use engine::ids::TopicId;
 use super::names::Names;
 use super::patterns::Found;
 use super::records::{Change, MemberValue};
-use super::topics::{Postponed, Topics};
+use super::topics::Topics;
 use super::{ConsumerConfig, ConsumerGroup, Mutant};
 use crate::group::assignor::{Assignor, Consumer, Partitions};
 
@@ -39,9 +39,8 @@ impl ConsumerGroup {
 
     /// How many more partitions the next target may have. `life` tells whether one can be due.
     pub(in crate::group) fn untargeted(&self, life: &super::Soft, topics: &dyn Topics) -> usize {
-        if topics.postponed() == Postponed::Target
-            || self.epoch == self.target_epoch
-                && life.topics_seen.is_some_and(|(changed, _)| changed >= topics.changed())
+        if self.epoch == self.target_epoch
+            && life.topics_seen.is_some_and(|(changed, _)| changed >= topics.changed())
         {
             return 0;
         }
@@ -66,8 +65,7 @@ impl ConsumerGroup {
             let found = brought.or_else(|| known.matching(text).filter(|_| has_news));
             let Some(Found { version, topics: Ok(names) }) = found else { continue };
             let before = self.patterns.get(text);
-            let is_postponed = topics.postponed() != Postponed::Nothing;
-            if before.is_some_and(|it| it.version >= version || is_postponed) {
+            if before.is_some_and(|it| it.version >= version) {
                 continue;
             }
             let is_new = |name: &&String| before.is_none_or(|it| !it.topics.contains(*name));
