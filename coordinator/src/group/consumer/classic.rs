@@ -95,8 +95,8 @@ pub fn join(
         }
         // Kafka accepts the member again. But the member does not know that it was removed, and
         // would use partitions that others now own until it gets its assignment. Here it must start
-        // over, as in a classic group.
-        if !is_known && said.generation >= 0 {
+        // over, as in a classic group. librdkafka keeps its old generation when it does.
+        if !is_known && said.generation >= 0 && said.owned.values().any(|all| !all.is_empty()) {
             return Err(Fault::UnknownMemberId);
         }
         join.member.as_str().into()

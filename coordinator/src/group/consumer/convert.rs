@@ -75,6 +75,9 @@ pub enum UpgradeError {
         /// Why.
         error: super::bytes::BytesError,
     },
+    /// The members would lose their assignments' user data. Kafka Streams shuts down without it.
+    #[error("its members have an assignor of their own, with user data")]
+    UserData,
     /// Two members were given one partition, which only an assignor of their own can have done.
     #[error("two members have {topic}/{partition}")]
     Shared {
@@ -190,6 +193,9 @@ fn read_person(person: &ClassicConsumer, protocol: Option<&str>) -> Result<Read,
     let said = chosen.or(person.protocols.first()).map_or(&[][..], |(_, said)| said);
     let said = Subscription::read(said).map_err(unreadable)?;
     let given = embedded::read_assignment(&person.assignment).map_err(unreadable)?;
+    if embedded::has_user_data(&person.assignment) {
+        return Err(UpgradeError::UserData);
+    }
     let says = (said.generation, said.owned);
     let value = MemberValue {
         instance: person.instance.as_deref().map(Rc::from),

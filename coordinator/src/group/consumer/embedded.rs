@@ -58,6 +58,13 @@ pub fn read_assignment(bytes: &[u8]) -> Result<Named, BytesError> {
     if bytes.is_empty() { Ok(Named::new()) } else { named(&mut open(bytes)?.1) }
 }
 
+/// Whether an assignment has user data, which only the client's own assignor can make.
+pub(super) fn has_user_data(assignment: &[u8]) -> bool {
+    let Ok((_, mut reader)) = open(assignment) else { return false };
+    named(&mut reader).is_ok()
+        && matches!(reader.nullable_bytes(), Ok(Some(data)) if !data.is_empty())
+}
+
 /// Writes a consumer's assignment in a version that the consumer knows.
 pub fn write_assignment(version: i16, partitions: &Named) -> Vec<u8> {
     let mut writer = Writer::plain(version.clamp(0, VERSION_MAX));

@@ -140,7 +140,8 @@ fn join_or_stay(
 ) -> Result<HeartbeatReply, Fault> {
     let mut pending = PendingGroup::new(name, group, inputs);
     let is_full = pending.group().members().len() >= inputs.config.members_max;
-    if is_full && pending.group().member(&beat.member).is_none() {
+    let place = beat.instance.as_deref().and_then(|it| pending.group().static_member(it));
+    if is_full && place.is_none() && pending.group().member(&beat.member).is_none() {
         return Err(Fault::GroupMaxSizeReached);
     }
     let id: Rc<str> = match group.and_then(|group| group.members.get_key_value(&*beat.member)) {

@@ -566,3 +566,33 @@ fn a_commit_behind_the_sweep_keeps_its_group() {
     f.g.pass_ms(1_000);
     assert_eq!((f.g.fetch("u", 9_999), f.kinds()), (None, vec!["consumer"]));
 }
+
+#[test]
+fn an_evicted_classic_member_returns_once_it_owns_nothing() {
+    let mut f = Fixture::new();
+    f.beat(joining("a")).expect("it joins");
+    let joins = |owned| {
+        f.classic_join(Join { member: "b".into(), ..classic(&owned, 1) }).generation.is_ok()
+    };
+    assert_eq!([named(0..1), Named::new()].map(joins), [false, true]);
+}
+
+#[test]
+fn a_static_member_returns_to_a_full_group() {
+    let mut f = Fixture::new();
+    f.g.config.consumer.members_max = 1;
+    for beat in [joining("a"), living("a", -2), joining("b")] {
+        f.beat(Beat { instance: Some("i".into()), ..beat }).expect("it has its place");
+    }
+    assert_eq!(f.beat(joining("c")), Err(Fault::GroupMaxSizeReached));
+}
+
+#[test]
+fn a_group_whose_assignments_have_user_data_stays_classic() {
+    let mut f = Fixture::new();
+    let (id, _) = f.g.enter(classic(&Named::new(), -1));
+    f.g.pass_ms(3_100);
+    // Version 0, no topics, and one byte of user data.
+    f.g.sync(&id, 1, &[(&id, "\0\0\0\0\0\0\0\0\0\x01x")]);
+    assert_eq!(f.beat(joining("a")), Err(Fault::GroupIdNotFound));
+}
