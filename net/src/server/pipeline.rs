@@ -396,7 +396,7 @@ impl<E: NetEnv> Connection<E> {
                 Pending::Replica(request) => Some(request.finish(shard).await),
                 Pending::Other(frame, client) => {
                     // Boxed, or the state of all other APIs would be part of every connection.
-                    let mut handle = self.handle(&client, frame, since).boxed_local();
+                    let mut handle = self.handle(&client, frame, since, expires_at).boxed_local();
                     since = shard.took(key, Stage::Local, since);
                     self.timed(&quotas, handle.as_mut()).await?
                 }
@@ -457,6 +457,7 @@ impl<E: NetEnv> Connection<E> {
         client: &Client,
         frame: Frame,
         received_at: Instant,
+        expires_at: Option<Instant>,
     ) -> Result<Option<Outgoing>, End> {
         let mut body = Reader::of_request(&frame);
         let header = RequestHeader::decode(&mut body)?;
@@ -469,7 +470,7 @@ impl<E: NetEnv> Connection<E> {
             Handling::Plain | Handling::Waits => None,
         };
         let _place = match work {
-            Some(Work::Decide) => Some(self.enter_to_decide(&header, client).await?),
+            Some(Work::Decide) => Some(self.enter_to_decide(&header, client, expires_at).await?),
             Some(work) => Some(self.enter(client, work).await?),
             None => None,
         };
@@ -520,6 +521,7 @@ impl<E: NetEnv> Connection<E> {
         &self,
         header: &RequestHeader<'_>,
         client: &Client,
+        expires_at: Option<Instant>,
     ) -> Result<Place, End> {
         let (shard, env, policy) = (&self.shard, self.shard.env(), Policy::of(&self.shard));
         let context = RequestContext::new(header, client, &policy, env.now());
@@ -531,6 +533,7 @@ impl<E: NetEnv> Connection<E> {
             }
             drop(place);
             env.sleep_until(env.now().after(delay.min(THROTTLE_STEP))).await;
+            self.check_session(expires_at)?;
             if self.left.value() > 0 || shard.0.phase.stopping.value() > 0 {
                 return Err(End::Closed);
             }

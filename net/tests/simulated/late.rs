@@ -277,3 +277,23 @@ fn old_mutations_on_many_connections_do_not_pass_their_quota_together() {
         assert!(client.now().since(begun) > 9 * SECOND);
     });
 }
+
+#[test]
+fn a_mutation_does_not_wait_for_its_quota_beyond_its_session() {
+    secure("3000").client(async |client| {
+        let both = [log_in(&client, NODE).await, log_in(&client, NODE).await];
+        limit_mutations(&both[0]).await;
+        create(&both[0], 12, &[]).await;
+        for (on, name) in both.iter().zip(["a", "b"]) {
+            let topics = [create_topics::RequestTopic {
+                name,
+                num_partitions: 9,
+                replication_factor: 1,
+                ..Default::default()
+            }];
+            on.send(&CreateTopicsRequest { topics: (&topics).into(), ..Default::default() }, 4)
+                .await;
+        }
+        assert_ne!(both[0].receive(4).await.is_some(), both[1].receive(4).await.is_some());
+    });
+}
