@@ -43,12 +43,12 @@ impl Broker {
         kib.expect("Linux says it in KiB") * 1024
     }
 
-    /// The processor time of all its threads so far.
-    pub fn processor_time(&self) -> Duration {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id()));
-        let stat = stat.expect("the process is there");
-        let ticks = stat.split(' ').skip(13).take(2).map(|it| it.parse::<u64>().expect("a number"));
-        Duration::from_millis(10 * ticks.sum::<u64>())
+    /// The bytes that it has read from files so far, also from the page cache.
+    pub fn read_bytes(&self) -> usize {
+        let io = std::fs::read_to_string(format!("/proc/{}/io", self.child.id()));
+        let io = io.expect("the process is there");
+        let count = io.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok());
+        count.expect("Linux counts them")
     }
 
     pub fn descriptors(&self) -> usize {

@@ -308,12 +308,17 @@ fn short_fetches_of_a_long_batch_cost_little() {
     for offsets in [&[1; 20][..], &[0, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]] {
         let frame = encode_request(&fetch(offsets), 11, 1, None).into_bytes();
         let mut crowd = Vec::from_iter((0..600).map(|_| connect(&broker)));
-        let before = broker.processor_time();
+        let before = broker.read_bytes();
         crowd.iter_mut().for_each(|stream| stream.write_all(&frame).expect("it reads"));
-        crowd.iter_mut().for_each(|stream| drop(stream.read(&mut [0])));
-        let took = broker.processor_time() - before;
-        println!("{took:?}");
-        assert!(took < Duration::from_millis(1_500), "{took:?}");
+        // The broker closes connections whose long responses nobody reads.
+        let is_served = |mut stream: &TcpStream| {
+            let mut size = [0; 4];
+            stream.read_exact(&mut size).is_err() || u32::from_be_bytes(size) as usize > MIB
+        };
+        let served = crowd.iter().filter(|stream| is_served(stream)).count();
+        // How many are served depends on the machine. Few reads may be for nothing, on any machine.
+        let reads = (broker.read_bytes() - before) / (16 * MIB);
+        assert!(reads <= 2 * served + 50, "{reads} reads of the batch for {served} responses");
     }
 }
 
