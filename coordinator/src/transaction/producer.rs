@@ -36,6 +36,7 @@ pub(super) fn init(
     match known.state {
         State::PrepareCommit | State::PrepareAbort => Err(Fault::ConcurrentTransactions),
         State::Ongoing => {
+            // Kafka lets a producer with a stale epoch abort its successor's transaction.
             if init.expected.is_some_and(|expected| expected != known.producer) {
                 return Err(Fault::ProducerFenced);
             }

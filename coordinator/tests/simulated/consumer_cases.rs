@@ -2,6 +2,7 @@
 //! way from one protocol to the other. Expectations are Kafka's.
 
 mod crowds;
+mod mixed;
 
 use std::time::Duration;
 

@@ -191,7 +191,8 @@ pub fn sync(
     }
     // A member that is revoking partitions has already rejoined. Its next rebalance begins with a
     // heartbeat.
-    if group.epoch() > current.epoch && current.state != MemberState::UnrevokedPartitions {
+    if is_behind(group, soft, inputs, &current) && current.state != MemberState::UnrevokedPartitions
+    {
         rejoin(soft, &id, value, inputs);
         return Err(Fault::RebalanceInProgress);
     }
@@ -211,7 +212,7 @@ pub fn heartbeat(
 ) -> Result<(), Fault> {
     let Found { id, current, value, .. } = find_classic(group, present)?;
     soft.watch(&id, value, &inputs.times, inputs.at.now);
-    let has_to = current.epoch < group.epoch()
+    let has_to = is_behind(group, soft, inputs, &current)
         || match current.state {
             MemberState::UnrevokedPartitions => true,
             MemberState::UnreleasedPartitions => group.something_is_free(&id, &current),
@@ -222,6 +223,18 @@ pub fn heartbeat(
     }
     rejoin(soft, &id, value, inputs);
     Err(Fault::RebalanceInProgress)
+}
+
+/// Whether a JoinGroup would bring the member to a newer target. Kafka looks only at the present
+/// target. A due one counts here, because the group may have no member whose heartbeat computes it.
+fn is_behind(
+    group: &ConsumerGroup,
+    soft: &Soft,
+    inputs: ConsumerContext<'_>,
+    current: &Current,
+) -> bool {
+    let is_due = soft.may_assign(&inputs.times, inputs.at.now);
+    current.epoch < if is_due { group.epoch() } else { group.target_epoch() }
 }
 
 fn rejoin(soft: &mut Soft, id: &Rc<str>, value: &MemberValue, inputs: ConsumerContext<'_>) {

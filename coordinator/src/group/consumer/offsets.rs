@@ -3,12 +3,12 @@
 
 use engine::ids::{PartitionIndex, TopicId};
 
-use super::records::{Assigned, Current};
+use super::records::Assigned;
 use super::{ConsumerGroup, Fault};
 
 impl ConsumerGroup {
     /// Whether `member` may commit at all in its `epoch` (for a classic member, its generation).
-    /// [`Current::may_commit`] checks the partitions. -1 and no member is a commit from
+    /// [`ConsumerGroup::may_commit`] checks the partitions. -1 and no member is a commit from
     /// outside the group, allowed while the group is empty. `is_old`: the request's version has no
     /// epochs.
     pub fn check_commit(&self, member: &str, epoch: i32, is_old: bool) -> Result<(), Fault> {
@@ -16,17 +16,10 @@ impl ConsumerGroup {
             return Ok(());
         }
         let value = self.member(member).ok_or(Fault::UnknownMemberId)?;
-        let current = self.current(member);
         if is_old && value.classic.is_none() {
             return Err(Fault::UnsupportedVersion);
         }
-        if value.classic.is_some() {
-            return if epoch == current.epoch { Ok(()) } else { Err(Fault::IllegalGeneration) };
-        }
-        if epoch > current.epoch {
-            return Err(Fault::StaleMemberEpoch { epoch: current.epoch, received: epoch });
-        }
-        Ok(())
+        if epoch > self.current(member).epoch { Err(self.stale(member, epoch)) } else { Ok(()) }
     }
 
     /// Whether `member` may fetch offsets in its `epoch`. No member and -1: from outside.
@@ -34,37 +27,36 @@ impl ConsumerGroup {
         let Some(member) = member else {
             return if epoch < 0 { Ok(()) } else { Err(Fault::UnknownMemberId) };
         };
-        let value = self.member(member).ok_or(Fault::UnknownMemberId)?;
-        let current = self.current(member);
-        if epoch == current.epoch {
-            return Ok(());
-        }
-        if value.classic.is_some() {
-            return Err(Fault::IllegalGeneration);
-        }
-        Err(Fault::StaleMemberEpoch { epoch: current.epoch, received: epoch })
+        self.member(member).ok_or(Fault::UnknownMemberId)?;
+        if epoch == self.current(member).epoch { Ok(()) } else { Err(self.stale(member, epoch)) }
     }
-}
 
-impl Current {
-    /// After [`ConsumerGroup::check_commit`]: whether its member may commit this partition. In its
+    /// After [`ConsumerGroup::check_commit`]: whether `member` may commit all these partitions. In its
     /// current epoch it may commit any. With an older epoch it may commit only partitions that it
     /// has owned since then, and none of a topic whose id is unknown.
     pub fn may_commit(
         &self,
+        member: &str,
         epoch: i32,
-        topic: Option<TopicId>,
-        partition: PartitionIndex,
+        partitions: impl IntoIterator<Item = (Option<TopicId>, PartitionIndex)>,
     ) -> Result<(), Fault> {
-        if epoch == self.epoch {
-            return Ok(());
-        }
-        let of = |assigned: &Assigned| {
-            assigned.get(&topic?).and_then(|all| all.get(&partition)).copied()
+        let current = self.current(member);
+        let is_kept = |(topic, partition): (Option<TopicId>, PartitionIndex)| {
+            let of = |assigned: &Assigned| assigned.get(&topic?)?.get(&partition).copied();
+            let since = of(&current.assigned).or_else(|| of(&current.revoking));
+            since.is_some_and(|since| since <= epoch)
         };
-        match of(&self.assigned).or_else(|| of(&self.revoking)) {
-            Some(since) if since <= epoch => Ok(()),
-            _ => Err(Fault::StaleMemberEpoch { epoch: self.epoch, received: epoch }),
+        match epoch == current.epoch || partitions.into_iter().all(is_kept) {
+            true => Ok(()),
+            false => Err(self.stale(member, epoch)),
+        }
+    }
+
+    /// The error for a wrong epoch, in the member's protocol.
+    fn stale(&self, member: &str, received: i32) -> Fault {
+        match self.member(member).is_some_and(|value| value.classic.is_some()) {
+            true => Fault::IllegalGeneration,
+            false => Fault::StaleMemberEpoch { epoch: self.current(member).epoch, received },
         }
     }
 }

@@ -109,8 +109,10 @@ impl<'a> PendingGroup<'a> {
         let changed = before.as_deref().is_none_or(|before| {
             before.topics != member.topics || before.pattern != member.pattern
         });
+        let votes_anew = before.is_some_and(|before| before.assignor != member.assignor);
+        let assignor = votes_anew.then(|| self.group().assignor(self.inputs.config));
         self.put_member(id, Some(Rc::new(member)));
-        changed
+        changed || assignor.is_some_and(|it| it != self.group().assignor(self.inputs.config))
     }
 
     /// Stores or removes a member's value. A pattern that only its old value used goes with that.
@@ -203,9 +205,8 @@ impl<'a> PendingGroup<'a> {
             }
             soft.topics_seen = seen;
         }
-        let rested = |at| self.inputs.at.now.since(at) >= self.inputs.times.assignment_interval;
         let is_old = self.group().epoch() > self.group().target_epoch();
-        let is_due = soft.assigned_at.is_none_or(rested);
+        let is_due = soft.may_assign(&self.inputs.times, self.inputs.at.now);
         // The member that brings more than the log can hold must get the error, not the members
         // that send a heartbeat when the target is due.
         if !is_old || !(is_due || (bump && self.may_be_too_large())) {

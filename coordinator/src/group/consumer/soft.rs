@@ -41,6 +41,11 @@ pub struct Soft {
 }
 
 impl Soft {
+    /// Whether the last target has stood for the group's assignment interval.
+    pub(super) fn may_assign(&self, times: &Times, now: Instant) -> bool {
+        self.assigned_at.is_none_or(|at| now.since(at) >= times.assignment_interval)
+    }
+
     /// Starts watching the members loaded from the log. Each gets a full session, and the full time
     /// for any revocation.
     pub fn take_up(

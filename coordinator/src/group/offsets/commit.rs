@@ -4,7 +4,6 @@ use engine::ids::PartitionIndex;
 
 use crate::group::classic::Live;
 use crate::group::classic::context::ClassicContext;
-use crate::group::consumer::ConsumerGroup;
 use crate::group::consumer::topics::{Topics, View};
 use crate::group::mutant::Mutant;
 use crate::group::offsets::sweep::TOMBSTONE_BYTES;
@@ -27,8 +26,8 @@ pub(in crate::group) fn commit(
     request: CommitOffsets,
 ) {
     let outcome = check_names(&request)
-        .and_then(|()| admit(hard, live, context, &request))
-        .and_then(|members| record(members, topics, context, &request));
+        .and_then(|()| admit(hard, live, topics, context, &request))
+        .and_then(|()| record(topics, context, &request));
     let reply = Reply::OffsetsCommitted(outcome);
     match context.config.mutant {
         Some(Mutant::CommitToldEarly) => context.out.reply_now(from, reply),
@@ -52,27 +51,35 @@ fn check_names(request: &CommitOffsets) -> Result<(), GroupFault> {
     }
 }
 
-/// Whether the client may commit. If that depends on the partition, returns the group to ask.
-fn admit<'h>(
-    hard: &'h Hard,
+/// Whether the client may commit. One partition that it has lost fails them all, as in Kafka.
+fn admit(
+    hard: &Hard,
     live: Option<&mut Live>,
+    seen: &View,
     context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
-) -> Result<Option<&'h ConsumerGroup>, GroupFault> {
+) -> Result<(), GroupFault> {
     match (hard.groups.get(&request.group), live) {
         // A client without membership needs no group beforehand.
-        (None, _) if request.generation < 0 => Ok(None),
+        (None, _) if request.generation < 0 => Ok(()),
         (None, _) => Err(GroupFault::GroupIdNotFound),
         // Old producers do not say for which member they commit.
         (Some(Group::Consumer(_)), _) if request.transactional && request.names_no_member() => {
-            Ok(None)
+            Ok(())
         }
         (Some(Group::Consumer(group)), _) => {
             group.check_commit(&request.member, request.generation, request.is_old)?;
-            Ok(Some(group).filter(|group| group.members().len() > 0))
+            if group.members().len() == 0 {
+                return Ok(());
+            }
+            let partitions = request.topics.iter().flat_map(|(topic, partitions)| {
+                let id = seen.by_name(topic).map(|(id, _)| id);
+                partitions.iter().map(move |one| (id, PartitionIndex(one.partition)))
+            });
+            Ok(group.may_commit(&request.member, request.generation, partitions)?)
         }
-        (Some(Group::Classic(_)), Some(live)) => live.admit_commit(context, request).map(|()| None),
-        (Some(Group::Classic(_)), None) if request.generation < 0 => Ok(None),
+        (Some(Group::Classic(_)), Some(live)) => live.admit_commit(context, request),
+        (Some(Group::Classic(_)), None) if request.generation < 0 => Ok(()),
         // An empty group knows no member.
         (Some(Group::Classic(_)), None) => Err(GroupFault::UnknownMemberId),
     }
@@ -80,7 +87,6 @@ fn admit<'h>(
 
 /// Writes a record for each valid offset.
 fn record(
-    members: Option<&ConsumerGroup>,
     seen: &View,
     context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
@@ -89,22 +95,15 @@ fn record(
     let expires = request.retention.map(|retention| expiry(committed, retention));
     let mut outcomes = Vec::with_capacity(request.topics.len());
     let (mut records, mut bytes) = (Vec::new(), 0);
-    let member = members.map(|group| group.current(&request.member));
     for (topic, partitions) in &request.topics {
         let mut of_topic = Vec::with_capacity(partitions.len());
-        let id = members.and_then(|_| seen.by_name(topic)).map(|(id, _)| id);
         let topic_id = request.view.by_name(topic).map(|(id, _)| id);
         // The deletion has overtaken the request, which must not replace an offset of the next topic.
         let is_deleted = topic_id.is_some_and(|id| seen.lacks(id));
-        let may = |at| match &member {
-            Some(member) => member.may_commit(request.generation, id, PartitionIndex(at)),
-            None => Ok(()),
-        };
         for one in partitions {
             let metadata = one.metadata.as_deref().unwrap_or_default();
             let fault = is_too_long(metadata, context.config.offset_metadata_max)
-                .then_some(GroupFault::OffsetMetadataTooLarge)
-                .or(may(one.partition).err().map(GroupFault::from));
+                .then_some(GroupFault::OffsetMetadataTooLarge);
             of_topic.push((one.partition, fault));
             if fault.is_some() || is_deleted {
                 continue;

@@ -147,7 +147,7 @@ pub fn may_commit(group: Group<'_>, client: &Client, (topic, index): Partition) 
         }),
         Group::Consumer(group) => {
             group.check_commit(id, epoch, false).is_ok()
-                && group.current(id).may_commit(epoch, Some(topic), index).is_ok()
+                && group.may_commit(id, epoch, [(Some(topic), index)]).is_ok()
         }
     }
 }
