@@ -24,6 +24,8 @@ mod late;
 mod long_batches;
 #[path = "simulated/replicas.rs"]
 mod replicas;
+#[path = "simulated/rights.rs"]
+mod rights;
 #[path = "simulated/sim_cluster.rs"]
 mod sim_cluster;
 

@@ -55,6 +55,7 @@ pub struct Policy<'p> {
     pub(super) settings: &'p Settings,
     pub(super) usage: &'p Usage,
     /// Always the newest. Thousands of requests that wait must not each keep another version.
+    /// So a verdict may change at any `await`: a handler keeps those that shape its response.
     pub(super) image: &'p RefCell<Arc<Image>>,
     /// Whether the audit trail has a denial of this request already.
     pub(super) is_denied: Cell<bool>,

@@ -175,6 +175,8 @@ struct Question<'a> {
     member: Option<(String, i32)>,
     /// Topics and partitions; `None`: all.
     topics: Option<Vec<(Named<'a>, Vec<i32>)>>,
+    /// For each of these topics, why the group was not asked about it.
+    refusals: Vec<Option<ErrorCode>>,
 }
 
 /// The partitions that one group's query has named. Names may be long, so they are compared once
@@ -213,10 +215,16 @@ fn questions<'a>(request: &OffsetFetchRequest<'a>, version: i16) -> Vec<Question
             });
             each.collect()
         });
-        return vec![Question { group: request.group_id, member: None, topics }];
+        return vec![Question {
+            group: request.group_id,
+            member: None,
+            topics,
+            refusals: Vec::new(),
+        }];
     }
     let each = request.groups.iter().map(|group| Question {
         group: group.group_id,
+        refusals: Vec::new(),
         member: group
             .member_id
             .filter(|member| !member.is_empty())
@@ -244,23 +252,24 @@ pub async fn fetch<E: NetEnv>(
     if count(&request) > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
-    let questions = questions(&request, context.version);
+    let mut questions = questions(&request, context.version);
     let image = shard.image();
     let by_id = context.version >= BY_ID;
-    let fetch = |question: &Question<'_>| FetchOffsets {
+    let fetch = |question: &mut Question<'_>| FetchOffsets {
         group: question.group.to_owned(),
         member: question.member.clone(),
         topics: question.topics.as_ref().map(|topics| {
             let known = topics.iter().filter_map(|(topic, partitions)| {
-                let name = topic.authorized(context, Operation::Describe, &image, by_id).ok()?;
-                Some((name.to_owned(), partitions.clone()))
+                let name = topic.authorized(context, Operation::Describe, &image, by_id);
+                question.refusals.push(name.err());
+                Some((name.ok()?.to_owned(), partitions.clone()))
             });
             known.collect()
         }),
         require_stable: request.require_stable,
         view: View::new(image.clone()),
     };
-    let fetches = questions.iter().map(|question| {
+    let fetches = questions.iter_mut().map(|question| {
         context
             .authorize(Operation::Describe, Resource::Group(question.group))
             .map(|()| fetch(question))
@@ -421,10 +430,10 @@ fn topics_of<'a>(
         return each.collect();
     };
     let mut fetched = fetched.into_iter();
-    let each = asked.iter().map(|(topic, partitions)| {
-        let all = match topic.authorized(context, Operation::Describe, image, by_id) {
-            Err(code) => partitions.iter().map(|&index| nothing(index, code)).collect(),
-            Ok(_) => {
+    let each = asked.iter().zip(&question.refusals).map(|((topic, partitions), refusal)| {
+        let all = match *refusal {
+            Some(code) => partitions.iter().map(|&index| nothing(index, code)).collect(),
+            None => {
                 fetched.next().map_or_else(Vec::new, |(_, all)| all.into_iter().map(told).collect())
             }
         };
@@ -454,8 +463,8 @@ pub async fn delete<E: NetEnv>(
         return Ok(context.encode(&failed(code)));
     }
     let find = |name| Named { name, id: TopicId::ZERO }.readable(context, &image, false);
-    let topics = request.topics.iter().map(|topic| {
-        let known = find(topic.name);
+    let known = Vec::from_iter(request.topics.iter().map(|topic| find(topic.name)));
+    let topics = request.topics.iter().zip(&known).map(|(topic, &known)| {
         let each = topic.partitions.iter().map(|one| one.partition_index);
         (topic.name.to_owned(), each.filter(|at| check_partition(known, *at).is_ok()).collect())
     });
@@ -470,8 +479,7 @@ pub async fn delete<E: NetEnv>(
     {
         Ok(Reply::OffsetsDeleted(Ok(outcomes))) => {
             let mut codes = codes(outcomes);
-            let topics = request.topics.iter().map(|topic| {
-                let known = find(topic.name);
+            let topics = request.topics.iter().zip(&known).map(|(topic, &known)| {
                 let each = topic.partitions.iter().map(|one| {
                     let partition_index = one.partition_index;
                     let error_code = match check_partition(known, partition_index) {
