@@ -139,7 +139,7 @@ impl<E: Env> Inner<E> {
         let (max, at) = {
             let index = segment.index.borrow();
             let Some(index) = index.as_ref() else { return Ok(None) };
-            (index.max_timestamp(), index.for_time(from_time))
+            (index.max_timestamp(), index.for_time(from_time).max(index.at_or_before(start)))
         };
         if max.is_none_or(|at| at < from_time) {
             return Ok(None);
@@ -174,7 +174,9 @@ impl<E: Env> Inner<E> {
             (state.start, after.map_or(state.end, |after| after.base))
         };
         self.ensure_index(segment).await?;
-        let (mut max, mut from) = (None, (0, segment.base));
+        let entry = segment.index.borrow().as_ref().and_then(|index| index.at_or_before(start));
+        let mut from = entry.map_or((0, segment.base), |(pos, at)| (u64::from(pos), at));
+        let mut max = None;
         if start <= segment.base && !exact {
             let index = segment.index.borrow();
             if next <= bound {

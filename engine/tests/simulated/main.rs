@@ -3,5 +3,6 @@
 mod crash;
 mod descriptors;
 mod kafka_bytes;
+mod lookups;
 mod model;
 mod races;
