@@ -1,6 +1,6 @@
 //! Settings of logs: topic settings, under Kafka's names, and the engine's own limits.
 //!
-//! One table, [`SETTINGS`], holds every topic setting that Kafka 4.3 has: name, the broker
+//! One table, [`SETTINGS`], holds every topic setting that Kafka 4.4 has: name, the broker
 //! properties that give its default, type, default, valid values and one sentence. The same table
 //! parses values, reads them back and answers DescribeConfigs. A topic's own values are
 //! [`LogOverrides`]; [`effective`] makes a typed [`LogConfig`] of them, once, when they change.
@@ -74,6 +74,8 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// Largest batch as it is sent, in bytes.
     pub message_bytes_max: u32,
+    /// Largest record of a compressed batch, in decompressed bytes.
+    pub record_bytes_max: u32,
     /// Whose timestamps are stored.
     pub timestamp_type: TimestampType,
     /// How batches are stored; `None`: as their producer compressed them.
@@ -139,6 +141,7 @@ impl LogConfig {
             depth: Depth::Records,
             batch_bytes_max: self.message_bytes_max,
             decompressed_bytes_max: limits.decompressed_bytes_max,
+            record_bytes_max: self.record_bytes_max,
             timestamps: TimestampRule {
                 kind: self.timestamp_type,
                 now,
@@ -274,7 +277,10 @@ impl fmt::Display for Valid {
             Valid::Range(min, i64::MAX) => write!(f, "at least {min}"),
             Valid::Range(min, max) => write!(f, "from {min} to {max}"),
             Valid::Fraction => write!(f, "from 0 to 1"),
-            Valid::Only(texts) => write!(f, "one of {}", texts.join(" | ")),
+            Valid::Only(texts) => {
+                let shown = texts.iter().map(|it| if it.is_empty() { "empty" } else { it });
+                write!(f, "one of {}", Vec::from_iter(shown).join(" | "))
+            }
             Valid::Replicas => write!(f, "* or a list of PARTITION:BROKER"),
             Valid::Fixed([text]) => write!(f, "{text:?}"),
         }
@@ -480,6 +486,7 @@ pub fn effective(topic: &LogOverrides, broker: &LogOverrides, limits: &EngineLim
         flush_ms: unless_max("flush.ms"),
         index_interval_bytes: int("index.interval.bytes").max(INDEX_INTERVAL_BYTES_MIN),
         message_bytes_max: int("max.message.bytes"),
+        record_bytes_max: int("max.decompressed.message.bytes"),
         timestamp_type: match number("message.timestamp.type") {
             0 => TimestampType::CreateTime,
             _ => TimestampType::LogAppendTime,

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use engine::config::{ConfigError, Kind, setting};
+use engine::config::{ConfigError, Kind, setting, setting_of_broker};
 
 use super::changes::Changes;
 use super::topics::{distinct, unknown_topic};
 use super::{
     Change, ConfigChange, Controller, Edit, Refusal, Rules, Why, check_topic_name, features,
 };
-use crate::cluster::features::GROUP_SETTINGS;
+use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS};
 use crate::cluster::{
     NO_GROUP, Overrides, Topic, broker_settings, change_overrides, settings_bytes,
 };
@@ -98,6 +98,7 @@ pub(super) fn of_new_topic(
     let overrides =
         wanted.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
     check(seen, &overrides, 0)?;
+    check_lags(&overrides)?;
     Ok(overrides)
 }
 
@@ -231,6 +232,10 @@ fn alter_topic(
     let partitions = topic.map_or(0, |topic| topic.partitions.len());
     let after = changed(seen, &before, change.change, partitions)?;
     check(seen, &after, partitions)?;
+    // An older release accepted such a topic. Its other settings, throttles among them, may still change.
+    if check_lags(&before).is_ok() {
+        check_lags(&after)?;
+    }
     let topic = topic.ok_or_else(unknown_topic)?.id;
     bytes.take("", &before, &after)?;
     let changes = difference(&before, &after);
@@ -268,6 +273,11 @@ fn alter_group(
     if is_group {
         let checked = seen.config.group_times.check_own(&after);
         checked.map_err(|error| Refusal::new(Why::ConfigInvalid, error.to_string()))?;
+    }
+    for (name, value) in &after {
+        if let Some(setting) = setting_of_broker(name) {
+            check_known_to_all(seen, setting.name, value)?;
+        }
     }
     if is_group && before.is_empty() && !after.is_empty() {
         *room = room.checked_sub(1).ok_or_else(|| {
@@ -365,14 +375,13 @@ fn edited(before: &Overrides, edits: Vec<(String, Edit)>) -> Result<Overrides, R
             Edit::Append(value) => {
                 let mut list = list_of(&after, &name, "APPEND")?;
                 let mut present: BTreeSet<String> = list.iter().cloned().collect();
-                let items = value.iter().flat_map(|items| items.split(',')).map(str::to_owned);
+                let items = value.iter().flat_map(|list| items_of(list)).map(str::to_owned);
                 list.extend(items.filter(|item| present.insert(item.clone())));
                 after.insert(name, list.join(","));
             }
             Edit::Subtract(value) => {
                 let mut list = list_of(&after, &name, "SUBTRACT")?;
-                let items: BTreeSet<&str> =
-                    value.iter().flat_map(|items| items.split(',')).collect();
+                let items: BTreeSet<&str> = value.iter().flat_map(|list| items_of(list)).collect();
                 list.retain(|present| !items.contains(&**present));
                 after.insert(name, list.join(","));
             }
@@ -388,7 +397,23 @@ fn list_of(overrides: &Overrides, name: &str, edit: &str) -> Result<Vec<String>,
         return Err(Refusal::new(Why::ConfigInvalid, message));
     };
     let list = overrides.get(name).map_or(setting.default, String::as_str);
-    Ok(list.split(',').filter(|item| !item.is_empty()).map(str::to_string).collect())
+    Ok(items_of(list).map(str::to_string).collect())
+}
+
+fn items_of(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Refuses a topic whose records must wait for compaction beyond its deadline.
+fn check_lags(overrides: &Overrides) -> Result<(), Refusal> {
+    let lag = |name| overrides.get(name).and_then(|text: &String| text.trim().parse::<i64>().ok());
+    match (lag("min.compaction.lag.ms"), lag("max.compaction.lag.ms")) {
+        (Some(min), Some(max)) if min > max => Err(Refusal::new(
+            Why::ConfigInvalid,
+            format!("min.compaction.lag.ms ({min}) exceeds max.compaction.lag.ms ({max})."),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Refuses overrides that a topic cannot have.
@@ -401,8 +426,29 @@ fn check(
     for (name, value) in overrides {
         let refused = |error: ConfigError| Refusal::new(Why::ConfigInvalid, error.to_string());
         engine::config::parse(name, value).map_err(refused)?;
+        check_known_to_all(seen, name, value)?;
     }
     Ok(())
+}
+
+/// Refuses a topic setting that some node of the cluster may not understand.
+fn check_known_to_all(
+    seen: Observed<'_, Controller>,
+    name: &str,
+    value: &str,
+) -> Result<(), Refusal> {
+    let is_newer = match name {
+        "cleanup.policy" => value.trim().is_empty(),
+        "errors.deadletterqueue.group.enable" | "max.decompressed.message.bytes" => true,
+        "remote.copy.lag.bytes" | "remote.copy.lag.ms" => true,
+        _ => false,
+    };
+    match is_newer {
+        true => {
+            features::require(seen, &format!("Settings such as {name}={value}"), NEWER_SETTINGS)
+        }
+        false => Ok(()),
+    }
 }
 
 /// `partitions`: those of the topic, each of which a list of throttled replicas may name.

@@ -84,10 +84,13 @@ pub(super) fn check_ranges(
 /// Changes levels, all or none; the error names the feature that is to blame.
 pub(super) fn update(
     seen: Observed<'_, Controller>,
-    updates: Vec<FeatureUpdate>,
+    mut updates: Vec<FeatureUpdate>,
     validate_only: bool,
     records: &mut Vec<Record>,
 ) -> Result<(), (String, Refusal)> {
+    // Kafka's tool asks for it with each release. It means that the voters are in the log (KIP-853),
+    // as they always are here.
+    updates.retain(|update| (&*update.name, update.level) != ("kraft.version", 1));
     let mut names = BTreeSet::new();
     for update in &updates {
         let blame = |refusal| (update.name.clone(), refusal);

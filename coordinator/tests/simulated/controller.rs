@@ -309,6 +309,31 @@ fn partitions_are_added_never_taken() {
 }
 
 #[test]
+fn blanks_around_the_items_of_a_list_mean_nothing() {
+    let mut c = Alone::with_brokers(1);
+    c.create_one(topic("t", 1, 1));
+    let edits = [
+        (Edit::Set(Some("compact, delete".into())), "compact, delete"),
+        (Edit::Append(Some(" delete,".into())), "compact,delete"),
+        (Edit::Subtract(Some("delete, compact".into())), ""),
+    ];
+    for (edit, expected) in edits {
+        assert_eq!(c.alter("t", Change::Edit(vec![("cleanup.policy".into(), edit)])), None);
+        assert_eq!(c.cluster.topic("t").unwrap().overrides["cleanup.policy"], expected);
+    }
+}
+
+#[test]
+fn compaction_may_not_wait_beyond_its_deadline() {
+    let mut c = Alone::with_brokers(1);
+    c.create_one(topic("t", 1, 1));
+    let steps = [("max", "5"), ("min", "5"), ("min", "6"), ("max", "4")].map(|(bound, ms)| {
+        c.alter("t", Change::Edit(vec![set(&format!("{bound}.compaction.lag.ms"), ms)]))
+    });
+    assert_eq!(steps, [None, None, Some(Why::ConfigInvalid), Some(Why::ConfigInvalid)]);
+}
+
+#[test]
 fn overrides_are_set_deleted_appended_subtracted_and_replaced() {
     let mut c = Alone::with_brokers(1);
     c.create_one(NewTopic {
@@ -327,7 +352,6 @@ fn overrides_are_set_deleted_appended_subtracted_and_replaced() {
     assert_eq!(now(&c), [pair("cleanup.policy", "delete"), pair("retention.ms", "1000")]);
     for refused in [
         list("cleanup.policy", Edit::Append, "keep"),
-        list("cleanup.policy", Edit::Subtract, "delete"),
         list("retention.ms", Edit::Append, "1"),
         list("no.such.setting", Edit::Append, "1"),
         Change::Edit(vec![set("no.such.setting", "1")]),

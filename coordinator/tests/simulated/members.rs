@@ -6,7 +6,7 @@ use coordinator::cluster::features::{FeatureRange, METADATA_VERSION};
 use coordinator::cluster::{Cluster, ClusterId, DirectoryId};
 use coordinator::config::Config;
 use coordinator::controller::{
-    Assignment, Change, ElectionKind, FeatureUpdate, IsrChange, Loss, NewTopic, Reassignment,
+    Assignment, Change, Edit, ElectionKind, FeatureUpdate, IsrChange, Loss, NewTopic, Reassignment,
     Registration, Reply, Request, UpgradeKind, Why,
 };
 use coordinator::image::Image;
@@ -319,7 +319,7 @@ fn a_minimum_that_is_lowered_ends_eligibility() {
 #[test]
 fn features_change_together_or_not_at_all() {
     let mut c = Alone::with_brokers(1);
-    assert_eq!(c.cluster.feature(METADATA_VERSION), 27);
+    assert_eq!(c.cluster.feature(METADATA_VERSION), 28);
     let one = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
     let update = |c: &mut Alone, updates: Vec<FeatureUpdate>| {
         let Reply::UpdatedFeatures(updated) =
@@ -356,6 +356,9 @@ fn features_change_together_or_not_at_all() {
         Ok(())
     );
     assert_eq!(c.cluster.feature("eligible.leader.replicas.version"), 0);
+    // `kafka-features upgrade --release-version` asks for it.
+    assert_eq!(update(&mut c, vec![one("kraft.version", 1, Upgrade)]), Ok(()));
+    assert_eq!(c.cluster.feature("kraft.version"), 0, "a broker would have to support it");
     let mut old = registration(2);
     old.features.insert(METADATA_VERSION.into(), FeatureRange { min: 7, max: 20 });
     assert_eq!(c.register(old).unwrap_err().why, Why::FeatureUnsupported);
@@ -378,6 +381,25 @@ fn records_of_a_newer_kind_wait_for_their_metadata_version() {
     let refused = c.alter_group("g", Change::Replace(vec![session])).unwrap_err();
     assert_eq!(refused.why, Why::FeatureUnsupported, "{refused}");
     assert!(refused.message.contains("metadata.version"), "{refused}");
+}
+
+/// An older broker would ignore an empty policy, and delete records by their age.
+#[test]
+fn newer_settings_wait_for_their_metadata_version() {
+    for (max, expected) in [(27, Some(Why::FeatureUnsupported)), (28, None)] {
+        let mut c = Alone::new(Default::default(), 1);
+        let mut broker = registration(1);
+        broker.features.insert(METADATA_VERSION.into(), FeatureRange { min: 7, max });
+        c.join(broker);
+        on(&mut c, "t", &[1], 1);
+        let subtract = ("cleanup.policy".into(), Edit::Subtract(Some("delete".into())));
+        for edit in [subtract, set("max.decompressed.message.bytes", "9")] {
+            assert_eq!(c.alter("t", Change::Edit(vec![edit])), expected);
+        }
+        let all = Change::Edit(vec![set("log.cleanup.policy", " ")]);
+        let altered = c.alter_group(&coordinator::cluster::broker_settings(None), all);
+        assert_eq!(altered.err().map(|refusal| refusal.why), expected);
+    }
 }
 
 #[test]

@@ -75,6 +75,9 @@ pub struct Rules {
     /// Largest batch in bytes after decompression, header excluded. Bounds time and memory that a
     /// small batch can cost.
     pub decompressed_bytes_max: u64,
+    /// Largest record of a compressed batch, in decompressed bytes without its length
+    /// (`max.decompressed.message.bytes`).
+    pub record_bytes_max: u32,
     /// The topic's timestamps.
     pub timestamps: TimestampRule,
     /// Whether every record must have a key (compacted topics).
@@ -90,6 +93,9 @@ pub enum NotTaken {
     /// It has no key, and the topic is compacted. Kafka: INVALID_RECORD.
     #[error("a compacted topic cannot accept a record without a key")]
     NoKey,
+    /// It is longer than [`Rules::record_bytes_max`]. Kafka: INVALID_RECORD.
+    #[error("it decompresses to {0} bytes, more than max.decompressed.message.bytes")]
+    TooLong(u32),
 }
 
 /// Why a client's record set is refused. Nothing of it is appended then.
@@ -457,6 +463,7 @@ fn check_records(
     let mut max = Timestamp::NONE;
     let mut fault = None;
     let (mut count, mut named, named_max) = (0, Vec::new(), named_max(batch.size()));
+    let codec = batch.attributes().codec().expect("the header was checked");
     let each = |entry: Entry| {
         if entry.offset_delta != entry.index as i32 {
             let (record, fault_of) = (entry.index, RecordFault::OffsetDelta(entry.offset_delta));
@@ -464,7 +471,7 @@ fn check_records(
             return ControlFlow::Break(());
         }
         max = max.max(entry.timestamp);
-        if let Err(why) = take(&entry, rules) {
+        if let Err(why) = take(&entry, codec, rules) {
             count += 1;
             if named.len() < named_max {
                 named.push((entry.index, why));
@@ -472,7 +479,6 @@ fn check_records(
         }
         ControlFlow::Continue(())
     };
-    let codec = batch.attributes().codec().expect("the header was checked");
     if let Some(why) = foreign(codec, batch.payload()) {
         return Err(BatchError::Foreign { codec, why });
     }
@@ -515,7 +521,10 @@ fn check_records(
     }
 }
 
-fn take(entry: &Entry, rules: &Rules) -> Result<(), NotTaken> {
+fn take(entry: &Entry, codec: Codec, rules: &Rules) -> Result<(), NotTaken> {
+    if entry.bytes > rules.record_bytes_max && codec != Codec::None {
+        return Err(NotTaken::TooLong(entry.bytes));
+    }
     if rules.keys_required && !entry.has_key {
         return Err(NotTaken::NoKey);
     }

@@ -60,6 +60,8 @@ pub(super) struct Entry {
     pub timestamp: Timestamp,
     /// Whether it has a key.
     pub has_key: bool,
+    /// Its length, without the number that states it.
+    pub bytes: u32,
 }
 
 /// Where a walk gets its bytes.
@@ -247,5 +249,11 @@ fn step<S: Source>(source: &mut S, index: u32, base: Timestamp) -> Result<Entry,
     if i64::from(length) != (source.position() - start) as i64 {
         return Err(RecordFault::Length);
     }
-    Ok(Entry { index, offset_delta, timestamp: Timestamp(timestamp), has_key })
+    Ok(Entry {
+        index,
+        offset_delta,
+        timestamp: Timestamp(timestamp),
+        has_key,
+        bytes: length as u32,
+    })
 }

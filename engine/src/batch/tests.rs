@@ -18,6 +18,7 @@ fn rules() -> Rules {
         decompressed_bytes_max: CAP,
         timestamps,
         keys_required: false,
+        record_bytes_max: u32::MAX,
     }
 }
 
@@ -196,6 +197,18 @@ fn timestamps_keep_to_their_window_and_keys_are_there_where_needed() {
     let kind = TimestampType::LogAppendTime;
     let append = Rules { timestamps: TimestampRule { kind, ..rules().timestamps }, ..rules() };
     assert_eq!(check(&stamped(5), &append).unwrap().max_timestamp(), NOW);
+}
+
+#[test]
+fn only_compressed_records_have_a_limit_of_their_own() {
+    // Attributes, two deltas, key and value with their lengths, and the number of headers.
+    let bytes = 3 + 4 + 4 + 1;
+    let within = |record_bytes_max, codec| {
+        check(&three(codec), &Rules { record_bytes_max, ..rules() }).map(drop)
+    };
+    assert_eq!((within(bytes, Codec::Gzip), within(1, Codec::None)), (Ok(()), Ok(())));
+    let named = Vec::from_iter((0..3).map(|index| (index, NotTaken::TooLong(bytes))));
+    assert_eq!(within(bytes - 1, Codec::Gzip), Err(BatchError::Records { count: 3, named }));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The table of topic settings: every one of Kafka 4.3, in the order of its name.
+//! The table of topic settings: every one of Kafka 4.4, in the order of its name.
 
 use super::Valid::{Fixed, Fraction, Only, Range, Replicas};
 use super::{HOUR, INT_MAX, Kind, MAX, MINUTE, Setting, same, times};
@@ -32,9 +32,9 @@ macro_rules! settings {
 
 settings! {
     /// How old records are removed: by deleting whole segments by age and size, by keeping only the
-    /// newest record of each key, or both.
+    /// newest record of each key, or both. An empty list keeps all records.
     cleanup_policy: "cleanup.policy", List, "delete",
-        Only(&["delete", "compact", "compact,delete", "delete,compact"]),
+        Only(&["delete", "compact", "compact,delete", "delete,compact", ""]),
         [same("log.cleanup.policy")];
     /// The compression level if compression.type is gzip; -1 is gzip's own default.
     compression_gzip_level: "compression.gzip.level", Int, "-1",
@@ -54,6 +54,9 @@ settings! {
     /// deletes are gone. A consumer that reads the whole log in less time misses no deletion.
     delete_retention_ms: "delete.retention.ms", Long, "86400000", Range(0, MAX),
         [same("log.cleaner.delete.retention.ms")];
+    /// Has no effect without share groups.
+    dead_letters: "errors.deadletterqueue.group.enable", Boolean, "false",
+        Only(&["false", "true"]), [];
     /// Has no effect: segments are deleted at once, and readers keep their files open.
     file_delete_delay_ms: "file.delete.delay.ms", Long, "60000", Range(0, MAX),
         [same("log.segment.delete.delay.ms")];
@@ -82,6 +85,10 @@ settings! {
     /// The maximum time, in milliseconds, that a record waits for compaction.
     max_compaction_lag_ms: "max.compaction.lag.ms", Long, "9223372036854775807",
         Range(1, MAX), [same("log.cleaner.max.compaction.lag.ms")];
+    /// The largest record of a compressed batch, in bytes, once it is decompressed. Stored records
+    /// are not checked again.
+    max_decompressed_bytes: "max.decompressed.message.bytes", Int, "2147483639",
+        Range(1, INT_MAX - 8), [same("max.decompressed.message.bytes")];
     /// The largest batch, in bytes, as its producer sends it (compressed, if it is).
     max_message_bytes: "max.message.bytes", Int, "1048588", Range(0, INT_MAX),
         [same("message.max.bytes")];
@@ -107,6 +114,12 @@ settings! {
     /// Has no effect: a segment grows as it is written.
     preallocate: "preallocate", Boolean, "false", Only(&["false", "true"]),
         [same("log.preallocate")];
+    /// Has no effect without tiered storage.
+    remote_copy_lag_bytes: "remote.copy.lag.bytes", Long, "-1", Range(-1, MAX),
+        [same("log.remote.copy.lag.bytes")];
+    /// Has no effect without tiered storage.
+    remote_copy_lag_ms: "remote.copy.lag.ms", Long, "0", Range(-1, MAX),
+        [same("log.remote.copy.lag.ms")];
     /// Has no effect without tiered storage.
     remote_copy_disable: "remote.log.copy.disable", Boolean, "false", Only(&["false", "true"]), [];
     /// Has no effect without tiered storage.

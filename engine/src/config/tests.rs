@@ -33,7 +33,7 @@ fn every_line_of_the_table_is_sound() {
         }
     }
     assert!(SETTINGS.windows(2).all(|pair| pair[0].name < pair[1].name), "ordered by name");
-    assert_eq!(SETTINGS.len(), 33, "as many as Kafka 4.3 shows");
+    assert_eq!(SETTINGS.len(), 37, "as many as Kafka 4.4 shows");
 }
 
 #[test]
@@ -48,6 +48,7 @@ fn the_defaults_are_kafkas_but_for_syncing() {
         flush_ms: None,
         index_interval_bytes: 4096,
         message_bytes_max: 1_048_588,
+        record_bytes_max: 2_147_483_639,
         timestamp_type: TimestampType::CreateTime,
         compression: None,
         timestamp_before_max_ms: i64::MAX as u64,
@@ -120,6 +121,7 @@ fn values_at_their_bounds() {
 #[test]
 fn what_compaction_is_told() {
     for (text, compacts, deletes) in [
+        ("", false, false),
         ("delete", false, true),
         ("compact", true, false),
         ("compact,delete", true, true),

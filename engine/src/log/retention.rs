@@ -23,13 +23,12 @@ const REMOVED_AT_ONCE_MAX: usize = 16;
 const EXPIRED_PER_ROUND_MAX: usize = 10_000;
 
 /// How many of the oldest segments go so that the rest is at least `retention.bytes` large. `sizes`
-/// are bytes of batches in offset order; the last segment is active and always stays (Kafka's
+/// are bytes of batches in offset order; the active segment goes only if the limit is 0 (Kafka's
 /// `UnifiedLog.deleteRetentionSizeBreachedSegments`).
 pub fn over_size(sizes: &[u64], config: &LogConfig) -> usize {
     let Some(max) = config.retention_bytes else { return 0 };
     let mut over = sizes.iter().sum::<u64>().saturating_sub(max);
-    let old = &sizes[..sizes.len().saturating_sub(1)];
-    let goes = old.iter().take_while(|&&size| {
+    let goes = sizes.iter().take_while(|&&size| {
         let goes = size > 0 && over >= size;
         over -= if goes { size } else { 0 };
         goes
@@ -158,7 +157,7 @@ impl<E: Env> Inner<E> {
             (segments, state.end, state.config.clone())
         };
         if !config.deletes {
-            // A log that is only compacted deletes nothing by age or size.
+            // A log that is only compacted, or has no policy, deletes nothing by age or size.
             return Ok(false);
         }
         let sizes: Vec<u64> = segments.iter().map(|segment| segment.size.get()).collect();
@@ -285,7 +284,7 @@ mod tests {
         assert_eq!(goes(Some(300)), 0);
         assert_eq!(goes(Some(201)), 0, "not below the limit");
         assert_eq!(goes(Some(200)), 1);
-        assert_eq!(goes(Some(0)), 2, "never the active one");
+        assert_eq!((goes(Some(1)), goes(Some(0))), (2, 3));
         assert_eq!(over_size(&[], &config(None, Some(0))), 0);
     }
 

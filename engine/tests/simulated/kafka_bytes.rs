@@ -74,6 +74,7 @@ fn rules(kind: TimestampType) -> Rules {
             after_max_ms: 3_600_000,
         },
         keys_required: false,
+        record_bytes_max: u32::MAX,
     }
 }
 

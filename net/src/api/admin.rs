@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use coordinator::cluster::Partition;
 use coordinator::cluster::{Broker, Endpoint};
 pub(crate) use coordinator::controller::is_internal;
 use coordinator::controller::{Refusal, TOPIC_NAME_BYTES_MAX};
@@ -35,10 +36,29 @@ pub(super) fn led<E: NetEnv>(
     topic: &str,
     index: i32,
 ) -> Result<TopicPartition, Unavailable> {
+    partition_if(image, topic, index, |it| it.leader == Some(shard.options().me))
+}
+
+/// The partition, if this broker leads or follows it.
+pub(super) fn held<E: NetEnv>(
+    shard: &Shard<E>,
+    image: &Image,
+    topic: &str,
+    index: i32,
+) -> Result<TopicPartition, Unavailable> {
+    partition_if(image, topic, index, |it| it.replicas.contains(&shard.options().me))
+}
+
+fn partition_if(
+    image: &Image,
+    topic: &str,
+    index: i32,
+    is_here: impl Fn(&Partition) -> bool,
+) -> Result<TopicPartition, Unavailable> {
     let topic = image.topic(topic).ok_or(Unavailable::Unknown)?;
     let index = PartitionIndex(index);
     let partition = topic.partition(index).ok_or(Unavailable::Unknown)?;
-    if partition.leader != Some(shard.options().me) {
+    if !is_here(partition) {
         return Err(Unavailable::NotLeader);
     }
     Ok(TopicPartition { topic: topic.id, partition: index })

@@ -126,13 +126,14 @@ pub async fn start<E: NetEnv>(
         }
     }
     let bytes_max = shard.options().broker.fetch_bytes_max.min(context.quotas().fetch_bytes_max());
+    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max);
     let RequestContext { api, version, correlation_id, .. } = context;
     Fetch {
         tenant: context.tenant(),
         header: RequestHeader { api, version, correlation_id, client_id: None },
         max_wait: deadline::patience(request.max_wait_ms),
-        min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
-        bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
+        min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
+        bytes_max,
         isolation: read::isolation(request.isolation_level),
         allowed,
         allowed_at,

@@ -234,7 +234,10 @@ pub async fn delete_records<E: NetEnv>(
     for topic in request.topics.iter() {
         let denied = context.authorize(Operation::Delete, Resource::Topic(topic.name)).err();
         let is_kept = image.topic(topic.name).is_some_and(|topic| {
-            *kept.entry(topic.id).or_insert_with(|| !shard.log_config(topic).deletes)
+            *kept.entry(topic.id).or_insert_with(|| {
+                let config = shard.log_config(topic);
+                config.compacts && !config.deletes
+            })
         });
         for partition in topic.partitions.iter() {
             let found = admin::led(shard, &image, topic.name, partition.partition_index);

@@ -46,7 +46,7 @@ pub fn of_batch(error: &BatchError) -> ErrorCode {
         BatchError::TimestampType => ErrorCode::InvalidTimestamp,
         BatchError::Records { named, .. } => match named.first() {
             Some((_, NotTaken::Timestamp(_))) => ErrorCode::InvalidTimestamp,
-            Some((_, NotTaken::NoKey)) | None => ErrorCode::InvalidRecord,
+            Some((_, NotTaken::NoKey | NotTaken::TooLong(_))) | None => ErrorCode::InvalidRecord,
         },
         BatchError::Incomplete { .. }
         | BatchError::MoreThanOne(_)

@@ -76,7 +76,7 @@ async fn create(
     assert_eq!(topic.name, name);
     if topic.error_code == ErrorCode::None {
         assert_eq!((topic.num_partitions, topic.replication_factor), (partitions, 1));
-        assert_eq!(topic.configs.map(|configs| configs.len()), Some(33));
+        assert_eq!(topic.configs.map(|configs| configs.len()), Some(37));
     }
     (topic.error_code, topic.topic_id)
 }

@@ -297,3 +297,25 @@ fn a_mutation_does_not_wait_for_its_quota_beyond_its_session() {
         assert_ne!(both[0].receive(4).await.is_some(), both[1].receive(4).await.is_some());
     });
 }
+
+#[test]
+fn a_fetch_waits_for_no_more_than_it_may_take() {
+    Broker::start(1, 1, &[]).client(async |client| {
+        let on = client.connect().await;
+        create(&on, 1, &[]).await;
+        write(&on, 400).await;
+        let partitions =
+            vec![fetch::RequestPartition { partition_max_bytes: 999, ..Default::default() }];
+        let topics = vec![fetch::RequestTopic {
+            topic: "t",
+            partitions: partitions.into(),
+            ..Default::default()
+        }];
+        let (topics, max_wait_ms, min_bytes, max_bytes) = (topics.into(), 5_000, 600, 300);
+        let request =
+            FetchRequest { topics, max_wait_ms, min_bytes, max_bytes, ..Default::default() };
+        let begun = client.now();
+        on.call(&request, 12).await;
+        assert!(client.now().since(begun) < SECOND);
+    });
+}

@@ -15,6 +15,7 @@ use futures_lite::future;
 use net::env::sim::SimNet;
 use net::replica::VERSION;
 use net::wire::ErrorCode;
+use net::wire::describe_producers::{self, DescribeProducersRequest, DescribeProducersResponse};
 use net::wire::fetch::{FetchRequest, FetchResponse, ReplicaState, RequestPartition, RequestTopic};
 use net::wire::produce::{LeaderIdAndEpoch, NodeEndpoint, ProduceResponse};
 use replication::Partition;
@@ -842,5 +843,24 @@ fn a_log_that_is_opened_again_knows_what_was_committed() {
             Log::open(&env, log.dir(), ids[0], log.config(), &shared).await.expect("it opens");
         let again = Partition::open(&env, log, leader, Default::default(), &Default::default());
         assert_eq!(again.high_watermark(), committed);
+    });
+}
+
+/// `kafka-transactions find-hanging --broker-id` asks a broker about all its replicas.
+#[test]
+fn a_follower_describes_its_producers() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let ids = world.create(1).await;
+        produce_to_all(&world, &ids, -1, b"").await;
+        let topics =
+            [describe_producers::RequestTopic { name: "t", partition_indexes: vec![0].into() }];
+        let request = DescribeProducersRequest { topics: (&topics).into() };
+        for broker in BROKERS {
+            let answer = call(&mut world.connect(broker, CLIENTS).await, &request, 0).await;
+            let response: DescribeProducersResponse<'_> = answer.decode(0).expect("an answer");
+            let one = response.topics.first().and_then(|it| it.partitions.first()).expect("one");
+            assert_eq!(one.error_code, ErrorCode::None, "{broker}");
+        }
     });
 }

@@ -47,7 +47,7 @@ fn one_round_removes_all_that_is_due() {
         }
         world.log.configure(Rc::new(LogConfig { retention_bytes: Some(0), ..config }));
         world.log.retain(world.log.end()).await.unwrap();
-        assert_eq!(segments(&node), 1, "the active one stays");
+        assert_eq!((segments(&node), world.log.start()), (1, world.log.end()));
     })
     .expect("nobody ends the node");
 }

@@ -63,17 +63,17 @@ fn what_machines_remember_is_not_deleted_record_by_record() {
         let on = client.connect().await;
         assert_eq!(find_group(&on, "g").await, ErrorCode::None);
         for (name, policy) in
-            [("usual", "delete"), ("table", "compact"), ("both", "compact,delete")]
+            [("usual", "delete"), ("table", "compact"), ("both", "compact,delete"), ("kept", "")]
         {
             let configs = [("cleanup.policy", Some(policy))];
             assert_eq!(create(&on, name, 1, &configs).await.0, ErrorCode::None);
         }
-        let all = ["__consumer_offsets", "usual", "table", "both", "none"];
+        let all = ["__consumer_offsets", "usual", "table", "both", "kept", "none"];
         let deleted = delete_records(&on, &all.map(|name| (name, 0)), 30_000).await;
         let (none, policy) = ((ErrorCode::None, 0), (ErrorCode::PolicyViolation, -1));
         let unknown = (ErrorCode::UnknownTopicOrPartition, -1);
         let own = (ErrorCode::InvalidTopic, -1);
-        assert_eq!(deleted, [own, none, policy, none, unknown]);
+        assert_eq!(deleted, [own, none, policy, none, none, unknown]);
     });
 }
 
