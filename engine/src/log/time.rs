@@ -1,5 +1,5 @@
-//! Looking records up by timestamp (ListOffsets). The index says where to begin. Its summary of a
-//! whole segment is used only if the segment lies entirely between the log start and the bound.
+//! Looking records up by timestamp (ListOffsets). The index says where to begin. Its summaries
+//! are used only where they cannot come from a record below the log start or beyond the bound.
 
 use std::rc::Rc;
 
@@ -10,7 +10,6 @@ use crate::batch::{Batch, IN_TURN_BYTES_MAX, RecordFault, STORED_BYTES_MAX};
 use crate::env::Env;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::segment::Segment;
-use crate::segment::index::Index;
 use crate::time::Timestamp;
 
 /// A record found by its timestamp.
@@ -174,16 +173,17 @@ impl<E: Env> Inner<E> {
             (state.start, after.map_or(state.end, |after| after.base))
         };
         self.ensure_index(segment).await?;
-        let entry = segment.index.borrow().as_ref().and_then(|index| index.at_or_before(start));
-        let mut from = entry.map_or((0, segment.base), |(pos, at)| (u64::from(pos), at));
-        let mut max = None;
-        if start <= segment.base && !exact {
-            let index = segment.index.borrow();
-            if next <= bound {
-                return Ok(index.as_ref().and_then(Index::max_timestamp));
+        let (mut max, mut from) = (None, (0, segment.base));
+        if let Some(index) = segment.index.borrow().as_ref() {
+            from = index.at_or_before(start).map_or(from, |(pos, at)| (u64::from(pos), at));
+            // A timestamp above all that deleted records may have belongs to a record that is left.
+            let deleted = index.max_until(start).filter(|_| start > segment.base);
+            let is_sure = |time| !exact && Some(time) > deleted;
+            if next <= bound && index.max_timestamp().is_some_and(is_sure) {
+                return Ok(index.max_timestamp());
             }
             // The batches before the last entry below the bound need no scan.
-            if let Some((pos, at, before)) = index.as_ref().and_then(|i| i.max_before(bound)) {
+            if let Some((pos, at, before)) = index.max_before(bound).filter(|it| is_sure(it.2)) {
                 (max, from) = (Some(before), (u64::from(pos), at));
             }
         }

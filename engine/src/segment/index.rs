@@ -148,6 +148,12 @@ impl Index {
         Some((entry.pos, entry.offset, entry.max_before))
     }
 
+    /// An upper bound of the timestamps of all batches that begin below `offset`.
+    pub fn max_until(&self, offset: Offset) -> Option<Timestamp> {
+        let next = self.entries.partition_point(|entry| entry.offset < offset);
+        self.entries.get(next).map(|entry| entry.max_before).or(self.max)
+    }
+
     /// Rewinds to the last entry, so that the index covers only the data before it, and returns
     /// that place. An index without entries becomes empty.
     pub fn rewind(&mut self) -> Option<(u32, Offset)> {

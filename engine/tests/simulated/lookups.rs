@@ -11,7 +11,7 @@ use crate::descriptors::open;
 
 /// Damage shows which bytes a search reads.
 #[test]
-fn a_search_by_time_reads_no_deleted_records() {
+fn a_search_by_time_reads_only_near_its_result() {
     let sim = Sim::new(1);
     let node = sim.node();
     let env = node.env();
@@ -26,7 +26,9 @@ fn a_search_by_time_reads_no_deleted_records() {
         }
         log.flush().await.expect("a healthy disk");
         let segment = node.disk().files().into_iter().find(|path| path.ends_with(".log"));
-        assert!(node.disk().rot(segment.expect("one").as_ref(), 8 * 500_000));
+        let segment = segment.expect("one");
+        // Among the records that will be deleted, and among the others.
+        assert!([500_000, 1_020_000].iter().all(|at| node.disk().rot(segment.as_ref(), 8 * at)));
         log.delete_before(Offset::new(900), log.end()).await.expect("a healthy disk");
         let first = log.find_time(Timestamp(0), log.end()).await.expect("it reads no damage");
         let latest = log.max_time(log.end()).await.expect("it reads no damage");
