@@ -215,7 +215,10 @@ pub fn heartbeat(
     let has_to = is_behind(group, soft, inputs, &current)
         || match current.state {
             MemberState::UnrevokedPartitions => true,
-            MemberState::UnreleasedPartitions => group.something_is_free(&id, &current),
+            MemberState::UnreleasedPartitions => {
+                let wants = |topic| group.wants(value, topic, inputs.topics);
+                group.something_is_free(&id, &current, wants)
+            }
             MemberState::Stable | MemberState::Unknown => false,
         };
     if !has_to {
@@ -279,12 +282,17 @@ pub fn leave(
 }
 
 impl ConsumerGroup {
-    /// Whether there is anything in the member's target that it does not have and could have.
-    fn something_is_free(&self, id: &str, current: &Current) -> bool {
+    /// Whether there is anything in the member's target that it `wants`, does not have and could have.
+    fn something_is_free(
+        &self,
+        id: &str,
+        current: &Current,
+        wants: impl Fn(TopicId) -> bool,
+    ) -> bool {
         let has = |topic: &TopicId, partition| {
             current.assigned.get(topic).is_some_and(|all| all.contains_key(partition))
         };
-        self.target(id).iter().any(|(topic, partitions)| {
+        self.target(id).iter().filter(|(topic, _)| wants(**topic)).any(|(topic, partitions)| {
             let mut missing = partitions.iter().filter(|partition| !has(topic, partition));
             missing.any(|partition| self.is_free_for(current, *topic, *partition))
         })

@@ -83,3 +83,17 @@ fn another_assignor_begins_an_epoch_if_it_wins_the_vote() {
     });
     assert_eq!(steps, [0, 1, 0, 1]);
 }
+
+#[test]
+fn a_classic_member_does_not_rejoin_for_a_topic_that_it_has_dropped() {
+    let mut f = Fixture::with(GroupConfig::default());
+    f.beat(joining("a")).expect("it joins");
+    f.g.pass_ms(1_000);
+    // The first JoinGroup gets all of "u", and waits for half of "t".
+    let [_, generation] = [&["t", "u"][..], &["t"]].map(|topics| {
+        let protocols = vec![Protocol { name: "range".into(), metadata: subscription(topics) }];
+        let joined = f.classic_join(Join { member: "b".into(), protocols, ..consumer() });
+        joined.generation.expect("it joins").id
+    });
+    assert_eq!(f.g.heartbeat("b", generation), Ok(()));
+}
