@@ -110,17 +110,19 @@ impl Consuming {
         let small = random.chance(1, 4);
         let bytes_max = if small { random.between(1, 5_000) as i32 } else { 1 << 20 };
         let topics = requested(&self.topics, &news, version, bytes_max);
+        let max_bytes = if random.chance(1, 6) { 3_000 } else { 1 << 20 };
         let message = FetchRequest {
             max_wait_ms: request.max_wait.as_millis() as i32,
             min_bytes: request.min_bytes as i32,
-            max_bytes: if random.chance(1, 6) { 3_000 } else { 1 << 20 },
+            max_bytes,
             session_id,
             session_epoch,
             topics: topics.into(),
             ..Default::default()
         };
         line.send(&message, version, true).await?;
-        Ok(request)
+        // As in Kafka, a Fetch waits for no more than it may take.
+        Ok(Request { min_bytes: request.min_bytes.min(max_bytes as usize), ..request })
     }
 
     fn answered(&mut self, request: &Request, response: &FetchResponse<'_>) -> Come {
