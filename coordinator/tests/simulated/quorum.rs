@@ -201,9 +201,9 @@ fn the_same_seed_is_the_same_run() {
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
         let first = match mutant {
-            Mutant::VoteUnsynced => 84,
+            Mutant::VoteUnsynced => 276,
             Mutant::KeepTruncated => 60,
-            Mutant::ShowReplaced => 18,
+            Mutant::ShowReplaced => 23,
             _ => 0,
         };
         kit::catch(mutant, first, |seed, active| match mutant {

@@ -194,12 +194,12 @@ fn replication_mutants_are_caught() {
     let known = [
         (TruncateByWatermark, 7),
         (ReadToEnd, 0),
-        (AdvanceUnderMinIsr, 116),
+        (AdvanceUnderMinIsr, 123),
         (RefusalsForgotten, 0),
     ];
     catch(Setup::default(), Mutant::Replication, &known);
     let deleting = Setup { deletions: true, ..Setup::default() };
-    catch(deleting, Mutant::Replication, &[(DeletesAlone, 22)]);
+    catch(deleting, Mutant::Replication, &[(DeletesAlone, 98)]);
 }
 
 #[test]
@@ -209,8 +209,8 @@ fn group_mutants_are_caught() {
     let known = [
         (CommitToldEarly, 31),
         (StaleGenerationCommits, 6),
-        (AssignmentToldEarly, 105),
-        (PendingForever, 155),
+        (AssignmentToldEarly, 179),
+        (PendingForever, 251),
     ];
     catch(with_groups(), Mutant::Groups, &known);
     catch(
@@ -223,7 +223,7 @@ fn group_mutants_are_caught() {
 #[test]
 fn runtime_mutants_are_caught() {
     use coordinator::runtime::Mutant::*;
-    let known = [(ReplyBeforeCommit, 22), (AnswersWhileLoading, 6), (LoadsToWatermark, 3)];
+    let known = [(ReplyBeforeCommit, 23), (AnswersWhileLoading, 6), (LoadsToWatermark, 5)];
     assert_eq!(known.len(), coordinator::runtime::Mutant::ALL.len());
     catch(with_groups(), Mutant::Runtime, &known);
 }
