@@ -35,7 +35,8 @@ impl<E: NetEnv> Shard<E> {
 const EVERY: Duration = Duration::from_secs(1);
 /// Longest time to receive one request or send one response while others wait for its memory.
 const HOLD_MAX: Duration = Duration::from_secs(5);
-/// A connection that holds fewer bytes than this is not closed for its memory.
+/// A connection that holds fewer bytes than this is not closed for its memory, unless there are so many
+/// connections that such ones could hold a quarter of it.
 const HELD_BYTES_MIN: usize = 64 << 10;
 /// How many connections are closed at once when there are too many. The search costs more than the
 /// connections do.
@@ -266,9 +267,9 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
 /// about `wanted` bytes are freed. Lets the request that has been arriving for longest continue.
 fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) {
     let is_late = |one: &&Rc<Connection<E>>| {
-        let held = one.account.held();
+        let (held, part) = (one.account.held(), one.shard.0.budget.bytes_max() / 4 / all.len());
         one.times.since().is_some_and(|since| now.since(since) >= HOLD_MAX)
-            && held >= HELD_BYTES_MIN
+            && held >= part.clamp(1, HELD_BYTES_MIN)
             && !one.may_follow()
             && !one.shard.0.budget.is_bystander(&one.account)
     };

@@ -4,7 +4,7 @@
 //! for memory.
 //!
 //! One host cannot take the memory from all others: however much it holds, they have a quarter of the
-//! limit together.
+//! limit together. Nor can a few hosts: each one may hold a 64th, until all hold half as much again as the limit.
 //!
 //! A request may be freed on a different shard from the one that read it, so the counters are
 //! atomic. That shard wakes no waiter: `server::guard` makes the waiters check again.
@@ -29,6 +29,9 @@ const SMALL_BYTES: usize = 64 << 10;
 /// A response of up to this many bytes may wait even if it does not fit, as long as all connections
 /// together hold less than twice the budget.
 const MEDIUM_BYTES: usize = 1 << 20;
+
+/// Each host may hold this fraction of the budget, also when others have used it up.
+const SHARE_OF_HOST: usize = 64;
 
 /// The memory that one shard holds for its connections, and its limit.
 pub struct Budget {
@@ -110,10 +113,13 @@ impl Budget {
         if account.host.load(Ordering::Relaxed) > most {
             self.largest.replace(account.host.clone());
         }
+        let own = (self.bytes_max / SHARE_OF_HOST).saturating_sub(account.held_by_host());
+        let overdraft = (self.bytes_max + self.bytes_max / 2).saturating_sub(self.held());
+        let left = self.left().max(own.min(overdraft));
         if Arc::ptr_eq(&account.host, &self.largest.borrow()) {
-            return self.left();
+            return left;
         }
-        self.left().max((self.bytes_max / 4).saturating_sub(self.held().saturating_sub(most)))
+        left.max((self.bytes_max / 4).saturating_sub(self.held().saturating_sub(most)))
     }
 
     /// Whether the connection's host holds little, while another one holds most of the limit. Closing
@@ -228,6 +234,18 @@ mod tests {
         drop((all, one, other));
         budget.forget_hosts();
         assert_eq!(budget.hosts.borrow().len(), 1);
+    }
+
+    #[test]
+    fn each_host_has_its_share_until_the_overdraft_is_used_up() {
+        let budget = Budget::new(640);
+        let [one, two, small] = [1, 2, 3].map(|n| budget.account([10, 0, 0, n].into()));
+        let (_all, mut more) = (one.hold(640), two.hold(200));
+        assert_eq!([&one, &two, &small].map(|account| budget.left_for(account)), [0, 0, 10]);
+        let _some = small.hold(4);
+        assert_eq!(budget.left_for(&small), 6);
+        more.resize(315);
+        assert_eq!(budget.left_for(&small), 1);
     }
 
     #[test]

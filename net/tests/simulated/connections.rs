@@ -1,13 +1,16 @@
-//! Two hosts at the broker's limits on connections.
+//! Hosts at the broker's limits on connections, and on their memory.
 
 use std::time::Duration;
 
+use engine::batch::{BatchBuilder, NewRecord};
 use futures_lite::future;
 use net::wire::api_versions::ApiVersionsRequest;
 use net::wire::encode_request;
 
 use crate::broker::{Broker, Client, Connection};
+use crate::costly::create;
 use crate::each_seed;
+use crate::long_batches::{base_of, produce};
 
 /// Whether a request is answered within two seconds.
 async fn is_served(client: &Client, on: &Connection) -> bool {
@@ -55,4 +58,39 @@ fn a_flood_of_connections_leaves_another_host_its_part_of_the_rate() {
             assert!(!is_served(&greedy, &flood[199]).await, "the rate holds");
         });
     });
+}
+
+/// Two hosts use up the shard's memory with requests that stall below 64 KiB each. Returns how many
+/// seconds a Produce of 100 KB takes then, from one of them or from a third host.
+fn seconds_beside_stalled_requests(from_third_host: bool) -> u64 {
+    let broker = Broker::start(1, 1, &[("shard.queued.bytes.max", "16777216")]);
+    let (second, third) = (broker.other_host(), broker.other_host());
+    let mut builder = BatchBuilder::new(1 << 20);
+    builder.push(&NewRecord { value: Some(&[1; 100_000]), ..Default::default() }).expect("room");
+    let frame = produce(0, &builder.build().expect("uncompressed"));
+    let part = [&79_000u32.to_be_bytes()[..], &[0; 17_000]].concat();
+    broker.client(async |first| {
+        let on = if from_third_host { &third } else { &first }.connect().await;
+        create(&on, 1, &[]).await;
+        let (one, other) = (connect(&first, 150).await, connect(&second, 150).await);
+        for stalled in one.iter().zip(&other).flat_map(<[_; 2]>::from) {
+            let pause = first.sleep(Duration::from_millis(2));
+            future::or(async { _ = stalled.exchange(&part).await }, pause).await;
+        }
+        let begun = first.now();
+        let written = async { _ = base_of(&on.exchange(&frame).await.expect("an answer")) };
+        future::or(written, first.sleep(Duration::from_secs(60))).await;
+        first.now().since(begun).as_secs()
+    })
+}
+
+#[test]
+fn two_hosts_that_hold_all_memory_delay_no_third() {
+    assert_eq!(seconds_beside_stalled_requests(true), 0);
+}
+
+#[test]
+fn many_small_requests_that_stall_lose_their_memory() {
+    let seconds = seconds_beside_stalled_requests(false);
+    assert!((1..=7).contains(&seconds), "{seconds} s");
 }
