@@ -156,7 +156,7 @@ fn what_is_refused_says_so_in_a_sentence() {
     assert_eq!(
         refused("cleanup.policy", "compact,compact"),
         "Invalid value compact,compact for configuration cleanup.policy: \
-         must be one of delete | compact | compact,delete | delete,compact"
+         must be one of delete | compact | compact,delete | delete,compact | empty"
     );
     assert_eq!(
         refused("min.cleanable.dirty.ratio", "1.01"),

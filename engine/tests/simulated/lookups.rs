@@ -1,4 +1,4 @@
-//! What a search by time costs. The model checks its results.
+//! The cost of a search by time. The model checks its results.
 
 use engine::batch::{BatchBuilder, NewRecord, check_trusted};
 use engine::config::LogConfig;
