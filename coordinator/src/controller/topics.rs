@@ -471,6 +471,10 @@ fn check_deletion<'a>(
     if twice {
         return invalid("The provided topic name maps to an ID that was already supplied.");
     }
+    // Kafka deletes it.
+    if &*found.name == "__transaction_state" {
+        return invalid("Without this topic, open transactions would block their readers forever.");
+    }
     let most = seen.config.deleted_topics_max;
     if deletions >= most {
         let message = format!("The files of {most} deleted topics are still being removed.");

@@ -136,6 +136,16 @@ fn topics_in_which_machines_remember_are_not_widened() {
 }
 
 #[test]
+fn the_log_of_transactions_is_not_deleted() {
+    let mut c = Alone::with_brokers(1);
+    assert_eq!(c.create_one(topic("__transaction_state", 2, 1)), None);
+    let id = c.cluster.topic("__transaction_state").map(|it| it.id);
+    for topic in [by_name("__transaction_state"), TopicRef { name: None, id }] {
+        assert_eq!(c.delete(vec![topic]), [Some(Why::RequestInvalid)]);
+    }
+}
+
+#[test]
 fn names_that_metrics_cannot_tell_apart_collide() {
     let mut c = Alone::with_brokers(1);
     assert_eq!(c.create_one(topic("a.b_c", 1, 1)), None);
