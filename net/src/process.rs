@@ -42,8 +42,9 @@ const PORT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// … and between two attempts.
 const PORT_PAUSE: Duration = Duration::from_millis(20);
 
-/// Most requests for a survey that wait for one shard.
-const SURVEYS_MAX: usize = 4;
+/// Most requests for a survey that wait for one shard. Further ones get no answer, so this is more
+/// than the admin listener has threads.
+pub const SURVEYS_MAX: usize = 128;
 
 /// A running node, as threads beside its shards see it.
 pub struct Node {

@@ -15,7 +15,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use net::broker::shares::host_of;
+use net::process::SURVEYS_MAX;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{Backlog, listen};
 
 mod message;
 pub mod routes;
@@ -27,6 +29,9 @@ pub use message::{Request, Response};
 const WAITING_CLIENTS_MAX: usize = 128;
 /// Most requests in progress for each of [`OWN_ALLOWANCE`], and for all other paths together.
 const REQUESTS_MAX: usize = 12;
+/// Hosts that have none in progress go on up to this many.
+const FIRST_REQUESTS_MAX: usize = 24;
+const _: () = assert!(FIRST_REQUESTS_MAX * (OWN_ALLOWANCE.len() + 1) < SURVEYS_MAX);
 /// Most of them from one host. A browser sends six.
 const HOST_REQUESTS_MAX: usize = 8;
 /// The path whose answer is short and waits for nothing.
@@ -44,6 +49,8 @@ pub fn serve(
     answer: impl Fn(&Request) -> Response + Send + Sync + 'static,
 ) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind(address)?;
+    // The standard library asks for 128. Beyond that, the kernel lets a probe wait for seconds.
+    listen(&listener, Backlog::MAXCONN)?;
     listener.set_nonblocking(true)?;
     let local = listener.local_addr()?;
     let (answer, waiting) = (Arc::new(answer), VecDeque::new());
@@ -142,7 +149,8 @@ impl Server {
         busy.retain(|it| it.strong_count() > 0);
         let host = Arc::new(host_of(peer.ip()));
         let of_host = busy.iter().filter_map(Weak::upgrade).filter(|it| *it == host).count();
-        if busy.len() >= REQUESTS_MAX || of_host >= HOST_REQUESTS_MAX {
+        let all_max = if of_host == 0 { FIRST_REQUESTS_MAX } else { REQUESTS_MAX };
+        if busy.len() >= all_max || of_host >= HOST_REQUESTS_MAX {
             let refusal = Response::text(503, "too many requests at once; try again");
             _ = stream.write(&refusal.with("Retry-After", "1").encode(true));
             return;
@@ -229,6 +237,25 @@ mod tests {
         assert!(matches!(idle[0].read(&mut [0]), Ok(0)), "the oldest makes room");
         gate.wait();
         assert!(slow.into_iter().all(|stream| status(stream) == "200"));
+    }
+
+    #[test]
+    fn two_hosts_with_slow_requests_keep_no_third_out() {
+        let gate = Arc::new(Barrier::new(REQUESTS_MAX + 1));
+        let inside = gate.clone();
+        let answer = move |request: &Request| {
+            if request.path == "/slow" {
+                inside.wait();
+                inside.wait();
+            }
+            Response::text(200, "")
+        };
+        let address = serve(([127, 0, 0, 1], 0).into(), answer).unwrap();
+        let slow = (0..REQUESTS_MAX as u8).map(|n| ask_from(1 + n % 2, address, "/slow"));
+        let _slow: Vec<_> = slow.collect();
+        gate.wait();
+        assert_eq!([2, 3].map(|host| status(ask_from(host, address, "/"))), ["503", "200"]);
+        gate.wait();
     }
 
     #[test]

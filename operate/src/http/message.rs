@@ -18,7 +18,7 @@ pub struct Request {
     pub path: String,
     /// The client's address.
     pub peer: SocketAddr,
-    headers: Vec<(String, String)>,
+    headers: Vec<(String, Vec<u8>)>,
     form: Vec<u8>,
     /// Read from `form` by the thread that answers, not by the one that all requests share.
     fields: OnceLock<Vec<(String, String)>>,
@@ -40,29 +40,28 @@ impl Request {
         let Some(method @ ("GET" | "HEAD" | "POST")) = head.method else {
             return Err(Response::wrong_method("GET, HEAD, POST"));
         };
-        let target = head.path.unwrap_or_default();
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let headers = head.headers.iter();
-        let headers = headers.map(|it| (it.name.into(), String::from_utf8_lossy(it.value).into()));
-        let (method, path, headers) = (method.into(), path.into(), headers.collect());
-        let request =
-            Request { method, path, peer, headers, form: Vec::new(), fields: OnceLock::new() };
-        let length = request.header("content-length").unwrap_or("0").parse::<usize>();
-        let (Ok(length), None) = (length, request.header("transfer-encoding")) else {
+        let header = |name| head.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name));
+        let length = header("content-length").map_or(&b"0"[..], |it| it.value);
+        let length = str::from_utf8(length).ok().and_then(|it| it.parse::<usize>().ok());
+        let (Some(length), None) = (length, header("transfer-encoding")) else {
             return Err(Response::text(411, "send a valid Content-Length"));
         };
         if length > BODY_BYTES_MAX {
             return Err(Response::text(413, "the form is too large; use the command line"));
         }
-        Ok(body.get(..length).map(|body| {
-            let form = if request.method == "POST" { body } else { query.as_bytes() };
-            Request { form: form.to_vec(), ..request }
-        }))
+        let Some(body) = body.get(..length) else { return Ok(None) };
+        let target = head.path.unwrap_or_default();
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let form = if method == "POST" { body } else { query.as_bytes() }.to_vec();
+        let headers = head.headers.iter().map(|it| (it.name.into(), it.value.into())).collect();
+        let (method, path) = (method.into(), path.into());
+        Ok(Some(Request { method, path, peer, headers, form, fields: OnceLock::new() }))
     }
 
-    /// The first header of this name, in any case.
+    /// The first header of this name, in any case. A value that is no UTF-8 reads as U+FFFD.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1.as_str())
+        let (_, value) = self.headers.iter().find(|it| it.0.eq_ignore_ascii_case(name))?;
+        Some(str::from_utf8(value).unwrap_or("\u{fffd}"))
     }
 
     /// The fields of a POST's form, or else of the query.
