@@ -93,7 +93,8 @@ pub struct BrokerConfig {
     /// request of any permitted length is always read.
     pub connection_queued_bytes_max: usize,
     /// Limit on the request and response bytes of all connections of one shard. Beyond it, large
-    /// requests and responses wait. After a while, the connections that hold most are closed.
+    /// requests and responses wait. After a while, the connections that hold most are closed. Small hosts
+    /// keep a share when large ones have used it up, so all together may hold twice as much.
     pub shard_queued_bytes_max: usize,
     /// Most idempotent producers of one shard, over all its partitions. Each takes about 470 bytes.
     pub shard_producers_max: usize,

@@ -34,6 +34,7 @@ use engine::env::Queue;
 use engine::time::Instant;
 use engine::wait::{Pass, Watch};
 use futures_lite::{FutureExt, future};
+use security::Principal;
 
 use crate::api::context::{Client, Listener, Policy};
 use crate::api::refusals::Refusals;
@@ -309,6 +310,10 @@ impl<E: NetEnv> Connection<E> {
             false => Tenant::of(&client.principal, client.peer.ip()),
         });
         self.tenant.get().adopt_task(self.shard.env());
+        if client.principal != Principal::anonymous() {
+            let user = self.tenant.get().to_wire();
+            self.shard.0.budget.log_in(&self.account, host_of(client.peer.ip()), user);
+        }
     }
 
     /// Waits until the connection may take another request. The first request is always admitted.

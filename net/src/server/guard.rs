@@ -3,7 +3,7 @@
 //!
 //! A connection may keep its memory until another one waits for it. Then the guard closes
 //! connections whose current request or response has taken longer than [`HOLD_MAX`], largest
-//! holders first. It spares hosts that hold little beside one that holds much. The request that has been
+//! holders first. It spares hosts that hold no more than a fair part. Of their requests, or else of all, the one that has been
 //! arriving for longest may exceed the limit, unless its host exceeds it by a whole request already. So
 //! several large requests that each lack a little memory do not wait for each other.
 
@@ -24,6 +24,7 @@ use crate::broker::queues::Handshakes;
 use crate::broker::shard::Shard;
 use crate::broker::shares::host_of;
 use crate::env::{NetEnv, Stream};
+use crate::transport::budget::Budget;
 
 impl<E: NetEnv> Shard<E> {
     pub(crate) fn connections(&self) -> &Connections<E> {
@@ -248,8 +249,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             shard.env().turn().await;
         }
         if budget.waiting() > 0 || budget.left() == 0 {
-            let beyond = budget.held().saturating_sub(budget.bytes_max());
-            make_room(&all, shard.env().now(), beyond + budget.bytes_max() / 4);
+            make_room(&all, shard.env().now(), budget);
         }
         shard.metrics().has(all.len(), budget.held());
         // Memory that other shards free wakes no waiter.
@@ -264,14 +264,17 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
 }
 
 /// Frees memory for waiting connections. Closes those that have held memory for too long, until
-/// about `wanted` bytes are freed. Lets the request that has been arriving for longest continue.
-fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) {
+/// a quarter of the budget is free. Lets the request that has been arriving for longest continue.
+fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, budget: &Budget) {
+    let (max, fair) = (budget.bytes_max(), budget.fair_bytes());
+    let wanted = budget.held().saturating_sub(max) + max / 4;
+    let is_large = |one: &Connection<E>| one.account.held_by_host() > fair;
     let is_late = |one: &&Rc<Connection<E>>| {
-        let (held, part) = (one.account.held(), one.shard.0.budget.bytes_max() / 4 / all.len());
+        let (held, part) = (one.account.held(), max / 4 / all.len());
         one.times.since().is_some_and(|since| now.since(since) >= HOLD_MAX)
             && held >= part.clamp(1, HELD_BYTES_MIN)
             && !one.may_follow()
-            && !one.shard.0.budget.is_bystander(&one.account)
+            && is_large(one)
     };
     let mut late: Vec<_> = all.iter().filter(is_late).collect();
     late.sort_by_key(|connection| std::cmp::Reverse(connection.account.held()));
@@ -288,10 +291,9 @@ fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, wanted: usize) 
     let mut arriving = Vec::new();
     for one in all.iter().filter(|one| one.left.value() == 0) {
         let goes_on = one.goes_on.take() && one.account.held() >= HELD_BYTES_MIN;
-        let host_max =
-            one.shard.0.budget.bytes_max() + one.shard.options().broker.request_bytes_max;
+        let host_max = max + one.shard.options().broker.request_bytes_max;
         if goes_on || one.lacks_room.get() && one.account.held_by_host() < host_max {
-            arriving.push(((!goes_on, one.times.arrives.get()), one));
+            arriving.push(((!goes_on, is_large(one), one.times.arrives.get()), one));
         }
     }
     if let Some((_, eldest)) = arriving.into_iter().min_by_key(|(rank, _)| *rank) {

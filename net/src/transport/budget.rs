@@ -3,8 +3,10 @@
 //! for the shard, from its first byte until it is freed. Small pieces never wait; large ones wait
 //! for memory.
 //!
-//! One host cannot take the memory from all others: however much it holds, they have a quarter of the
-//! limit together. Nor can a few hosts: each one may hold a 64th, until all hold half as much again as the limit.
+//! A few hosts cannot take the memory from all others, however much they hold. A host may always hold a
+//! quarter of the limit, if the hosts would use less than half of it with a quarter each at most. The same goes for a
+//! 16th and a 64th. So it takes 32 hosts to leave another one nothing, and the shares add up to twice the limit at most.
+//! Each user who has logged in from a host counts as a host of its own, because a proxy gives all the same address.
 //!
 //! A request may be freed on a different shard from the one that read it, so the counters are
 //! atomic. That shard wakes no waiter: `server::guard` makes the waiters check again.
@@ -13,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use std::time::Duration;
 
@@ -30,20 +32,30 @@ const SMALL_BYTES: usize = 64 << 10;
 /// together hold less than twice the budget.
 const MEDIUM_BYTES: usize = 1 << 20;
 
-/// Each host may hold this fraction of the budget, also when others have used it up.
-const SHARE_OF_HOST: usize = 64;
+/// The fractions of the budget that a host may hold when larger hosts have used it up, in falling size.
+const SHARES: [usize; 3] = [4, 16, 64];
 
 /// The memory that one shard holds for its connections, and its limit.
 pub struct Budget {
-    bytes_max: usize,
-    held: Arc<AtomicUsize>,
-    /// The bytes of each host, and of the one that was last seen to hold most.
-    hosts: RefCell<BTreeMap<IpAddr, Weak<AtomicUsize>>>,
-    largest: RefCell<Arc<AtomicUsize>>,
+    totals: Arc<Totals>,
+    /// The bytes of each host.
+    hosts: RefCell<BTreeMap<Host, Weak<AtomicUsize>>>,
     /// Rises when there may be room again.
     looks: Watch,
     /// Number of tasks that wait for memory.
     waiting: Cell<usize>,
+}
+
+/// An address, and the number of a user who has logged in from there.
+type Host = (IpAddr, Option<i64>);
+
+/// The sums over all hosts, in bytes.
+#[derive(Debug, Default)]
+struct Totals {
+    bytes_max: usize,
+    held: AtomicUsize,
+    /// The part that hosts hold beyond each of the [`SHARES`].
+    beyond: [AtomicUsize; SHARES.len()],
 }
 
 /// The memory that one connection holds on its shard.
@@ -51,7 +63,9 @@ pub struct Budget {
 pub struct Account {
     own: AtomicUsize,
     host: Arc<AtomicUsize>,
-    shard: Arc<AtomicUsize>,
+    /// Replaces `host` after a login.
+    user: OnceLock<Arc<AtomicUsize>>,
+    shard: Arc<Totals>,
     /// The connection was closed, and its batches should free their memory rather than wait.
     pub is_closed: AtomicBool,
     /// One of them has done so. No later one may be appended, which would leave a gap.
@@ -63,28 +77,45 @@ pub struct Account {
 pub struct Held {
     account: Arc<Account>,
     bytes: usize,
+    /// Whether they count for the account's user.
+    is_of_user: bool,
 }
 
 impl Budget {
     /// An empty budget of `bytes_max`.
     pub fn new(bytes_max: usize) -> Budget {
-        let (held, hosts, largest, looks, waiting) = Default::default();
-        Budget { bytes_max, held, hosts, largest, looks, waiting }
+        let (hosts, looks, waiting) = Default::default();
+        Budget {
+            totals: Arc::new(Totals { bytes_max, ..Totals::default() }),
+            hosts,
+            looks,
+            waiting,
+        }
     }
 
     /// Creates the account of a new connection from `host`.
     pub fn account(&self, host: IpAddr) -> Arc<Account> {
+        let (host, shard) = (self.counter((host, None)), self.totals.clone());
+        let (own, user, is_closed, has_dropped) = Default::default();
+        Arc::new(Account { own, host, user, shard, is_closed, has_dropped })
+    }
+
+    /// From now on the account's bytes count for this user of its `host`.
+    pub fn log_in(&self, account: &Account, host: IpAddr, user: i64) {
+        account.user.get_or_init(|| self.counter((host, Some(user))));
+    }
+
+    fn counter(&self, host: Host) -> Arc<AtomicUsize> {
         let mut hosts = self.hosts.borrow_mut();
         let known = hosts.entry(host).or_default();
-        let host = known.upgrade().unwrap_or_default();
-        *known = Arc::downgrade(&host);
-        let (own, is_closed, has_dropped) = Default::default();
-        Arc::new(Account { own, host, shard: self.held.clone(), is_closed, has_dropped })
+        let counter = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&counter);
+        counter
     }
 
     /// About how many accounts a host has.
     pub fn accounts(&self, host: IpAddr) -> usize {
-        self.hosts.borrow().get(&host).map_or(0, Weak::strong_count)
+        self.hosts.borrow().get(&(host, None)).map_or(0, Weak::strong_count)
     }
 
     /// Forgets the hosts that have no connection any more.
@@ -94,41 +125,45 @@ impl Budget {
 
     /// The limit, in bytes.
     pub fn bytes_max(&self) -> usize {
-        self.bytes_max
+        self.totals.bytes_max
     }
 
     /// Bytes that are held.
     pub fn held(&self) -> usize {
-        self.held.load(Ordering::Relaxed)
+        self.totals.held.load(Ordering::Relaxed)
     }
 
     /// Bytes that are still free.
     pub fn left(&self) -> usize {
-        self.bytes_max.saturating_sub(self.held())
+        self.bytes_max().saturating_sub(self.held())
     }
 
     /// Bytes that this connection may still take.
     pub fn left_for(&self, account: &Account) -> usize {
-        let most = self.largest.borrow().load(Ordering::Relaxed);
-        if account.host.load(Ordering::Relaxed) > most {
-            self.largest.replace(account.host.clone());
-        }
-        let own = (self.bytes_max / SHARE_OF_HOST).saturating_sub(account.held_by_host());
-        let overdraft = (self.bytes_max + self.bytes_max / 2).saturating_sub(self.held());
-        let left = self.left().max(own.min(overdraft));
-        if Arc::ptr_eq(&account.host, &self.largest.borrow()) {
-            return left;
-        }
-        left.max((self.bytes_max / 4).saturating_sub(self.held().saturating_sub(most)))
+        let (max, held, own) = (self.bytes_max(), self.held(), account.held_by_host());
+        let shares = SHARES.iter().zip(&self.totals.beyond).map(|(share, beyond)| {
+            let within = held.saturating_sub(beyond.load(Ordering::Relaxed));
+            (max / share).saturating_sub(own).min((max / 2).saturating_sub(within))
+        });
+        shares.fold(self.left(), usize::max)
     }
 
-    /// Whether the connection's host holds little, while another one holds most of the limit. Closing
-    /// it would help nobody.
-    pub fn is_bystander(&self, account: &Account) -> bool {
-        let most = self.largest.borrow().load(Ordering::Relaxed);
-        most > self.bytes_max / 2
-            && !Arc::ptr_eq(&account.host, &self.largest.borrow())
-            && self.held().saturating_sub(most) < self.bytes_max / 8
+    /// The most bytes that a host may keep, if those with more gave up a quarter of all that is in
+    /// use, and all that exceeds the limit. Hosts with no more than that are not the cause of a shortage.
+    pub fn fair_bytes(&self) -> usize {
+        let hosts = self.hosts.borrow();
+        let each = hosts.values().filter_map(Weak::upgrade).map(|it| it.load(Ordering::Relaxed));
+        let mut each: Vec<usize> = each.collect();
+        each.sort_unstable();
+        let mut left = self.held().min(self.bytes_max()) / 4 * 3;
+        for (at, held) in each.iter().enumerate() {
+            let fair = left / (each.len() - at);
+            if *held > fair {
+                return fair;
+            }
+            left -= held;
+        }
+        usize::MAX
     }
 
     /// Whether a response of this size may wait for its reader. If not, it is not sent, and its
@@ -136,7 +171,7 @@ impl Budget {
     pub fn takes(&self, account: &Account, bytes: usize) -> bool {
         bytes <= SMALL_BYTES
             || bytes <= self.left_for(account)
-            || (bytes <= MEDIUM_BYTES && self.held() < 2 * self.bytes_max)
+            || (bytes <= MEDIUM_BYTES && self.held() < 2 * self.bytes_max())
     }
 
     /// Waits for the next signal that memory may be free.
@@ -183,12 +218,13 @@ impl Account {
 
     /// Bytes that are held for all connections of its host.
     pub fn held_by_host(&self) -> usize {
-        self.host.load(Ordering::Relaxed)
+        self.user.get().unwrap_or(&self.host).load(Ordering::Relaxed)
     }
 
     /// Counts `bytes` more as held.
     pub fn hold(self: &Arc<Account>, bytes: usize) -> Held {
-        let mut held = Held { account: self.clone(), bytes: 0 };
+        let is_of_user = self.user.get().is_some();
+        let mut held = Held { account: self.clone(), bytes: 0, is_of_user };
         held.resize(bytes);
         held
     }
@@ -198,9 +234,33 @@ impl Held {
     /// Changes the held amount to `bytes`.
     pub fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
-        for counter in [&self.account.own, &*self.account.host, &*self.account.shard] {
-            // Wraps on the way down; the sum is never negative.
-            counter.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        let Account { own, host, user, shard, .. } = &*self.account;
+        // Wraps on the way down; the sum is never negative.
+        let change = bytes.wrapping_sub(before);
+        own.fetch_add(change, Ordering::Relaxed);
+        match user.get() {
+            None => shard.count(host, change),
+            Some(user) if self.is_of_user => shard.count(user, change),
+            Some(user) => {
+                self.is_of_user = true;
+                shard.count(host, before.wrapping_neg());
+                shard.count(user, bytes);
+            }
+        }
+    }
+}
+
+impl Totals {
+    /// Adds a wrapping `change` to the bytes of a host.
+    fn count(&self, host: &AtomicUsize, change: usize) {
+        self.held.fetch_add(change, Ordering::Relaxed);
+        let had = host.fetch_add(change, Ordering::Relaxed);
+        for (share, beyond) in SHARES.iter().zip(&self.beyond) {
+            let over = |held: usize| held.saturating_sub(self.bytes_max / share);
+            let change = over(had.wrapping_add(change)).wrapping_sub(over(had));
+            if change != 0 {
+                beyond.fetch_add(change, Ordering::Relaxed);
+            }
         }
     }
 }
@@ -227,25 +287,39 @@ mod tests {
         let all = greedy[0].hold(300);
         assert_eq!([&greedy[1], &one].map(|account| budget.left_for(account)), [0, 25]);
         let some = one.hold(20);
-        assert_eq!([&greedy[1], &other].map(|account| budget.left_for(account)), [0, 5]);
-        assert!(!budget.is_bystander(&one) && !budget.is_bystander(&greedy[1]));
-        drop(some);
-        assert!(budget.is_bystander(&one) && !budget.is_bystander(&greedy[1]));
-        drop((all, one, other));
+        assert_eq!([&greedy[1], &other].map(|account| budget.left_for(account)), [0, 6]);
+        assert_eq!(budget.fair_bytes(), 55);
+        drop((some, all, one, other));
+        assert!(budget.totals.beyond.iter().all(|it| it.load(Ordering::Relaxed) == 0));
         budget.forget_hosts();
         assert_eq!(budget.hosts.borrow().len(), 1);
     }
 
     #[test]
-    fn each_host_has_its_share_until_the_overdraft_is_used_up() {
+    fn hosts_that_hold_any_amount_leave_the_next_one_a_share() {
         let budget = Budget::new(640);
-        let [one, two, small] = [1, 2, 3].map(|n| budget.account([10, 0, 0, n].into()));
-        let (_all, mut more) = (one.hold(640), two.hold(200));
-        assert_eq!([&one, &two, &small].map(|account| budget.left_for(account)), [0, 0, 10]);
-        let _some = small.hold(4);
-        assert_eq!(budget.left_for(&small), 6);
-        more.resize(315);
-        assert_eq!(budget.left_for(&small), 1);
+        let mut held = Vec::new();
+        let left = Vec::from_iter((0..33).map(|n| {
+            let account = budget.account([10, 0, 0, n].into());
+            let left = budget.left_for(&account);
+            held.push(account.hold(1_000));
+            left
+        }));
+        assert_eq!(left, [&[640, 160][..], &[40; 6], &[10; 24], &[0]].concat());
+        assert_eq!((left.iter().sum::<usize>(), budget.fair_bytes()), (2 * 640, 480 / 33));
+    }
+
+    #[test]
+    fn bytes_from_before_a_login_follow_their_user() {
+        let budget = Budget::new(100);
+        let [user, stranger] = [(); 2].map(|()| budget.account(HOST));
+        let (mut early, unchanged) = (user.hold(10), user.hold(3));
+        budget.log_in(&user, HOST, 7);
+        early.resize(120);
+        assert_eq!((user.held_by_host(), stranger.held_by_host()), (120, 3));
+        assert_eq!((budget.left_for(&user), budget.left_for(&stranger)), (0, 22));
+        drop((early, unchanged));
+        assert_eq!((user.held_by_host(), stranger.held_by_host(), budget.held()), (0, 0, 0));
     }
 
     #[test]
