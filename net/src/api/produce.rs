@@ -37,6 +37,7 @@ use crate::broker::errors;
 use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
 use crate::broker::topic_of;
+use crate::broker::usage::Meter;
 use crate::env::NetEnv;
 use crate::hosted::verification::{self, Verified};
 use crate::transport::budget::Account;
@@ -127,11 +128,11 @@ fn unopened<'r, E: NetEnv>(
 }
 
 /// Forwards the batches of other shards and appends those of this shard. `connection` is the number
-/// of the request's connection, and `account` its memory.
+/// of the request's connection, `account` its memory, and `quota` the one that has paid for the frame.
 pub async fn start<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
-    (connection, account): (u64, &Arc<Account>),
+    (connection, account, quota): (u64, &Arc<Account>, Option<Meter>),
     frame: &Frame,
     request: &ProduceRequest<'_>,
 ) -> Produce<E> {
@@ -178,6 +179,7 @@ pub async fn start<E: NetEnv>(
         connection,
         account: account.clone(),
         tenant,
+        quota,
         frame: frame.clone(),
         version,
         acks,

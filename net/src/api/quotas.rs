@@ -68,6 +68,11 @@ impl Quotas {
         self.own.map_or(usize::MAX, |(_, meter)| meter.per_second as usize)
     }
 
+    /// The meter of the API's own quota.
+    pub fn own(&self) -> Option<Meter> {
+        self.own.map(|(_, meter)| meter)
+    }
+
     /// How long the request has to wait, because earlier ones exceeded a quota.
     pub fn delay(&self, usage: &Usage, now: Instant) -> Duration {
         Quotas { own: self.own.filter(|_| !self.refuses), ..*self }.throttle_time(usage, now)

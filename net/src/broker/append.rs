@@ -32,6 +32,7 @@ use crate::broker::producers;
 use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
+use crate::broker::usage::Meter;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
 use crate::transport::budget::{Account, Held};
@@ -42,6 +43,9 @@ use crate::wire::{ErrorCode, Message};
 /// How many bytes the compressed batches of a request may inflate to per request byte, on top of
 /// the limit for a single batch. Machine-written text reaches a tenth of this.
 const INFLATED_PER_BYTE_MAX: u64 = 64;
+
+/// How many bytes a batch may take on disk for each byte that its producer's quota pays.
+const STORED_PER_PAID_BYTE_MAX: u64 = 16;
 
 /// Most bytes of records to recompress in one turn: a few milliseconds at the codec's highest
 /// level.
@@ -106,6 +110,8 @@ pub struct ProduceCall {
     pub account: Arc<Account>,
     /// Its client.
     pub tenant: Tenant,
+    /// The client's `producer_byte_rate`, which has paid for the frame.
+    pub quota: Option<Meter>,
     /// The request that contains the batches.
     pub frame: Frame,
     /// Version of that request.
@@ -313,7 +319,10 @@ fn in_turn<E: NetEnv>(
     let stored = stored.map_err(Failure::from);
     let checked = shard.took(ProduceRequest::KEY, Stage::Check, begun);
     queues.checked(call.tenant, checked.since(begun));
-    let ticket = stored.and_then(|stored| append(shard, &partition, &stored, call, part.guard));
+    let ticket = stored.and_then(|stored| {
+        charge_growth(shard, (call, part), &rules, &stored, inflated);
+        append(shard, &partition, &stored, call, part.guard)
+    });
     shard.took(ProduceRequest::KEY, Stage::Write, checked);
     Some(ticket)
 }
@@ -343,9 +352,29 @@ async fn aside<E: NetEnv>(
         _copy = Some(shard.0.queues.enter(call.tenant, Work::Copy(kind)).await);
         kept = queued(shard, call.tenant, kind, move || kept.recompress(how, &rules)).await?;
     }
+    charge_growth(shard, (call, part), &rules, &kept.batch(), inflated);
     wait_for_followers(shard.env(), &partition, until).await;
     claim_file(shard, call.tenant, &partition).await;
     append(shard, &partition, &kept.batch(), call, part.guard)
+}
+
+/// Makes the quota pay for a batch that may take far more than was sent. Kafka does not.
+///
+/// The topic's own compression may be worse than the producer's. So may that of compaction: a crafted
+/// batch hardly shrinks once it has lost some records, so it counts with all that it inflates to.
+fn charge_growth<E: NetEnv>(
+    shard: &Shard<E>,
+    (call, part): (&ProduceCall, &Part),
+    rules: &Rules,
+    stored: &Checked<'_>,
+    inflated: u64,
+) {
+    let Some(quota) = call.quota else { return };
+    let rewritten = if rules.keys_required { inflated } else { 0 };
+    let due = rewritten.max(stored.bytes().len() as u64) / STORED_PER_PAID_BYTE_MAX;
+    if let Some(unpaid) = due.checked_sub(part.range.len() as u64) {
+        shard.options().usage.charge(quota, unpaid as f64, shard.env().now());
+    }
 }
 
 /// Waits until the partition may keep a file open, behind few of the client's other claims.

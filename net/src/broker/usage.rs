@@ -7,8 +7,9 @@
 //! rate algorithm, ITU-T I.371). Kafka averages over eleven windows of a second instead, which lets a
 //! client alternate between long bursts and long pauses.
 //!
-//! Several tenants may share a counter. One of them can leave the others a debt of 11 s at most,
-//! and pays the rest alone. The price: tenants pay such debts at the same time, so together they can exceed the quota.
+//! Several tenants may share a counter. While they exceed its quota, each of `n` tenants still gets an `n`th of it
+//! (fair queueing, RFC 970). In Kafka all of them wait for the greediest. A tenant leaves the others a debt of 11 s
+//! at most, and pays the rest alone. The price: tenants pay such debts at the same time, so together they can exceed the quota.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,10 +19,14 @@ use std::time::Duration;
 
 use engine::time::Instant;
 
+use crate::broker::shares::host_of;
+
 /// Most counters of single clients. Beyond that, new clients share a counter with their [group](Meter::among).
 /// Beyond twice as many, all new clients with the same rate share one.
 const COUNTERS_MAX: usize = 100_000;
-/// Longest pause that a tenant can leave behind for others: the time that Kafka's windows cover.
+/// Most tenants' parts of counters. Beyond that, a new tenant waits for the whole debt of its counter.
+const PARTS_MAX: usize = 4 * COUNTERS_MAX;
+/// Longest debt that a tenant can leave behind for others: the time that Kafka's windows cover.
 const SHARED_DEBT_MAX: Duration = Duration::from_secs(11);
 /// How often counters that are paid off are removed.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -31,8 +36,8 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 pub struct Meter {
     key: u64,
     group: u64,
-    /// The counter for the sender's own debt, if others may use this meter too.
-    sender: Option<u64>,
+    /// The sender, if others may use this meter too.
+    tenant: Option<u64>,
     /// Units that the client may use in a second; above zero.
     pub per_second: f64,
     burst: Duration,
@@ -42,7 +47,7 @@ impl Meter {
     /// The meter of `owner`, which may be ahead of its rate by `burst`. A changed rate starts a new counter.
     pub fn new(owner: impl Hash, per_second: f64, burst: Duration) -> Meter {
         let key = key(owner, per_second);
-        Meter { key, group: key, sender: None, per_second, burst }
+        Meter { key, group: key, tenant: None, per_second, burst }
     }
 
     /// Its owner is one of any number that `group` can invent. Only that group pays for doing so.
@@ -52,7 +57,7 @@ impl Meter {
 
     /// The meter as `tenant` uses it, who may be one of several.
     pub fn used_by(self, tenant: impl Hash) -> Meter {
-        Meter { sender: Some(key((self.key, tenant), self.per_second)), ..self }
+        Meter { tenant: Some(key(tenant, self.per_second)), ..self }
     }
 }
 
@@ -68,10 +73,20 @@ pub struct Usage(Mutex<Counters>);
 
 #[derive(Debug, Default)]
 struct Counters {
-    paid_at: BTreeMap<u64, Instant>,
+    all: BTreeMap<u64, Counter>,
+    /// When a tenant has paid off its part of a counter, by counter and tenant.
+    parts: BTreeMap<(u64, u64), Instant>,
     swept_at: Instant,
     by_address: BTreeMap<IpAddr, usize>,
+    by_host: BTreeMap<IpAddr, usize>,
     connections: usize,
+}
+
+#[derive(Debug, Default)]
+struct Counter {
+    paid_at: Instant,
+    /// The number of its parts.
+    tenants: u32,
 }
 
 /// A connection counts until this is dropped.
@@ -85,34 +100,52 @@ impl Usage {
 
     /// Charges `units`, which may be zero. Returns how long the client then has to pause.
     pub fn charge(&self, meter: Meter, units: f64, now: Instant) -> Duration {
-        let Counters { paid_at, swept_at, .. } = &mut *self.lock();
+        let counters = &mut *self.lock();
         // A charge that lay before a sweep would be forgotten by the next one.
-        let now = now.max(*swept_at);
-        if now.since(*swept_at) >= SWEEP_EVERY {
-            paid_at.retain(|_, at| *at > now);
-            *swept_at = now;
+        let now = now.max(counters.swept_at);
+        if now.since(counters.swept_at) >= SWEEP_EVERY {
+            counters.sweep(now);
         }
+        let Counters { all, parts, .. } = counters;
         let keys = [(meter.key, COUNTERS_MAX), (meter.group, 2 * COUNTERS_MAX)].into_iter();
-        let mut open = keys.filter(|(key, max)| paid_at.len() < *max || paid_at.contains_key(key));
+        let mut open = keys.filter(|(key, max)| all.len() < *max || all.contains_key(key));
         let key = open.next().map_or(meter.per_second.to_bits(), |(key, _)| key);
-        let has_room = paid_at.len() < COUNTERS_MAX;
-        let own = meter.sender.and_then(|sender| paid_at.get(&sender)).copied();
-        let shared = paid_at.entry(key).or_default();
+        let counter = all.entry(key).or_default();
         let cost = Duration::try_from_secs_f64(units / meter.per_second).unwrap_or(Duration::MAX);
-        let before = *shared;
-        *shared = now.max(before).after(cost);
-        let at = own.map_or(*shared, |own| own.after(cost).max(*shared));
-        let most = now.after(meter.burst + SHARED_DEBT_MAX);
-        if let Some(sender) = meter.sender.filter(|_| own.is_some() || has_room && at > most) {
-            *shared = most.max(before).min(*shared);
-            paid_at.insert(sender, at);
+        let before = counter.paid_at;
+        counter.paid_at = now.max(before).after(cost);
+        let part = meter.tenant.map(|tenant| (key, tenant));
+        let Some(part) = part.filter(|part| parts.len() < PARTS_MAX || parts.contains_key(part))
+        else {
+            return counter.paid_at.since(now.after(meter.burst));
+        };
+        let mut own = parts.get(&part).map_or(now, |own| now.max(*own));
+        if !cost.is_zero() {
+            counter.tenants += u32::from(!parts.contains_key(&part));
+            let fair = own.after(cost.saturating_mul(counter.tenants));
+            own = fair.min(counter.paid_at).max(own.after(cost));
+            parts.insert(part, own);
+            let most = now.after(meter.burst + SHARED_DEBT_MAX);
+            counter.paid_at = most.max(before).min(counter.paid_at);
         }
-        at.since(now.after(meter.burst))
+        own.since(now.after(meter.burst))
     }
 
-    /// The number of counted connections.
-    pub fn connections(&self) -> usize {
-        self.lock().connections
+    /// Tells which hosts may open another connection, under a `max.connections` of `max`.
+    ///
+    /// A host that has taken all places would lock the others out. So beyond `max`, a host counts for at most a
+    /// quarter of it, and those with less go on until the broker has half as many again.
+    pub fn room(&self, max: usize) -> impl Fn(IpAddr) -> bool + use<> {
+        let counters = self.lock();
+        let (mut counted, mut large) = (counters.connections, Vec::new());
+        if (max..max.saturating_add(max / 2)).contains(&counted) {
+            let most = max.div_ceil(4);
+            for (host, count) in counters.by_host.iter().filter(|(_, count)| **count >= most) {
+                counted -= count - most;
+                large.push(*host);
+            }
+        }
+        move |host| counted < max && !large.contains(&host)
     }
 
     /// Counts a connection, unless its address has `max` connections already.
@@ -121,18 +154,36 @@ impl Usage {
         let count = counters.by_address.get(&from).copied().unwrap_or(0);
         (count < max).then(|| {
             counters.by_address.insert(from, count + 1);
+            *counters.by_host.entry(host_of(from)).or_default() += 1;
             counters.connections += 1;
             Counted(self.clone(), from)
         })
     }
 }
 
+impl Counters {
+    /// Removes the counters and parts that are paid off.
+    fn sweep(&mut self, now: Instant) {
+        self.parts.retain(|(key, _), paid_at| {
+            let counter = self.all.get_mut(key).expect("a counter outlives its parts");
+            // A modest tenant owes nothing most of the time, and still takes its part.
+            let stays = now < paid_at.after(SHARED_DEBT_MAX).min(counter.paid_at).max(*paid_at);
+            counter.tenants -= u32::from(!stays);
+            stays
+        });
+        self.all.retain(|_, counter| counter.paid_at > now || counter.tenants > 0);
+        self.swept_at = now;
+    }
+}
+
 impl Drop for Counted {
     fn drop(&mut self) {
-        let mut counters = self.0.lock();
-        counters.connections -= 1;
-        if let Some(count @ 2..) = counters.by_address.remove(&self.1) {
-            counters.by_address.insert(self.1, count - 1);
+        let Counters { by_address, by_host, connections, .. } = &mut *self.0.lock();
+        *connections -= 1;
+        for (counts, of) in [(by_address, self.1), (by_host, host_of(self.1))] {
+            if let Some(count @ 2..) = counts.remove(&of) {
+                counts.insert(of, count - 1);
+            }
         }
     }
 }
@@ -173,11 +224,54 @@ mod tests {
             usage.charge(meter, units, Instant::ZERO.after(SECOND * seconds))
         };
         assert_eq!(charge("bob", 300.0, 0), 2 * SECOND);
-        assert_eq!(charge("eve", 0.0, 0), 2 * SECOND, "a small debt is shared");
         assert_eq!(charge("eve", 9_800.0, 0), 100 * SECOND);
-        assert_eq!(charge("bob", 0.0, 0), SHARED_DEBT_MAX);
-        assert_eq!(charge("bob", 100.0, 12), Duration::ZERO);
-        assert_eq!(charge("eve", 100.0, 12), 89 * SECOND);
+        assert_eq!(charge("bob", 0.0, 3), Duration::ZERO);
+        assert_eq!(charge("bob", 100.0, 3), SECOND, "he has half of the rate");
+        assert_eq!(charge("bob", 100.0, 13), Duration::ZERO, "and now all of it");
+        assert_eq!(charge("eve", 100.0, 13), 88 * SECOND);
+    }
+
+    /// Tenants share 1,000 units a second for 1,000 s. Each sends so many units every so many
+    /// milliseconds, unless it has to pause. Returns the rate that each has got.
+    fn rates<const N: usize>(demands: [(u32, u64); N]) -> [u32; N] {
+        let (usage, mut sent) = (Usage::default(), [0; N]);
+        let mut due = [Duration::ZERO; N];
+        loop {
+            let (tenant, now) = due.into_iter().enumerate().min_by_key(|it| it.1).expect("some");
+            if now >= 1_000 * SECOND {
+                return sent.map(|units| units / 1_000);
+            }
+            let (units, every_ms) = demands[tenant];
+            let meter = Meter::new("billing", 1_000.0, SECOND).used_by(tenant);
+            let pause = usage.charge(meter, units.into(), Instant::ZERO.after(now));
+            sent[tenant] += units;
+            due[tenant] += pause.max(Duration::from_millis(every_ms));
+        }
+    }
+
+    #[test]
+    fn tenants_divide_a_shared_quota_fairly_and_keep_to_it() {
+        let near = |rates: &[u32], expected: &[u32]| {
+            let is_near = rates.iter().zip(expected).all(|(a, b)| a.abs_diff(*b) <= 10);
+            assert!(is_near, "{rates:?} for {expected:?}");
+        };
+        near(&rates([(900, 1_000), (10, 1_000)]), &[900, 10]);
+        near(&rates([(5_000, 1), (10, 100)]), &[900, 100]);
+        near(&rates([(5_000, 1), (10, 1)]), &[500, 500]);
+        near(&rates([(100, 1); 10]), &[100; 10]);
+    }
+
+    #[test]
+    fn parts_are_bounded_and_swept() {
+        let usage = Usage::default();
+        let charge = |tenant, units, now| {
+            usage.charge(Meter::new((), 1e5, SECOND).used_by(tenant), units, now)
+        };
+        (0..PARTS_MAX).for_each(|tenant| _ = charge(tenant, 1.0, Instant::ZERO));
+        assert_eq!(charge(PARTS_MAX, 0.0, Instant::ZERO), 3 * SECOND);
+        assert_eq!(usage.lock().parts.len(), PARTS_MAX);
+        usage.lock().sweep(Instant::ZERO.after(5 * SECOND));
+        assert!(usage.lock().parts.is_empty() && usage.lock().all.is_empty());
     }
 
     #[test]
@@ -190,7 +284,7 @@ mod tests {
         assert_eq!(charge(usize::MAX, 0), SECOND);
         assert!((1..=COUNTERS_MAX).all(|group| charge(usize::MAX, group).is_zero()));
         assert_eq!(charge(usize::MAX, usize::MAX), SECOND);
-        assert_eq!(usage.lock().paid_at.len(), 2 * COUNTERS_MAX + 1);
+        assert_eq!(usage.lock().all.len(), 2 * COUNTERS_MAX + 1);
     }
 
     #[test]
@@ -199,6 +293,24 @@ mod tests {
         let open = [(); 3].map(|()| usage.connect(from, 2));
         assert_eq!(open.each_ref().map(Option::is_some), [true, true, false]);
         drop(open);
-        assert!(usage.connections() == 0 && usage.lock().by_address.is_empty());
+        let counters = usage.lock();
+        assert!(counters.connections == 0 && counters.by_address.is_empty());
+        assert!(counters.by_host.is_empty());
+    }
+
+    #[test]
+    fn large_hosts_leave_room_and_small_ones_keep_to_the_limit() {
+        let taken = |wanted: &[usize]| {
+            let (usage, mut open) = (Arc::new(Usage::default()), Vec::new());
+            let each = wanted.iter().zip(0..).map(|(wanted, host)| {
+                let from = |n: usize| IpAddr::from([1, 0, 0, host, 0, 0, 0, n as u16]);
+                let fits = (0..*wanted).take_while(|n| usage.room(100)(host_of(from(*n))));
+                fits.map(|n| open.push(usage.connect(from(n), 1))).count()
+            });
+            Vec::from_iter(each)
+        };
+        assert_eq!(taken(&[200; 4]), [100, 25, 25, 0]);
+        assert_eq!(taken(&[34, 33, 33, 20, 20]), [34, 33, 33, 20, 5]);
+        assert_eq!(taken(&[25; 5]), [25, 25, 25, 25, 0]);
     }
 }

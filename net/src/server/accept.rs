@@ -6,6 +6,9 @@
 //!
 //! Kafka leaves the backlog to the kernel, so one host can use up the rate. Here hosts take turns. No open
 //! connection gives way to one that waits: a client without a login could then close those of others.
+//! Instead, small hosts may exceed `max.connections` while large ones hold it ([`Usage::room`]).
+//!
+//! [`Usage::room`]: crate::broker::usage::Usage::room
 
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
@@ -83,11 +86,11 @@ impl<E: NetEnv> Acceptor<E> {
         while self.shard.connections().len() + self.backlog.borrow().len() > max + max / 2 {
             self.sleep(PAUSE).await;
         }
-        if self.backlog.borrow().len() == 0 && !self.is_full() && self.charge(0.0).is_zero() {
+        let host = host_of(accepted.0.peer().ip());
+        if self.backlog.borrow().len() == 0 && self.room()(host) && self.charge(0.0).is_zero() {
             self.charge(1.0);
             return self.begin(accepted);
         }
-        let host = host_of(accepted.0.peer().ip());
         if let Some((stream, _)) = self.backlog.borrow_mut().push(host, accepted) {
             complain(&self.shard, stream.peer(), "its share of the connections that may wait");
         }
@@ -101,16 +104,18 @@ impl<E: NetEnv> Acceptor<E> {
                 let _ = self.queued.reach(self.queued.value() + 1).await;
             }
             self.sleep(self.charge(1.0).min(DELAY_MAX)).await;
-            while self.is_full() {
-                self.sleep(PAUSE).await;
+            loop {
+                let next = self.backlog.borrow_mut().pop(self.room());
+                match next {
+                    Some(accepted) => break self.begin(accepted),
+                    None => self.sleep(PAUSE).await,
+                }
             }
-            let next = self.backlog.borrow_mut().pop();
-            next.into_iter().for_each(|accepted| self.begin(accepted));
         }
     }
 
-    fn is_full(&self) -> bool {
-        self.shard.options().usage.connections() >= self.shard.dynamic().connections.max
+    fn room(&self) -> impl Fn(IpAddr) -> bool {
+        self.shard.options().usage.room(self.shard.dynamic().connections.max)
     }
 
     /// Charges connections to the broker's rate, and returns the pause that is due.

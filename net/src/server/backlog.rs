@@ -35,9 +35,10 @@ impl<T> Backlog<T> {
         dropped
     }
 
-    /// Takes the oldest connection of the host whose turn it is.
-    pub fn pop(&mut self) -> Option<T> {
-        let (host, mut line) = self.lines.pop_front()?;
+    /// Takes the oldest connection of the next host that `has_room`.
+    pub fn pop(&mut self, has_room: impl Fn(IpAddr) -> bool) -> Option<T> {
+        let next = self.lines.iter().position(|(host, _)| has_room(*host))?;
+        let (host, mut line) = self.lines.remove(next)?;
         let oldest = line.pop_front();
         self.len -= 1;
         if !line.is_empty() {
@@ -52,7 +53,7 @@ fn hosts_take_turns_and_the_longest_line_gives_way() {
     let mut backlog = Backlog::new(4);
     let dropped = [10, 11, 12, 13, 14, 20].map(|n| backlog.push([10, 0, 0, n / 10].into(), n));
     assert_eq!(dropped, [None, None, None, None, Some(14), Some(13)]);
-    let served = std::iter::from_fn(|| backlog.pop());
+    let served = std::iter::from_fn(|| backlog.pop(|_| true));
     assert_eq!(Vec::from_iter(served), [10, 20, 11, 12]);
     assert_eq!(backlog.len(), 0);
 }

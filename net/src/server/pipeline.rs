@@ -28,7 +28,7 @@ use coordinator::cluster::quota::Kind;
 use engine::time::Instant;
 use futures_lite::{FutureExt, future};
 
-use super::authentication::{Authentication, Intercepted};
+use super::authentication::{Authentication, Intercepted, STRANGER_FRAME_BYTES_MAX};
 use super::{Connection, End};
 use crate::api::admin::BODY_BYTES_MAX;
 use crate::api::context::{Client, Policy, RequestContext, Role};
@@ -134,7 +134,10 @@ impl<E: NetEnv> Connection<E> {
         let Some(intercepted) = future::or(intercept, ended).boxed_local().await? else {
             return Ok(Some(frame));
         };
-        frame.wipe();
+        // A longer frame is no login, and wiping 100 MB would stall the shard.
+        if frame.len() <= STRANGER_FRAME_BYTES_MAX {
+            frame.wipe();
+        }
         inbox.wipe();
         self.answered.reach(self.started.value()).await.map_err(|_| End::Closed)?;
         let (response, outcome) = match intercepted {
@@ -192,7 +195,7 @@ impl<E: NetEnv> Connection<E> {
                     let wide = count(entries);
                     let mut memory = self.reserve(client, wide.map(|_| entries)).await?;
                     let start = pin!(async {
-                        let from = (self.number, &self.account);
+                        let from = (self.number, &self.account, quotas.own());
                         produce::start(shard, context, from, &frame, &request).await
                     });
                     let produce = self.paced(wide, start).await;

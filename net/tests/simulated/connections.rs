@@ -1,5 +1,6 @@
 //! Hosts at the broker's limits on connections, and on their memory.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord};
@@ -32,16 +33,31 @@ async fn connect(client: &Client, count: usize) -> Vec<Connection> {
 }
 
 #[test]
+fn a_host_that_has_all_connections_keeps_no_other_out() {
+    let broker = Broker::start(1, 2, &[("max.connections", "8")]);
+    let other = broker.other_host();
+    broker.client(async |greedy| {
+        let (open, waiting) = (connect(&greedy, 8).await, connect(&greedy, 20).await);
+        let (late, beyond) = (connect(&other, 2).await, connect(&other, 1).await);
+        for on in open.iter().chain(&late) {
+            assert!(is_served(&greedy, on).await);
+        }
+        assert!(!is_served(&greedy, &waiting[0]).await && !is_served(&other, &beyond[0]).await);
+    });
+}
+
+#[test]
 fn a_full_broker_closes_nothing_and_gives_free_places_in_turn() {
     let broker = Broker::start(1, 1, &[("max.connections", "4")]);
     let other = broker.other_host();
     broker.client(async |greedy| {
-        let (mut open, _waiting) = (connect(&greedy, 4).await, connect(&greedy, 20).await);
+        let _share = connect(&other, 1).await;
+        let (mut open, _waiting) = (connect(&greedy, 3).await, connect(&greedy, 20).await);
         let late = connect(&other, 1).await;
         for on in &open {
             assert!(is_served(&greedy, on).await);
         }
-        open.truncate(2);
+        open.truncate(1);
         assert!(is_served(&other, &late[0]).await);
     });
 }
@@ -93,4 +109,45 @@ fn two_hosts_that_hold_all_memory_delay_no_third() {
 fn many_small_requests_that_stall_lose_their_memory() {
     let seconds = seconds_beside_stalled_requests(false);
     assert!((1..=7).contains(&seconds), "{seconds} s");
+}
+
+/// Two hosts keep 16 MiB of memory used up, and renew their connections before the guard would close
+/// them. Meanwhile a third host does `work`, on a topic without records.
+fn beside_renewed_requests(work: impl AsyncFnOnce(&Client, &Connection)) {
+    let broker = Broker::start(1, 1, &[("shard.queued.bytes.max", "16777216")]);
+    let (second, third) = (broker.other_host(), broker.other_host());
+    let part = [&79_000u32.to_be_bytes()[..], &[0; 17_000]].concat();
+    broker.client(async |first| {
+        let on = third.connect().await;
+        create(&on, 1, &[]).await;
+        let renew = async {
+            let mut stalled = VecDeque::new();
+            for host in [&first, &second].into_iter().cycle() {
+                let (new, pause) = (host.connect().await, Duration::from_millis(2));
+                future::or(async { _ = new.exchange(&part).await }, host.sleep(pause)).await;
+                stalled.push_back((host.now(), new));
+                stalled.pop_front_if(|(since, _)| host.now().since(*since).as_secs() >= 4);
+            }
+        };
+        let work = async {
+            third.sleep(Duration::from_secs(4)).await;
+            work(&third, &on).await;
+        };
+        future::or(work, renew).await;
+    });
+}
+
+#[test]
+fn a_slow_request_does_not_pay_for_hosts_that_renew_theirs() {
+    let mut builder = BatchBuilder::new(1 << 20);
+    builder.push(&NewRecord { value: Some(&[1; 200_000]), ..Default::default() }).expect("room");
+    let frame = produce(0, &builder.build().expect("uncompressed"));
+    beside_renewed_requests(async |client, on| {
+        let (first, rest) = frame.split_at(100_000);
+        let closed = async { panic!("the broker has sent {:?}", on.exchange(first).await) };
+        future::or(closed, client.sleep(Duration::from_secs(8))).await;
+        let begun = client.now();
+        base_of(&on.exchange(rest).await.expect("an answer"));
+        assert_eq!(client.now().since(begun).as_secs(), 0);
+    });
 }
