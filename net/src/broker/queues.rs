@@ -281,9 +281,9 @@ pub struct Handshakes {
 }
 
 impl Handshakes {
-    /// Waits for the host's earlier steps of SASL.
-    pub async fn login(&self, host: Tenant) -> Place {
-        self.hosts.enter(host, Work::Login).await
+    /// Waits for the client's earlier steps of SASL.
+    pub async fn login(&self, client: Tenant) -> Place {
+        self.hosts.enter(client, Work::Login).await
     }
 
     /// Waits for the thread, behind at most one step of each other host.

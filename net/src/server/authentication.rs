@@ -36,6 +36,8 @@ pub const STRANGER_TIME_MAX: Duration = Duration::from_secs(10);
 pub const STRANGER_FRAME_BYTES_MAX: usize = 16_000;
 /// Most frames of a stranger. A login needs five at most.
 const STRANGER_FRAMES_MAX: u32 = 10;
+/// Most SASL requests that a connection survives being refused after its login. No quota counts them.
+const REFUSALS_MAX: u32 = 10;
 /// Shortest time between two re-authentications, as in Kafka.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
@@ -69,6 +71,8 @@ pub struct Authentication {
     state: State,
     /// How many frames the client has sent as a stranger; `None` after that.
     stranger_frames: Option<u32>,
+    /// How many SASL requests were refused since the last login.
+    refusals: u32,
     mechanism: String,
     expires_at: Option<Instant>,
     again_at: Instant,
@@ -90,6 +94,7 @@ impl Authentication {
             client: Arc::new(Client { listener, peer, principal: Principal::anonymous() }),
             stranger_frames: (!matches!(state, State::Done)).then_some(0),
             state,
+            refusals: 0,
             mechanism: String::new(),
             expires_at: None,
             again_at: Instant::ZERO,
@@ -130,7 +135,7 @@ impl Authentication {
             .acceptor
             .tls()?
             .ok_or_else(|| io::Error::other("the listener has no certificate"))?;
-        let host = self.host();
+        let host = self.tenant();
         let tls = channel
             .handshake(env, tls.into(), async || handshakes.turn(host).await)
             .await
@@ -150,7 +155,7 @@ impl Authentication {
 
     fn admit(&mut self, principal: Principal) {
         Arc::make_mut(&mut self.client).principal = principal;
-        (self.state, self.stranger_frames) = (State::Done, None);
+        (self.state, self.stranger_frames, self.refusals) = (State::Done, None, 0);
     }
 
     fn audit(&self, why: &str) {
@@ -188,14 +193,15 @@ impl Authentication {
         if self.passes(frame, env.now()) {
             return None;
         }
-        let _place = handshakes.login(self.host()).await;
+        let _place = handshakes.login(self.tenant()).await;
         let intercepted = self.on_frame(frame, stored, env.now(), env.wall());
         env.turn().await;
         intercepted
     }
 
-    fn host(&self) -> Tenant {
-        Tenant::of(&Principal::anonymous(), self.client.peer.ip())
+    /// The host, until the client has logged in.
+    fn tenant(&self) -> Tenant {
+        Tenant::of(&self.client.principal, self.client.peer.ip())
     }
 
     fn on_frame(
@@ -221,6 +227,11 @@ impl Authentication {
                     && self.expires_at.is_some_and(|at| now > at) =>
             {
                 self.close("the session has expired", None)
+            }
+            (State::Done, SaslHandshakeRequest::KEY | SaslAuthenticateRequest::KEY)
+                if frame.len() > STRANGER_FRAME_BYTES_MAX =>
+            {
+                self.close("a SASL request is too long", None)
             }
             (_, SaslHandshakeRequest::KEY | SaslAuthenticateRequest::KEY) => {
                 let intercepted = self.on_sasl(frame, stored, now, wall);
@@ -276,8 +287,11 @@ impl Authentication {
             };
             (response.encode(version, correlation_id), failure)
         };
+        self.refusals += u32::from(failure.is_some());
         Some(match failure {
-            Some(why) if !was_done => self.close(&why, Some(response)),
+            Some(why) if !was_done || self.refusals > REFUSALS_MAX => {
+                self.close(&why, Some(response))
+            }
             _ => Intercepted::Respond(response),
         })
     }

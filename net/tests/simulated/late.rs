@@ -15,6 +15,7 @@ use net::wire::create_topics::{self, CreateTopicsRequest};
 use net::wire::delete_topics::DeleteTopicsRequest;
 use net::wire::describe_configs::RESOURCE_BROKER;
 use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use net::wire::encode_request;
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 use net::wire::message::Float;
 use net::wire::sasl::{SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -28,11 +29,15 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A broker whose sessions last for so many milliseconds.
 fn secure(session_ms: &str) -> Broker {
+    secure_with(2, &[("connections.max.reauth.ms", session_ms)])
+}
+
+fn secure_with(shards: usize, more: &[(&'static str, &str)]) -> Broker {
     let shared = identities::settings();
     let mut settings = Vec::from_iter(shared.iter().map(|(name, value)| (*name, value.as_str())));
     settings.push(("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"));
-    settings.push(("connections.max.reauth.ms", session_ms));
-    Broker::start(1, 2, &settings)
+    settings.extend(more);
+    Broker::start(1, shards, &settings)
 }
 
 async fn log_in(client: &Client, user: &str) -> Connection {
@@ -317,5 +322,37 @@ fn a_fetch_waits_for_no_more_than_it_may_take() {
         let begun = client.now();
         on.call(&request, 12).await;
         assert!(client.now().since(begun) < SECOND);
+    });
+}
+
+#[test]
+fn sasl_requests_after_the_login_are_few_and_short() {
+    secure("60000").client(async |client| {
+        for (bytes, answers) in [(100, 11), (16_000, 0)] {
+            let (on, token, mut count) = (log_in(&client, NODE).await, vec![0; bytes], 0);
+            let request = SaslAuthenticateRequest { auth_bytes: &token };
+            let frame = encode_request(&request, 2, 7, None).into_bytes();
+            while count < 100 && on.exchange(&frame).await.is_some() {
+                count += 1;
+            }
+            assert_eq!(count, answers);
+        }
+    });
+}
+
+#[test]
+fn a_user_who_holds_all_memory_delays_no_other_at_its_address() {
+    secure_with(1, &[("shard.queued.bytes.max", "4194304")]).client(async |client| {
+        let on = log_in(&client, NODE).await;
+        create(&on, 1, &[]).await;
+        let (part, mut stalled) = ([&900_000u32.to_be_bytes()[..], &[0; 200_000]].concat(), vec![]);
+        for _ in 0..80 {
+            let new = log_in(&client, INTRUDER).await;
+            future::or(async { _ = new.exchange(&part).await }, client.sleep(SECOND / 200)).await;
+            stalled.push(new);
+        }
+        let begun = client.now();
+        write(&on, 500_000).await;
+        assert!(client.now().since(begun) < SECOND / 10, "{:?}", client.now().since(begun));
     });
 }
