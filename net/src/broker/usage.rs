@@ -8,8 +8,7 @@
 //! client alternate between long bursts and long pauses.
 //!
 //! Several tenants may share a counter. While they exceed its quota, each of `n` tenants still gets an `n`th of it
-//! (fair queueing, RFC 970). In Kafka all of them wait for the greediest. A tenant leaves the others a debt of 11 s
-//! at most, and pays the rest alone. The price: tenants pay such debts at the same time, so together they can exceed the quota.
+//! (fair queueing, RFC 970). In Kafka all of them wait for the greediest.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -26,8 +25,8 @@ use crate::broker::shares::host_of;
 const COUNTERS_MAX: usize = 100_000;
 /// Most tenants' parts of counters. Beyond that, a new tenant waits for the whole debt of its counter.
 const PARTS_MAX: usize = 4 * COUNTERS_MAX;
-/// Longest debt that a tenant can leave behind for others: the time that Kafka's windows cover.
-const SHARED_DEBT_MAX: Duration = Duration::from_secs(11);
+/// How long a tenant that owes nothing still counts for a quota that is exceeded: the time of Kafka's windows.
+const PART_IDLE_MAX: Duration = Duration::from_secs(11);
 /// How often counters that are paid off are removed.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
@@ -112,8 +111,7 @@ impl Usage {
         let key = open.next().map_or(meter.per_second.to_bits(), |(key, _)| key);
         let counter = all.entry(key).or_default();
         let cost = Duration::try_from_secs_f64(units / meter.per_second).unwrap_or(Duration::MAX);
-        let before = counter.paid_at;
-        counter.paid_at = now.max(before).after(cost);
+        counter.paid_at = now.max(counter.paid_at).after(cost);
         let part = meter.tenant.map(|tenant| (key, tenant));
         let Some(part) = part.filter(|part| parts.len() < PARTS_MAX || parts.contains_key(part))
         else {
@@ -123,10 +121,8 @@ impl Usage {
         if !cost.is_zero() {
             counter.tenants += u32::from(!parts.contains_key(&part));
             let fair = own.after(cost.saturating_mul(counter.tenants));
-            own = fair.min(counter.paid_at).max(own.after(cost));
+            own = fair.min(counter.paid_at);
             parts.insert(part, own);
-            let most = now.after(meter.burst + SHARED_DEBT_MAX);
-            counter.paid_at = most.max(before).min(counter.paid_at);
         }
         own.since(now.after(meter.burst))
     }
@@ -167,7 +163,7 @@ impl Counters {
         self.parts.retain(|(key, _), paid_at| {
             let counter = self.all.get_mut(key).expect("a counter outlives its parts");
             // A modest tenant owes nothing most of the time, and still takes its part.
-            let stays = now < paid_at.after(SHARED_DEBT_MAX).min(counter.paid_at).max(*paid_at);
+            let stays = now < paid_at.after(PART_IDLE_MAX).min(counter.paid_at).max(*paid_at);
             counter.tenants -= u32::from(!stays);
             stays
         });
@@ -227,8 +223,8 @@ mod tests {
         assert_eq!(charge("eve", 9_800.0, 0), 100 * SECOND);
         assert_eq!(charge("bob", 0.0, 3), Duration::ZERO);
         assert_eq!(charge("bob", 100.0, 3), SECOND, "he has half of the rate");
-        assert_eq!(charge("bob", 100.0, 13), Duration::ZERO, "and now all of it");
-        assert_eq!(charge("eve", 100.0, 13), 88 * SECOND);
+        assert_eq!(charge("eve", 0.0, 13), 87 * SECOND);
+        assert_eq!(charge("bob", 100.0, 102), Duration::ZERO, "and now all of it");
     }
 
     /// Tenants share 1,000 units a second for 1,000 s. Each sends so many units every so many
@@ -259,6 +255,8 @@ mod tests {
         near(&rates([(5_000, 1), (10, 100)]), &[900, 100]);
         near(&rates([(5_000, 1), (10, 1)]), &[500, 500]);
         near(&rates([(100, 1); 10]), &[100; 10]);
+        near(&rates([(20_000, 1), (1_000, 1)]), &[510, 500]);
+        near(&rates([(1_000, 1); 50]), &[20; 50]);
     }
 
     #[test]

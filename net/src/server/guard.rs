@@ -3,7 +3,7 @@
 //!
 //! A connection may keep its memory until another one waits for it. Then the guard closes
 //! connections whose current request or response has taken longer than [`HOLD_MAX`], largest
-//! holders first. It spares hosts that hold no more than a fair part. Of their requests, or else of all, the one that has been
+//! holders first. It spares hosts that hold no more than a fair part. The request that has been
 //! arriving for longest may exceed the limit, unless its host exceeds it by a whole request already. So
 //! several large requests that each lack a little memory do not wait for each other.
 
@@ -268,16 +268,15 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
 fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, budget: &Budget) {
     let (max, fair) = (budget.bytes_max(), budget.fair_bytes());
     let wanted = budget.held().saturating_sub(max) + max / 4;
-    let is_large = |one: &Connection<E>| one.account.held_by_host() > fair;
     let is_late = |one: &&Rc<Connection<E>>| {
         let (held, part) = (one.account.held(), max / 4 / all.len());
         one.times.since().is_some_and(|since| now.since(since) >= HOLD_MAX)
             && held >= part.clamp(1, HELD_BYTES_MIN)
             && !one.may_follow()
-            && is_large(one)
+            && (one.account.held_by_host() > fair || one.goes_on.get())
     };
     let mut late: Vec<_> = all.iter().filter(is_late).collect();
-    late.sort_by_key(|connection| std::cmp::Reverse(connection.account.held()));
+    late.sort_by_key(|one| std::cmp::Reverse(one.account.held()));
     let mut freed = 0;
     for connection in late {
         if freed >= wanted {
@@ -293,7 +292,7 @@ fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, budget: &Budget
         let goes_on = one.goes_on.take() && one.account.held() >= HELD_BYTES_MIN;
         let host_max = max + one.shard.options().broker.request_bytes_max;
         if goes_on || one.lacks_room.get() && one.account.held_by_host() < host_max {
-            arriving.push(((!goes_on, is_large(one), one.times.arrives.get()), one));
+            arriving.push(((!goes_on, one.times.arrives.get()), one));
         }
     }
     if let Some((_, eldest)) = arriving.into_iter().min_by_key(|(rank, _)| *rank) {

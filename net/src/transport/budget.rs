@@ -6,6 +6,7 @@
 //! A few hosts cannot take the memory from all others, however much they hold. A host may always hold a
 //! quarter of the limit, if the hosts would use less than half of it with a quarter each at most. The same goes for a
 //! 16th and a 64th. So it takes 32 hosts to leave another one nothing, and the shares add up to twice the limit at most.
+//! Among many modest hosts, each may hold a 64th until all hold half as much again as the limit.
 //! Each user who has logged in from a host counts as a host of its own, because a proxy gives all the same address.
 //!
 //! A request may be freed on a different shard from the one that read it, so the counters are
@@ -145,7 +146,8 @@ impl Budget {
             let within = held.saturating_sub(beyond.load(Ordering::Relaxed));
             (max / share).saturating_sub(own).min((max / 2).saturating_sub(within))
         });
-        shares.fold(self.left(), usize::max)
+        let least = (max / SHARES[2]).saturating_sub(own).min((max + max / 2).saturating_sub(held));
+        shares.fold(self.left().max(least), usize::max)
     }
 
     /// The most bytes that a host may keep, if those with more gave up a quarter of all that is in
@@ -307,6 +309,14 @@ mod tests {
         }));
         assert_eq!(left, [&[640, 160][..], &[40; 6], &[10; 24], &[0]].concat());
         assert_eq!((left.iter().sum::<usize>(), budget.fair_bytes()), (2 * 640, 480 / 33));
+    }
+
+    #[test]
+    fn modest_hosts_overdraw_by_half() {
+        let budget = Budget::new(640);
+        let held = (0..200).map(|n| budget.account([10, 0, 0, n].into()));
+        let _held = Vec::from_iter(held.map(|it| it.hold(budget.left_for(&it).min(8))));
+        assert_eq!(budget.held(), 960);
     }
 
     #[test]

@@ -151,3 +151,30 @@ fn a_slow_request_does_not_pay_for_hosts_that_renew_theirs() {
         assert_eq!(client.now().since(begun).as_secs(), 0);
     });
 }
+
+#[test]
+fn a_small_request_that_stalls_does_not_keep_the_right_to_exceed_the_budget() {
+    let broker = Broker::start(1, 1, &[("shard.queued.bytes.max", "16777216")]);
+    let (second, third) = (broker.other_host(), broker.other_host());
+    let part = |bytes| [&90_000_000u32.to_be_bytes()[..], &vec![0; bytes]].concat();
+    broker.client(async |first| {
+        let (large, small) = (connect(&first, 1).await, connect(&first, 1).await);
+        let send = async |on: &Connection, bytes, seconds| {
+            let closed = async { on.exchange(&part(bytes)).await.is_none() };
+            let open = async {
+                first.sleep(Duration::from_secs(seconds)).await;
+                false
+            };
+            future::or(closed, open).await
+        };
+        send(&large[0], 20 << 20, 1).await;
+        let others = async {
+            first.sleep(Duration::from_secs(2)).await;
+            drop(large);
+            let (one, other) = (second.connect().await, third.connect().await);
+            future::zip(send(&one, 20 << 20, 4), send(&other, 20 << 20, 4)).await;
+            false
+        };
+        assert!(future::or(send(&small[0], 300_000, 60), others).await, "it is closed");
+    });
+}

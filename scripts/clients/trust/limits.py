@@ -74,7 +74,7 @@ def trial_users_on_the_listener_of_peers():
     node.kill()
 
 
-def rate_of(quota, clients, use):
+def rate_of(quota, clients, use, users=1):
     """Uses two and a half seconds of a quota, by all clients in turn and without a pause. The first second is the burst."""
     begun, used = time.monotonic(), 0
     for at, client in itertools.cycle(enumerate(clients)):
@@ -83,7 +83,7 @@ def rate_of(quota, clients, use):
             break
     seconds, told = time.monotonic() - begun, max(client.throttle_ms for client in clients)
     rate = (used - quota) / (seconds + client.throttle_ms / 1000)
-    assert seconds > 1.2 and 0.5 < rate / quota < 1.05 and 0 < told < 300, (seconds, rate, told)
+    assert seconds > 1.2 and 0.5 < rate / quota < 1.05 and 0 < told < 300 * users, (seconds, rate, told)
     return f"{rate / quota:.0%} of the quota over {len(clients)} connections and both shards, throttle time {told} ms"
 
 
@@ -116,7 +116,7 @@ def trial_quotas():
 
     clients = on_both_shards(("alice", "reader"), ("bob", "reader"))
     admin.set_quota("consumer_byte_rate", quota, client_id="reader")
-    yield f"consumer_byte_rate of a client id: {rate_of(quota, clients, fetch)}"
+    yield f"consumer_byte_rate of a client id: {rate_of(quota, clients, fetch, users=2)}"
 
     bob = node.login("bob", client_id="busy")
     admin.set_quota("producer_byte_rate", 10, user=None)
