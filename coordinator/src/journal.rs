@@ -46,8 +46,17 @@ pub struct Journal<E: Env> {
     /// The leader epoch. Nothing is appended in another one, even if this broker leads again,
     /// because another leader may have written in between.
     epoch: LeaderEpoch,
-    proposed_bytes: Rc<Cell<u64>>,
+    proposed_bytes: Rc<Cell<Written>>,
     owners: Option<Rc<dyn Owners>>,
+}
+
+/// Bytes that a machine has appended to its log.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Written {
+    /// Of whole batches.
+    pub all: u64,
+    /// Of the tombstones in them, which compaction keeps for `delete.retention.ms`.
+    pub tombstones: u64,
 }
 
 impl<E: Env> Clone for Journal<E> {
@@ -201,7 +210,7 @@ impl<E: Env> Journal<E> {
     }
 
     /// The bytes of all batches that [`Journal::propose`] has appended.
-    pub fn proposed_bytes(&self) -> u64 {
+    pub fn proposed_bytes(&self) -> Written {
         self.proposed_bytes.get()
     }
 
@@ -245,6 +254,7 @@ impl<E: Env> Journal<E> {
         if let Some(part) = part {
             builder = builder.producer(part.writer()).transactional();
         }
+        let mut written = self.proposed_bytes.get();
         for record in records {
             let (key, value) = record.store();
             let subject = record.subject().filter(|_| value.is_some());
@@ -256,7 +266,11 @@ impl<E: Env> Journal<E> {
                 value: value.as_deref(),
                 headers: header.as_slice(),
             };
+            let before = builder.size();
             builder.push(&record).map_err(|_| too_large.clone())?;
+            if value.is_none() {
+                written.tombstones += (builder.size() - before) as u64;
+            }
         }
         let bytes = builder.build().map_err(|_| too_large)?;
         let checked = check_trusted(&bytes).expect("a batch that was just built is whole");
@@ -264,7 +278,7 @@ impl<E: Env> Journal<E> {
             Some(guard) => self.partition.append_verified(&checked, Acks::All, guard)?,
             None => self.partition.append(&checked, Acks::All)?,
         };
-        self.proposed_bytes.update(|sum| sum + bytes.len() as u64);
+        self.proposed_bytes.set(Written { all: written.all + bytes.len() as u64, ..written });
         Ok(ticket.appended.base)
     }
 

@@ -31,7 +31,7 @@ use futures_lite::future;
 use replication::partition::{Commit, Lost};
 
 use crate::config::REQUESTS_WAITING_MAX;
-use crate::journal::{InTransaction, Journal, ProposeError, ReplayError};
+use crate::journal::{InTransaction, Journal, ProposeError, ReplayError, Written};
 use crate::machine::{Machine, Stored};
 use driver::{Driver, Log, PendingCommit};
 pub use mutant::Mutant;
@@ -148,7 +148,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     }
 
     /// The bytes that it has written to its log.
-    pub fn written_bytes(&self) -> u64 {
+    pub fn written_bytes(&self) -> Written {
         self.0.journal.proposed_bytes()
     }
 

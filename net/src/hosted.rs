@@ -40,6 +40,11 @@ mod writes;
 /// How long a client that looks for a coordinator waits for the topic's creation, in milliseconds.
 const CREATION_WAIT_MS: i32 = 5_000;
 
+/// How long compaction keeps the tombstones of an internal topic, in milliseconds. In Kafka's day, a client
+/// that joins and leaves under new names fills 300 GB. A machine loads far sooner than this, and
+/// compaction waits for replicas in any case.
+const TOMBSTONES_KEPT_MS: i64 = 600_000;
+
 /// A kind of machine that lives on the partitions of an internal topic.
 pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     /// Name of the topic.
@@ -193,6 +198,7 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
     let overrides = [
         ("cleanup.policy", Some("compact".to_owned())),
         ("compression.type", Some("producer".to_owned())),
+        ("delete.retention.ms", Some(TOMBSTONES_KEPT_MS.to_string())),
         ("segment.bytes", Some(settings.segment_bytes.to_string())),
         ("min.insync.replicas", min_in_sync.map(|min| min.to_string())),
     ];

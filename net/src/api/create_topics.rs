@@ -30,6 +30,11 @@ pub async fn create_topics<E: NetEnv>(
     let uncharged = admin::Uncharged::default();
     let check = |topic: &RequestTopic<'_>| {
         context.authorize_topic_or_cluster(Operation::Create, topic.name)?;
+        // Kafka does not ask. But the creator decides how long all clients' offsets and transactions last.
+        if admin::is_internal(topic.name) {
+            let allowed = context.authorize(Operation::Alter, Resource::Cluster);
+            allowed.map_err(|_| ErrorCode::TopicAuthorizationFailed)?;
+        }
         let count = match (topic.assignments.len(), topic.num_partitions) {
             _ if request.validate_only => return Ok(()),
             (0, -1) => shard.options().broker.topics.num_partitions,

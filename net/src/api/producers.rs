@@ -5,6 +5,9 @@
 //! new producer costs a message to the controller only once in a thousand times. Ids of a block
 //! that are left when the process ends are never given out.
 //!
+//! Unlike Kafka's, an id has random bits. Otherwise a client could write under the ids that come next,
+//! and the first batches of their producers would be acknowledged as duplicates.
+//!
 //! A transactional id gets its producer from its transaction coordinator
 //! ([`crate::hosted::transactions`]).
 
@@ -64,18 +67,28 @@ impl ProducerIds {
     }
 }
 
+/// Adds 20 random bits above the 32 of an id from a block. No two ids become the same, and each one
+/// fits a number of JavaScript. Ids after the first four billion stay as they are.
+fn unguessable(id: ProducerId, random: u64) -> ProducerId {
+    match id.0 >> 32 {
+        0 => ProducerId(1 << 52 | (random >> 44 << 32) as i64 | id.0),
+        _ => id,
+    }
+}
+
 /// An unused id; `None` if the controller gives none now.
 async fn next_id<E: NetEnv>(shard: &Shard<E>) -> Option<ProducerId> {
     let ids = shard.state::<ProducerIds>();
+    let take = || ids.take().map(|id| unguessable(id, shard.env().random()));
     for _ in 0..BLOCKS_AWAITED_MAX {
-        if let Some(id) = ids.take() {
+        if let Some(id) = take() {
             return Some(id);
         }
         let asked = ids.asked.borrow().clone();
         let answered = asked.unwrap_or_else(|| ask_for_block(shard));
         answered.reach(1).await.ok()?;
     }
-    ids.take()
+    take()
 }
 
 /// Asks the controller in a separate task, because the client that needs the ids may disconnect.

@@ -21,6 +21,7 @@ use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
 /// The bytes that any request may write without a charge, besides those that it [carries](Hosted::carries).
+/// Tombstones are never free: they stay on the disk, and count for nobody's share of the state.
 const FREE_BYTES: u64 = 2 << 10;
 /// The charged bytes of one client on one shard, in a second.
 const BYTES_PER_SECOND_MAX: u64 = 4 << 20;
@@ -91,14 +92,13 @@ pub(super) async fn charged<E: NetEnv, M: Hosted<E>, T>(
 ) -> T {
     let mut response = pin!(response);
     let poll = poll_fn(|context| {
-        let free = machine.written_bytes() + FREE_BYTES + carried as u64;
+        let before = machine.written_bytes();
         let polled = response.as_mut().poll(context);
-        if machine.written_bytes() > free && tenant != Tenant::BROKER {
-            shard.state::<Debts>().charge(
-                tenant,
-                machine.written_bytes() - free,
-                shard.env().now(),
-            );
+        let after = machine.written_bytes();
+        let beyond = (after.all - before.all).saturating_sub(FREE_BYTES + carried as u64);
+        let bytes = beyond.max(after.tombstones - before.tombstones);
+        if bytes > 0 && tenant != Tenant::BROKER {
+            shard.state::<Debts>().charge(tenant, bytes, shard.env().now());
         }
         polled
     });

@@ -11,11 +11,13 @@ use net::wire::alter_configs::{
 use net::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic as NewTopic,
 };
+use net::wire::delete_groups::DeleteGroupsRequest;
 use net::wire::delete_records::{self, DeleteRecordsRequest};
 use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use net::wire::describe_configs::RESOURCE_TOPIC;
 use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
+use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use net::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
@@ -285,4 +287,46 @@ fn requests_that_wait_for_their_debt_keep_few_versions_of_the_metadata() {
             assert_eq!(is_refused, expected);
         });
     }
+}
+
+#[test]
+fn groups_that_come_and_go_leave_nothing_on_the_disk() {
+    let settings =
+        [("offsets.topic.num.partitions", "1"), ("offsets.topic.segment.bytes", "1048576")];
+    Broker::start(1, 1, &settings).client(async |client| {
+        let on = client.connect().await;
+        create(&on, 1, &[]).await;
+        find(&client, &on).await;
+        let commit = async |group_id: &str| {
+            let partitions = vec![OffsetCommitRequestPartition::default()].into();
+            let topic = OffsetCommitRequestTopic { name: "t", partitions, ..Default::default() };
+            let topics = vec![topic].into();
+            on.call(&OffsetCommitRequest { group_id, topics, ..Default::default() }, 8).await;
+        };
+        for name in (0..50).map(|n| format!("{n:32000}")) {
+            commit(&name).await;
+            on.call(&DeleteGroupsRequest { groups_names: vec![&*name].into() }, 2).await;
+        }
+        for _ in 0..4 {
+            for _ in 0..200 {
+                commit(&"g".repeat(32_000)).await;
+            }
+            client.sleep(Duration::from_secs(330)).await;
+        }
+        let first = first_offset(&on, "__consumer_offsets").await;
+        assert!(first >= 100, "{first}");
+    });
+}
+
+#[test]
+fn a_producer_id_does_not_tell_the_next() {
+    Broker::start(1, 1, &[]).client(async |client| {
+        let (on, mut ids) = (client.connect().await, Vec::new());
+        for _ in 0..20 {
+            let answer = on.call(&InitProducerIdRequest::default(), 4).await;
+            ids.push(answer.read::<InitProducerIdResponse>().producer_id);
+        }
+        ids.sort_unstable();
+        assert!(ids[0] >= 0 && ids.windows(2).all(|two| two[1] - two[0] > 1 << 30), "{ids:?}");
+    });
 }

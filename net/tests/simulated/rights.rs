@@ -7,6 +7,9 @@ use coordinator::cluster::acl::Operation;
 use futures_lite::future;
 use net::wire::ErrorCode;
 use net::wire::alter_acls::{AclCreation, AclFilter, CreateAclsRequest, DeleteAclsRequest};
+use net::wire::create_topics::{
+    CreateTopicsRequest, CreateTopicsResponse, RequestTopic as NewTopic,
+};
 use net::wire::find_coordinator::FindCoordinatorRequest;
 use net::wire::metadata::{self, MetadataRequest};
 use net::wire::offset_commit::{
@@ -124,4 +127,32 @@ fn a_deletion_of_offsets_is_denied_or_done() {
         response.topics.first().and_then(|it| it.partitions.first()).expect("one").error_code as i16
     });
     assert_eq!(seen, [0, ErrorCode::TopicAuthorizationFailed as i16].into());
+}
+
+#[test]
+fn only_an_operator_defines_an_internal_topic() {
+    Broker::start(1, 1, &OPEN).client(async |client| {
+        let on = client.connect().await;
+        let create = async |name| {
+            let (num_partitions, replication_factor) = (1, 1);
+            let topics =
+                [NewTopic { name, num_partitions, replication_factor, ..Default::default() }];
+            let request = CreateTopicsRequest { topics: (&topics).into(), ..Default::default() };
+            let answer = on.call(&request, 7).await;
+            answer.read::<CreateTopicsResponse<'_>>().topics.first().expect("one").error_code
+        };
+        assert_eq!(create("__consumer_offsets").await, ErrorCode::None);
+        let creations = [AclCreation {
+            resource_type: 4,
+            resource_name: "kafka-cluster",
+            resource_pattern_type: 3,
+            principal: "User:*",
+            host: "*",
+            operation: Operation::Create as i8,
+            permission_type: 3,
+        }];
+        on.call(&CreateAclsRequest { creations: (&creations).into() }, 3).await;
+        assert_eq!(create("t").await, ErrorCode::None);
+        assert_eq!(create("__transaction_state").await, ErrorCode::TopicAuthorizationFailed);
+    });
 }
