@@ -99,8 +99,8 @@ pub(crate) struct Connection<E: NetEnv> {
     /// Raised to 1 when the client has disconnected, which ends all waits on its behalf.
     left: Watch,
     times: Times,
-    /// Whether the large request that is arriving may exceed the budget.
-    goes_on: Cell<bool>,
+    /// Since when the large request that is arriving may exceed the budget.
+    goes_on: Cell<Option<Instant>>,
     /// The number of answered requests at the guard's last check.
     looked_at: Cell<u64>,
     /// Another shard has the socket now.
@@ -179,7 +179,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         account,
         left: Watch::new(0),
         times: Times::new(shard.env().now()),
-        goes_on: Cell::new(false),
+        goes_on: Cell::new(None),
         looked_at: Cell::new(u64::MAX),
         has_moved: Cell::new(false),
         refusals: RefCell::default(),
@@ -365,7 +365,7 @@ impl<E: NetEnv> Connection<E> {
             self.shard.took(i16::from(*key), Stage::Receive, begun);
         }
         self.times.arrived(self.shard.env().now());
-        self.goes_on.set(false);
+        self.goes_on.set(None);
         Ok(frame)
     }
 
@@ -376,7 +376,7 @@ impl<E: NetEnv> Connection<E> {
         let budget = &self.shard.0.budget;
         while budget.left_for(&self.account) < bytes
             && budget.held() > self.account.held()
-            && !self.goes_on.get()
+            && self.goes_on.get().is_none()
             && !self.may_follow()
         {
             if self.left.value() > 0 {

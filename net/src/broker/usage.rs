@@ -7,10 +7,11 @@
 //! rate algorithm, ITU-T I.371). Kafka averages over eleven windows of a second instead, which lets a
 //! client alternate between long bursts and long pauses.
 //!
-//! Several tenants may share a counter. While they exceed its quota, each of `n` tenants still gets an `n`th of it
-//! (fair queueing, RFC 970). In Kafka all of them wait for the greediest.
+//! Several tenants may share a counter. Those that owe something pay at equal rates, so each gets an equal part
+//! of the quota, or all that it asks for. In Kafka all wait for the greediest. Source: Demers, Keshav and Shenker, "Analysis
+//! and Simulation of a Fair Queueing Algorithm", 1989.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,10 +24,10 @@ use crate::broker::shares::host_of;
 /// Most counters of single clients. Beyond that, new clients share a counter with their [group](Meter::among).
 /// Beyond twice as many, all new clients with the same rate share one.
 const COUNTERS_MAX: usize = 100_000;
-/// Most tenants' parts of counters. Beyond that, a new tenant waits for the whole debt of its counter.
-const PARTS_MAX: usize = 4 * COUNTERS_MAX;
-/// How long a tenant that owes nothing still counts for a quota that is exceeded: the time of Kafka's windows.
-const PART_IDLE_MAX: Duration = Duration::from_secs(11);
+/// Most debts of tenants, over all counters. Beyond that, the new tenants of a counter share one.
+const DEBTS_MAX: usize = 4 * COUNTERS_MAX;
+/// Most smaller debts that a pause takes into account. Further ones count as large as the tenant's own.
+const SMALLER_MAX: usize = 32;
 /// How often counters that are paid off are removed.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
@@ -35,8 +36,8 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 pub struct Meter {
     key: u64,
     group: u64,
-    /// The sender, if others may use this meter too.
-    tenant: Option<u64>,
+    /// The sender, if others may use this meter too; else 0.
+    tenant: u64,
     /// Units that the client may use in a second; above zero.
     pub per_second: f64,
     burst: Duration,
@@ -46,7 +47,7 @@ impl Meter {
     /// The meter of `owner`, which may be ahead of its rate by `burst`. A changed rate starts a new counter.
     pub fn new(owner: impl Hash, per_second: f64, burst: Duration) -> Meter {
         let key = key(owner, per_second);
-        Meter { key, group: key, tenant: None, per_second, burst }
+        Meter { key, group: key, tenant: 0, per_second, burst }
     }
 
     /// Its owner is one of any number that `group` can invent. Only that group pays for doing so.
@@ -56,7 +57,7 @@ impl Meter {
 
     /// The meter as `tenant` uses it, who may be one of several.
     pub fn used_by(self, tenant: impl Hash) -> Meter {
-        Meter { tenant: Some(key(tenant, self.per_second)), ..self }
+        Meter { tenant: key(tenant, self.per_second), ..self }
     }
 }
 
@@ -73,8 +74,7 @@ pub struct Usage(Mutex<Counters>);
 #[derive(Debug, Default)]
 struct Counters {
     all: BTreeMap<u64, Counter>,
-    /// When a tenant has paid off its part of a counter, by counter and tenant.
-    parts: BTreeMap<(u64, u64), Instant>,
+    debts: Debts,
     swept_at: Instant,
     by_address: BTreeMap<IpAddr, usize>,
     by_host: BTreeMap<IpAddr, usize>,
@@ -83,9 +83,72 @@ struct Counters {
 
 #[derive(Debug, Default)]
 struct Counter {
+    /// When all debts are paid off.
     paid_at: Instant,
-    /// The number of its parts.
+    /// The *level*: how much a tenant has paid that was always in debt, up to `seen_at`.
+    level: Duration,
+    seen_at: Instant,
+    /// How many are in debt.
     tenants: u32,
+}
+
+/// For each tenant in debt, the level at which it has paid.
+#[derive(Debug, Default)]
+struct Debts {
+    /// By the keys of counter and tenant.
+    levels: BTreeMap<(u64, u64), Duration>,
+    /// Each counter's, smallest first.
+    order: BTreeSet<(u64, Duration, u64)>,
+}
+
+impl Debts {
+    /// The levels and tenants of a counter, smallest first.
+    fn of(&self, key: u64) -> impl Iterator<Item = (Duration, u64)> {
+        let all = self.order.range((key, Duration::ZERO, 0)..=(key, Duration::MAX, u64::MAX));
+        all.map(|(_, level, tenant)| (*level, *tenant))
+    }
+
+    /// Divides the time until `now` among a counter's debts, and removes those that are paid off.
+    fn pay(&mut self, key: u64, counter: &mut Counter, now: Instant) {
+        let mut time = now.since(counter.seen_at);
+        counter.seen_at = now.max(counter.seen_at);
+        loop {
+            let Some((level, tenant)) = self.of(key).next() else { return };
+            let needed = level.saturating_sub(counter.level).saturating_mul(counter.tenants);
+            if needed > time {
+                counter.level += time / counter.tenants;
+                return;
+            }
+            (time, counter.level) = (time - needed, level);
+            counter.tenants -= 1;
+            self.levels.remove(&(key, tenant));
+            self.order.remove(&(key, level, tenant));
+        }
+    }
+
+    /// Adds `cost` to a tenant's debt. Returns how long it takes to pay that off, beside the present debts.
+    fn add(
+        &mut self,
+        (key, tenant): (u64, u64),
+        counter: &mut Counter,
+        cost: Duration,
+    ) -> Duration {
+        let before = self.levels.get(&(key, tenant)).copied();
+        let own = before.unwrap_or(counter.level).saturating_add(cost);
+        if !cost.is_zero() {
+            match before {
+                Some(before) => _ = self.order.remove(&(key, before, tenant)),
+                None => counter.tenants += 1,
+            }
+            self.levels.insert((key, tenant), own);
+            self.order.insert((key, own, tenant));
+        }
+        let (mut time, mut others) = (Duration::ZERO, counter.tenants);
+        for (level, _) in self.of(key).take(SMALLER_MAX).take_while(|(level, _)| *level < own) {
+            (time, others) = (time.saturating_add(level.saturating_sub(counter.level)), others - 1);
+        }
+        time.saturating_add(own.saturating_sub(counter.level).saturating_mul(others))
+    }
 }
 
 /// A connection counts until this is dropped.
@@ -105,26 +168,18 @@ impl Usage {
         if now.since(counters.swept_at) >= SWEEP_EVERY {
             counters.sweep(now);
         }
-        let Counters { all, parts, .. } = counters;
+        let Counters { all, debts, .. } = counters;
         let keys = [(meter.key, COUNTERS_MAX), (meter.group, 2 * COUNTERS_MAX)].into_iter();
         let mut open = keys.filter(|(key, max)| all.len() < *max || all.contains_key(key));
         let key = open.next().map_or(meter.per_second.to_bits(), |(key, _)| key);
         let counter = all.entry(key).or_default();
         let cost = Duration::try_from_secs_f64(units / meter.per_second).unwrap_or(Duration::MAX);
-        counter.paid_at = now.max(counter.paid_at).after(cost);
-        let part = meter.tenant.map(|tenant| (key, tenant));
-        let Some(part) = part.filter(|part| parts.len() < PARTS_MAX || parts.contains_key(part))
-        else {
-            return counter.paid_at.since(now.after(meter.burst));
-        };
-        let mut own = parts.get(&part).map_or(now, |own| now.max(*own));
-        if !cost.is_zero() {
-            counter.tenants += u32::from(!parts.contains_key(&part));
-            let fair = own.after(cost.saturating_mul(counter.tenants));
-            own = fair.min(counter.paid_at);
-            parts.insert(part, own);
-        }
-        own.since(now.after(meter.burst))
+        debts.pay(key, counter, now);
+        counter.paid_at = counter.seen_at.max(counter.paid_at).after(cost);
+        let own = (key, meter.tenant);
+        let has_own = debts.levels.len() < DEBTS_MAX || debts.levels.contains_key(&own);
+        let time = debts.add(if has_own { own } else { (key, 0) }, counter, cost);
+        time.min(counter.paid_at.since(counter.seen_at)).saturating_sub(meter.burst)
     }
 
     /// Tells which hosts may open another connection, under a `max.connections` of `max`.
@@ -158,16 +213,12 @@ impl Usage {
 }
 
 impl Counters {
-    /// Removes the counters and parts that are paid off.
+    /// Removes the counters and debts that are paid off.
     fn sweep(&mut self, now: Instant) {
-        self.parts.retain(|(key, _), paid_at| {
-            let counter = self.all.get_mut(key).expect("a counter outlives its parts");
-            // A modest tenant owes nothing most of the time, and still takes its part.
-            let stays = now < paid_at.after(PART_IDLE_MAX).min(counter.paid_at).max(*paid_at);
-            counter.tenants -= u32::from(!stays);
-            stays
+        self.all.retain(|key, counter| {
+            self.debts.pay(*key, counter, now);
+            counter.tenants > 0
         });
-        self.all.retain(|_, counter| counter.paid_at > now || counter.tenants > 0);
         self.swept_at = now;
     }
 }
@@ -221,9 +272,9 @@ mod tests {
         };
         assert_eq!(charge("bob", 300.0, 0), 2 * SECOND);
         assert_eq!(charge("eve", 9_800.0, 0), 100 * SECOND);
-        assert_eq!(charge("bob", 0.0, 3), Duration::ZERO);
-        assert_eq!(charge("bob", 100.0, 3), SECOND, "he has half of the rate");
-        assert_eq!(charge("eve", 0.0, 13), 87 * SECOND);
+        assert_eq!(charge("bob", 0.0, 6), Duration::ZERO);
+        assert_eq!(charge("bob", 100.0, 6), SECOND, "he has half of the rate");
+        assert_eq!(charge("eve", 0.0, 13), 88 * SECOND);
         assert_eq!(charge("bob", 100.0, 102), Duration::ZERO, "and now all of it");
     }
 
@@ -257,19 +308,33 @@ mod tests {
         near(&rates([(100, 1); 10]), &[100; 10]);
         near(&rates([(20_000, 1), (1_000, 1)]), &[510, 500]);
         near(&rates([(1_000, 1); 50]), &[20; 50]);
+        let mut crowd = [(1, 5_000); 22];
+        (crowd[0], crowd[1]) = ((1_000_000, 1), (100, 250));
+        near(&rates(crowd)[1..2], &[400]);
     }
 
     #[test]
-    fn parts_are_bounded_and_swept() {
+    fn debts_are_bounded_and_swept() {
         let usage = Usage::default();
-        let charge = |tenant, units, now| {
-            usage.charge(Meter::new((), 1e5, SECOND).used_by(tenant), units, now)
+        let charge = |tenant, units| {
+            usage.charge(Meter::new((), 1e5, SECOND).used_by(tenant), units, Instant::ZERO)
         };
-        (0..PARTS_MAX).for_each(|tenant| _ = charge(tenant, 1.0, Instant::ZERO));
-        assert_eq!(charge(PARTS_MAX, 0.0, Instant::ZERO), 3 * SECOND);
-        assert_eq!(usage.lock().parts.len(), PARTS_MAX);
-        usage.lock().sweep(Instant::ZERO.after(5 * SECOND));
-        assert!(usage.lock().parts.is_empty() && usage.lock().all.is_empty());
+        (0..DEBTS_MAX + 9).for_each(|tenant| _ = charge(tenant, 1.0));
+        assert_eq!(charge(usize::MAX, 0.0).as_secs(), 3);
+        let mut counters = usage.lock();
+        assert_eq!(counters.debts.order.len(), DEBTS_MAX + 1);
+        counters.sweep(Instant::ZERO.after(5 * SECOND));
+        assert!(counters.debts.levels.is_empty() && counters.all.is_empty());
+    }
+
+    #[test]
+    fn an_endless_debt_overflows_nothing() {
+        let (usage, meter) = (Usage::default(), Meter::new((), f64::MIN_POSITIVE, SECOND));
+        for (tenant, seconds) in [(1, 0), (2, 1), (1, 2)] {
+            let pause =
+                usage.charge(meter.used_by(tenant), 1.0, Instant::ZERO.after(SECOND * seconds));
+            assert!(pause > SECOND * u32::MAX);
+        }
     }
 
     #[test]

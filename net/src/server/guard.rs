@@ -5,7 +5,7 @@
 //! connections whose current request or response has taken longer than [`HOLD_MAX`], largest
 //! holders first. It spares hosts that hold no more than a fair part. The request that has been
 //! arriving for longest may exceed the limit, unless its host exceeds it by a whole request already. So
-//! several large requests that each lack a little memory do not wait for each other.
+//! several large requests that each lack a little memory do not wait for each other. A small host has [`HOLD_MAX`] for that.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -268,12 +268,14 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
 fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, budget: &Budget) {
     let (max, fair) = (budget.bytes_max(), budget.fair_bytes());
     let wanted = budget.held().saturating_sub(max) + max / 4;
+    let has_had_its_turn =
+        |one: &Connection<E>| one.goes_on.get().is_some_and(|since| now.since(since) >= HOLD_MAX);
     let is_late = |one: &&Rc<Connection<E>>| {
         let (held, part) = (one.account.held(), max / 4 / all.len());
         one.times.since().is_some_and(|since| now.since(since) >= HOLD_MAX)
             && held >= part.clamp(1, HELD_BYTES_MIN)
             && !one.may_follow()
-            && (one.account.held_by_host() > fair || one.goes_on.get())
+            && (one.account.held_by_host() > fair || has_had_its_turn(one))
     };
     let mut late: Vec<_> = all.iter().filter(is_late).collect();
     late.sort_by_key(|one| std::cmp::Reverse(one.account.held()));
@@ -289,13 +291,13 @@ fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, budget: &Budget
     // connection holds enough memory to be closed for it.
     let mut arriving = Vec::new();
     for one in all.iter().filter(|one| one.left.value() == 0) {
-        let goes_on = one.goes_on.take() && one.account.held() >= HELD_BYTES_MIN;
+        let since = one.goes_on.take().filter(|_| one.account.held() >= HELD_BYTES_MIN);
         let host_max = max + one.shard.options().broker.request_bytes_max;
-        if goes_on || one.lacks_room.get() && one.account.held_by_host() < host_max {
-            arriving.push(((!goes_on, one.times.arrives.get()), one));
+        if since.is_some() || one.lacks_room.get() && one.account.held_by_host() < host_max {
+            arriving.push(((since.is_none(), one.times.arrives.get()), since, one));
         }
     }
-    if let Some((_, eldest)) = arriving.into_iter().min_by_key(|(rank, _)| *rank) {
-        eldest.goes_on.set(true);
+    if let Some((_, since, eldest)) = arriving.into_iter().min_by_key(|(rank, ..)| *rank) {
+        eldest.goes_on.set(since.or(Some(now)));
     }
 }
