@@ -214,6 +214,11 @@ impl<E: Env> Journal<E> {
         self.proposed_bytes.get()
     }
 
+    /// How many records compaction cannot reach yet, because they are not committed or follow an open transaction.
+    pub fn unstable_records(&self) -> u64 {
+        self.end().since(self.partition.last_stable_offset())
+    }
+
     /// Whether this broker leads in the journal's leader epoch, and the log accepts records.
     pub fn is_led(&self) -> bool {
         self.partition.is_leader() && self.partition.epoch() == self.epoch && self.is_open()
@@ -276,6 +281,10 @@ impl<E: Env> Journal<E> {
         let checked = check_trusted(&bytes).expect("a batch that was just built is whole");
         let ticket = match part.and_then(|part| part.guard) {
             Some(guard) => self.partition.append_verified(&checked, Acks::All, guard)?,
+            None if records.iter().any(R::ends_transaction) => self
+                .partition
+                .log()
+                .ending_transaction(|| self.partition.append(&checked, Acks::All))?,
             None => self.partition.append(&checked, Acks::All)?,
         };
         self.proposed_bytes.set(Written { all: written.all + bytes.len() as u64, ..written });

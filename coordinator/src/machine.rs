@@ -54,6 +54,10 @@ pub trait Stored: Sized {
     fn ends_subject(&self) -> bool {
         false
     }
+    /// Whether it helps to end an open transaction. Compaction waits for that, so a full disk still takes it.
+    fn ends_transaction(&self) -> bool {
+        false
+    }
 }
 
 /// A deterministic machine whose memory is a log.

@@ -152,6 +152,11 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         self.0.journal.proposed_bytes()
     }
 
+    /// See [`Journal::unstable_records`].
+    pub fn unstable_records(&self) -> u64 {
+        self.0.journal.unstable_records()
+    }
+
     /// Waits until it serves, or has ended.
     pub async fn loaded(&self) {
         while self.is_loading() && !self.0.driver.has_ended() {

@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
 use crate::batch::{Checked, Stamp, TimestampType};
+use crate::compaction::plan::Expiring;
 use crate::config::LogConfig;
 use crate::env::{Env, Queue};
 use crate::epochs::{Epochs, TooManyEpochs};
@@ -226,10 +227,14 @@ pub(crate) struct State<E: Env> {
     pub truncating: bool,
     /// A compaction is running.
     pub compacting: bool,
+    /// See [`Log::ending_transaction`].
+    pub ends_transaction: bool,
     /// See [`Log::hold_tombstones`].
     pub tombstones_held: Offset,
     /// Keys below this offset may have replaced older records. Above `cleaned` after an unfinished round.
     pub rewritten_for: Offset,
+    /// What the latest round has kept for a later one. A restart forgets it.
+    pub expiring: Expiring,
     /// Number of truncations. Data read while it changed may be gone.
     pub truncations: u64,
     /// Number of finished syncs and truncations.
@@ -500,6 +505,15 @@ impl<E: Env> Log<E> {
         self.0.shared.disk.free_bytes()
     }
 
+    /// Runs an `append` of a coordinator's decision to end a transaction. Like its markers, that may use
+    /// more of the volume's reserve: compaction cannot make room before the transaction has ended.
+    pub fn ending_transaction<T>(&self, append: impl FnOnce() -> T) -> T {
+        self.0.state.borrow_mut().ends_transaction = true;
+        let appended = append();
+        self.0.state.borrow_mut().ends_transaction = false;
+        appended
+    }
+
     /// Stops the journal from lingering: a caller waits for the appended batches to be synced.
     pub fn hurry(&self) {
         if let Some(journal) = self.0.shared.journal() {
@@ -610,7 +624,9 @@ impl<E: Env> State<E> {
             rewrites: 0,
             truncating: false,
             compacting: false,
+            ends_transaction: false,
             tombstones_held: Offset::MAX,
+            expiring: Expiring::NONE,
             rewritten_for: holes.below.min(end),
             truncations: 0,
             rests: Watch::new(0),

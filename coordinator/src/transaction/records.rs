@@ -135,6 +135,16 @@ impl Stored for Record {
         matches!(self, Record::Transaction(_, None))
     }
 
+    fn ends_transaction(&self) -> bool {
+        let Record::Transaction(_, Some(it)) = self else { return false };
+        match it.state {
+            State::Empty | State::Ongoing => false,
+            // A client can abort any number of empty transactions.
+            State::PrepareCommit | State::PrepareAbort => !it.partitions.is_empty(),
+            State::CompleteCommit | State::CompleteAbort => true,
+        }
+    }
+
     fn store(&self) -> (Option<Vec<u8>>, Option<Vec<u8>>) {
         match self {
             Record::Transaction(id, transaction) => {

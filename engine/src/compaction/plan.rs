@@ -84,6 +84,29 @@ impl Survey {
     }
 }
 
+/// The batches with tombstones or markers that a round has kept for a later one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Expiring {
+    /// Their bytes.
+    pub bytes: u64,
+    /// The latest of their delete horizons.
+    pub horizon: Timestamp,
+}
+
+impl Expiring {
+    /// No batch.
+    pub const NONE: Expiring = Expiring { bytes: 0, horizon: Timestamp::NONE };
+
+    /// Whether they have expired, and are enough to make a round worth it. Kafka waits for as many new
+    /// bytes, so a log that nobody writes to keeps them for good.
+    pub fn is_worth_it(&self, survey: Survey, now: Timestamp, config: &LogConfig) -> bool {
+        let expired = if self.horizon <= now { self.bytes.min(survey.clean_bytes) } else { 0 };
+        let (clean_bytes, dirty_bytes) =
+            (survey.clean_bytes - expired, survey.dirty_bytes + expired);
+        Survey { clean_bytes, dirty_bytes, ..survey }.is_worth_it(config)
+    }
+}
+
 /// Most segments of one group. Its swap keeps all their files open.
 const GROUP_LEN_MAX: usize = 256;
 

@@ -14,11 +14,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::{Aside, Inner, Log, Mutant, ReadError, Status};
-use crate::batch::{Batch, Codec, IN_TURN_BYTES_MAX, RecordFault, Scratch};
+use crate::batch::{Batch, Codec, Header, IN_TURN_BYTES_MAX, RecordFault, Scratch};
 use crate::compaction::aborts::Aborts;
 use crate::compaction::filter::{Fate, Filter, LastWritten, Place, learn};
 use crate::compaction::map::{KeyMap, MapFull};
-use crate::compaction::plan::{Extent, Survey, groups, survey};
+use crate::compaction::plan::{Expiring, Extent, Survey, groups, survey};
 use crate::config::LogConfig;
 use crate::env::{Env, File, Trouble};
 use crate::ids::{Offset, ProducerId};
@@ -121,6 +121,7 @@ struct Round<'a, E: Env> {
     gives_up: bool,
     /// The bytes that it may still decompress; none once it is costly.
     credit: Cell<Option<u64>>,
+    expiring: Expiring,
     done: Compacted,
 }
 
@@ -141,7 +142,7 @@ impl<E: Env> Log<E> {
         let Some(_claim) = self.0.claim_compaction() else { return Ok(None) };
         let round = self.0.round(cleaner.gives_up).await?;
         let surveyed = round.survey(bound);
-        if !surveyed.is_worth_it(&round.config) {
+        if !surveyed.is_worth_it(&round.config) && !round.has_expired(surveyed, bound) {
             return Ok(None);
         }
         let done = round.run(cleaner, surveyed, bound).await?;
@@ -233,6 +234,7 @@ impl<E: Env> Inner<E> {
             tombstones_held,
             gives_up,
             credit: Cell::new(Some(INFLATED_EXTRA_BYTES_MAX)),
+            expiring: Expiring::NONE,
             done,
         };
         for (segment, end) in round.segments.clone().into_iter().zip(ends) {
@@ -289,12 +291,37 @@ impl<E: Env> Round<'_, E> {
         survey(&self.extents, self.done.cleaned, bound, self.now, &self.config)
     }
 
+    /// Whether enough tombstones have expired, and a round could remove them from whole segments.
+    fn has_expired(&self, surveyed: Survey, bound: Offset) -> bool {
+        let is_free = self.tombstones_held >= surveyed.from && surveyed.to <= bound;
+        is_free
+            && self.log.state.borrow().expiring.is_worth_it(surveyed, self.now, &self.config)
+            && self.extents.iter().any(|extent| extent.end == surveyed.to)
+    }
+
+    /// Notes a batch that is kept, if it waits for its horizon or for a replica.
+    fn on_kept(&mut self, bytes: &[u8]) {
+        let header = Header::peek(bytes).ok();
+        let Some((horizon, last)) =
+            header.and_then(|it| Some((it.delete_horizon()?, it.last_offset())))
+        else {
+            return;
+        };
+        let is_beyond = last >= self.done.cleaned;
+        if !is_beyond && (horizon > self.now || last >= self.tombstones_held) {
+            self.expiring.bytes += bytes.len() as u64;
+            self.expiring.horizon = self.expiring.horizon.max(horizon);
+        }
+    }
+
     async fn run(
         mut self,
         cleaner: &mut Cleaner,
         dirty: Survey,
         bound: Offset,
     ) -> Result<Compacted, CompactError> {
+        // A round that fails is not tried again for them.
+        self.log.state.borrow_mut().expiring = Expiring::NONE;
         let secret = [self.log.env.random(), self.log.env.random()];
         // There are no more keys than offsets.
         let needed = KeyMap::bytes_for(dirty.to.since(dirty.from));
@@ -341,6 +368,7 @@ impl<E: Env> Round<'_, E> {
             return Err(CompactError::Interrupted);
         }
         self.log.state.borrow_mut().cleaned = map.known_to();
+        self.log.state.borrow_mut().expiring = self.expiring;
         // If this checkpoint is lost, the next round begins where this one did.
         if let Err(error) = self.log.write_checkpoint_next().await {
             tracing::warn!(dir = %self.log.dir.display(), %error, "no checkpoint was written");
@@ -568,6 +596,7 @@ impl<E: Env> Round<'_, E> {
                     return Err(CompactError::NoSpace);
                 }
                 if !bytes.is_empty() {
+                    self.on_kept(bytes);
                     output.push(bytes).await.map_err(|error| self.log.why(error))?;
                 }
                 self.take_turn(scratch).await?;

@@ -38,6 +38,8 @@ pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
 const MARKER_PERCENT: u16 = 40;
 /// The same for other markers. It is above the coordinators' half, because a client can cause any number.
 const EMPTY_MARKER_PERCENT: u16 = 60;
+/// The same for a coordinator's decision. That is 35% of the reserve, and the metadata keeps its quarter.
+const DECISION_PERCENT: u16 = 70;
 
 /// Why batches were not put into their segment.
 pub(super) enum PutError {
@@ -56,7 +58,9 @@ impl<E: Env> State<E> {
     fn reserve_percent<'a>(&self, run: impl Iterator<Item = &'a Checked<'a>>) -> u8 {
         let mut share = EMPTY_MARKER_PERCENT;
         for batch in run {
-            if !batch.attributes().is_control() {
+            if self.ends_transaction {
+                share = DECISION_PERCENT;
+            } else if !batch.attributes().is_control() {
                 return self.config.reserve_percent;
             }
             if batch.producer().is_some_and(|it| self.producers.has_transaction(it.id)) {

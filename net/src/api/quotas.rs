@@ -12,6 +12,7 @@ use engine::time::Instant;
 
 use super::context::{RequestContext, Role};
 use crate::broker::usage::{Meter, Usage};
+use crate::wire::add_partitions_to_txn::AddPartitionsToTxnRequest;
 use crate::wire::api_versions::ApiVersionsRequest;
 use crate::wire::client_quotas::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use crate::wire::create_partitions::CreatePartitionsRequest;
@@ -112,6 +113,8 @@ impl RequestContext<'_> {
         }
         let (kind, refuses) = match self.api.key {
             ProduceRequest::KEY => (Some(Kind::Produce), false),
+            // Each partition gets a marker of 78 bytes, even if nothing is written to it. Kafka charges nothing.
+            AddPartitionsToTxnRequest::KEY => (Some(Kind::Produce), false),
             FetchRequest::KEY => (Some(Kind::Fetch), false),
             CreateTopicsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 6),
             DeleteTopicsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 5),

@@ -23,6 +23,8 @@ use crate::wire::ErrorCode;
 /// The bytes that any request may write without a charge, besides those that it [carries](Hosted::carries).
 /// Tombstones are never free: they stay on the disk, and count for nobody's share of the state.
 const FREE_BYTES: u64 = 2 << 10;
+/// Beyond so many records that an open transaction keeps from compaction, no byte is free.
+const UNSTABLE_RECORDS_MAX: u64 = 10_000;
 /// The charged bytes of one client on one shard, in a second.
 const BYTES_PER_SECOND_MAX: u64 = 4 << 20;
 /// A client may be so far ahead of that rate: 128 MiB.
@@ -91,11 +93,13 @@ pub(super) async fn charged<E: NetEnv, M: Hosted<E>, T>(
     response: impl Future<Output = T>,
 ) -> T {
     let mut response = pin!(response);
+    let is_compacted = machine.unstable_records() <= UNSTABLE_RECORDS_MAX;
+    let free = if is_compacted { FREE_BYTES + carried as u64 } else { 0 };
     let poll = poll_fn(|context| {
         let before = machine.written_bytes();
         let polled = response.as_mut().poll(context);
         let after = machine.written_bytes();
-        let beyond = (after.all - before.all).saturating_sub(FREE_BYTES + carried as u64);
+        let beyond = (after.all - before.all).saturating_sub(free);
         let bytes = beyond.max(after.tombstones - before.tombstones);
         if bytes > 0 && tenant != Tenant::BROKER {
             shard.state::<Debts>().charge(tenant, bytes, shard.env().now());

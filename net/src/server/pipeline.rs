@@ -276,7 +276,7 @@ impl<E: NetEnv> Connection<E> {
         }
     }
 
-    /// Waits until the client's earlier requests are paid off, and charges the `bytes` of a Produce.
+    /// Waits until the client's earlier requests are paid off, and charges the `bytes` to a produce quota.
     async fn throttle(
         &self,
         header: &RequestHeader<'_>,

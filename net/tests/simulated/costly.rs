@@ -15,6 +15,7 @@ use net::wire::delete_groups::DeleteGroupsRequest;
 use net::wire::delete_records::{self, DeleteRecordsRequest};
 use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use net::wire::describe_configs::RESOURCE_TOPIC;
+use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
@@ -307,14 +308,19 @@ fn groups_that_come_and_go_leave_nothing_on_the_disk() {
             commit(&name).await;
             on.call(&DeleteGroupsRequest { groups_names: vec![&*name].into() }, 2).await;
         }
-        for _ in 0..4 {
-            for _ in 0..200 {
-                commit(&"g".repeat(32_000)).await;
-            }
-            client.sleep(Duration::from_secs(330)).await;
+        // Only so many that the last tombstone is in a closed segment.
+        for _ in 0..40 {
+            commit(&"g".repeat(32_000)).await;
         }
-        let first = first_offset(&on, "__consumer_offsets").await;
-        assert!(first >= 100, "{first}");
+        for _ in 0..2 {
+            client.sleep(Duration::from_secs(400)).await;
+            find(&client, &on).await;
+        }
+        let answer = on.call(&DescribeLogDirsRequest::default(), 4).await;
+        let dir = answer.read::<DescribeLogDirsResponse<'_>>().results.first().expect("one");
+        let each = dir.topics.iter().filter_map(|topic| topic.partitions.first());
+        let bytes: i64 = each.map(|it| it.partition_size).sum();
+        assert!(bytes < 1_200_000, "{bytes}");
     });
 }
 

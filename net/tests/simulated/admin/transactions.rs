@@ -273,3 +273,36 @@ fn a_coordinator_with_old_metadata_confirms_nothing() {
         }
     });
 }
+
+#[test]
+fn a_full_disk_lets_an_open_transaction_end_and_no_other_begin() {
+    let broker = Broker::start(1, 1, &[("transaction.state.log.num.partitions", "1")]);
+    let by = broker.client(async |client| {
+        let on = client.connect().await;
+        let by = begin(&on).await;
+        assert_eq!(write(&on, by, "t").await, ErrorCode::None);
+        by
+    });
+    // The reserve is 32 parts, and coordinators leave 16.
+    broker.leave_free(15);
+    broker.client(async |client| {
+        let on = client.connect().await;
+        assert_eq!(end(&on, by, false).await, ErrorCode::None);
+        client.sleep(std::time::Duration::from_secs(1)).await;
+        assert_eq!(add(&on, by, &[0]).await, [ErrorCode::CoordinatorNotAvailable]);
+    });
+}
+
+#[test]
+fn a_produce_quota_pays_for_partitions_that_get_only_a_marker() {
+    Broker::start(1, 1, &[]).client(async |client| {
+        let on = client.connect().await;
+        let by = begin(&on).await;
+        crate::quotas::limit_bytes(&on).await;
+        let begun = client.now();
+        for _ in 0..11 {
+            add(&on, by, &[0; 2_500]).await;
+        }
+        assert_eq!(client.now().since(begun).as_secs(), 9);
+    });
+}
