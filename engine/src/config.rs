@@ -101,6 +101,9 @@ pub struct LogConfig {
     pub min_dirty_ppm: u32,
     /// How much of [`crate::env::Space::reserved_bytes`] the log leaves free, in percent.
     pub reserve_percent: u8,
+    /// Whether it stores a transaction coordinator. A follower then has room for all that [ends a
+    /// transaction](crate::log::Log::ending_transaction) at the leader.
+    pub holds_decisions: bool,
     /// [`EngineLimits::producers_max`].
     pub producers_max: usize,
     /// [`EngineLimits::producer_expiration_ms`].
@@ -505,6 +508,7 @@ pub fn effective(topic: &LogOverrides, broker: &LogOverrides, limits: &EngineLim
             (ratio * 1e6).round() as u32
         },
         reserve_percent: 0,
+        holds_decisions: false,
         producers_max: limits.producers_max,
         producer_expiration_ms: limits.producer_expiration_ms,
     }

@@ -233,7 +233,7 @@ pub(crate) struct State<E: Env> {
     pub tombstones_held: Offset,
     /// Keys below this offset may have replaced older records. Above `cleaned` after an unfinished round.
     pub rewritten_for: Offset,
-    /// What the latest round has kept for a later one. A restart forgets it.
+    /// The tombstones that the latest round has kept for a later one. A restart forgets them.
     pub expiring: Expiring,
     /// Number of truncations. Data read while it changed may be gone.
     pub truncations: u64,

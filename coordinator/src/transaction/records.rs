@@ -136,13 +136,9 @@ impl Stored for Record {
     }
 
     fn ends_transaction(&self) -> bool {
-        let Record::Transaction(_, Some(it)) = self else { return false };
-        match it.state {
-            State::Empty | State::Ongoing => false,
-            // A client can abort any number of empty transactions.
-            State::PrepareCommit | State::PrepareAbort => !it.partitions.is_empty(),
-            State::CompleteCommit | State::CompleteAbort => true,
-        }
+        // Not the completions: a client can abort any number of empty transactions, and markers do not wait for them.
+        let is_decision = |state| matches!(state, State::PrepareCommit | State::PrepareAbort);
+        matches!(self, Record::Transaction(_, Some(it)) if is_decision(it.state))
     }
 
     fn store(&self) -> (Option<Vec<u8>>, Option<Vec<u8>>) {

@@ -72,6 +72,8 @@ pub struct Filter {
     in_transaction: BTreeSet<ProducerId>,
     /// The newest leader epoch after 0 that the filter saw, and the offset of its first batch.
     epoch: Option<(LeaderEpoch, Offset)>,
+    /// No marker is removed, or gets a horizon.
+    keeps_markers: bool,
     /// For a mutant: tombstones are removed without waiting.
     hasty: bool,
     /// For a mutant: transactional records are overlooked.
@@ -101,6 +103,7 @@ impl Filter {
             producers,
             in_transaction,
             epoch: None,
+            keeps_markers: false,
             hasty: false,
             blind: false,
         }
@@ -109,6 +112,12 @@ impl Filter {
     /// Removes no tombstone and no marker `from` an offset on, because a replica may still need them.
     pub(crate) fn holding(self, from: Offset) -> Filter {
         Filter { held_from: from, ..self }
+    }
+
+    /// Leaves markers as they are. A round that cleans nothing new waits for no round of other replicas, and
+    /// those may still have a transaction's tombstones.
+    pub(crate) fn keeping_markers(self, keeps_markers: bool) -> Filter {
+        Filter { keeps_markers, ..self }
     }
 
     /// Goes on after segments that stay as they are. They may have the records of later tombstones and
@@ -147,7 +156,7 @@ impl Filter {
             true => Fate::Empty(empty_of(batch)),
             false => Fate::Gone,
         };
-        let ended = self.ends_nothing(batch, scratch)?;
+        let ended = self.ends_nothing(batch, scratch)? && !self.keeps_markers;
         if batch.record_count() == 0 {
             return Ok(if stays { Fate::Whole } else { Fate::Gone });
         }

@@ -84,7 +84,7 @@ impl Survey {
     }
 }
 
-/// The batches with tombstones or markers that a round has kept for a later one.
+/// The batches with tombstones that a round has kept for a later one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expiring {
     /// Their bytes.

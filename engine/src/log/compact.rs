@@ -299,9 +299,9 @@ impl<E: Env> Round<'_, E> {
             && self.extents.iter().any(|extent| extent.end == surveyed.to)
     }
 
-    /// Notes a batch that is kept, if it waits for its horizon or for a replica.
+    /// Notes a batch that is kept, if its tombstones wait for their horizon or for a replica.
     fn on_kept(&mut self, bytes: &[u8]) {
-        let header = Header::peek(bytes).ok();
+        let header = Header::peek(bytes).ok().filter(|it| !it.attributes().is_control());
         let Some((horizon, last)) =
             header.and_then(|it| Some((it.delete_horizon()?, it.last_offset())))
         else {
@@ -341,6 +341,7 @@ impl<E: Env> Round<'_, E> {
         let producers = self.producers(map.known_to(), &written, &aborts);
         let mut filter = Filter::new(&map, &aborts, self.now, retention, producers)
             .holding(self.tombstones_held)
+            .keeping_markers(dirty.dirty_bytes == 0)
             .hasty(hasty)
             .blind(self.log.shared.bounds.has(Mutant::RemoveMarkersEarly));
         let segment_bytes = self.config.segment_bytes.min(SEGMENT_BYTES_MAX);

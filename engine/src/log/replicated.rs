@@ -72,7 +72,9 @@ impl<E: Env> Log<E> {
             leader_epoch: batch.leader_epoch(),
         };
         let batches: Vec<_> = batches.iter().map(|batch| (batch, stamp(batch))).collect();
+        state.ends_transaction = state.config.holds_decisions;
         let put = self.0.put(state, &batches);
+        state.ends_transaction = false;
         let end = state.end;
         drop(guard);
         self.0.on_put(put)?;

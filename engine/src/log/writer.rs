@@ -38,8 +38,8 @@ pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
 const MARKER_PERCENT: u16 = 40;
 /// The same for other markers. It is above the coordinators' half, because a client can cause any number.
 const EMPTY_MARKER_PERCENT: u16 = 60;
-/// The same for a coordinator's decision. That is 35% of the reserve, and the metadata keeps its quarter.
-const DECISION_PERCENT: u16 = 70;
+/// The same for a coordinator's decision. That is 45% of the reserve, so its markers have room too.
+const DECISION_PERCENT: u16 = 90;
 
 /// Why batches were not put into their segment.
 pub(super) enum PutError {

@@ -435,3 +435,32 @@ fn markers_that_end_nothing_leave_room_for_transactions_and_coordinators() {
     })
     .expect("it runs");
 }
+
+#[test]
+fn a_follower_has_room_for_the_decisions_of_its_leader() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    node.disk().set_capacity(Some(8 << 20));
+    let env = node.env();
+    node.run(async {
+        let (shared, mut logs) = (Shared::new(Bounds::default()), Vec::new());
+        for (index, holds_decisions) in [(0, false), (1, true)] {
+            let config = LogConfig { reserve_percent: 50, holds_decisions, ..LogConfig::default() };
+            logs.push(open(&env, index, config, &shared).await);
+        }
+        env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        let space = node.disk().space();
+        let file = env.open(Path::new("/filler"), Open::Create).expect("it is new");
+        let filler = space.usable_bytes - space.reserved_bytes() * 49 / 100;
+        file.allocate(0, filler).await.expect("it fits");
+        let mut builder = BatchBuilder::new(1_000);
+        builder.push(&NewRecord::default()).expect("it has room");
+        let mut bytes = builder.build().expect("a batch");
+        // Leader epoch 0.
+        bytes[12..16].fill(0);
+        let batch = [check_trusted(&bytes).expect("it is whole")];
+        let taken = logs.iter().map(|log| log.append_replicated(&batch).is_ok());
+        assert_eq!(Vec::from_iter(taken), [false, true]);
+    })
+    .expect("it runs");
+}

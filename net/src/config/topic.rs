@@ -22,5 +22,10 @@ pub fn overrides(topic: &Topic) -> LogOverrides {
 pub fn effective(topic: &Topic, broker: &LogOverrides, limits: &EngineLimits) -> LogConfig {
     // Groups and transactions go on in one half of the reserve, and the metadata in the other.
     let reserve_percent = if coordinator::controller::is_internal(&topic.name) { 50 } else { 100 };
-    LogConfig { reserve_percent, ..config::effective(&overrides(topic), broker, limits) }
+    let holds_decisions = &*topic.name == "__transaction_state";
+    LogConfig {
+        reserve_percent,
+        holds_decisions,
+        ..config::effective(&overrides(topic), broker, limits)
+    }
 }

@@ -23,7 +23,7 @@ use crate::wire::ErrorCode;
 /// The bytes that any request may write without a charge, besides those that it [carries](Hosted::carries).
 /// Tombstones are never free: they stay on the disk, and count for nobody's share of the state.
 const FREE_BYTES: u64 = 2 << 10;
-/// Beyond so many records that an open transaction keeps from compaction, no byte is free.
+/// Beyond so many records that compaction cannot reach yet, no byte is free.
 const UNSTABLE_RECORDS_MAX: u64 = 10_000;
 /// The charged bytes of one client on one shard, in a second.
 const BYTES_PER_SECOND_MAX: u64 = 4 << 20;

@@ -199,7 +199,7 @@ fn replication_mutants_are_caught() {
     ];
     catch(Setup::default(), Mutant::Replication, &known);
     let deleting = Setup { deletions: true, ..Setup::default() };
-    catch(deleting, Mutant::Replication, &[(DeletesAlone, 98)]);
+    catch(deleting, Mutant::Replication, &[(DeletesAlone, 216)]);
 }
 
 #[test]

@@ -285,11 +285,17 @@ fn a_full_disk_lets_an_open_transaction_end_and_no_other_begin() {
     });
     // The reserve is 32 parts, and coordinators leave 16.
     broker.leave_free(15);
+    let topics = [describe_producers::RequestTopic { name: "t", partition_indexes: (&[0]).into() }];
     broker.client(async |client| {
         let on = client.connect().await;
         assert_eq!(end(&on, by, false).await, ErrorCode::None);
         client.sleep(std::time::Duration::from_secs(1)).await;
-        assert_eq!(add(&on, by, &[0]).await, [ErrorCode::CoordinatorNotAvailable]);
+        let answer = on.call(&DescribeProducersRequest { topics: (&topics).into() }, 0).await;
+        let response: DescribeProducersResponse<'_> = answer.read();
+        let partition = response.topics.first().and_then(|it| it.partitions.first()).expect("one");
+        let producer = partition.active_producers.first().expect("one");
+        assert_eq!(producer.current_txn_start_offset, -1, "its marker is written");
+        assert_eq!(add(&on, by, &[0]).await, [ErrorCode::ConcurrentTransactions]);
     });
 }
 
