@@ -40,9 +40,9 @@ mod writes;
 /// How long a client that looks for a coordinator waits for the topic's creation, in milliseconds.
 const CREATION_WAIT_MS: i32 = 5_000;
 
-/// How long compaction keeps the tombstones of an internal topic, in milliseconds. In Kafka's day, a client
-/// that joins and leaves under new names fills 300 GB. A machine loads far sooner than this, and
-/// compaction waits for replicas in any case.
+/// How long compaction keeps the tombstones of an internal topic, in milliseconds. Kafka keeps them for a day.
+/// A client that joins and leaves under new names writes 3.7 MB of them a second. A machine loads in far less
+/// than this time, and compaction waits for replicas in any case.
 const TOMBSTONES_KEPT_MS: i64 = 600_000;
 
 /// A kind of machine that lives on the partitions of an internal topic.

@@ -6,7 +6,8 @@
 //! that are left when the process ends are never given out.
 //!
 //! Unlike Kafka's, an id has random bits. Otherwise a client could write under the ids that come next,
-//! and the first batches of their producers would be acknowledged as duplicates.
+//! and the first batches of their producers would be acknowledged as duplicates. A client can still find
+//! an id that is in use by trying.
 //!
 //! A transactional id gets its producer from its transaction coordinator
 //! ([`crate::hosted::transactions`]).
@@ -69,7 +70,7 @@ impl ProducerIds {
 
 /// Adds 20 random bits above the 32 of an id from a block. No two ids become the same, and each one
 /// fits a number of JavaScript. Ids after the first four billion stay as they are.
-fn unguessable(id: ProducerId, random: u64) -> ProducerId {
+fn with_random_bits(id: ProducerId, random: u64) -> ProducerId {
     match id.0 >> 32 {
         0 => ProducerId(1 << 52 | (random >> 44 << 32) as i64 | id.0),
         _ => id,
@@ -79,7 +80,7 @@ fn unguessable(id: ProducerId, random: u64) -> ProducerId {
 /// An unused id; `None` if the controller gives none now.
 async fn next_id<E: NetEnv>(shard: &Shard<E>) -> Option<ProducerId> {
     let ids = shard.state::<ProducerIds>();
-    let take = || ids.take().map(|id| unguessable(id, shard.env().random()));
+    let take = || ids.take().map(|id| with_random_bits(id, shard.env().random()));
     for _ in 0..BLOCKS_AWAITED_MAX {
         if let Some(id) = take() {
             return Some(id);
