@@ -33,6 +33,7 @@ pub mod log_dirs;
 pub mod metadata;
 pub mod offsets;
 pub mod produce;
+pub mod producer_owners;
 pub mod producers;
 pub mod quorum;
 pub mod quotas;

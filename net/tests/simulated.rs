@@ -22,6 +22,8 @@ mod frames;
 mod late;
 #[path = "simulated/long_batches.rs"]
 mod long_batches;
+#[path = "simulated/owners.rs"]
+mod owners;
 #[path = "simulated/quotas.rs"]
 mod quotas;
 #[path = "simulated/replicas.rs"]

@@ -24,6 +24,8 @@ pub struct Settings {
     pub super_users: Vec<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub allow_if_no_acl: bool,
+    /// `producer.id.ownership.enable`.
+    pub producer_owners: bool,
     /// `audit.log.file`; `None`: the audit trail goes to the log.
     pub audit_file: Option<PathBuf>,
     /// `connection.failed.authentication.delay.ms` (KIP-306).
@@ -48,6 +50,7 @@ impl Default for Settings {
             authorizer: false,
             super_users: Vec::new(),
             allow_if_no_acl: false,
+            producer_owners: true,
             audit_file: None,
             failed_authentication_delay: Duration::from_millis(100),
             token_secret: None,

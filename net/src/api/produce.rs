@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::image::Image;
+use coordinator::transaction::request::Producer;
 use engine::batch::Header;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use engine::time::Instant;
@@ -29,6 +30,7 @@ use replication::{Acks, Ticket};
 use super::admin;
 use super::context::RequestContext;
 use super::leaders::Leaders;
+use super::producer_owners::check_taken_over;
 use super::refusals::Refusals;
 use crate::broker::append::{self, Appended, Appending, Failure, Outcome, Part, ProduceCall, done};
 use crate::broker::calls::Awaited;
@@ -76,22 +78,28 @@ struct Topic {
 /// One shard's part of a request: where its outcomes belong, and what to append.
 type Share = (Vec<(usize, usize)>, Vec<Part>);
 
+/// The error and the message for all partitions of a topic.
+type Denial = (ErrorCode, &'static str);
+
+fn headers<'r>(topic: &RequestTopic<'r>) -> impl Iterator<Item = &'r Header> {
+    topic.partitions.iter().filter_map(|part| Header::peek(part.records?.bytes()).ok())
+}
+
 /// For each topic of the request, the error if the client may not write to it. Empty without an
 /// authorizer.
 fn authorize(
     context: RequestContext<'_>,
     image: &Image,
     request: &ProduceRequest<'_>,
-) -> Vec<Option<ErrorCode>> {
+) -> Vec<Option<Denial>> {
     if !context.has_authorizer() {
         return Vec::new();
     }
     let write = |resource| context.authorize(Operation::Write, resource).err();
-    let is_transactional = request.topics.iter().any(|topic| {
-        let mut headers =
-            topic.partitions.iter().filter_map(|part| Header::peek(part.records?.bytes()).ok());
-        headers.any(|header| header.attributes().is_transactional())
-    });
+    let is_transactional = request
+        .topics
+        .iter()
+        .any(|topic| headers(&topic).any(|header| header.attributes().is_transactional()));
     let transaction = match request.transactional_id {
         _ if !is_transactional => None,
         Some(id) => write(Resource::TransactionalId(id)),
@@ -105,7 +113,45 @@ fn authorize(
             None => write(Resource::Topic(asked.name)),
         })
     });
-    each.collect()
+    each.map(|code| Some((code?, DENIED))).collect()
+}
+
+/// Also denies the topics that have a batch of another principal's producer.
+async fn authorize_producers<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    request: &ProduceRequest<'_>,
+    denied: &mut [Option<Denial>],
+) {
+    // A request has one producer, so each check runs once.
+    let (mut own, mut taken_over) = (None, None);
+    for (topic, denial) in request.topics.iter().zip(denied).filter(|(_, it)| it.is_none()) {
+        for header in headers(&topic) {
+            let Some(by) = header.producer().filter(|it| Some(it.id) != own) else { continue };
+            if !context.is_foreign(by.id) {
+                own = Some(by.id);
+                continue;
+            }
+            let name = request.transactional_id.filter(|_| header.attributes().is_transactional());
+            let found = topic_of(&shard.image(), topic.name, topic.topic_id).cloned();
+            let checked = match (name, taken_over, found) {
+                (None, ..) => context.authorize(Operation::ClusterAction, Resource::Cluster),
+                (_, Some((id, checked)), _) if id == by.id => checked,
+                (_, Some(_), _) => Err(ErrorCode::InvalidProducerIdMapping),
+                (_, None, None) => Err(ErrorCode::UnknownTopicOrPartition),
+                (Some(name), None, Some(found)) => {
+                    let who = (name, Producer { id: by.id, epoch: by.epoch });
+                    let checked = Box::pin(check_taken_over(shard, context, who, &found)).await;
+                    taken_over = Some((by.id, checked));
+                    checked
+                }
+            };
+            if let Err(code) = checked {
+                *denial = Some((verification::code_for(code, context.version), FOREIGN));
+                break;
+            }
+        }
+    }
 }
 
 /// The partitions of these topics that this shard owns and has not opened yet.
@@ -137,7 +183,10 @@ pub async fn start<E: NetEnv>(
     request: &ProduceRequest<'_>,
 ) -> Produce<E> {
     let RequestContext { version, correlation_id, .. } = context;
-    let denied = authorize(context, &shard.image(), request);
+    let mut denied = authorize(context, &shard.image(), request);
+    if !denied.is_empty() {
+        authorize_producers(shard, context, request, &mut denied).await;
+    }
     let allowed = || {
         let each = request.topics.iter().enumerate();
         each.filter(|(at, _)| denied.get(*at).is_none_or(Option::is_none)).map(|(_, topic)| topic)
@@ -168,8 +217,7 @@ pub async fn start<E: NetEnv>(
         bytes: frame.len(),
         calls: Vec::new(),
     };
-    let refused =
-        |topic: usize| denied.get(topic).copied().flatten().map(|code| (code, DENIED)).or(refused);
+    let refused = |topic: usize| denied.get(topic).copied().flatten().or(refused);
     let mut shares = BTreeMap::new();
     produce.resolve(shard, frame, request, (refused, &verified), &mut shares);
     let own = shares.remove(&shard.0.index);
@@ -202,6 +250,8 @@ pub async fn start<E: NetEnv>(
 const NAMED_MAX: usize = 70_000;
 
 const UNVERIFIED: &str = "the partition could not be added to the transaction";
+const FOREIGN: &str =
+    "the producer id was given to another principal (producer.id.ownership.enable)";
 const DENIED: &str = "the client may not write to this topic, or not with this transactional id";
 
 /// The partitions that a request names more than once.
@@ -245,7 +295,7 @@ impl<E: NetEnv> Produce<E> {
         shard: &Shard<E>,
         frame: &Frame,
         request: &ProduceRequest<'_>,
-        (refused, verified): (impl Fn(usize) -> Option<(ErrorCode, &'static str)>, &Verified),
+        (refused, verified): (impl Fn(usize) -> Option<Denial>, &Verified),
         shares: &mut BTreeMap<usize, Share>,
     ) {
         let image = shard.image();

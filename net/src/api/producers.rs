@@ -5,9 +5,7 @@
 //! new producer costs a message to the controller only once in a thousand times. Ids of a block
 //! that are left when the process ends are never given out.
 //!
-//! Unlike Kafka's, an id has random bits. Otherwise a client could write under the ids that come next,
-//! and the first batches of their producers would be acknowledged as duplicates. A client can still find
-//! an id that is in use by trying.
+//! Unlike Kafka's, an id names its owner or has random bits ([`super::producer_owners`]).
 //!
 //! A transactional id gets its producer from its transaction coordinator
 //! ([`crate::hosted::transactions`]).
@@ -68,19 +66,10 @@ impl ProducerIds {
     }
 }
 
-/// Adds 20 random bits above the 32 of an id from a block. No two ids become the same, and each one
-/// fits a number of JavaScript. Ids after the first four billion stay as they are.
-fn with_random_bits(id: ProducerId, random: u64) -> ProducerId {
-    match id.0 >> 32 {
-        0 => ProducerId(1 << 52 | (random >> 44 << 32) as i64 | id.0),
-        _ => id,
-    }
-}
-
 /// An unused id; `None` if the controller gives none now.
-async fn next_id<E: NetEnv>(shard: &Shard<E>) -> Option<ProducerId> {
+async fn next_id<E: NetEnv>(shard: &Shard<E>, context: RequestContext<'_>) -> Option<ProducerId> {
     let ids = shard.state::<ProducerIds>();
-    let take = || ids.take().map(|id| with_random_bits(id, shard.env().random()));
+    let take = || ids.take().map(|id| context.producer_id(id, shard.env().random()));
     for _ in 0..BLOCKS_AWAITED_MAX {
         if let Some(id) = take() {
             return Some(id);
@@ -125,11 +114,12 @@ async fn allocate<E: NetEnv>(shard: &Shard<E>) -> Option<ProducerIdBlock> {
 /// Calls a state machine that may need an unused producer id. If so, calls it again with one.
 pub(super) async fn with_new_id<E: NetEnv, T>(
     shard: &Shard<E>,
+    context: RequestContext<'_>,
     ask: impl AsyncFn(Option<ProducerId>) -> Result<Result<T, Fault>, ErrorCode>,
 ) -> Result<Result<T, Fault>, ErrorCode> {
     match ask(None).await? {
         Err(Fault::NeedsProducerId) => {
-            let id = next_id(shard).await.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+            let id = next_id(shard, context).await.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
             ask(Some(id)).await
         }
         answered => Ok(answered),
@@ -153,7 +143,7 @@ async fn transactional<E: NetEnv>(
         expected: (expected.id.0 >= 0).then_some(expected),
         new_id,
     };
-    let given = with_new_id(shard, async |new_id| {
+    let given = with_new_id(shard, context, async |new_id| {
         let ask = transaction::request::Request::InitProducerId(init(new_id));
         match hosted::ask::<E, Transactions>(shard, context.tenant(), id, ask).await? {
             transaction::request::Reply::InitProducerId(given) => Ok(given),
@@ -185,7 +175,7 @@ pub async fn init_producer_id<E: NetEnv>(
         _ if (id == -1) != (epoch == -1) => Err(ErrorCode::InvalidRequest),
         (_, Some(id)) => transactional(shard, id, &request, context).await,
         // Kafka returns this error while it waits for a block; clients retry.
-        (_, None) => match next_id(shard).await {
+        (_, None) => match next_id(shard, context).await {
             Some(id) => Ok(Producer { id, epoch: ProducerEpoch(0) }),
             None => Err(ErrorCode::CoordinatorLoadInProgress),
         },

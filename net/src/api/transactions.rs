@@ -286,7 +286,7 @@ pub async fn end<E: NetEnv>(
         bumps: context.version >= BUMPING_VERSION_MIN,
         new_id,
     };
-    let ended = producers::with_new_id(shard, async |new_id| {
+    let ended = producers::with_new_id(shard, context, async |new_id| {
         context.authorize(Operation::Write, Resource::TransactionalId(id))?;
         match ask::<E, Transactions>(shard, context.tenant(), id, Request::EndTxn(end(new_id)))
             .await?

@@ -10,11 +10,12 @@ use engine::ids::LeaderEpoch;
 use super::context::RequestContext;
 use super::group_offsets::{Named, check_partition, codes};
 use super::groups::ENTRIES_MAX;
+use super::producer_owners::check_taken_over;
 use super::transactions::{authorize_offsets, producer};
 use crate::broker::errors::of_group;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::hosted::groups::{InTransaction, commit_in_transaction};
+use crate::hosted::groups::{InTransaction, commit_in_transaction, unconfirmed};
 use crate::wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
@@ -79,10 +80,17 @@ pub async fn commit<E: NetEnv>(
         producer: producer(request.producer_id, request.producer_epoch),
         bumps: context.version >= ADDING_VERSION_MIN,
     };
-    let answered = match commit.topics.is_empty() {
-        true => Ok(Vec::new()),
-        false if commit.group.is_empty() => Err(ErrorCode::InvalidGroupId),
-        false => match commit_in_transaction(shard, by, commit).await {
+    let owned = match known.iter().flatten().next() {
+        Some(topic) if context.is_foreign(by.producer.id) => {
+            check_taken_over(shard, context, (request.transactional_id, by.producer), topic).await
+        }
+        _ => Ok(()),
+    };
+    let answered = match owned {
+        _ if commit.topics.is_empty() => Ok(Vec::new()),
+        _ if commit.group.is_empty() => Err(ErrorCode::InvalidGroupId),
+        Err(code) => Err(unconfirmed(code)),
+        Ok(()) => match commit_in_transaction(shard, by, commit).await {
             Ok(Reply::OffsetsCommitted(outcomes)) => outcomes.map_err(of_group),
             Ok(_) => unreachable!("a reply is of its request's kind"),
             Err(code) => Err(code),

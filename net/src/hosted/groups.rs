@@ -196,7 +196,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
 
 /// The error for a member when the transaction coordinator does not confirm. After
 /// COORDINATOR_LOAD_IN_PROGRESS the member retries on this broker, which is its group coordinator.
-fn unconfirmed(code: ErrorCode) -> ErrorCode {
+pub(crate) fn unconfirmed(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::ConcurrentTransactions
         | ErrorCode::CoordinatorNotAvailable

@@ -128,7 +128,7 @@ pub(crate) async fn confirm_patiently<E: NetEnv>(
 /// The error code for the producer (Kafka's `ReplicaManager.handleProduceAppend` and
 /// `AddPartitionsToTxnManager`). Clients retry NOT_ENOUGH_REPLICAS without looking for another
 /// leader.
-fn code_for(code: ErrorCode, version: i16) -> ErrorCode {
+pub(crate) fn code_for(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable

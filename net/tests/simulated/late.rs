@@ -32,7 +32,7 @@ fn secure(session_ms: &str) -> Broker {
     secure_with(2, &[("connections.max.reauth.ms", session_ms)])
 }
 
-fn secure_with(shards: usize, more: &[(&'static str, &str)]) -> Broker {
+pub fn secure_with(shards: usize, more: &[(&'static str, &str)]) -> Broker {
     let shared = identities::settings();
     let mut settings = Vec::from_iter(shared.iter().map(|(name, value)| (*name, value.as_str())));
     settings.push(("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"));
@@ -40,7 +40,7 @@ fn secure_with(shards: usize, more: &[(&'static str, &str)]) -> Broker {
     Broker::start(1, shards, &settings)
 }
 
-async fn log_in(client: &Client, user: &str) -> Connection {
+pub async fn log_in(client: &Client, user: &str) -> Connection {
     let (on, token) = (client.connect().await, format!("\0{user}\0{}", identities::password(user)));
     on.call(&SaslHandshakeRequest { mechanism: "PLAIN" }, 1).await;
     on.call(&SaslAuthenticateRequest { auth_bytes: token.as_bytes() }, 2).await;

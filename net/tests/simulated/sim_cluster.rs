@@ -232,7 +232,11 @@ fn runtime_mutants_are_caught() {
 fn authorizer_mutants_are_caught() {
     use intruder::Mutant::*;
     let setup = Setup { identities: true, ..Setup::default() };
-    for how in catch(setup, Mutant::Authorizer, &[(AllowsAfterRestart, 3), (ControllerAllows, 3)]) {
+    for how in catch(
+        setup,
+        Mutant::Authorizer,
+        &[(AllowsAfterRestart, 3), (ControllerAllows, 3), (AnyProducerId, 3)],
+    ) {
         assert!(how.starts_with("IntruderIsDenied"), "{how}");
     }
 }

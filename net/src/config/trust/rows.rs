@@ -35,6 +35,14 @@ pub static OF_NODE: &[Setting] = &[
         "Whether a resource without any ACL is open to every principal.",
         Apply::Flag(|config, on| config.security.allow_if_no_acl = on),
     ),
+    row(
+        "producer.id.ownership.enable",
+        Values::Flag,
+        "true",
+        "",
+        "Whether the authorizer refuses batches with the producer id of another principal.",
+        Apply::Flag(|config, on| config.security.producer_owners = on),
+    ),
     filled(
         "audit.log.file",
         "File for denied requests and administrative changes; empty: they go to the log.",

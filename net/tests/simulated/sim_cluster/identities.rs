@@ -51,6 +51,8 @@ const ACLS: &[(&str, Operation, &[Pattern])] = &[
     ("admin", Create, &[CLUSTER]),
     ("sure", Write, &[SAFE]),
     ("plain", Write, &[PLAIN]),
+    ("forger", Read, &[SAFE]),
+    ("forger", Write, &[SAFE]),
     ("reader", Read, &[SAFE, PLAIN]),
     ("old", Read, &[SAFE, PLAIN, group("old")]),
     ("new", Read, &[SAFE, PLAIN, group("new")]),

@@ -1,18 +1,19 @@
 //! A client without ACLs. All through the faults it tries to write, read and delete on every listener
 //! of every broker, and to read the metadata log of every controller. It logs in as itself, not at all,
-//! or with a guessed password of the super user.
+//! or with a guessed password of the super user. As a user who may write, it forges the batches of other producers.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::batch::{BatchBuilder, NewRecord};
+use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
 use engine::env::sim::Node;
-use engine::ids::{BrokerId, Offset};
+use engine::ids::{BrokerId, Offset, ProducerEpoch, ProducerId};
 use engine::wait::Watch;
 use net::cluster::controller_client::Controllers;
 use net::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
 use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use net::wire::describe_producers::{self, DescribeProducersRequest, DescribeProducersResponse};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 use net::wire::produce::{self, ProduceRequest, ProduceResponse};
 use net::wire::{ErrorCode, Records};
@@ -31,13 +32,18 @@ pub enum Mutant {
     AllowsAfterRestart,
     /// Controllers run without an authorizer.
     ControllerAllows,
+    /// Every writer may use every producer id, as in Kafka.
+    AnyProducerId,
 }
 
 impl Mutant {
-    pub fn affects(self, machine: &Machine) -> bool {
+    pub fn apply(self, machine: &Machine, settings: &mut security::Settings) {
         match self {
-            Mutant::AllowsAfterRestart => machine.role == Role::Broker && machine.lives.get() > 1,
-            Mutant::ControllerAllows => machine.role == Role::Coordinator,
+            Mutant::AllowsAfterRestart => {
+                settings.authorizer = machine.role != Role::Broker || machine.lives.get() <= 1
+            }
+            Mutant::ControllerAllows => settings.authorizer = machine.role != Role::Coordinator,
+            Mutant::AnyProducerId => settings.producer_owners = false,
         }
     }
 }
@@ -73,6 +79,7 @@ async fn attack(client: Client, node: BrokerId, denied: Rc<Cell<u64>>, finish: W
     while finish.value() == 0 {
         let tried = match client.broker.port() {
             CONTROL_PORT => attack_controller(&client, node).await,
+            CLIENT_PORT if client.random.chance(1, 4) => forge(&client).await,
             _ => attack_broker(&client).await.map(|()| denied.set(denied.get() + 1)),
         };
         match tried {
@@ -119,7 +126,7 @@ async fn attack_broker(client: &Client) -> Come {
     };
     let topic = TOPICS[client.random.below(2) as usize].name;
     let (api, error) = match client.random.below(4) {
-        0 => ("Produce", write(&line, topic).await?),
+        0 => ("Produce", write(&line, topic, BatchBuilder::new(1 << 10)).await?),
         1 => ("Fetch", read(&line, topic).await?),
         2 => ("DeleteRecords", delete_records(&line, topic).await?),
         _ => ("DeleteTopics", delete_topic(&line, topic).await?),
@@ -130,9 +137,28 @@ async fn attack_broker(client: &Client) -> Come {
     Ok(())
 }
 
+/// Takes the next sequence of each producer that a partition knows.
+async fn forge(client: &Client) -> Come {
+    let (line, name) =
+        (Client { user: Some("forger"), ..client.clone() }.try_connect().await?, TOPICS[0].name);
+    let topics = vec![describe_producers::RequestTopic { name, partition_indexes: vec![0].into() }];
+    let answer = line.call(&DescribeProducersRequest { topics: topics.into() }, 0).await?;
+    let response: DescribeProducersResponse<'_> = answer.read()?;
+    let known = response.topics.first().and_then(|topic| topic.partitions.first());
+    for one in known.iter().flat_map(|it| it.active_producers.iter()) {
+        let (id, epoch) = (ProducerId(one.producer_id), ProducerEpoch(one.producer_epoch as i16));
+        let next =
+            Producer { id, epoch, base_sequence: Sequence::from_wire(one.last_sequence + 1) };
+        let error = write(&line, name, BatchBuilder::new(1 << 10).producer(next)).await?;
+        if error != Some(ErrorCode::ClusterAuthorizationFailed) {
+            return admitted(client, &format!("answers {error:?} to a forged batch of {id}"));
+        }
+    }
+    Ok(())
+}
+
 /// The record has no tag, so readers notice if it is written in spite of a denial.
-async fn write(line: &Line, name: &str) -> Come<Option<ErrorCode>> {
-    let mut builder = BatchBuilder::new(1 << 10);
+async fn write(line: &Line, name: &str, mut builder: BatchBuilder) -> Come<Option<ErrorCode>> {
     builder.push(&NewRecord::default()).expect("it has room");
     let bytes = builder.build().expect("uncompressed");
     let partitions = [produce::RequestPartition { index: 0, records: Some(Records::Here(&bytes)) }];

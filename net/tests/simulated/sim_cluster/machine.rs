@@ -245,7 +245,7 @@ impl Machine {
     fn mutate(&self, options: &mut Options, mutant: Mutant) {
         let broker = &mut options.broker;
         match mutant {
-            Mutant::Authorizer(mutant) => broker.security.authorizer = !mutant.affects(self),
+            Mutant::Authorizer(mutant) => mutant.apply(self, &mut broker.security),
             Mutant::Groups(mutant) => broker.groups.mutant = Some(mutant),
             Mutant::Consumers(mutant) => broker.groups.consumer.mutant = Some(mutant),
             Mutant::Runtime(mutant) => broker.groups.runtime_mutant = Some(mutant),

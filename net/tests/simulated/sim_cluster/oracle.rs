@@ -69,6 +69,7 @@ pub enum Invariant {
     /// end.
     NoHangingTransaction,
     /// A client without ACLs is denied every write, read and deletion, by every node at any time.
+    /// So is a write under the producer id of another user.
     IntruderIsDenied,
 }
 

@@ -1,0 +1,135 @@
+//! Keeps a client from writing under the producer id of another principal.
+//!
+//! Every reader sees producer ids. In Kafka, a client that may write to a topic can use one to take its producer's next
+//! sequence, so that the real batch is acknowledged as a duplicate and lost. It can also fence that producer, or
+//! write into its transaction.
+//!
+//! With an authorizer, an id carries a tag of the principal that it was given to. So every leader knows the owner
+//! without any state. The tag needs no secret, because a client chooses neither its principal nor the other's id.
+//! It fits another principal for one id in a million.
+//!
+//! ```text
+//! bit 62: set · bits 42 to 61: the tag · bits 0 to 41: the number from the controller's block
+//! ```
+//!
+//! A transactional id keeps its producer id when another principal takes it over. Its coordinator confirms that.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use coordinator::cluster::Topic;
+use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::transaction::request::Producer;
+use engine::ids::ProducerId;
+
+use super::context::RequestContext;
+use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
+use crate::env::NetEnv;
+use crate::hosted::transactions::{Confirm, confirm};
+use crate::wire::ErrorCode;
+
+const TAGGED: i64 = 1 << 62;
+const NUMBER: i64 = (1 << 42) - 1;
+
+/// Most confirmations that a shard remembers. Then it forgets all, and asks again.
+const CONFIRMED_MAX: usize = 10_000;
+
+/// The id for a principal. Logs and clients keep ids, so the hash must never change: FNV-1a, with the finalizer of MurmurHash3.
+fn tagged(number: i64, principal: &str) -> ProducerId {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = principal.bytes().fold(0xcbf2_9ce4_8422_2325, step) ^ number.cast_unsigned();
+    let hash = (hash ^ hash >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
+    let hash = (hash ^ hash >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
+    ProducerId(TAGGED | (hash >> 2).cast_signed() & !NUMBER | number)
+}
+
+impl RequestContext<'_> {
+    fn has_producer_owners(&self) -> bool {
+        self.has_authorizer() && self.policy.settings.producer_owners
+    }
+
+    /// The client's id for a number from a block. No two numbers become the same id.
+    ///
+    /// An id without an owner gets 20 random bits, and fits a number of JavaScript. So no client can write under the
+    /// ids that come next.
+    pub(super) fn producer_id(&self, ProducerId(number): ProducerId, random: u64) -> ProducerId {
+        match number {
+            ..=NUMBER if self.has_producer_owners() => tagged(number, &self.principal.name),
+            ..=0xffff_ffff => ProducerId(1 << 52 | (random >> 44 << 32).cast_signed() | number),
+            _ => ProducerId(number),
+        }
+    }
+
+    /// Whether the id was given to another principal. A client with a broker's rights may use any.
+    pub(super) fn is_foreign(&self, id: ProducerId) -> bool {
+        id.0 >= TAGGED
+            && self.has_producer_owners()
+            && id != tagged(id.0 & NUMBER, &self.principal.name)
+            && !self.may(Operation::ClusterAction, Resource::Cluster)
+    }
+}
+
+/// The foreign ids that clients have taken over with a transactional id.
+#[derive(Default)]
+struct Confirmed(RefCell<BTreeSet<(Tenant, ProducerId)>>);
+
+impl Confirmed {
+    fn insert(&self, key: (Tenant, ProducerId)) {
+        let mut all = self.0.borrow_mut();
+        if all.len() >= CONFIRMED_MAX {
+            all.clear();
+        }
+        all.insert(key);
+    }
+}
+
+/// Checks that a foreign producer is that of `transactional_id`, which the client must have the right to use.
+/// A coordinator answers only by partition, so the question names one of `topic`. It changes nothing.
+///
+/// # Errors
+/// The coordinator's. INVALID_PRODUCER_ID_MAPPING: the producer is another's.
+pub(super) async fn check_taken_over<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    (transactional_id, producer): (&str, Producer),
+    topic: &Topic,
+) -> Result<(), ErrorCode> {
+    let (confirmed, key) = (shard.state::<Confirmed>(), (context.tenant(), producer.id));
+    if !confirmed.0.borrow().contains(&key) {
+        let ask = Confirm {
+            tenant: context.tenant(),
+            transactional_id: transactional_id.to_owned(),
+            producer,
+            partitions: vec![(topic.name.to_string(), topic.id, vec![0])],
+            adds: false,
+            coordinator_epoch_min: 0,
+        };
+        confirm(shard, ask).await?;
+        confirmed.insert(key);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_never_change_and_seldom_fit_another_principal() {
+        assert_eq!(tagged(7, "User:alice"), ProducerId(0x517a_8000_0000_0007));
+        assert_eq!(tagged(NUMBER, "User:alice").0 & NUMBER, NUMBER);
+        let fits = (0..1 << 22).filter(|&it| tagged(it, "User:app1") == tagged(it, "User:app2"));
+        assert!(fits.count() < 16, "4 are expected");
+    }
+
+    #[test]
+    fn confirmations_have_a_limit() {
+        let confirmed = Confirmed::default();
+        let counts = (0..=CONFIRMED_MAX as i64).map(|id| {
+            confirmed.insert((Tenant::BROKER, ProducerId(id)));
+            confirmed.0.borrow().len()
+        });
+        assert_eq!(counts.max(), Some(CONFIRMED_MAX));
+    }
+}
