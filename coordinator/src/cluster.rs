@@ -13,6 +13,7 @@ use engine::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, Top
 use crate::records::Record;
 use access::{Access, AccessChange};
 use map::SharedMap;
+use usage::{Amounts, Measure, Owner, Part, Usage};
 
 pub mod access;
 pub mod acl;
@@ -21,6 +22,7 @@ pub mod features;
 pub mod map;
 mod partition;
 pub mod quota;
+pub mod usage;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Incarnation};
 pub(crate) use partition::min_isr;
@@ -145,9 +147,7 @@ pub struct Cluster {
     /// dynamic settings of brokers ([`broker_settings`]).
     groups: SharedMap<Arc<str>, Arc<Overrides>>,
     access: Arc<Access>,
-    partitions: usize,
-    /// The sum of all [`settings_bytes`].
-    settings_bytes: usize,
+    usage: Usage,
     /// Every record that created, grew or deleted a topic is below this offset.
     topics_changed: Offset,
     last_broker_epoch: BrokerEpoch,
@@ -163,7 +163,7 @@ impl PartialEq for Cluster {
             && self.deleted.iter().eq(other.deleted.iter())
             && self.groups.iter().eq(other.groups.iter())
             && self.access.changes().eq(other.access.changes())
-            && self.settings_bytes == other.settings_bytes
+            && self.usage == other.usage
             && self.last_broker_epoch == other.last_broker_epoch
             && self.next_producer_id == other.next_producer_id
     }
@@ -242,7 +242,7 @@ impl Cluster {
 
     /// How many partitions, of all topics.
     pub fn partition_count(&self) -> usize {
-        self.partitions
+        self.usage.of(None, Measure::Partitions)
     }
 
     /// The existing topic, if any, whose name becomes the same as `name` when each `.` is
@@ -293,7 +293,26 @@ impl Cluster {
 
     /// The bytes of the settings of all topics, groups and brokers.
     pub fn settings_bytes(&self) -> usize {
-        self.settings_bytes
+        self.usage.of(None, Measure::SettingsBytes)
+    }
+
+    /// How much of its limits is used, and by whom.
+    pub fn usage(&self) -> &Usage {
+        &self.usage
+    }
+
+    /// The size of a part; empty if it does not exist.
+    pub(crate) fn size_of(&self, part: &Part) -> Amounts {
+        let size = match part {
+            Part::Topic(id) => self.by_id.get(id).map(|it| usage::of_topic(&it.partitions)),
+            Part::TopicSettings(id) => {
+                self.by_id.get(id).map(|it| usage::of_settings("", &it.overrides))
+            }
+            Part::GroupSettings(name) => {
+                self.groups.get(name).map(|it| usage::of_settings(name, it))
+            }
+        };
+        size.unwrap_or_default()
     }
 
     /// Its ACLs, SCRAM credentials, delegation tokens and quotas.
@@ -344,6 +363,40 @@ impl Cluster {
     /// Applies the record at metadata offset `at`. Panics if it contradicts the state: Ringbolt
     /// never writes such a record.
     pub fn apply(&mut self, at: Offset, record: &Record) {
+        let sized = |part| (self.size_of(&part), part);
+        let parts = Vec::from_iter(self.resized_by(record).into_iter().map(sized));
+        self.change(at, record);
+        for (before, part) in parts {
+            self.usage.resize(&part, &before, &self.size_of(&part));
+        }
+    }
+
+    /// The parts whose size a record may change.
+    fn resized_by(&self, record: &Record) -> Vec<Part> {
+        let moves = |topic, (index, after): &(PartitionIndex, Partition)| {
+            let before = self.topic_by_id(topic).and_then(|it| it.partition(*index));
+            before.is_some_and(|before| before.replicas != after.replicas)
+        };
+        match record {
+            Record::TopicCreated(it) => vec![Part::Topic(it.id), Part::TopicSettings(it.id)],
+            Record::TopicDeleted { topic } => {
+                vec![Part::Topic(*topic), Part::TopicSettings(*topic)]
+            }
+            Record::PartitionsAdded { topic, .. } => vec![Part::Topic(*topic)],
+            Record::PartitionsChanged { topic, partitions }
+                if partitions.iter().any(|one| moves(*topic, one)) =>
+            {
+                vec![Part::Topic(*topic)]
+            }
+            Record::TopicOverridesChanged { topic, .. } => vec![Part::TopicSettings(*topic)],
+            Record::GroupOverridesChanged { group, .. } => {
+                vec![Part::GroupSettings(group.as_str().into())]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn change(&mut self, at: Offset, record: &Record) {
         if let Record::TopicCreated(_)
         | Record::PartitionsAdded { .. }
         | Record::TopicDeleted { .. } = record
@@ -381,15 +434,12 @@ impl Cluster {
                 self.change_partitions(*topic, partitions);
             }
             Record::TopicOverridesChanged { topic, changes } => {
-                let mut bytes = self.settings_bytes;
-                self.change_topic(*topic, |topic| {
-                    bytes -= settings_bytes("", &topic.overrides);
-                    topic.change_overrides(changes);
-                    bytes += settings_bytes("", &topic.overrides);
-                });
-                self.settings_bytes = bytes;
+                self.change_topic(*topic, |topic| topic.change_overrides(changes));
             }
             Record::GroupOverridesChanged { group, changes } => self.change_group(group, changes),
+            Record::OwnerChanged { part, owner } => {
+                self.usage.pass(part, &self.size_of(part), *owner)
+            }
             Record::AccessChanged(change) => Arc::make_mut(&mut self.access).apply(change),
             Record::TopicDeleted { topic } => self.delete_topic(*topic),
             Record::TopicPurged { topic, broker } => self.purge_topic(*topic, *broker),
@@ -460,7 +510,6 @@ impl Cluster {
             assert_eq!(first.0 as usize, expected, "partitions of {} skip", topic.name);
             topic.partitions.extend(added.iter().cloned());
         });
-        self.partitions += added.len();
     }
 
     fn change_partitions(&mut self, topic: TopicId, changed: &[(PartitionIndex, Partition)]) {
@@ -487,8 +536,6 @@ impl Cluster {
         if let Some(unified) = unify(&name) {
             self.unified.insert(unified.into(), name);
         }
-        self.partitions += topic.partitions.len();
-        self.settings_bytes += settings_bytes("", &topic.overrides);
     }
 
     fn change_topic(&mut self, id: TopicId, change: impl FnOnce(&mut Topic)) {
@@ -502,9 +549,7 @@ impl Cluster {
 
     fn change_group(&mut self, group: &str, changes: &[(String, Option<String>)]) {
         let mut overrides = self.group_overrides(group).cloned().unwrap_or_default();
-        self.settings_bytes -= settings_bytes(group, &overrides);
         change_overrides(&mut overrides, changes);
-        self.settings_bytes += settings_bytes(group, &overrides);
         match overrides.is_empty() {
             true => self.groups.remove(group),
             false => self.groups.insert(group.into(), Arc::new(overrides)),
@@ -517,8 +562,6 @@ impl Cluster {
         if let Some(unified) = unify(&topic.name) {
             self.unified.remove(unified.as_str());
         }
-        self.partitions -= topic.partitions.len();
-        self.settings_bytes -= settings_bytes("", &topic.overrides);
         let mut holders: Vec<BrokerId> =
             topic.partitions.iter().flat_map(|p| p.replicas.iter().copied()).collect();
         holders.sort_unstable();
@@ -543,7 +586,6 @@ impl Cluster {
     /// Rebuilds one from the parts that a snapshot as of `offset` holds.
     pub(crate) fn restore(parts: Parts, offset: Offset) -> Cluster {
         let mut cluster = Cluster {
-            topics_changed: offset,
             id: parts.id,
             brokers: Arc::new(parts.brokers.into_iter().map(|b| (b.id, Arc::new(b))).collect()),
             features: Arc::new(parts.features),
@@ -552,14 +594,19 @@ impl Cluster {
             ..Cluster::default()
         };
         for topic in parts.topics {
-            cluster.insert_topic(&Arc::new(topic));
+            cluster.apply(Offset::ZERO, &Record::TopicCreated(Arc::new(topic)));
         }
+        cluster.topics_changed = offset;
         for (id, topic) in parts.deleted {
             cluster.deleted.insert(id, Arc::new(topic));
         }
         for (name, overrides) in parts.groups {
-            cluster.settings_bytes += settings_bytes(&name, &overrides);
-            cluster.groups.insert(name.into(), Arc::new(overrides));
+            let (size, name) = (usage::of_settings(&name, &overrides), Arc::<str>::from(name));
+            cluster.groups.insert(name.clone(), Arc::new(overrides));
+            cluster.usage.resize(&Part::GroupSettings(name), &Amounts::new(), &size);
+        }
+        for (part, owner) in parts.owners {
+            cluster.apply(offset, &Record::OwnerChanged { part, owner });
         }
         let access = Arc::make_mut(&mut cluster.access);
         parts.access.iter().for_each(|change| access.apply(change));
@@ -576,6 +623,7 @@ pub(crate) struct Parts {
     pub deleted: Vec<(TopicId, DeletedTopic)>,
     pub groups: Vec<(String, Overrides)>,
     pub access: Vec<AccessChange>,
+    pub owners: Vec<(Part, Owner)>,
     pub last_broker_epoch: BrokerEpoch,
     pub next_producer_id: ProducerId,
 }

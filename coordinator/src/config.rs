@@ -79,6 +79,13 @@ pub struct Config {
     pub mutant: Option<Mutant>,
 }
 
+impl Config {
+    /// Most bytes of the settings of groups. Groups need not exist to have some, so they leave half to topics.
+    pub(crate) fn group_bytes_max(&self) -> usize {
+        self.settings_bytes_max / 2
+    }
+}
+
 impl Default for Config {
     fn default() -> Config {
         Config {

@@ -45,6 +45,7 @@ mod reassignments;
 mod refusal;
 mod request;
 mod rules;
+mod shares;
 mod topics;
 pub(crate) mod wire;
 
@@ -78,7 +79,8 @@ impl Machine for Controller {
         out: &mut Outcome<Self>,
     ) {
         soft.begin(seen);
-        let records = &mut out.records;
+        let mut of_client = shares::Share::new(seen, request.by());
+        let (records, share) = (&mut out.records, &mut of_client);
         let reply = match request {
             Request::RegisterBroker(registration) => {
                 Reply::Registered(brokers::register(seen, soft, registration, records))
@@ -109,21 +111,21 @@ impl Machine for Controller {
             Request::UpdateFeatures { updates, validate_only } => {
                 Reply::UpdatedFeatures(features::update(seen, updates, validate_only, records))
             }
-            Request::CreateTopics { topics, validate_only } => {
-                Reply::CreatedTopics(topics::create(seen, topics, validate_only, records))
+            Request::CreateTopics { topics, validate_only, .. } => {
+                Reply::CreatedTopics(topics::create(seen, topics, validate_only, share, records))
             }
             Request::DeleteTopics { topics } => {
                 Reply::DeletedTopics(topics::delete(seen, topics, records))
             }
-            Request::CreatePartitions { topics, validate_only } => {
-                Reply::CreatedPartitions(topics::widen(seen, topics, validate_only, records))
+            Request::CreatePartitions { topics, validate_only, .. } => {
+                Reply::CreatedPartitions(topics::widen(seen, topics, validate_only, share, records))
             }
-            Request::AlterConfigs { topics, validate_only } => {
-                Reply::AlteredConfigs(configs::alter(seen, topics, validate_only, records))
+            Request::AlterConfigs { topics, validate_only, .. } => {
+                Reply::AlteredConfigs(configs::alter(seen, topics, validate_only, share, records))
             }
-            Request::AlterGroupConfigs { groups, validate_only } => {
-                Reply::AlteredConfigs(configs::alter_groups(seen, groups, validate_only, records))
-            }
+            Request::AlterGroupConfigs { groups, validate_only, .. } => Reply::AlteredConfigs(
+                configs::alter_groups(seen, groups, validate_only, share, records),
+            ),
             Request::AlterAccess { edits, validate_only } => {
                 soft.plan_token_sweep(seen);
                 Reply::AlteredAccess(access::alter(seen, edits, validate_only, records))
@@ -136,6 +138,7 @@ impl Machine for Controller {
                 Reply::PurgedTopics
             }
         };
+        of_client.record(records);
         if !out.records.is_empty() {
             soft.plan_rebalance(seen);
         }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use engine::ids::{BrokerEpoch, BrokerId, PartitionIndex, ProducerId, TopicId};
 
 use crate::cluster::access::AccessChange;
+use crate::cluster::usage::{Owner, Part};
 use crate::cluster::{Broker, BrokerChange, ClusterId, Partition, Topic};
 use crate::machine::Stored;
 
@@ -91,6 +92,13 @@ pub enum Record {
         group: String,
         /// Names with their new values; `None`: the broker's again.
         changes: Vec<(String, Option<String>)>,
+    },
+    /// Existing metadata counts for this client from now on.
+    OwnerChanged {
+        /// The metadata.
+        part: Part,
+        /// The client.
+        owner: Owner,
     },
     /// An ACL, a SCRAM user, a delegation token or a quota changed.
     AccessChanged(AccessChange),

@@ -211,7 +211,8 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
         assignments: Vec::new(),
         overrides: overrides.map(|(name, value)| (name.to_owned(), value)).collect(),
     };
-    let request = controller::Request::CreateTopics { topics: vec![new], validate_only: false };
+    let request =
+        controller::Request::CreateTopics { topics: vec![new], validate_only: false, by: None };
     match deadline::decide(shard, request, CREATION_WAIT_MS).await {
         Ok(controller::Reply::CreatedTopics(created)) => {
             for refusal in created.into_iter().filter_map(|(_, created)| created.err()) {

@@ -58,12 +58,12 @@ const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Featur
 }
 
 /// The features of this release, by name. Levels are Kafka 4.x's: `metadata.version` 7 is 3.3-IV3,
-/// the oldest that has features at all, 25 is 4.0-IV3 and 28 is 4.2-IV0. Eligible leader replicas
+/// the oldest that has features at all, 25 is 4.0-IV3 and 29 is 4.2-IV1. Eligible leader replicas
 /// are tracked at every level; their feature only reports that to clients.
 pub const FEATURES: &[Feature] = &[
     feature("eligible.leader.replicas.version", 0, 1, 1),
     feature(GROUP_VERSION, 0, 1, 1),
-    feature(METADATA_VERSION, 7, 28, 28),
+    feature(METADATA_VERSION, 7, 29, 29),
     feature(TRANSACTION_VERSION, 0, 2, 2),
 ];
 
@@ -76,7 +76,7 @@ pub const SILENT: &[(&str, FeatureRange)] = &[
 
 /// Levels of `metadata.version` with records that the previous level cannot read. A cluster cannot
 /// be downgraded below them.
-pub const NO_WAY_BACK: &[i16] = &[GROUP_SETTINGS, ACCESS, NEWER_SETTINGS];
+pub const NO_WAY_BACK: &[i16] = &[GROUP_SETTINGS, ACCESS, NEWER_SETTINGS, OWNERS];
 
 /// The `metadata.version` from which on groups may have settings of their own.
 pub const GROUP_SETTINGS: i16 = 26;
@@ -92,6 +92,9 @@ pub const ACCESS: i16 = 27;
 /// The `metadata.version` from which on the topic settings of Kafka 4.4 may be stored. An older broker
 /// ignores them: under an empty `cleanup.policy` it would delete records by their age.
 pub const NEWER_SETTINGS: i16 = 28;
+
+/// The `metadata.version` from which on topics and settings have [owners](super::usage).
+pub const OWNERS: i16 = 29;
 
 /// The feature with this name.
 pub fn feature_named(name: &str) -> Option<&'static Feature> {

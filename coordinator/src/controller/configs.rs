@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 use engine::config::{ConfigError, Kind, setting, setting_of_broker};
 
 use super::changes::Changes;
+use super::shares::Share;
 use super::topics::{distinct, unknown_topic};
 use super::{
     Change, ConfigChange, Controller, Edit, Refusal, Rules, Why, check_topic_name, features,
 };
 use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS};
+use crate::cluster::usage::{Measure, Part, of_settings};
 use crate::cluster::{
     NO_GROUP, Overrides, Topic, broker_settings, change_overrides, settings_bytes,
 };
@@ -41,16 +43,14 @@ pub(super) struct SettingsRoom {
 
 impl SettingsRoom {
     pub fn of_topics(seen: Observed<'_, Controller>) -> SettingsRoom {
-        SettingsRoom::up_to(seen, seen.config.settings_bytes_max)
-    }
-
-    /// Groups need not exist to have settings. So they leave the upper half to topics.
-    fn of_groups(seen: Observed<'_, Controller>) -> SettingsRoom {
-        SettingsRoom::up_to(seen, seen.config.settings_bytes_max / 2)
-    }
-
-    fn up_to(seen: Observed<'_, Controller>, max: usize) -> SettingsRoom {
+        let max = seen.config.settings_bytes_max;
         SettingsRoom { left: max.saturating_sub(seen.hard.settings_bytes()), max, checked: 0 }
+    }
+
+    fn of_groups(seen: Observed<'_, Controller>) -> SettingsRoom {
+        let (all, max) = (SettingsRoom::of_topics(seen), seen.config.group_bytes_max());
+        let left = max.saturating_sub(seen.hard.usage().of(None, Measure::GroupBytes));
+        if left < all.left { SettingsRoom { left, max, ..all } } else { all }
     }
 
     /// Takes the time for checking these values.
@@ -106,13 +106,14 @@ pub(super) fn alter(
     seen: Observed<'_, Controller>,
     changes: Vec<ConfigChange>,
     validate_only: bool,
+    share: &mut Share<'_>,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
     let mut bytes = SettingsRoom::of_topics(seen);
     each(changes, |change| {
         let stored = seen.hard.topic(&change.name).into_iter().flat_map(|it| it.overrides.values());
         bytes.check(stored.chain(change.change.values()))?;
-        let record = alter_topic(seen, change, &mut bytes)?;
+        let record = alter_topic(seen, change, &mut bytes, share)?;
         if !validate_only && let Some(record) = record {
             follow(seen, &record, records);
         }
@@ -124,6 +125,7 @@ pub(super) fn alter_groups(
     seen: Observed<'_, Controller>,
     changes: Vec<ConfigChange>,
     validate_only: bool,
+    share: &mut Share<'_>,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
     let (most, there) = (seen.config.configured_groups_max, seen.hard.configured_group_count());
@@ -131,7 +133,7 @@ pub(super) fn alter_groups(
     each(changes, |change| {
         let stored = seen.hard.group_overrides(&change.name).into_iter().flat_map(|it| it.values());
         bytes.check(stored.chain(change.change.values()))?;
-        let record = alter_group(seen, change, &mut room, &mut bytes)?;
+        let record = alter_group(seen, change, &mut room, &mut bytes, share)?;
         if !validate_only && let Some(record) = record {
             follow_brokers(seen, &record, records);
             records.push(record);
@@ -221,6 +223,7 @@ fn alter_topic(
     seen: Observed<'_, Controller>,
     change: ConfigChange,
     bytes: &mut SettingsRoom,
+    share: &mut Share<'_>,
 ) -> Result<Option<Record>, Refusal> {
     if change.name.is_empty() {
         let message = "Default topic resources are not allowed.";
@@ -238,6 +241,7 @@ fn alter_topic(
     }
     let topic = topic.ok_or_else(unknown_topic)?.id;
     bytes.take("", &before, &after)?;
+    share.take([(Part::TopicSettings(topic), of_settings("", &after))])?;
     let changes = difference(&before, &after);
     Ok(changes.map(|changes| Record::TopicOverridesChanged { topic, changes }))
 }
@@ -252,6 +256,7 @@ fn alter_group(
     change: ConfigChange,
     room: &mut usize,
     bytes: &mut SettingsRoom,
+    share: &mut Share<'_>,
 ) -> Result<Option<Record>, Refusal> {
     let group = change.name;
     if group.is_empty() {
@@ -286,13 +291,14 @@ fn alter_group(
             Refusal::new(Why::LimitReached, message)
         })?;
     }
+    let Some(changes) = difference(&before, &after) else { return Ok(None) };
+    features::require(seen, "Settings of groups and brokers", GROUP_SETTINGS)?;
     // An operator can always drain or throttle a broker that has registered.
     let mut brokers = seen.hard.brokers().map(|broker| Some(broker.id)).chain([None]);
     if is_group || !brokers.any(|id| broker_settings(id) == group) {
         bytes.take(&group, &before, &after)?;
+        share.take([(Part::GroupSettings(group.as_str().into()), of_settings(&group, &after))])?;
     }
-    let Some(changes) = difference(&before, &after) else { return Ok(None) };
-    features::require(seen, "Settings of groups and brokers", GROUP_SETTINGS)?;
     Ok(Some(Record::GroupOverridesChanged { group, changes }))
 }
 

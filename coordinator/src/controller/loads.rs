@@ -8,32 +8,27 @@ use std::collections::BTreeMap;
 use engine::ids::BrokerId;
 
 use super::{Controller, Refusal, Why};
+use crate::cluster::usage::{Measure, load_of};
 use crate::config::BATCH_BYTES_MAX;
 use crate::machine::Observed;
 
 /// Most bytes of the records about all partitions of one broker. That is 112,000 partitions with one
 /// replica, or 95,000 with three.
-const LOAD_BYTES_MAX: usize = BATCH_BYTES_MAX as usize - (1 << 20);
+pub(super) const LOAD_BYTES_MAX: usize = BATCH_BYTES_MAX as usize - (1 << 20);
 /// The same for a broker that gets no new replica. A move away from it lengthens its records for a while.
 const MOVING_BYTES_MAX: usize = BATCH_BYTES_MAX as usize - (64 << 10);
 /// New internal topics may exceed [`LOAD_BYTES_MAX`] by so much: 1,500 partitions with three replicas.
 pub(super) const INTERNAL_BYTES: usize = 256 << 10;
 
-/// Most bytes of the record about one partition, even if it is the only one of its topic.
-fn bytes_of(replicas: usize) -> usize {
-    128 + 12 * replicas
-}
-
-/// The load of each broker, with the replicas that one request has added so far.
+/// The load that one request has added to each broker so far.
 pub(super) struct Loads<'a> {
     seen: Observed<'a, Controller>,
-    /// Counted when it is first needed.
-    bytes: Option<BTreeMap<BrokerId, usize>>,
+    bytes: BTreeMap<BrokerId, usize>,
 }
 
 impl<'a> Loads<'a> {
     pub fn new(seen: Observed<'a, Controller>) -> Loads<'a> {
-        Loads { seen, bytes: None }
+        Loads { seen, bytes: BTreeMap::new() }
     }
 
     /// Admits all of these partitions or none. Each has its replicas before and after the request.
@@ -50,18 +45,9 @@ impl<'a> Loads<'a> {
         partitions: impl Iterator<Item = (&'r [BrokerId], &'r [BrokerId])>,
         extra: usize,
     ) -> Result<(), Refusal> {
-        let Observed { hard, config, .. } = self.seen;
-        let most = hard.partition_count() + config.request_partitions_max;
-        if most * bytes_of(hard.broker_count()) <= LOAD_BYTES_MAX {
-            return Ok(());
-        }
-        let loads = self.bytes.get_or_insert_with(|| {
-            let all = hard.topics().flat_map(|topic| &topic.partitions);
-            let all = growth(all.map(|partition| (&[][..], &*partition.replicas)));
-            all.into_iter().map(|(broker, (bytes, _))| (broker, bytes)).collect()
-        });
+        let (usage, loads) = (self.seen.hard.usage(), &mut self.bytes);
         let added = growth(partitions);
-        let load = |broker| loads.get(broker).copied().unwrap_or(0);
+        let load = |id: &BrokerId| usage.of(None, Measure::Load(*id)) + loads.get(id).unwrap_or(&0);
         if let Some((broker, _)) =
             added.iter().find(|(id, (more, max))| load(id) + more > max + extra)
         {
@@ -80,10 +66,10 @@ fn growth<'r>(
     let mut added = BTreeMap::new();
     for (before, after) in partitions {
         for broker in after {
-            let had = if before.contains(broker) { bytes_of(before.len()) } else { 0 };
-            if bytes_of(after.len()) > had {
+            let had = if before.contains(broker) { load_of(before.len()) } else { 0 };
+            if load_of(after.len()) > had {
                 let (bytes, max) = added.entry(*broker).or_insert((0, MOVING_BYTES_MAX));
-                *bytes += bytes_of(after.len()) - had;
+                *bytes += load_of(after.len()) - had;
                 *max = if had == 0 { LOAD_BYTES_MAX } else { *max };
             }
         }

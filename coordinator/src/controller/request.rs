@@ -11,6 +11,7 @@ use engine::time::Timestamp;
 
 use super::{AccessEdit, Edited, Refusal};
 use crate::cluster::features::FeatureRange;
+use crate::cluster::usage::Owner;
 use crate::cluster::{
     ClusterId, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Topic,
 };
@@ -26,6 +27,8 @@ pub enum Request {
         topics: Vec<NewTopic>,
         /// Only say what would happen.
         validate_only: bool,
+        /// See [`Request::by`].
+        by: Option<Owner>,
     },
     /// Delete topics.
     DeleteTopics {
@@ -38,6 +41,8 @@ pub enum Request {
         topics: Vec<MorePartitions>,
         /// Only say what would happen.
         validate_only: bool,
+        /// See [`Request::by`].
+        by: Option<Owner>,
     },
     /// Change overrides of topics.
     AlterConfigs {
@@ -45,6 +50,8 @@ pub enum Request {
         topics: Vec<ConfigChange>,
         /// Only say what would happen.
         validate_only: bool,
+        /// See [`Request::by`].
+        by: Option<Owner>,
     },
     /// Change the settings that groups have of their own.
     AlterGroupConfigs {
@@ -52,6 +59,8 @@ pub enum Request {
         groups: Vec<ConfigChange>,
         /// Only say what would happen.
         validate_only: bool,
+        /// See [`Request::by`].
+        by: Option<Owner>,
     },
     /// Change ACLs, SCRAM credentials, delegation tokens or quotas.
     AlterAccess {
@@ -132,6 +141,19 @@ pub enum Request {
         /// The topics.
         topics: Vec<TopicId>,
     },
+}
+
+impl Request {
+    /// The client whose share of the limits on metadata the request takes. `None`: an operator or a broker, which may use all.
+    pub fn by(&self) -> Option<Owner> {
+        match self {
+            Request::CreateTopics { by, .. }
+            | Request::CreatePartitions { by, .. }
+            | Request::AlterConfigs { by, .. }
+            | Request::AlterGroupConfigs { by, .. } => *by,
+            _ => None,
+        }
+    }
 }
 
 /// The result of each proposed ISR: the partition's new state, or the refusal.

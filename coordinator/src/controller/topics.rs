@@ -8,10 +8,12 @@ use engine::ids::{BrokerId, PartitionIndex, TopicId};
 
 use super::loads::{INTERNAL_BYTES, Loads};
 use super::random::Random;
+use super::shares::Share;
 use super::{
     Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, TopicRef, Why,
     check_topic_name, configs, is_internal, placement,
 };
+use crate::cluster::usage::{self, Part};
 use crate::cluster::{Cluster, Overrides, Partition, Topic, unify};
 use crate::machine::Observed;
 use crate::records::Record;
@@ -106,6 +108,7 @@ pub(super) fn create(
     seen: Observed<'_, Controller>,
     topics: Vec<NewTopic>,
     validate_only: bool,
+    share: &mut Share<'_>,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<CreatedTopic, Refusal>)> {
     let mut random = Random::new(seen.at.random);
@@ -116,7 +119,7 @@ pub(super) fn create(
             if duplicate {
                 return (name, Err(duplicate_name()));
             }
-            let created = create_one(&mut taking, topic, &mut random).map(|topic| {
+            let created = create_one(&mut taking, share, topic, &mut random).map(|topic| {
                 if !validate_only {
                     records.push(Record::TopicCreated(topic.clone()));
                 }
@@ -129,6 +132,7 @@ pub(super) fn create(
 
 fn create_one(
     taking: &mut Taking<'_>,
+    share: &mut Share<'_>,
     new: NewTopic,
     random: &mut Random,
 ) -> Result<Arc<Topic>, Refusal> {
@@ -163,15 +167,17 @@ fn create_one(
         taking.settings.take("", &Overrides::new(), &overrides)?;
     }
     taking.take(1, &placed)?;
+    let id = new_topic_id(seen.hard, random);
+    if !taking.is_internal {
+        share.take([
+            (Part::Topic(id), usage::of_topic(&placed)),
+            (Part::TopicSettings(id), usage::of_settings("", &overrides)),
+        ])?;
+    }
     if let Some(unified) = unified {
         taking.unified.insert(unified, new.name.clone());
     }
-    Ok(Arc::new(Topic {
-        id: new_topic_id(seen.hard, random),
-        name: new.name.into(),
-        partitions: placed,
-        overrides,
-    }))
+    Ok(Arc::new(Topic { id, name: new.name.into(), partitions: placed, overrides }))
 }
 
 /// An id that no topic has or had in this cluster's memory.
@@ -302,6 +308,7 @@ pub(super) fn widen(
     seen: Observed<'_, Controller>,
     topics: Vec<MorePartitions>,
     validate_only: bool,
+    share: &mut Share<'_>,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
     let mut random = Random::new(seen.at.random);
@@ -312,7 +319,7 @@ pub(super) fn widen(
             if duplicate {
                 return (name, Err(duplicate_name()));
             }
-            let widened = widen_one(&mut taking, &topic, &mut random).map(|record| {
+            let widened = widen_one(&mut taking, share, &topic, &mut random).map(|record| {
                 if !validate_only {
                     records.push(record);
                 }
@@ -324,6 +331,7 @@ pub(super) fn widen(
 
 fn widen_one(
     taking: &mut Taking<'_>,
+    share: &mut Share<'_>,
     wanted: &MorePartitions,
     random: &mut Random,
 ) -> Result<Record, Refusal> {
@@ -376,6 +384,8 @@ fn widen_one(
         }
     };
     taking.take(0, &placed)?;
+    share
+        .take([(Part::Topic(topic.id), usage::of_topic(topic.partitions.iter().chain(&placed)))])?;
     Ok(Record::PartitionsAdded { topic: topic.id, first: index_of(present), partitions: placed })
 }
 

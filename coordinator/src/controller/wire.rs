@@ -17,6 +17,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use super::{BrokerHeartbeatReply, Heartbeat, Registered, Registration, Reply, Request};
 use crate::cluster::Incarnation;
+use crate::cluster::usage::Owner;
 use crate::quorum::SealError;
 use crate::quorum::layout::{after_seal, seal, unseal};
 use plain::Plain;
@@ -30,6 +31,9 @@ const REPLY_MAGIC: &[u8; 4] = b"RBcr";
 const LATER_MAGIC: &[u8; 4] = b"RBcl";
 /// The layout that is written, and the only one so far.
 const VERSION: u32 = 1;
+
+/// The version of the later fields that holds only [`Request::by`].
+const BY_VERSION: u32 = 2;
 
 /// Fields added after the first layout. Written only if one is set.
 #[derive(Archive, Serialize, Deserialize, PartialEq, Eq, Default)]
@@ -54,15 +58,20 @@ impl Later {
         }
     }
 
-    /// Decodes the fields that follow the sealed `bytes`. An unknown version is ignored.
     fn behind(bytes: &[u8]) -> Result<Later, SealError> {
-        match after_seal(bytes) {
-            [] => Ok(Later::default()),
-            rest => match unseal(LATER_MAGIC, VERSION, rest) {
-                Err(SealError::Unknown(_)) => Ok(Later::default()),
-                later => later,
-            },
-        }
+        later_fields(bytes, |rest| unseal(LATER_MAGIC, VERSION, rest))
+            .map(Option::unwrap_or_default)
+    }
+}
+
+/// Decodes the fields that follow the sealed `bytes`. An unknown version is ignored.
+fn later_fields<T>(
+    bytes: &[u8],
+    decode: impl Fn(&[u8]) -> Result<T, SealError>,
+) -> Result<Option<T>, SealError> {
+    match Some(after_seal(bytes)).filter(|rest| !rest.is_empty()).map(decode) {
+        Some(Err(SealError::Unknown(_))) => Ok(None),
+        later => later.transpose(),
     }
 }
 
@@ -81,7 +90,10 @@ impl Request {
             Request::Heartbeat(Heartbeat { clock, .. }) => Later::of_clock(*clock),
             _ => Later::default(),
         };
-        later.append_to(&mut bytes);
+        match self.by() {
+            Some(Owner(by)) => bytes.extend_from_slice(&seal(LATER_MAGIC, BY_VERSION, &by)),
+            None => later.append_to(&mut bytes),
+        }
         bytes
     }
 
@@ -100,6 +112,12 @@ impl Request {
                     later.previous.map(|runs| runs.into_iter().map(run).collect());
             }
             Request::Heartbeat(heartbeat) => heartbeat.clock = later.clock(),
+            Request::CreateTopics { by, .. }
+            | Request::CreatePartitions { by, .. }
+            | Request::AlterConfigs { by, .. }
+            | Request::AlterGroupConfigs { by, .. } => {
+                *by = later_fields(bytes, |rest| unseal(LATER_MAGIC, BY_VERSION, rest))?.map(Owner)
+            }
             _ => {}
         }
         Ok(request)

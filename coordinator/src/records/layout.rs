@@ -19,6 +19,7 @@ use super::layout_v2::{
     BrokerChangedV1, BrokerRegisteredV2, BrokerUnregisteredV1, BrokerV2, FeatureChangedV1,
     PartitionV2, PartitionsAddedV2, PartitionsChangedV1, TopicCreatedV2, TopicV2,
 };
+use crate::cluster::usage::{Owner, Part};
 use crate::cluster::{
     Broker, ClusterId, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Replicas,
     Topic,
@@ -77,6 +78,7 @@ kinds! {
     12 1 PartitionsChangedV1 since 7;
     13 1 GroupOverridesChangedV1 since 26;
     14 1 AccessChangeV1 since 27;
+    15 1 OwnerChangedV1 since 29;
 }
 
 /// A struct that stands in the log under a type and a version.
@@ -135,6 +137,43 @@ pub(super) struct ProducerIdsAllocatedV1 {
     broker: i32,
     epoch: i64,
     next: i64,
+}
+
+/// An owner and its part, in records and snapshots.
+#[derive(Archive, Serialize, Deserialize)]
+pub(super) enum OwnerChangedV1 {
+    Topic(i64, [u8; 16]),
+    TopicSettings(i64, [u8; 16]),
+    GroupSettings(i64, String),
+}
+
+impl From<(&Part, &Owner)> for OwnerChangedV1 {
+    fn from((part, &Owner(owner)): (&Part, &Owner)) -> Self {
+        match part {
+            Part::Topic(id) => Self::Topic(owner, *id.bytes()),
+            Part::TopicSettings(id) => Self::TopicSettings(owner, *id.bytes()),
+            Part::GroupSettings(name) => Self::GroupSettings(owner, name.to_string()),
+        }
+    }
+}
+
+impl OwnerChangedV1 {
+    pub(super) fn split(self) -> (Part, Owner) {
+        match self {
+            Self::Topic(by, id) => (Part::Topic(TopicId::from_bytes(id)), Owner(by)),
+            Self::TopicSettings(by, id) => {
+                (Part::TopicSettings(TopicId::from_bytes(id)), Owner(by))
+            }
+            Self::GroupSettings(by, name) => (Part::GroupSettings(name.into()), Owner(by)),
+        }
+    }
+}
+
+impl From<OwnerChangedV1> for Record {
+    fn from(layout: OwnerChangedV1) -> Record {
+        let (part, owner) = layout.split();
+        Record::OwnerChanged { part, owner }
+    }
 }
 
 /// A broker, in records and snapshots.
@@ -202,6 +241,7 @@ pub(super) fn archive(record: &Record) -> (u8, u16, AlignedVec) {
         Record::GroupOverridesChanged { group, changes } => {
             written(&GroupOverridesChangedV1 { group: group.clone(), changes: changes.clone() })
         }
+        Record::OwnerChanged { part, owner } => written(&OwnerChangedV1::from((part, owner))),
         Record::AccessChanged(change) => written(&change.plain()),
         Record::TopicDeleted { topic } => written(&TopicDeletedV1 { topic: *topic.bytes() }),
         Record::TopicPurged { topic, broker } => {

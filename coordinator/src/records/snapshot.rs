@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use engine::ids::{BrokerEpoch, BrokerId, Offset, ProducerId, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::layout::{self, BrokerV1, TopicV1};
+use super::layout::{self, BrokerV1, OwnerChangedV1, TopicV1};
 use super::layout_access::AccessChangeV1;
 use super::layout_v2::{BrokerV2, TopicV2};
 use crate::cluster::features::{GROUP_SETTINGS, METADATA_VERSION};
@@ -26,7 +26,7 @@ use crate::controller::wire::plain::Plain;
 
 const MAGIC: &[u8; 8] = b"ringmeta";
 /// The newest layout; all up to it are read. A layout is written only when every node can read it.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 const HEADER_BYTES: usize = 32;
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -61,6 +61,12 @@ struct SnapshotV3 {
 struct SnapshotV4 {
     rest: SnapshotV3,
     access: Vec<AccessChangeV1>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+struct SnapshotV5 {
+    rest: SnapshotV4,
+    owners: Vec<OwnerChangedV1>,
 }
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -108,11 +114,16 @@ pub fn encode(cluster: &Cluster, offset: Offset) -> Vec<u8> {
     let groups: Vec<_> = groups;
     // An earlier release wrote settings of groups before the cluster had switched them on.
     let known = cluster.feature(METADATA_VERSION) >= GROUP_SETTINGS || !groups.is_empty();
-    // There is none before the cluster has switched it on.
+    // There are none of these before the cluster has switched them on.
     let access: Vec<_> = cluster.access().changes().map(|change| change.plain()).collect();
+    let owners = Vec::from_iter(cluster.usage().owners().map(OwnerChangedV1::from));
     let (version, archive) = match known {
+        _ if !owners.is_empty() => {
+            let rest = SnapshotV4 { rest: SnapshotV3 { rest, groups }, access };
+            (VERSION, layout::write(&SnapshotV5 { rest, owners }))
+        }
         _ if !access.is_empty() => {
-            (VERSION, layout::write(&SnapshotV4 { rest: SnapshotV3 { rest, groups }, access }))
+            (4, layout::write(&SnapshotV4 { rest: SnapshotV3 { rest, groups }, access }))
         }
         true => (3, layout::write(&SnapshotV3 { rest, groups })),
         false => (2, layout::write(&rest)),
@@ -155,10 +166,17 @@ pub fn decode(bytes: &[u8]) -> Result<(Cluster, Offset), SnapshotError> {
         1 => layout::read::<SnapshotV1>(archive).map(Parts::from),
         2 => layout::read::<SnapshotV2>(archive).map(Parts::from),
         3 => layout::read::<SnapshotV3>(archive).map(Parts::from),
-        _ => layout::read::<SnapshotV4>(archive)
-            .and_then(|all| Ok(Parts { access: Plain::of(all.access)?, ..all.rest.into() })),
+        4 => layout::read(archive).and_then(with_access),
+        _ => layout::read(archive).and_then(|SnapshotV5 { rest, owners }| {
+            let owners = owners.into_iter().map(OwnerChangedV1::split).collect();
+            Ok(Parts { owners, ..with_access(rest)? })
+        }),
     };
     Ok((Cluster::restore(parts.map_err(SnapshotError::Corrupt)?, offset), offset))
+}
+
+fn with_access(all: SnapshotV4) -> Result<Parts, String> {
+    Ok(Parts { access: Plain::of(all.access)?, ..all.rest.into() })
 }
 
 fn deleted(topics: Vec<DeletedV1>) -> Vec<(TopicId, DeletedTopic)> {
@@ -179,6 +197,7 @@ impl From<SnapshotV1> for Parts {
             deleted: deleted(snapshot.deleted),
             groups: Vec::new(),
             access: Vec::new(),
+            owners: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }
@@ -195,6 +214,7 @@ impl From<SnapshotV2> for Parts {
             deleted: deleted(snapshot.deleted),
             groups: Vec::new(),
             access: Vec::new(),
+            owners: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }

@@ -1,6 +1,7 @@
 //! The requests that the controller allows and refuses, case by case. Expectations are Kafka's.
 
 pub mod alone;
+mod shares;
 
 use std::time::Duration;
 
@@ -173,12 +174,13 @@ fn validation_alone_changes_nothing() {
     c.create_one(topic("t", 1, 1));
     let before = c.log.len();
     let topics = vec![topic("a", 1, 1), topic("t", 1, 1)];
-    let Reply::CreatedTopics(would) = c.ask(Request::CreateTopics { topics, validate_only: true })
+    let Reply::CreatedTopics(would) =
+        c.ask(Request::CreateTopics { topics, validate_only: true, by: None })
     else {
         panic!()
     };
     assert!(would[0].1.is_ok() && would[1].1.is_err());
-    c.ask(Request::CreatePartitions { topics: vec![more("t", 3)], validate_only: true });
+    c.ask(Request::CreatePartitions { topics: vec![more("t", 3)], validate_only: true, by: None });
     assert_eq!(c.log.len(), before);
 }
 
@@ -510,7 +512,7 @@ fn as_many_groups_as_may_have_settings_of_their_own() {
         || Change::Replace(vec![("consumer.session.timeout.ms".into(), Some("50000".into()))]);
     let groups = ["a", "b", "c"];
     let groups = groups.map(|name| ConfigChange { name: name.into(), change: change() }).into();
-    let reply = c.ask(Request::AlterGroupConfigs { groups, validate_only: false });
+    let reply = c.ask(Request::AlterGroupConfigs { groups, validate_only: false, by: None });
     let Reply::AlteredConfigs(all) = reply else { panic!("{reply:?}") };
     let why: Vec<_> =
         all.into_iter().map(|(_, one)| one.err().map(|refusal| refusal.why)).collect();
@@ -559,7 +561,7 @@ fn settings_of_topics_and_groups_share_one_limit_of_bytes() {
     assert_eq!(c.create_one(with("c", 50)), None);
     // The name of a group counts, too. Groups stop at half of the limit.
     let session = || Change::Replace(padded("consumer.session.timeout.ms", 40));
-    assert_eq!(c.alter_group("eleven-long", session()).unwrap_err().why, Why::LimitReached);
+    assert_eq!(c.alter_group(&"g".repeat(61), session()).unwrap_err().why, Why::LimitReached);
     assert_eq!(c.alter_group("ten-is-all", session()), Ok(()));
     let made = c.create(vec![with("b", 101), with("a", 100), with("d", 20)]);
     assert_eq!(Vec::from_iter(made.iter().map(|(_, made)| made.is_ok())), [false, true, false]);
@@ -588,8 +590,8 @@ fn one_request_checks_two_mebibytes_of_long_settings() {
     let of = |name| ConfigChange { name: format!("no-{name}"), change: change.clone() };
     let (all, validate_only) = (Vec::from_iter(names.iter().map(of)), true);
     for request in [
-        Request::AlterConfigs { topics: all.clone(), validate_only },
-        Request::AlterGroupConfigs { groups: all, validate_only },
+        Request::AlterConfigs { topics: all.clone(), validate_only, by: None },
+        Request::AlterGroupConfigs { groups: all, validate_only, by: None },
     ] {
         let reply = format!("{:?}", c.ask(request));
         assert_eq!(reply.matches("LimitReached").count(), 1);

@@ -5,6 +5,7 @@ mod any;
 
 use any::{Any, REPLIES, REQUESTS, number_of_reply, number_of_request};
 use coordinator::cluster::Incarnation;
+use coordinator::cluster::usage::Owner;
 use coordinator::controller::{Reply, Request};
 use coordinator::quorum::SealError;
 use engine::time::Timestamp;
@@ -131,6 +132,10 @@ fn what_came_later_is_read_and_older_nodes_miss_nothing() {
                 registration.previous = Some(vec![run, Incarnation::UNKNOWN]);
             }
             Request::Heartbeat(heartbeat) => heartbeat.clock = clock,
+            Request::CreateTopics { by, .. }
+            | Request::CreatePartitions { by, .. }
+            | Request::AlterConfigs { by, .. }
+            | Request::AlterGroupConfigs { by, .. } => *by = Some(Owner(-7)),
             _ => continue,
         }
         compared += 1;

@@ -137,7 +137,7 @@ impl Three {
 }
 
 fn create(name: &str) -> Request {
-    Request::CreateTopics { topics: vec![topic(name, 3, 1)], validate_only: false }
+    Request::CreateTopics { topics: vec![topic(name, 3, 1)], validate_only: false, by: None }
 }
 
 #[test]

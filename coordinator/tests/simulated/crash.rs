@@ -88,7 +88,8 @@ async fn create(
 ) -> Result<(), RequestError> {
     told.borrow_mut().open_creations.push(names.clone());
     let topics = names.iter().map(|name| topic(name, 3, 1)).collect();
-    let answer = metadata.request(Request::CreateTopics { topics, validate_only: false }).await?;
+    let answer =
+        metadata.request(Request::CreateTopics { topics, validate_only: false, by: None }).await?;
     let Reply::CreatedTopics(made) = answer.reply else { panic!() };
     told.borrow_mut().created(&names, made);
     let image = metadata.at_least(answer.at).await.unwrap();
@@ -354,8 +355,9 @@ fn a_request_that_is_too_large_does_not_keep_a_dead_broker_alive() {
         let topics = (0..10_000).map(new).collect();
         // A session lasts 1.5 s.
         env.sleep_until(env.now().after(Duration::from_secs(1))).await;
-        let refused =
-            metadata.request(Request::CreateTopics { topics, validate_only: false }).await;
+        let refused = metadata
+            .request(Request::CreateTopics { topics, validate_only: false, by: None })
+            .await;
         metadata.request(Request::DeleteTopics { topics: Vec::new() }).await.unwrap();
         env.sleep_until(env.now().after(Duration::from_secs(1))).await;
         assert!(metadata.image().broker(BrokerId(1)).unwrap().fenced);
@@ -382,7 +384,10 @@ fn a_controller_starts_and_deletes_without_room_for_its_next_segment() {
         let new = |n| NewTopic { overrides: overrides.clone(), ..topic(&name(n), 1, 1) };
         for first in [0, 1_650] {
             let topics = (first..first + 1_650).map(new).collect();
-            metadata.request(Request::CreateTopics { topics, validate_only: false }).await.unwrap();
+            metadata
+                .request(Request::CreateTopics { topics, validate_only: false, by: None })
+                .await
+                .unwrap();
         }
     });
     assert!(node.disk().used() > 4 << 20, "the segment is complete");

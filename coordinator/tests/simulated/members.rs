@@ -319,7 +319,7 @@ fn a_minimum_that_is_lowered_ends_eligibility() {
 #[test]
 fn features_change_together_or_not_at_all() {
     let mut c = Alone::with_brokers(1);
-    assert_eq!(c.cluster.feature(METADATA_VERSION), 28);
+    assert_eq!(c.cluster.feature(METADATA_VERSION), 29);
     let one = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
     let update = |c: &mut Alone, updates: Vec<FeatureUpdate>| {
         let Reply::UpdatedFeatures(updated) =

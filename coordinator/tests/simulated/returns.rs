@@ -24,7 +24,7 @@ fn make(c: &mut Alone, name: &str, replicas: &[i32]) -> TopicPartition {
         assignments,
         overrides: vec![],
     };
-    let made = c.ask(Request::CreateTopics { topics: vec![topic], validate_only: false });
+    let made = c.ask(Request::CreateTopics { topics: vec![topic], validate_only: false, by: None });
     let Reply::CreatedTopics(mut made) = made else { panic!("{made:?}") };
     let topic = made.pop().unwrap().1.unwrap().topic.id;
     TopicPartition { topic, partition: PartitionIndex(0) }
@@ -172,7 +172,7 @@ fn brokers_learn_the_minimum_that_the_controller_counts_on() {
     for (edit, then) in [(Edit::Set(Some("3".into())), "3"), (Edit::Delete, "2")] {
         let change = Change::Edit(vec![("min.insync.replicas".into(), edit)]);
         let groups = vec![ConfigChange { name: broker_settings(None), change }];
-        c.ask(Request::AlterGroupConfigs { groups, validate_only: false });
+        c.ask(Request::AlterGroupConfigs { groups, validate_only: false, by: None });
         assert_eq!(c.cluster.broker_overrides(None).unwrap()["min.insync.replicas"], then);
     }
 }

@@ -1,5 +1,5 @@
 //! Thousands of random requests against the controller, under these invariants:
-//! ReplayIsState · SnapshotIsState · NamesAreUnique · PartitionsAreWhole · LimitsHold ·
+//! ReplayIsState · SnapshotIsState · NamesAreUnique · PartitionsAreWhole · LimitsHold · UsageIsExact ·
 //! IdsAreNeverReused · EpochsNeverRegress · DeltasLeadToTheImage · CorruptRecordsAreRefused.
 
 mod checker;
@@ -7,6 +7,7 @@ mod checker;
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::{History, Shard};
+use coordinator::cluster::usage::{Measure, Owner, Part};
 use coordinator::cluster::{Cluster, Incarnation};
 use coordinator::config::Config;
 use coordinator::controller::{Change, ConfigChange, Edit, Heartbeat, NewTopic, Request};
@@ -60,11 +61,12 @@ fn random_group_change(random: &Random) -> ConfigChange {
 
 fn random_request(random: &Random, cluster: &Cluster) -> Request {
     let validate_only = random.below(8) == 0;
+    let by = random.pick(&[None, Some(Owner(1)), Some(Owner(2))]);
     let many = 1 + random.below(3);
     match random.below(15) {
         14 => {
             let groups = (0..many).map(|_| random_group_change(random)).collect();
-            Request::AlterGroupConfigs { groups, validate_only }
+            Request::AlterGroupConfigs { groups, validate_only, by }
         }
         12 | 13 => {
             let broker = BrokerId(random.below(5) as i32);
@@ -81,7 +83,7 @@ fn random_request(random: &Random, cluster: &Cluster) -> Request {
         }
         1..=4 => {
             let topics = (0..many).map(|_| random_topic(random)).collect();
-            Request::CreateTopics { topics, validate_only }
+            Request::CreateTopics { topics, validate_only, by }
         }
         5 | 6 => {
             let topics = (0..many).map(|_| random_deletion(random, cluster)).collect();
@@ -90,11 +92,11 @@ fn random_request(random: &Random, cluster: &Cluster) -> Request {
         7 => {
             let wider = |random: &Random| more(random.pick(&NAMES), random.below(9) as i32);
             let topics = (0..many).map(|_| wider(random)).collect();
-            Request::CreatePartitions { topics, validate_only }
+            Request::CreatePartitions { topics, validate_only, by }
         }
         8 | 9 => {
             let topics = (0..many).map(|_| random_change(random)).collect();
-            Request::AlterConfigs { topics, validate_only }
+            Request::AlterConfigs { topics, validate_only, by }
         }
         10 => {
             let broker = BrokerId(random.below(5) as i32);

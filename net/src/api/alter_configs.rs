@@ -133,9 +133,11 @@ async fn alter<'a, E: NetEnv>(
         };
         decided.push((kind, name, outcome));
     }
-    let (count, request) = (topics.len(), Request::AlterConfigs { topics, validate_only });
+    let (count, request) =
+        (topics.len(), Request::AlterConfigs { topics, validate_only, by: context.owner() });
     let mut of_topics = decide(shard, count, request).await.into_iter();
-    let (count, request) = (groups.len(), Request::AlterGroupConfigs { groups, validate_only });
+    let (count, request) =
+        (groups.len(), Request::AlterGroupConfigs { groups, validate_only, by: context.owner() });
     let mut of_groups = decide(shard, count, request).await.into_iter();
     let each = decided.into_iter().map(|(kind, name, outcome)| {
         let found = if kind == RESOURCE_TOPIC { &mut of_topics } else { &mut of_groups };

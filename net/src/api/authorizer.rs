@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Decision, Operation, Resource};
+use coordinator::cluster::usage::Owner;
 use coordinator::group::consumer::topics::Visible;
 use coordinator::image::Image;
 use security::{Principal, Settings};
@@ -153,6 +154,12 @@ impl RequestContext<'_> {
     /// Checks an operation without an audit line, for a handler that filters a list.
     pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(&self.policy.image.borrow(), operation, resource).0
+    }
+
+    /// The client as the limits on metadata see it. `None`: the authorizer lets it alter the cluster.
+    pub(super) fn owner(&self) -> Option<Owner> {
+        let is_operator = self.has_authorizer() && self.may(Operation::Alter, Resource::Cluster);
+        (!is_operator).then(|| Owner(self.tenant().to_wire()))
     }
 
     /// Whether the operation is allowed on at least one topic name (KIP-679).

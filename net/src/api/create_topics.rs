@@ -52,6 +52,7 @@ pub async fn create_topics<E: NetEnv>(
         let decision = Request::CreateTopics {
             topics: admitted.iter().map(new_topic).collect(),
             validate_only: request.validate_only,
+            by: context.owner(),
         };
         match deadline::decide(shard, decision, request.timeout_ms).await {
             Ok(Reply::CreatedTopics(created)) => {

@@ -198,7 +198,11 @@ async fn create_missing<'a, E: NetEnv>(
         assignments: Vec::new(),
         overrides: Vec::new(),
     });
-    let request = Request::CreateTopics { topics: topics.collect(), validate_only: false };
+    let request = Request::CreateTopics {
+        topics: topics.collect(),
+        validate_only: false,
+        by: context.owner(),
+    };
     let created = match deadline::decide(shard, request, CREATION_WAIT_MS).await {
         Ok(Reply::CreatedTopics(created)) => created,
         Ok(_) => unreachable!("a reply is of its request's kind"),

@@ -147,6 +147,7 @@ pub async fn create_partitions<E: NetEnv>(
         let decision = Request::CreatePartitions {
             topics: admitted.iter().map(more_partitions).collect(),
             validate_only: request.validate_only,
+            by: context.owner(),
         };
         match deadline::decide(shard, decision, request.timeout_ms).await {
             Ok(Reply::CreatedPartitions(all)) => {

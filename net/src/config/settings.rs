@@ -613,7 +613,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, 1_000_000),
         "100000",
         "topics",
-        "Most topics in the cluster; creating more is refused.",
+        "Most topics in the cluster. One client may create three quarters of them.",
         Apply::Number(|config, n| config.topics.topics_max = n as usize),
     ),
     row(
@@ -621,7 +621,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, 10_000_000),
         "1000000",
         "partitions",
-        "Most partitions in the cluster; creating more is refused.",
+        "Most partitions in the cluster. One client may create three quarters of them.",
         Apply::Number(|config, n| config.topics.partitions_max = n as usize),
     ),
     row(

@@ -577,14 +577,14 @@ fn change(name: &str, value: &str) -> Change {
 fn set_of_all(world: &World, name: &str, value: &str) {
     let change = change(name, value);
     let groups = vec![ConfigChange { name: broker_settings(None), change }];
-    let reply = world.decide(Request::AlterGroupConfigs { groups, validate_only: false });
+    let reply = world.decide(Request::AlterGroupConfigs { groups, validate_only: false, by: None });
     let Reply::AlteredConfigs(done) = reply else { panic!("{reply:?}") };
     assert!(done[0].1.is_ok(), "{done:?}");
 }
 
 fn set_of_topic(world: &World, name: &str, value: &str) {
     let topics = vec![ConfigChange { name: "t".into(), change: change(name, value) }];
-    let reply = world.decide(Request::AlterConfigs { topics, validate_only: false });
+    let reply = world.decide(Request::AlterConfigs { topics, validate_only: false, by: None });
     let Reply::AlteredConfigs(done) = reply else { panic!("{reply:?}") };
     assert!(done[0].1.is_ok(), "{done:?}");
 }
@@ -669,7 +669,7 @@ fn settings_that_change_while_a_partition_is_opened_are_not_lost() {
                 _ => {
                     let change = Change::Replace(Vec::new());
                     let topics = vec![ConfigChange { name: "t".into(), change }];
-                    world.decide(Request::AlterConfigs { topics, validate_only: false });
+                    world.decide(Request::AlterConfigs { topics, validate_only: false, by: None });
                     set_of_all(&world, "message.max.bytes", "80");
                 }
             }

@@ -156,3 +156,25 @@ fn only_an_operator_defines_an_internal_topic() {
         assert_eq!(create("__transaction_state").await, ErrorCode::TopicAuthorizationFailed);
     });
 }
+
+#[test]
+fn only_an_operator_uses_up_the_topics() {
+    for (settings, expected) in [(&[][..], [12, 3]), (&OPEN, [16, 0])] {
+        let broker = Broker::start(1, 2, &[settings, &[("topics.max", "16")]].concat());
+        let other = broker.other_host();
+        let create = async |client: Client, prefix| {
+            let names = Vec::from_iter((0..20).map(|it| format!("{prefix}{it}")));
+            let each = names
+                .iter()
+                .map(|it| metadata::RequestTopic { name: Some(it), ..Default::default() });
+            let (topics, allow_auto_topic_creation) = (Some(each.collect()), true);
+            let request =
+                MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
+            let answer = client.connect().await.call(&request, 9).await;
+            let response: metadata::MetadataResponse<'_> = answer.read();
+            response.topics.iter().filter(|it| it.error_code.is_none()).count()
+        };
+        let made = broker.client(async |one| [create(one, "a").await, create(other, "b").await]);
+        assert_eq!(made, expected);
+    }
+}

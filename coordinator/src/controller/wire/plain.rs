@@ -209,7 +209,7 @@ macro_rules! layout {
         layout! { struct $layout of $domain { $($fields)* } beside {} $($rest)* }
     };
     (enum $layout:ident of $domain:ident {$(
-        $variant:ident $(($value:ident: $of:ty))? $({ $($field:ident: $type:ty,)* })?,
+        $variant:ident $(($value:ident: $of:ty))? $({ $($field:ident: $type:ty,)* } $(beside $later:ident)?)?,
     )*} $($rest:tt)*) => {
         #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
         pub(crate) enum $layout {
@@ -221,7 +221,7 @@ macro_rules! layout {
 
             fn plain(&self) -> $layout {
                 match self {$(
-                    $domain::$variant $(($value))? $({ $($field,)* })? => {
+                    $domain::$variant $(($value))? $({ $($field,)* $($later: _,)? })? => {
                         $layout::$variant $(($value.plain()))? $({ $($field: $field.plain(),)* })?
                     }
                 )*}
@@ -231,7 +231,8 @@ macro_rules! layout {
                 Ok(match plain {$(
                     $layout::$variant $(($value))? $({ $($field,)* })? => {
                         $domain::$variant
-                            $((Plain::of($value)?))? $({ $($field: Plain::of($field)?,)* })?
+                            $((Plain::of($value)?))?
+                            $({ $($field: Plain::of($field)?,)* $($later: Default::default(),)? })?
                     }
                 )*})
             }

@@ -12,10 +12,10 @@ use crate::records::layout_access::{AclV1, CredentialV1, EntityV1, TokenV1};
 layout! {
     enum RequestV1 of Request {
         RegisterBroker(registration: RegistrationV1),
-        CreateTopics { topics: Vec<NewTopicV1>, validate_only: bool, },
+        CreateTopics { topics: Vec<NewTopicV1>, validate_only: bool, } beside by,
         DeleteTopics { topics: Vec<TopicRefV1>, },
-        CreatePartitions { topics: Vec<MorePartitionsV1>, validate_only: bool, },
-        AlterConfigs { topics: Vec<ConfigChangeV1>, validate_only: bool, },
+        CreatePartitions { topics: Vec<MorePartitionsV1>, validate_only: bool, } beside by,
+        AlterConfigs { topics: Vec<ConfigChangeV1>, validate_only: bool, } beside by,
         AllocateProducerIds { broker: i32, epoch: i64, },
         Heartbeat(heartbeat: HeartbeatV1),
         AlterPartitions { broker: i32, epoch: i64, partitions: Vec<IsrChangeV1>, },
@@ -25,7 +25,7 @@ layout! {
         UpdateFeatures { updates: Vec<FeatureUpdateV1>, validate_only: bool, },
         PurgedTopics { broker: i32, topics: Vec<[u8; 16]>, },
         NewTerms { broker: i32, epoch: i64, partitions: Vec<(([u8; 16], i32), i32)>, },
-        AlterGroupConfigs { groups: Vec<ConfigChangeV1>, validate_only: bool, },
+        AlterGroupConfigs { groups: Vec<ConfigChangeV1>, validate_only: bool, } beside by,
         LostReplicas { broker: i32, epoch: i64, partitions: Vec<([u8; 16], i32)>, },
         AlterAccess { edits: Vec<AccessEditV1>, validate_only: bool, },
     }

@@ -166,7 +166,7 @@ impl World {
             }
         };
         let topics = TOPICS.into_iter().map(topic).collect();
-        let made = self.ask(Request::CreateTopics { topics, validate_only: false });
+        let made = self.ask(Request::CreateTopics { topics, validate_only: false, by: None });
         assert!(
             matches!(made, Reply::CreatedTopics(made) if made.iter().all(|(_, one)| one.is_ok()))
         );

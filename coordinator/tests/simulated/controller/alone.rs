@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinator::cluster::features::FEATURES;
+use coordinator::cluster::usage::Owner;
 use coordinator::cluster::{Cluster, DirectoryId, Endpoint, Incarnation, Partition, Topic};
 use coordinator::config::Config;
 use coordinator::controller::{
@@ -27,6 +28,8 @@ pub struct Alone {
     pub now: Instant,
     pub log: Vec<Vec<u8>>,
     pub random: Random,
+    /// The client of the next requests.
+    pub by: Option<Owner>,
 }
 
 impl Alone {
@@ -39,6 +42,7 @@ impl Alone {
             now: Instant::ZERO,
             log: Vec::new(),
             random: kit::random(seed),
+            by: None,
         }
     }
 
@@ -144,7 +148,7 @@ impl Alone {
     }
 
     pub fn create(&mut self, topics: Vec<NewTopic>) -> Vec<(String, Result<Arc<Topic>, Refusal>)> {
-        match self.ask(Request::CreateTopics { topics, validate_only: false }) {
+        match self.ask(Request::CreateTopics { topics, validate_only: false, by: self.by }) {
             Reply::CreatedTopics(made) => {
                 made.into_iter().map(|(name, made)| (name, made.map(|made| made.topic))).collect()
             }
@@ -169,7 +173,11 @@ impl Alone {
     }
 
     pub fn widen(&mut self, topic: MorePartitions) -> Option<Why> {
-        match self.ask(Request::CreatePartitions { topics: vec![topic], validate_only: false }) {
+        match self.ask(Request::CreatePartitions {
+            topics: vec![topic],
+            validate_only: false,
+            by: self.by,
+        }) {
             Reply::CreatedPartitions(mut all) => all.pop().unwrap().1.err().map(|r| r.why),
             other => panic!("{other:?}"),
         }
@@ -177,7 +185,7 @@ impl Alone {
 
     pub fn alter(&mut self, topic: &str, change: Change) -> Option<Why> {
         let topics = vec![ConfigChange { name: topic.into(), change }];
-        match self.ask(Request::AlterConfigs { topics, validate_only: false }) {
+        match self.ask(Request::AlterConfigs { topics, validate_only: false, by: self.by }) {
             Reply::AlteredConfigs(mut all) => all.pop().unwrap().1.err().map(|r| r.why),
             other => panic!("{other:?}"),
         }
@@ -185,7 +193,7 @@ impl Alone {
 
     pub fn alter_group(&mut self, group: &str, change: Change) -> Result<(), Refusal> {
         let groups = vec![ConfigChange { name: group.into(), change }];
-        match self.ask(Request::AlterGroupConfigs { groups, validate_only: false }) {
+        match self.ask(Request::AlterGroupConfigs { groups, validate_only: false, by: self.by }) {
             Reply::AlteredConfigs(mut all) => all.pop().unwrap().1,
             other => panic!("{other:?}"),
         }

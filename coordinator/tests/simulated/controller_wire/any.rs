@@ -257,7 +257,9 @@ impl Any {
         let (broker, epoch) = (self.broker(), self.epoch());
         match number {
             0 => Request::RegisterBroker(self.registration()),
-            1 => Request::CreateTopics { topics: self.list(Any::new_topic), validate_only },
+            1 => {
+                Request::CreateTopics { topics: self.list(Any::new_topic), validate_only, by: None }
+            }
             2 => Request::DeleteTopics {
                 topics: self.list(|any| TopicRef {
                     name: any.option(Any::text),
@@ -271,8 +273,13 @@ impl Any {
                     assignments: any.option(|any| any.list(Any::brokers)),
                 }),
                 validate_only,
+                by: None,
             },
-            4 => Request::AlterConfigs { topics: self.list(Any::config_change), validate_only },
+            4 => Request::AlterConfigs {
+                topics: self.list(Any::config_change),
+                validate_only,
+                by: None,
+            },
             5 => Request::AllocateProducerIds { broker, epoch },
             6 => Request::Heartbeat(Heartbeat {
                 broker,
@@ -297,9 +304,11 @@ impl Any {
             10 => Request::UnregisterBroker { broker },
             11 => Request::UpdateFeatures { updates: self.list(Any::update), validate_only },
             12 => Request::PurgedTopics { broker, topics: self.list(Any::topic_id) },
-            14 => {
-                Request::AlterGroupConfigs { groups: self.list(Any::config_change), validate_only }
-            }
+            14 => Request::AlterGroupConfigs {
+                groups: self.list(Any::config_change),
+                validate_only,
+                by: None,
+            },
             15 => Request::LostReplicas { broker, epoch, partitions: self.list(Any::partition) },
             _ => Request::NewTerms {
                 broker,

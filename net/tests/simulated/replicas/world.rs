@@ -218,7 +218,7 @@ impl World {
             assignments: assignments.collect(),
             overrides: vec![("min.insync.replicas".into(), Some("2".into()))],
         };
-        let request = Request::CreateTopics { topics: vec![topic], validate_only: false };
+        let request = Request::CreateTopics { topics: vec![topic], validate_only: false, by: None };
         let (reply, _) = self.decider.decide(&self.env, request);
         let Reply::CreatedTopics(created) = reply else { panic!("{reply:?}") };
         let id = created[0].1.as_ref().expect("created").topic.id;

@@ -116,7 +116,7 @@ impl World {
                 let minimum = (1 + self.random.index(3)).to_string();
                 let edit = ("min.insync.replicas".to_string(), Edit::Set(Some(minimum)));
                 let topics = vec![ConfigChange { name: topic, change: Change::Edit(vec![edit]) }];
-                Request::AlterConfigs { topics, validate_only: false }
+                Request::AlterConfigs { topics, validate_only: false, by: None }
             }
             11 => {
                 // A leader's device was full, in this leader epoch or the previous one.
@@ -137,7 +137,7 @@ impl World {
                 let edit = ("consumer.session.timeout.ms".to_string(), Edit::Set(Some(millis)));
                 let groups =
                     vec![ConfigChange { name: "g".into(), change: Change::Edit(vec![edit]) }];
-                Request::AlterGroupConfigs { groups, validate_only: false }
+                Request::AlterGroupConfigs { groups, validate_only: false, by: None }
             }
             _ => {
                 // The same gap.
