@@ -154,6 +154,10 @@ pub trait Footprint: Machine {
     fn key(request: &Self::Request) -> &str;
     /// The bytes that a request would add: none if it only uses state that is there.
     fn growth(hard: &Self::Hard, soft: &Self::Soft, request: &Self::Request) -> usize;
+    /// Makes a request do without some growth that its client has not asked for. False: there is no more of that.
+    fn postpone_growth(_hard: &Self::Hard, _request: &mut Self::Request) -> bool {
+        false
+    }
 }
 
 /// A name that appears in lists counts this many times, so that the list of a full broker is short enough.

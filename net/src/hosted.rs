@@ -292,7 +292,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     shard: &Shard<E>,
     tenant: Tenant,
     id: TopicPartition,
-    request: M::Request,
+    mut request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
     let (mut tenant, mut debtor) = (tenant, tenant);
     if M::takes_over(&request) {
@@ -316,7 +316,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     if machine.epoch().0 < M::epoch_min(&request) {
         return Err(ErrorCode::NotCoordinator);
     }
-    memory::admit(shard, (id, &machine), tenant, &request)?;
+    memory::admit(shard, (id, &machine), tenant, &mut request)?;
     let _place = M::waits(&request).then(|| M::host(shard).parked.enter(tenant)).transpose()?;
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));

@@ -12,7 +12,7 @@ use super::config::RECORDS_BYTES_MAX;
 use super::consumer::names::{GROUP_NAMES_MAX, stored_bytes};
 use super::consumer::patterns::{Amount, MACHINE_MAX};
 use super::consumer::records::MemberValue;
-use super::consumer::topics::Topics;
+use super::consumer::topics::{Postponed, Topics};
 use super::consumer::{ConsumerGroup, JOIN_EPOCH};
 use super::offsets::METADATA_BYTES;
 use super::records::ClassicValue;
@@ -107,6 +107,15 @@ impl Footprint for Groups {
             Request::CommitOffsets(it) => new(&it.group) + commit(hard, it),
             Request::Sync(it) => it.assignments.iter().map(|(_, one)| assignment(one)).sum(),
             _ => 0,
+        }
+    }
+
+    fn postpone_growth(hard: &Hard, request: &mut Request) -> bool {
+        let Some((_, group)) = consumers::find(hard, Self::key(request)) else { return false };
+        match request {
+            Request::ConsumerHeartbeat(it) => it.topics.postpone(it.beat.postponable(group)),
+            Request::Join(it) => it.topics.postpone(Postponed::Matches),
+            _ => false,
         }
     }
 }
@@ -240,8 +249,12 @@ fn due(
     life: &super::consumer::Soft,
     view: &dyn Topics,
 ) -> usize {
+    let matched = match view.postponed() {
+        Postponed::Nothing => group.unresolved(life, &soft.topics, view),
+        Postponed::Matches => Vec::new(),
+        Postponed::Target => return 0,
+    };
     let partitions = group.untargeted(life, view);
-    let matched = group.unresolved(life, &soft.topics, view);
     let before = soft.patterns_of_all;
     let after = Amount { names: before.names + matched.len(), ..before };
     let weight = partitions + matched.iter().sum::<usize>();

@@ -102,11 +102,28 @@ impl Shares {
         true
     }
 
+    /// Whether a client that takes `units` can still grow by a quarter of its part of the upper half.
+    pub fn has_spare(&self, tenant: Tenant, units: usize, max: usize) -> bool {
+        let own = self.tenants.get(&tenant).map_or(0, |(counted, charged)| counted + charged);
+        Shares::would_take(
+            (self.counted + self.charged, own),
+            units + (own as usize + units) / 4,
+            max,
+        )
+    }
+
+    fn would_take((counted, own): (i64, i64), units: usize, max: usize) -> bool {
+        Shares { counted, tenants: [(Tenant::BROKER, (own, 0))].into(), ..Shares::default() }.take(
+            Tenant::BROKER,
+            units,
+            max,
+        )
+    }
+
     /// Whether a client could take `units` if the next count found no growth.
     pub fn may_fit_later(&self, tenant: Tenant, units: usize, max: usize) -> bool {
         let own = self.tenants.get(&tenant).map_or(0, |(counted, _)| *counted);
-        Shares { counted: self.counted, tenants: [(tenant, (own, 0))].into(), ..Shares::default() }
-            .take(tenant, units, max)
+        Shares::would_take((self.counted, own), units, max)
     }
 
     /// Takes note of each client's real use. The upper half is divided in proportion.

@@ -177,8 +177,8 @@ pub(crate) async fn commit_here<E: NetEnv>(
     let writer = journal::InTransaction { producer, epoch, guard };
     writes::turn(shard, by.tenant).await?;
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
-    let request = Request::CommitOffsets(commit);
-    super::memory::admit(shard, (id, &runtime), by.tenant, &request)?;
+    let mut request = Request::CommitOffsets(commit);
+    super::memory::admit(shard, (id, &runtime), by.tenant, &mut request)?;
     if let Some(partition) = guard.and_then(|_| shard.0.partitions.opened(id)) {
         let new = engine::batch::Producer { id: producer, epoch, base_sequence: None };
         let admitted = crate::broker::producers::admit(shard, &partition, by.tenant, new);

@@ -159,22 +159,33 @@ fn hash(key: &str) -> u64 {
 
 /// Charges a request. POLICY_VIOLATION: its client has had its share. Estimates may be far too high, so
 /// until a count confirms them the error is COORDINATOR_LOAD_IN_PROGRESS, which clients retry.
+///
+/// Other clients can create topics that a group subscribes to. That growth waits while it would take the last of the share.
 pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
     shard: &Shard<E>,
     (id, machine): (TopicPartition, &Runtime<E, M>),
     tenant: Tenant,
-    request: &M::Request,
+    request: &mut M::Request,
 ) -> Result<(), ErrorCode> {
-    let growth = machine.with_state(|hard, soft| M::growth(hard, soft, request));
-    if growth == 0 || machine.is_loading() {
+    let estimate = |request: &_| machine.with_state(|hard, soft| M::growth(hard, soft, request));
+    let wanted = estimate(request);
+    if wanted == 0 || machine.is_loading() {
         return Ok(());
     }
     let (now, max) = (shard.env().now(), shard.options().broker.coordinator_bytes_max);
-    let mut locked = shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut growth = wanted;
+    while growth > 0
+        && !lock().0.has_spare(tenant, growth, max)
+        && machine.with_state(|hard, _| M::postpone_growth(hard, request))
+    {
+        growth = estimate(request);
+    }
+    let mut locked = lock();
     let (shares, count_at) = &mut *locked;
-    let (is_taken, is_due) = (shares.take(tenant, growth, max), now >= *count_at);
+    let (is_taken, is_due) = (growth == 0 || shares.take(tenant, growth, max), now >= *count_at);
     let is_final = !is_taken && !shares.may_fit_later(tenant, growth, max);
-    if is_taken {
+    if is_taken && growth > 0 {
         let mut all = M::host(shard).owners.borrow_mut();
         let key = all.entry(id).or_default().entry(hash(M::key(request)));
         let (seen, owners) = key.or_insert((now, Vec::new()));
@@ -189,6 +200,12 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
             tracing::warn!(
                 max,
                 "a client has used its share of coordinator.state.bytes.max; delete unused groups, or raise it"
+            );
+        } else if growth < wanted {
+            tracing::warn!(
+                max,
+                group = M::key(request),
+                "new topics and partitions wait for room in coordinator.state.bytes.max"
             );
         }
     }

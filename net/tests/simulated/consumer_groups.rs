@@ -19,6 +19,7 @@ use net::wire::consumer_group_heartbeat::{
 };
 use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
 use net::wire::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
+use net::wire::delete_topics::DeleteTopicsRequest;
 use net::wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, RESOURCE_GROUP, RequestResource,
     SOURCE_DEFAULT, SOURCE_GROUP, SOURCE_STATIC_BROKER, TYPE_INT,
@@ -546,5 +547,78 @@ fn the_protocol_is_off_where_the_operator_says_so() {
         assert_eq!(beat(&on, joining("a", &["t"])).await.code, ErrorCode::UnsupportedVersion);
         assert_eq!(described(&on).await.0, ErrorCode::UnsupportedVersion);
         assert_eq!(join(&on, "").await.2, ErrorCode::MemberIdRequired);
+    });
+}
+
+#[test]
+fn topics_that_outgrow_a_clients_share_leave_its_members_what_they_have() {
+    for pattern in [Some("[tuv]"), None] {
+        let settings = [AT_ONCE[0], ("coordinator.state.bytes.max", "1048576")];
+        Broker::start(1, 1, &settings).client(async |client| {
+            let (on, _) = begin(&client).await;
+            let names = if pattern.is_some() { &[][..] } else { &["t", "u", "v"] };
+            let mut join = joining("a", names);
+            join.subscribed_topic_regex = pattern;
+            let mut epoch = beat(&on, join).await.epoch;
+            // The size of the member's latest new assignment in half a minute.
+            let mut live = async || {
+                let mut has = None;
+                for _ in 0..6 {
+                    client.sleep(Duration::from_secs(5)).await;
+                    let told = beat(&on, living("a", epoch)).await;
+                    assert_eq!(told.code, ErrorCode::None);
+                    (epoch, has) = (told.epoch, told.has.or(has));
+                }
+                has.map(|has| has.len())
+            };
+            let topics = [("u", 2_000), ("v", 9)].map(|(name, num_partitions)| RequestTopic {
+                name,
+                num_partitions,
+                replication_factor: 1,
+                ..Default::default()
+            });
+            on.call(&CreateTopicsRequest { topics: (&topics).into(), ..Default::default() }, 7)
+                .await;
+            assert_eq!(live().await, None);
+            let topic_names = vec!["u"].into();
+            on.call(&DeleteTopicsRequest { topic_names, ..Default::default() }, 5).await;
+            assert_eq!(live().await, Some(9), "the growth comes once there is room");
+        });
+    }
+}
+
+#[test]
+fn topics_that_match_leave_a_client_room_and_no_member_waits_without_an_error() {
+    let settings = [AT_ONCE[0], ("coordinator.state.bytes.max", "1048576")];
+    Broker::start(1, 1, &settings).client(async |client| {
+        let (on, _) = begin(&client).await;
+        let join = |id| ConsumerGroupHeartbeatRequest {
+            subscribed_topic_regex: Some("t.*"),
+            ..joining(id, &[])
+        };
+        let mut epoch = beat(&on, join("a")).await.epoch;
+        for name in (0..400).map(|it| format!("t{it}")) {
+            let (name, num_partitions, replication_factor) = (&*name, 4, 1);
+            let topics = vec![RequestTopic {
+                name,
+                num_partitions,
+                replication_factor,
+                ..Default::default()
+            }]
+            .into();
+            on.call(&CreateTopicsRequest { topics, ..Default::default() }, 7).await;
+            client.sleep(Duration::from_secs(5)).await;
+            let told = beat(&on, living("a", epoch)).await;
+            assert_eq!(told.code, ErrorCode::None);
+            epoch = told.epoch;
+        }
+        let more = ["b", "c", "d", "e", "f", "g", "h", "i", "j", "k"];
+        for id in more {
+            assert_eq!(beat(&on, join(id)).await.code, ErrorCode::None, "{id}");
+        }
+        for id in more.into_iter().chain(["a"]) {
+            assert_eq!(beat(&on, living(id, -1)).await.code, ErrorCode::None);
+        }
+        assert_eq!(beat(&on, join("a")).await.code, ErrorCode::PolicyViolation);
     });
 }

@@ -183,9 +183,12 @@ fn assignments_of_a_later_topic_and_regular_expressions_are_charged() {
     assert!((500..510).contains(&epochs.len()), "{}", epochs.len());
     create_with(&mut hostile, "late", 300);
     std::thread::sleep(Duration::from_millis(1_100));
-    let mut codes =
-        epochs.iter().enumerate().map(|(group, epoch)| beat(&mut hostile, group, *epoch, None));
-    assert!(codes.any(|code| code == Err(ErrorCode::PolicyViolation)));
+    // Each group would take 144 KB more. Those without room stay in their epoch.
+    let grows = |&(group, epoch): &(usize, &i32)| {
+        beat(&mut hostile, group, *epoch, None).expect("it stays") > *epoch
+    };
+    let grown = epochs.iter().enumerate().filter(grows).count();
+    assert!(grown < 20, "{grown}");
     assert!(beat(&mut broker.client_elsewhere(), 2_000, 0, None).is_ok());
 }
 

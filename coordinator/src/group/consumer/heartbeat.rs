@@ -9,6 +9,7 @@ use engine::ids::TopicId;
 use super::bytes::STRING_BYTES_MAX;
 use super::pending::PendingGroup;
 use super::records::{Change, Current, MemberState, MemberValue};
+use super::topics::Postponed;
 use super::{
     AWAY_EPOCH, ConsumerContext, ConsumerGroup, Effects, Fault, JOIN_EPOCH, LEAVE_EPOCH, Mutant,
     Soft,
@@ -40,6 +41,23 @@ pub struct Heartbeat {
     pub client_id: String,
     /// Where it connects from.
     pub client_host: String,
+}
+
+impl Heartbeat {
+    /// How much growth it can do without. A target that members wait for is never postponed:
+    /// they would have neither partitions nor an error.
+    pub(in crate::group) fn postponable(&self, group: &ConsumerGroup) -> Postponed {
+        let is_new = |text: &str| !text.is_empty() && !group.patterns.contains_key(text);
+        let repeats = |known: &MemberValue| {
+            let MemberValue { topics, pattern, assignor, .. } = merge(Some(known), self);
+            topics == known.topics && pattern == known.pattern && assignor == known.assignor
+        };
+        match group.member(&self.member) {
+            _ if self.pattern.as_deref().is_some_and(is_new) => Postponed::Nothing,
+            Some(known) if group.epoch == group.target_epoch && repeats(known) => Postponed::Target,
+            _ => Postponed::Matches,
+        }
+    }
 }
 
 /// The heartbeat response.

@@ -8,7 +8,7 @@ use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
 use super::patterns::{Amount, Found};
 use super::records::{Change, Current, GroupValue, MemberValue, PatternValue};
 use super::soft::Soft;
-use super::topics::{Topics, UNKNOWN};
+use super::topics::{Postponed, Topics, UNKNOWN};
 use super::{ConsumerConfig, ConsumerGroup, Fault, Mutant, Record, Times};
 use crate::config::BATCH_BYTES_MAX;
 use crate::group::assignor::Partitions;
@@ -150,7 +150,8 @@ impl<'a> PendingGroup<'a> {
     /// Stores the known matches of the members' patterns, as far as there is room. `has_news`: topics
     /// or matches have changed since the last call.
     fn resolve_patterns(&mut self, soft: &mut Soft, has_news: bool) {
-        for text in Vec::from_iter(self.group().pattern_users.keys().cloned()) {
+        let follows = self.inputs.topics.postponed() == Postponed::Nothing;
+        for text in Vec::from_iter(self.group().pattern_users.keys().filter(|_| follows).cloned()) {
             let Some(Found { version, topics: Ok(topics) }) = self.inputs.topics.matching(&text)
             else {
                 continue;
@@ -196,17 +197,19 @@ impl<'a> PendingGroup<'a> {
     /// Computes a new target if the current one is from an older epoch and has stood long enough.
     pub(super) fn advance(&mut self, soft: &mut Soft, bump: bool) {
         let seen = Some((self.inputs.topics.changed(), self.inputs.topics.looks()));
-        if bump || soft.topics_seen != seen {
+        let postponed = self.inputs.topics.postponed();
+        if bump || soft.topics_seen != seen && postponed != Postponed::Target {
             self.resolve_patterns(soft, soft.topics_seen != seen);
             let hash = self.group().hash_of_topics(self.inputs.topics);
             if bump || hash != self.group().topics_hash {
                 let value = GroupValue::next(self.group(), hash, self.inputs.at.wall);
                 self.put(Change::Group(Some(value)));
             }
-            soft.topics_seen = seen;
+            soft.topics_seen = seen.filter(|_| postponed == Postponed::Nothing);
         }
         let is_old = self.group().epoch() > self.group().target_epoch();
-        let is_due = soft.may_assign(&self.inputs.times, self.inputs.at.now);
+        let is_due = soft.may_assign(&self.inputs.times, self.inputs.at.now)
+            && postponed != Postponed::Target;
         // The member that brings more than the log can hold must get the error, not the members
         // that send a heartbeat when the target is due.
         if !is_old || !(is_due || (bump && self.may_be_too_large())) {

@@ -34,6 +34,10 @@ pub trait Topics {
     fn takes_stale(&self) -> bool {
         false
     }
+    /// The growth that the client of the current request has no room for.
+    fn postponed(&self) -> Postponed {
+        Postponed::Nothing
+    }
     /// How many times all expressions have been resolved.
     fn looks(&self) -> u64 {
         0
@@ -47,6 +51,18 @@ pub trait Topics {
     fn visible(&self) -> Option<(&Visible, &Image)> {
         None
     }
+}
+
+/// Growth that comes from other clients' topics, and waits for a later heartbeat. Each step includes the one before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Postponed {
+    /// The group follows the topics.
+    #[default]
+    Nothing,
+    /// Its regular expressions keep their matches.
+    Matches,
+    /// It keeps its epoch and its target.
+    Target,
 }
 
 /// Whether a client may describe the topic of this name. A regular expression matches only such
@@ -67,6 +83,7 @@ pub struct View {
     /// The result for the expression that a request brings.
     brought: Option<(Arc<str>, Found)>,
     takes_stale: bool,
+    postponed: Postponed,
     /// The rights of that request's client.
     visible: Option<Arc<Visible>>,
 }
@@ -95,6 +112,16 @@ impl View {
         View { visible, ..self }
     }
 
+    /// Postpones one step more, up to `most`. False: there is none.
+    pub(crate) fn postpone(&mut self, most: Postponed) -> bool {
+        self.postponed = match self.postponed {
+            _ if self.postponed >= most => return false,
+            Postponed::Nothing => Postponed::Matches,
+            _ => Postponed::Target,
+        };
+        true
+    }
+
     /// Whether it knows the topics, and none has this id.
     pub(crate) fn lacks(&self, id: TopicId) -> bool {
         self.topics.as_ref().is_some_and(|topics| topics.name(id).is_none())
@@ -104,6 +131,7 @@ impl View {
     pub(crate) fn take_brought(&mut self, from: &mut View) {
         self.brought = from.brought.take();
         self.takes_stale = from.takes_stale;
+        self.postponed = from.postponed;
         self.visible = from.visible.take();
     }
 
@@ -160,6 +188,10 @@ impl Topics for View {
 
     fn takes_stale(&self) -> bool {
         self.takes_stale
+    }
+
+    fn postponed(&self) -> Postponed {
+        self.postponed
     }
 
     fn looks(&self) -> u64 {
