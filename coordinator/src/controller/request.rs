@@ -144,6 +144,20 @@ pub enum Request {
 }
 
 impl Request {
+    /// Whether a broker sends it for itself, and not for a client.
+    pub fn is_of_broker(&self) -> bool {
+        matches!(
+            self,
+            Request::RegisterBroker(_)
+                | Request::Heartbeat(_)
+                | Request::AlterPartitions { .. }
+                | Request::NewTerms { .. }
+                | Request::LostReplicas { .. }
+                | Request::AllocateProducerIds { .. }
+                | Request::PurgedTopics { .. }
+        )
+    }
+
     /// The client whose share of the limits on metadata the request takes. `None`: an operator or a broker, which may use all.
     pub fn by(&self) -> Option<Owner> {
         match self {

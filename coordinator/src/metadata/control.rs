@@ -6,6 +6,9 @@
 //! wait for the next entry; that is the group commit. So no speculative state outlives an entry,
 //! and losing leadership only means failing the waiting requests.
 //!
+//! The brokers' own requests go first, and those of clients pause after a long decision. So no queue of
+//! clients' requests makes a broker miss its session.
+//!
 //! Timers run on the node that leads, and nowhere else.
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -15,7 +18,7 @@ use std::time::Duration;
 
 use engine::env::{Env, Queue};
 use engine::ids::Offset;
-use engine::time::Timestamp;
+use engine::time::{Instant, Timestamp};
 use engine::wait::Watch;
 use futures_lite::future;
 
@@ -39,6 +42,8 @@ const REPAIRS_MAX: usize = 50;
 const REPAIR_BYTES_MAX: usize = 512;
 /// The same for the time of deciding: refused requests cost time and make no records.
 const ENTRY_TIME: Duration = Duration::from_millis(5);
+/// After clients' requests have taken longer than that, they pause for as long again, but at most for this time.
+const PAUSE_MAX: Duration = Duration::from_millis(300);
 
 /// Runs the controller while this node leads. Cloning shares it.
 pub(super) struct Control<E: Env>(Rc<Inner<E>>);
@@ -58,6 +63,8 @@ struct Inner<E: Env> {
     in_flight: RefCell<EntryCommit>,
     /// Changes that have passed since the volume is nearly full.
     repairs: Cell<usize>,
+    /// The end of the pause for clients' requests.
+    clients_from: Cell<Instant>,
 }
 
 /// The next entry of the quorum's log, while the controller fills it.
@@ -141,6 +148,7 @@ impl<E: Env> Control<E> {
             driver: Driver::new(env, config, |never| match never {}),
             in_flight: RefCell::default(),
             repairs: Cell::new(0),
+            clients_from: Cell::new(Instant::ZERO),
         }));
         // It decides on heartbeats, so it must not wait behind the clients of a broker in this process.
         env.spawn(Queue::Replication, control.clone().run());
@@ -236,11 +244,13 @@ impl<E: Env> Inner<E> {
         // Introducing a voter failed; the next change in the quorum may allow it.
         let mut tried = false;
         while !self.driver.has_ended() && self.leads(term) {
-            let idle = !self.driver.has_queued()
+            let pause = Some(self.clients_from.get()).filter(|end| *end > self.env.now());
+            let idle = !self.driver.has_queued(|it| pause.is_none() || it.is_of_broker())
                 && !self.is_due()
                 && (tried || !self.quorum.has_to_introduce());
             if idle {
-                let work = async { _ = self.driver.sleep(self.driver.deadline()).await };
+                let until = self.driver.deadline().into_iter().chain(pause).min();
+                let work = async { _ = self.driver.sleep(until).await };
                 future::or(work, self.quorum.changed(changes)).await;
                 tried = false;
                 continue;
@@ -290,11 +300,24 @@ impl<E: Env> Inner<E> {
             // A reset would renew the sessions of all brokers.
             tracing::error!(%error, "the records of the controller's timers were refused");
         }
-        let until = self.env.now().after(ENTRY_TIME);
-        while entry.bytes < ENTRY_BYTES && self.driver.has_queued() && self.env.now() < until {
-            self.driver.decide_next(&mut entry);
+        self.decide_some(&mut entry, Request::is_of_broker);
+        let begun = self.env.now();
+        if begun >= self.clients_from.get() {
+            self.decide_some(&mut entry, |request| !request.is_of_broker());
+            let took = self.env.now().since(begun);
+            if took > ENTRY_TIME {
+                self.clients_from.set(self.env.now().after(took.min(PAUSE_MAX)));
+            }
         }
         entry.records
+    }
+
+    fn decide_some(&self, entry: &mut Entry, is_wanted: fn(&Request) -> bool) {
+        let until = self.env.now().after(ENTRY_TIME);
+        while entry.bytes < ENTRY_BYTES
+            && self.driver.decide_next(entry, is_wanted)
+            && self.env.now() < until
+        {}
     }
 
     /// Commits `records`, if there are any, as the entry at `at`. Returns the end of the log.

@@ -59,7 +59,7 @@ struct State<M: Machine, C> {
     /// [`Machine::begin`] has set `soft` up.
     begun: bool,
     next_token: u64,
-    /// Undecided requests. They have the newest tokens.
+    /// Undecided requests whose callers wait, by token.
     queued: VecDeque<(Token, M::Request)>,
     /// All requests whose callers wait: queued, parked by the machine, or held until a commit.
     waiting: BTreeMap<Token, Waiter<M::Reply, C>>,
@@ -118,16 +118,19 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         Ok(waiting)
     }
 
-    pub fn has_queued(&self) -> bool {
-        !self.state.borrow().queued.is_empty()
+    pub fn has_queued(&self, is_wanted: impl Fn(&M::Request) -> bool) -> bool {
+        self.state.borrow().queued.iter().any(|(_, request)| is_wanted(request))
     }
 
-    /// Decides the oldest queued request, or drops it if its caller has stopped waiting.
-    pub fn decide_next(&self, log: &mut impl Log<M, C>) {
-        let Some((token, request)) = self.state.borrow_mut().queued.pop_front() else { return };
-        if self.state.borrow().waiting.contains_key(&token) {
-            self.decide_as(log, token, request);
-        }
+    /// Decides the oldest such request in the queue. False: there is none.
+    pub fn decide_next(
+        &self,
+        log: &mut impl Log<M, C>,
+        is_wanted: impl Fn(&M::Request) -> bool,
+    ) -> bool {
+        let at = self.state.borrow().queued.iter().position(|(_, request)| is_wanted(request));
+        let next = at.and_then(|at| self.state.borrow_mut().queued.remove(at));
+        next.map(|(token, request)| self.decide_as(log, token, request)).is_some()
     }
 
     fn admit(&self) -> Result<Waiting<'_, M, C>, RequestError> {
@@ -262,9 +265,10 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     pub fn reset(&self) {
         let state = &mut *self.state.borrow_mut();
         (state.soft, state.begun) = Default::default();
-        let undecided = state.queued.front().map_or(Token(state.next_token), |(token, _)| *token);
-        for (_, waiter) in state.waiting.range_mut(..undecided) {
-            waiter.fail(&RequestError::Lost);
+        for (token, waiter) in &mut state.waiting {
+            if state.queued.binary_search_by_key(token, |(token, _)| *token).is_err() {
+                waiter.fail(&RequestError::Lost);
+            }
         }
     }
 
@@ -326,7 +330,11 @@ impl<M: Machine, C: PendingCommit> Waiting<'_, M, C> {
 
 impl<M: Machine, C> Drop for Waiting<'_, M, C> {
     fn drop(&mut self) {
-        self.state.borrow_mut().waiting.remove(&self.token);
+        let state = &mut *self.state.borrow_mut();
+        state.waiting.remove(&self.token);
+        if let Ok(at) = state.queued.binary_search_by_key(&self.token, |(token, _)| *token) {
+            state.queued.remove(at);
+        }
     }
 }
 

@@ -459,3 +459,29 @@ fn a_failing_device_ends_it_and_nothing_false_is_told() {
         live(&node, &told, 1, 1).unwrap();
     });
 }
+
+#[test]
+fn a_brokers_request_overtakes_those_of_clients() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    let offsets = node.run(async {
+        let (metadata, _) =
+            Metadata::open(&env, Path::new(DIR), BrokerId(1), Config::default()).await.unwrap();
+        let epoch = register(&metadata, &Shown::default()).await.unwrap();
+        // Each of these fills an entry.
+        let create = |prefix| {
+            let topics = (0..4_000).map(|n| topic(&format!("{prefix}{n:0>248}"), 1, 1)).collect();
+            metadata.request(Request::CreateTopics { topics, validate_only: false, by: None })
+        };
+        let own = async {
+            metadata.newer_than(metadata.image().offset()).await.unwrap();
+            metadata.request(Request::AllocateProducerIds { broker: BrokerId(1), epoch }).await
+        };
+        let clients = zip(zip(create('a'), create('b')), zip(create('c'), create('d')));
+        let (((a, b), (c, d)), own) = zip(clients, own).await;
+        (own.unwrap().at, [a, b, c, d].map(|it| it.unwrap().at))
+    });
+    let (own, clients) = offsets.unwrap();
+    assert!(clients.iter().any(|at| own < *at), "{own} {clients:?}");
+}

@@ -1,9 +1,8 @@
 //! The parts that the handlers of administrative APIs share.
 
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use coordinator::cluster::Partition;
@@ -11,16 +10,13 @@ use coordinator::cluster::{Broker, Endpoint};
 pub(crate) use coordinator::controller::is_internal;
 use coordinator::controller::{Refusal, TOPIC_NAME_BYTES_MAX};
 use coordinator::image::Image;
-use engine::env::Queue;
 use engine::ids::{PartitionIndex, TopicPartition};
-use engine::wait::Watch;
 
 use super::context::RequestContext;
 use crate::broker::errors;
 use crate::broker::partitions::Unavailable;
 use crate::broker::query::{Query, QueryResult};
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
@@ -76,25 +72,6 @@ pub(super) async fn survey<E: NetEnv>(
         None => Ok(told.next().expect("each is told")),
     });
     each.collect()
-}
-
-/// Runs operations on partitions. They run to completion even if the caller stops waiting, because
-/// a half-done deletion or a half-open log would block other work. `None`: the process is stopping.
-pub(super) async fn carry_out<E: NetEnv>(
-    shard: &Shard<E>,
-    asks: Vec<Query>,
-) -> Option<Vec<QueryResult>> {
-    let told = Rc::new(Cell::new(None));
-    let done = Watch::new(0);
-    let (asking, tell, finish) = (shard.clone(), told.clone(), done.clone());
-    let tenant = Tenant::of_task(shard.env());
-    shard.env().spawn(Queue::Request, async move {
-        tenant.adopt_task(asking.env());
-        tell.set(Some(asking.ask(asks).await));
-        finish.raise(1);
-    });
-    done.reach(1).await.ok()?;
-    told.take()
 }
 
 /// The memory cost of a controller request that repeats topic names which the client sent once.

@@ -288,9 +288,8 @@ async fn delete_everywhere<E: NetEnv>(
     /// Longest pause between two looks at the followers.
     const PAUSE_MAX: Duration = Duration::from_millis(100);
     let ids = Vec::from_iter(asks.iter().map(Query::partition));
-    let Some(told) = admin::carry_out(shard, asks).await else {
-        return vec![Err(ErrorCode::NotLeaderOrFollower); ids.len()];
-    };
+    // A half-done deletion or a half-open log would block other work.
+    let told = shard.detached(async |shard| shard.ask(asks).await).await;
     let mut starts = Vec::from_iter(told.into_iter().map(|told| match told {
         QueryResult::DeletedBefore(start) => start.map_err(|error| errors::of_not_deleted(&error)),
         _ => unreachable!("what is told is of its question's kind"),

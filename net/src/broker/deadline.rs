@@ -6,7 +6,9 @@ use coordinator::controller::{Reply, Request};
 use engine::time::Instant;
 use futures_lite::future;
 
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 
 /// Longest wait for a client's request, regardless of its timeout. Clients understand a response
@@ -90,13 +92,24 @@ pub(crate) async fn decide<E: NetEnv>(
         return Err(NoReply::TooMany);
     }
     let deadline = after(shard, timeout_ms);
-    let decided = async {
-        let _turn = shard.0.deciding.take().await;
-        shard.control(request).await
-    };
-    match in_time(shard, Some(deadline), decided).await {
-        Some(Some(reply)) => Ok(reply),
-        Some(None) => Err(NoReply::Undecided),
-        None => Err(NoReply::TimedOut),
-    }
+    let turn =
+        in_time(shard, Some(deadline), shard.0.deciding.take()).await.ok_or(NoReply::TimedOut)?;
+    // The controller keeps a request that has timed out here. So the request keeps its places, too.
+    let forwarded = shard.detached(async move |shard| {
+        let _turn = turn;
+        let work = async move |shard: &Shard<E>| forward(shard, request, deadline).await;
+        if shard.0.index == 0 { work(shard).await } else { shard.call(0, work).answer().await }
+    });
+    in_time(shard, Some(deadline), forwarded).await.unwrap_or(Err(NoReply::TimedOut))
+}
+
+/// Runs on shard 0. The controller gets one request at a time for each client and broker.
+async fn forward<E: NetEnv>(
+    shard: &Shard<E>,
+    request: Request,
+    deadline: Instant,
+) -> Result<Reply, NoReply> {
+    let place = shard.0.queues.enter(Tenant::of_task(shard.env()), Work::Forward);
+    let _place = in_time(shard, Some(deadline), place).await.ok_or(NoReply::TimedOut)?;
+    shard.control(request).await.ok_or(NoReply::Undecided)
 }

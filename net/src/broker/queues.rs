@@ -44,6 +44,8 @@ const CHECK_MIN: Duration = Duration::from_micros(20);
 pub enum Work {
     /// A request for the controller.
     Decide,
+    /// The same on shard 0, for all shards, until the controller has answered.
+    Forward,
     /// A response that is gathered from partitions or coordinators, by the key of its API.
     Gather(i16),
     /// Any other long request, likewise. Handling it takes many times its bytes.
@@ -88,7 +90,8 @@ impl Work {
     /// How many requests of one client do it at once on a shard.
     fn at_once_max(self) -> u64 {
         match self {
-            Work::Decide | Work::Describe | Work::Search | Work::Lookup | Work::Aside(_) => 1,
+            Work::Decide | Work::Forward => 1,
+            Work::Describe | Work::Search | Work::Lookup | Work::Aside(_) => 1,
             Work::Pace | Work::Handshake | Work::Login | Work::Rewrite | Work::Oversized => 1,
             // A member's second request ends its first one.
             Work::Member(_) => 2,

@@ -461,6 +461,24 @@ impl<E: NetEnv> Shard<E> {
         if self.0.index == 0 { ask(self).await } else { self.call(0, ask).answer().await }
     }
 
+    /// Runs `work` as a task of its own with the caller's tenant. It goes on if the caller stops waiting.
+    pub(crate) async fn detached<T: 'static>(
+        &self,
+        work: impl AsyncFnOnce(&Shard<E>) -> T + 'static,
+    ) -> T {
+        let shared = Rc::new((RefCell::new(None), Watch::new(0)));
+        let (shard, of_task, tenant) = (self.clone(), shared.clone(), Tenant::of_task(self.env()));
+        self.env().spawn(engine::env::Queue::Request, async move {
+            tenant.adopt_task(shard.env());
+            let (result, done) = &*of_task;
+            result.replace(Some(work(&shard).await));
+            done.raise(1);
+        });
+        let (result, done) = &*shared;
+        let _ = done.reach(1).await;
+        result.take().expect("the watch is never closed")
+    }
+
     /// Waits until a long description may be built for this client.
     pub(crate) async fn describing(&self, tenant: Tenant) -> (Place, Turn) {
         (self.0.queues.enter(tenant, Work::Describe).await, self.0.describing.take().await)

@@ -24,7 +24,7 @@ use crate::wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
 /// How long a controller may take to accept a connection …
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// … and to decide.
-const DECIDE_MAX: Duration = Duration::from_secs(5);
+pub(super) const DECIDE_MAX: Duration = Duration::from_secs(5);
 /// How long a request tries one controller after another before it fails.
 const SEARCH_MAX: Duration = Duration::from_secs(15);
 /// Pause when no controller leads.

@@ -35,6 +35,7 @@ use crate::broker::errors;
 use crate::broker::queues::Handshakes;
 use crate::broker::shard::Options;
 use crate::broker::shares::host_of;
+use crate::cluster::controller_client::DECIDE_MAX;
 use crate::cluster::upgrade;
 use crate::env::{Listener, NetEnv, Stream};
 use crate::server::authentication::{
@@ -263,7 +264,13 @@ impl<E: NetEnv> Server<E> {
             }
             ControlRequest::KEY => {
                 let request = ControlRequest::decode(&mut reader, version).map_err(malformed)?;
-                Ok(self.decide(request.request).await.encode(version, number))
+                let decided =
+                    async { Ok(self.decide(request.request).await.encode(version, number)) };
+                let abandoned = async {
+                    self.env.sleep_until(self.env.now().after(DECIDE_MAX)).await;
+                    Err("the broker has stopped waiting for the decision".to_owned())
+                };
+                future::or(decided, abandoned).await
             }
             MetadataFetchRequest::KEY => {
                 let request =
