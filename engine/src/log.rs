@@ -500,9 +500,9 @@ impl<E: Env> Log<E> {
         self.0.committed.set(high_watermark);
     }
 
-    /// The bytes that were free on its volume, beyond the reserve, at a recent write to any log there.
+    /// The bytes of its volume that it may still take, as of a recent write to any log there.
     pub fn free_bytes(&self) -> Option<u64> {
-        self.0.shared.disk.free_bytes()
+        self.0.shared.disk.free_bytes(self.0.state.borrow().config.reserve_percent)
     }
 
     /// Runs an `append` of a coordinator's decision to end a transaction. Like its markers, that may use

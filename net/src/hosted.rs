@@ -34,6 +34,7 @@ pub mod markers;
 mod memory;
 pub mod patterns;
 pub mod transactions;
+mod uncompacted;
 pub mod verification;
 mod writes;
 
@@ -78,6 +79,12 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     fn takes_over(_request: &Self::Request) -> bool {
         false
     }
+    /// Whether a timer may soon end the state that a request adds. No client is known for those tombstones.
+    fn may_expire(_request: &Self::Request) -> bool {
+        false
+    }
+    /// Whether a refusal would cost a member its session, or keep a transaction open.
+    fn is_vital(request: &Self::Request) -> bool;
     /// The bytes that a request has to write because of its own length.
     fn carries(_request: &Self::Request) -> usize {
         0
@@ -316,12 +323,17 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     if machine.epoch().0 < M::epoch_min(&request) {
         return Err(ErrorCode::NotCoordinator);
     }
-    memory::admit(shard, (id, &machine), tenant, &mut request)?;
+    let growth = memory::admit(shard, (id, &machine), tenant, &mut request)?;
     let _place = M::waits(&request).then(|| M::host(shard).parked.enter(tenant)).transpose()?;
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));
-    let from = (debtor, M::carries(&request));
-    let answer = writes::charged(shard, &machine, from, machine.request(request));
+    let expiring = if M::may_expire(&request) { growth } else { 0 };
+    let carried = M::carries(&request);
+    let from = writes::Writer { tenant: debtor, carried, expiring, transaction: None };
+    if M::writes(&request) {
+        uncompacted::admit(shard, &from, M::is_vital(&request))?;
+    }
+    let answer = writes::charged(shard, (id, &machine), from, machine.request(request));
     match deadline::in_time(shard, deadline, answer).await {
         Some(answer) => {
             answer.map(|answer| answer.reply).map_err(|error| errors::of_hosted(&error))

@@ -32,6 +32,8 @@ mod replicas;
 mod rights;
 #[path = "simulated/sim_cluster.rs"]
 mod sim_cluster;
+#[path = "simulated/uncompacted.rs"]
+mod uncompacted;
 
 use engine::env::sim::seeds;
 

@@ -104,7 +104,7 @@ impl Footprint for Groups {
                 let own = consumers::find(hard, &it.group).map_or(CONSUMER_GROUP_BYTES, |_| 0);
                 new(&it.group) + own + classic + heartbeat(hard, soft, it)
             }
-            Request::CommitOffsets(it) => new(&it.group) + commit(hard, it),
+            Request::CommitOffsets(it) => new(&it.group) + commit(hard, it, it.transactional),
             Request::Sync(it) => it.assignments.iter().map(|(_, one)| assignment(one)).sum(),
             _ => 0,
         }
@@ -353,12 +353,19 @@ fn heartbeat(
         - patterns(before, before)
 }
 
-fn commit(hard: &Hard, commit: &CommitOffsets) -> usize {
+impl CommitOffsets {
+    /// The estimated bytes that its offsets add once their transaction has committed.
+    pub fn lasting_growth(&self, hard: &Hard) -> usize {
+        commit(hard, self, false)
+    }
+}
+
+fn commit(hard: &Hard, commit: &CommitOffsets, is_pending: bool) -> usize {
     let committed = hard.offsets.lookup(&commit.group);
     let each =
         commit.topics.iter().flat_map(|(topic, all)| all.iter().map(move |one| (topic, one)));
     each.map(|(topic, one)| match committed(topic, one.partition) {
-        _ if commit.transactional => PENDING_BYTES + commit.group.len() + len(&one.metadata),
+        _ if is_pending => PENDING_BYTES + commit.group.len() + len(&one.metadata),
         Some(old) => len(&one.metadata).saturating_sub(old.metadata().len().max(METADATA_BYTES)),
         None => OFFSET_BYTES + name_per_offset(&commit.group) + len(&one.metadata),
     })

@@ -37,6 +37,11 @@ const RATIO_MAX: u64 = 100;
 /// make gzip very slow at a modest ratio.
 const NANOS_PER_BYTE: u64 = 2;
 
+/// A coordinator's log may have this part of the free space dirty. By default there are 100 such logs.
+const DIRTY_PART_MAX: u64 = 256;
+/// It may always have so many bytes dirty.
+const DIRTY_BYTES_MIN: u64 = 1 << 20;
+
 /// The memory with which the logs of a shard are compacted, one at a time.
 pub struct Cleaner {
     dedupe_bytes: usize,
@@ -149,6 +154,34 @@ impl<E: Env> Log<E> {
         tracing::info!(dir = %self.0.dir.display(), cleaned = %done.cleaned, keys = done.keys,
             read = done.read_bytes, written = done.written_bytes, "the log was compacted");
         Ok(Some(done))
+    }
+
+    /// Whether a coordinator's log has enough dirty bytes for a round, and more than two segments or than the free space allows.
+    /// The active segment counts too. [`Log::roll_if_overgrown`] and [`Log::compact`] end that.
+    pub fn is_overgrown(&self) -> bool {
+        let (state, from) = (self.0.state.borrow(), self.cleaned());
+        let (all, config) = (&state.segments, &state.config);
+        let clean = all.iter().skip(1).take_while(|next| next.base <= from).count();
+        let bytes = |range| all.range(range).map(|it| it.size.get()).sum();
+        let (clean_bytes, dirty_bytes) = (bytes(0..clean), bytes(clean..all.len()));
+        let allowed = self.free_bytes().map_or(u64::MAX, |free| free / DIRTY_PART_MAX);
+        config.compacts
+            && config.min_compaction_lag_ms == 0
+            && dirty_bytes
+                > allowed.min(config.segment_bytes.saturating_mul(2)).max(DIRTY_BYTES_MIN)
+            && Survey { from, to: state.end, clean_bytes, dirty_bytes, overdue: false }
+                .is_worth_it(config)
+    }
+
+    /// Ends the active segment of such a log, so that a round can reach it. Kafka waits until the segment is full,
+    /// which on a full disk is never. Does nothing while `bound` keeps a round from the segments before.
+    pub fn roll_if_overgrown(&self, bound: Offset) {
+        let state = self.0.state.borrow();
+        let is_next = state.active().base <= bound && !state.has_rolled();
+        drop(state);
+        if is_next && self.is_overgrown() {
+            self.0.roll_if_quiet(self.end());
+        }
     }
 
     /// Makes the next rounds keep tombstones and markers `from` an offset on, even beyond their horizon;

@@ -22,7 +22,8 @@ struct DiskState {
     failure: Watch,
     /// Bytes that may be written before the next look at the free space.
     unchecked: Cell<u64>,
-    free: Cell<Option<u64>>,
+    /// The free bytes at the last look, and the reserve.
+    space: Cell<Option<(u64, u64)>>,
     is_full: Cell<bool>,
 }
 
@@ -41,7 +42,7 @@ impl Disk {
                 }
                 _ => {}
             }
-            self.0.free.set(Some(free.unwrap_or(0)));
+            self.0.space.set(Some((space.usable_bytes.saturating_sub(len), space.reserved_bytes())));
             let kept = space.reserved_bytes() * u64::from(percent) / 100;
             let fits = space.usable_bytes >= kept + len;
             // Other shards write to it, too.
@@ -56,9 +57,10 @@ impl Disk {
         self.0.unchecked.set(0);
     }
 
-    /// The bytes that were free beyond the reserve at a recent write.
-    pub(super) fn free_bytes(&self) -> Option<u64> {
-        self.0.free.get()
+    /// The bytes that were free beyond `percent` of the reserve at a recent write.
+    pub(super) fn free_bytes(&self, percent: u8) -> Option<u64> {
+        let (free, reserve) = self.0.space.get()?;
+        Some(free.saturating_sub(reserve * u64::from(percent) / 100))
     }
 
     /// The first failure, if any.

@@ -219,7 +219,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Begins a new segment at `end`, if the log still ends there; says whether it did.
-    fn roll_if_quiet(&self, end: Offset) -> bool {
+    pub(super) fn roll_if_quiet(&self, end: Offset) -> bool {
         let rolled = {
             let mut state = self.state.borrow_mut();
             if state.status != Status::Open || state.end != end || state.truncating {

@@ -266,6 +266,9 @@ async fn compact<E: NetEnv>(
                         costly.borrow_mut().remove(&id.topic);
                     }
                 }
+                Ok(None) if lane == Lane::Internal => {
+                    partition.log().roll_if_overgrown(partition.last_stable_offset())
+                }
                 Ok(None) | Err(CompactError::Interrupted) => {}
                 Err(error @ CompactError::Costly) => {
                     tracing::info!(%id, %error, "a topic is compacted apart from the others");

@@ -103,6 +103,8 @@ pub struct Options {
     pub usage: Arc<Usage>,
     /// The memory of groups and transactions on all shards, and when it may be counted again.
     pub coordinators: Arc<Mutex<(Shares, Instant)>>,
+    /// Each client's uncompacted records and tombstones in the coordinators' logs, as parts of the free space.
+    pub uncompacted: Arc<Mutex<BTreeMap<Tenant, [u64; 3]>>>,
     /// All of the operator's settings.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
@@ -165,6 +167,7 @@ impl Options {
             security: Arc::default(),
             usage: Arc::default(),
             coordinators: Arc::default(),
+            uncompacted: Arc::default(),
             metrics: Arc::new(Metrics::new(shards)),
             broker,
             settings,

@@ -1,6 +1,7 @@
 //! Consumer groups on this broker: machines on the partitions of `__consumer_offsets`.
 
 use coordinator::group::Groups;
+use coordinator::group::consumer::JOIN_EPOCH;
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{CommitOffsets, Reply, Request};
 use coordinator::journal::{self, Journal};
@@ -59,6 +60,20 @@ impl<E: NetEnv> Hosted<E> for Groups {
 
     fn waits(request: &Request) -> bool {
         matches!(request, Request::Join(_) | Request::Sync(_))
+    }
+
+    fn may_expire(request: &Request) -> bool {
+        matches!(
+            request,
+            Request::Join(_) | Request::ConsumerHeartbeat(_) | Request::CommitOffsets(_)
+        )
+    }
+
+    fn is_vital(request: &Request) -> bool {
+        match request {
+            Request::ConsumerHeartbeat(it) => it.beat.epoch != JOIN_EPOCH,
+            other => matches!(other, Request::Leave(_)),
+        }
     }
 
     fn carries(request: &Request) -> usize {
@@ -177,6 +192,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
     let writer = journal::InTransaction { producer, epoch, guard };
     writes::turn(shard, by.tenant).await?;
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
+    let expiring = runtime.with_state(|hard, _| commit.lasting_growth(hard));
     let mut request = Request::CommitOffsets(commit);
     super::memory::admit(shard, (id, &runtime), by.tenant, &mut request)?;
     if let Some(partition) = guard.and_then(|_| shard.0.partitions.opened(id)) {
@@ -184,8 +200,10 @@ pub(crate) async fn commit_here<E: NetEnv>(
         let admitted = crate::broker::producers::admit(shard, &partition, by.tenant, new);
         admitted.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     }
-    let from = (by.tenant, <Groups as Hosted<E>>::carries(&request));
-    let answer = writes::charged(shard, &runtime, from, runtime.request_for(writer, request));
+    let carried = <Groups as Hosted<E>>::carries(&request);
+    let from = writes::Writer { tenant: by.tenant, carried, expiring, transaction: Some(producer) };
+    super::uncompacted::admit(shard, &from, false)?;
+    let answer = writes::charged(shard, (id, &runtime), from, runtime.request_for(writer, request));
     match deadline::in_time(shard, Some(deadline), answer).await {
         Some(answer) => {
             answer.map(|answer| answer.reply).map_err(|error| errors::of_hosted(&error))

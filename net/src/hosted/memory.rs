@@ -157,7 +157,8 @@ fn hash(key: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(key)
 }
 
-/// Charges a request. POLICY_VIOLATION: its client has had its share. Estimates may be far too high, so
+/// Charges a request, and returns the estimate of the bytes that it adds.
+/// POLICY_VIOLATION: its client has had its share. Estimates may be far too high, so
 /// until a count confirms them the error is COORDINATOR_LOAD_IN_PROGRESS, which clients retry.
 ///
 /// Other clients can create topics that a group subscribes to. That growth waits while it would take the last of the share.
@@ -166,11 +167,11 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
     (id, machine): (TopicPartition, &Runtime<E, M>),
     tenant: Tenant,
     request: &mut M::Request,
-) -> Result<(), ErrorCode> {
+) -> Result<usize, ErrorCode> {
     let estimate = |request: &_| machine.with_state(|hard, soft| M::growth(hard, soft, request));
     let wanted = estimate(request);
     if wanted == 0 || machine.is_loading() {
-        return Ok(());
+        return Ok(0);
     }
     let (now, max) = (shard.env().now(), shard.options().broker.coordinator_bytes_max);
     let lock = || shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner);
@@ -211,7 +212,7 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
     }
     let code =
         if is_final { ErrorCode::PolicyViolation } else { ErrorCode::CoordinatorLoadInProgress };
-    is_taken.then_some(()).ok_or(code)
+    is_taken.then_some(growth).ok_or(code)
 }
 
 /// The requests of each client that wait for other clients, on one shard.

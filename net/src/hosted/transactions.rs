@@ -56,6 +56,10 @@ impl<E: NetEnv> Hosted<E> for Transactions {
         matches!(request, Request::InitProducerId(_))
     }
 
+    fn is_vital(request: &Request) -> bool {
+        !matches!(request, Request::AddPartitions(_))
+    }
+
     fn is_relayed(request: &Request) -> bool {
         matches!(request, Request::AddPartitions(_))
     }

@@ -9,11 +9,13 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
+use coordinator::journal::Written;
 use coordinator::runtime::Runtime;
+use engine::ids::{ProducerId, TopicPartition};
 use engine::time::Instant;
 use futures_lite::future;
 
-use super::Hosted;
+use super::{Hosted, uncompacted};
 use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
@@ -84,12 +86,24 @@ pub(super) async fn turn<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) -> Result<
     future::or(paid, outdated).await
 }
 
-/// Awaits the response to a request that carries so many bytes, and charges what the machine writes
-/// for it. A machine decides and writes within one poll.
+/// The sender of a request, and how its writes count.
+#[derive(Clone, Copy)]
+pub(super) struct Writer {
+    pub tenant: Tenant,
+    /// See [`Hosted::carries`].
+    pub carried: usize,
+    /// The bytes of new state that [may expire](Hosted::may_expire). The request pays for those tombstones now.
+    pub expiring: usize,
+    /// The producer in whose transaction it writes.
+    pub transaction: Option<ProducerId>,
+}
+
+/// Awaits the response to a request, and charges what the machine writes for it.
+/// A machine decides and writes within one poll.
 pub(super) async fn charged<E: NetEnv, M: Hosted<E>, T>(
     shard: &Shard<E>,
-    machine: &Runtime<E, M>,
-    (tenant, carried): (Tenant, usize),
+    (id, machine): (TopicPartition, &Runtime<E, M>),
+    writer @ Writer { tenant, carried, .. }: Writer,
     response: impl Future<Output = T>,
 ) -> T {
     let mut response = pin!(response);
@@ -99,10 +113,12 @@ pub(super) async fn charged<E: NetEnv, M: Hosted<E>, T>(
         let before = machine.written_bytes();
         let polled = response.as_mut().poll(context);
         let after = machine.written_bytes();
-        let beyond = (after.all - before.all).saturating_sub(free);
-        let bytes = beyond.max(after.tombstones - before.tombstones);
-        if bytes > 0 && tenant != Tenant::BROKER {
-            shard.state::<Debts>().charge(tenant, bytes, shard.env().now());
+        let (all, tombstones) = (after.all - before.all, after.tombstones - before.tombstones);
+        if all > 0 && tenant != Tenant::BROKER {
+            if let bytes @ 1.. = all.saturating_sub(free).max(tombstones) {
+                shard.state::<Debts>().charge(tenant, bytes, shard.env().now());
+            }
+            uncompacted::charge(shard, id, &writer, Written { all, tombstones });
         }
         polled
     });

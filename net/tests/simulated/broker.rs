@@ -105,6 +105,15 @@ impl Broker {
         disk.set_capacity(Some(disk.used() * 1_024 / (1_024 - parts)));
     }
 
+    /// Makes the disk so large that it has this many bytes free.
+    pub fn leave_bytes(&self, bytes: u64) {
+        self.machine.disk().set_capacity(Some(self.used_bytes() + bytes));
+    }
+
+    pub fn used_bytes(&self) -> u64 {
+        self.machine.disk().used()
+    }
+
     /// A client on a machine of its own.
     pub fn other_host(&self) -> Client {
         Client { env: self.sim.node().env(), broker: self.address() }

@@ -89,9 +89,9 @@ pub async fn find(client: &Client, on: &Connection) {
 
 /// A member's heartbeat response.
 #[derive(Debug, PartialEq, Eq)]
-struct Told {
-    code: ErrorCode,
-    epoch: i32,
+pub struct Told {
+    pub code: ErrorCode,
+    pub epoch: i32,
     /// Its partitions of the topic, if the response has an assignment.
     has: Option<BTreeSet<i32>>,
 }
@@ -100,7 +100,7 @@ fn told(code: ErrorCode, epoch: i32, has: Option<&[i32]>) -> Told {
     Told { code, epoch, has: has.map(|has| has.iter().copied().collect()) }
 }
 
-async fn beat(on: &Connection, request: ConsumerGroupHeartbeatRequest<'_>) -> Told {
+pub async fn beat(on: &Connection, request: ConsumerGroupHeartbeatRequest<'_>) -> Told {
     let answer = on.call(&request, 1).await;
     let response: ConsumerGroupHeartbeatResponse<'_> = answer.read();
     let partitions = response.assignment.map(|all| {
@@ -114,7 +114,7 @@ async fn beat(on: &Connection, request: ConsumerGroupHeartbeatRequest<'_>) -> To
     Told { code: response.error_code, epoch: response.member_epoch, has: partitions }
 }
 
-fn joining<'a>(member: &'a str, topics: &'a [&'a str]) -> ConsumerGroupHeartbeatRequest<'a> {
+pub fn joining<'a>(member: &'a str, topics: &'a [&'a str]) -> ConsumerGroupHeartbeatRequest<'a> {
     ConsumerGroupHeartbeatRequest {
         group_id: "g",
         member_id: member,
@@ -125,7 +125,7 @@ fn joining<'a>(member: &'a str, topics: &'a [&'a str]) -> ConsumerGroupHeartbeat
     }
 }
 
-fn living(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest<'_> {
+pub fn living(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest<'_> {
     ConsumerGroupHeartbeatRequest {
         group_id: "g",
         member_id: member,
@@ -550,12 +550,21 @@ fn the_protocol_is_off_where_the_operator_says_so() {
     });
 }
 
+/// A connection whose client has used 630 KB of a share of 700 KB.
+async fn nearly_full(client: &Client) -> Connection {
+    let (on, _) = begin(client).await;
+    for number in 0..36 {
+        assert!(crate::uncompacted::commit(&on, &format!("{number:1000}")).await);
+    }
+    on
+}
+
 #[test]
 fn topics_that_outgrow_a_clients_share_leave_its_members_what_they_have() {
     for pattern in [Some("[tuv]"), None] {
         let settings = [AT_ONCE[0], ("coordinator.state.bytes.max", "1048576")];
         Broker::start(1, 1, &settings).client(async |client| {
-            let (on, _) = begin(&client).await;
+            let on = nearly_full(&client).await;
             let names = if pattern.is_some() { &[][..] } else { &["t", "u", "v"] };
             let mut join = joining("a", names);
             join.subscribed_topic_regex = pattern;
@@ -571,7 +580,7 @@ fn topics_that_outgrow_a_clients_share_leave_its_members_what_they_have() {
                 }
                 has.map(|has| has.len())
             };
-            let topics = [("u", 2_000), ("v", 9)].map(|(name, num_partitions)| RequestTopic {
+            let topics = [("u", 200), ("v", 9)].map(|(name, num_partitions)| RequestTopic {
                 name,
                 num_partitions,
                 replication_factor: 1,
@@ -591,13 +600,13 @@ fn topics_that_outgrow_a_clients_share_leave_its_members_what_they_have() {
 fn topics_that_match_leave_a_client_room_and_no_member_waits_without_an_error() {
     let settings = [AT_ONCE[0], ("coordinator.state.bytes.max", "1048576")];
     Broker::start(1, 1, &settings).client(async |client| {
-        let (on, _) = begin(&client).await;
+        let on = nearly_full(&client).await;
         let join = |id| ConsumerGroupHeartbeatRequest {
             subscribed_topic_regex: Some("t.*"),
             ..joining(id, &[])
         };
         let mut epoch = beat(&on, join("a")).await.epoch;
-        for name in (0..400).map(|it| format!("t{it}")) {
+        for name in (0..50).map(|it| format!("t{it}")) {
             let (name, num_partitions, replication_factor) = (&*name, 4, 1);
             let topics = vec![RequestTopic {
                 name,

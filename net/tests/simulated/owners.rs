@@ -24,7 +24,7 @@ const DENIED: Result<i64, ErrorCode> = Err(ErrorCode::ClusterAuthorizationFailed
 const ANOTHERS: ErrorCode = ErrorCode::InvalidProducerIdMapping;
 
 /// A broker with the topic "t", on which all users may use all topics, groups and transactional ids.
-fn shared(settings: &[(&'static str, &str)]) -> Broker {
+pub fn shared(settings: &[(&'static str, &str)]) -> Broker {
     let broker = secure_with(2, settings);
     broker.client(async |client| {
         let root = log_in(&client, NODE).await;
@@ -50,7 +50,7 @@ fn shared(settings: &[(&'static str, &str)]) -> Broker {
 
 /// A connection, and what its requests claim.
 #[derive(Clone)]
-struct Writer {
+pub struct Writer {
     on: Connection,
     transactional_id: Option<&'static str>,
     id: i64,
@@ -58,7 +58,11 @@ struct Writer {
 }
 
 impl Writer {
-    async fn init(client: &Client, user: &str, transactional_id: Option<&'static str>) -> Writer {
+    pub async fn init(
+        client: &Client,
+        user: &str,
+        transactional_id: Option<&'static str>,
+    ) -> Writer {
         let on = log_in(client, user).await;
         let request = InitProducerIdRequest {
             transactional_id,
@@ -92,11 +96,11 @@ impl Writer {
         one.error_code.is_none().then_some(one.base_offset).ok_or(one.error_code)
     }
 
-    async fn commit_offset(&self) -> ErrorCode {
+    pub async fn commit_offset(&self, group_id: &str) -> ErrorCode {
         let partitions = vec![Default::default()].into();
         let request = TxnOffsetCommitRequest {
             transactional_id: self.transactional_id.expect("it has one"),
-            group_id: "g",
+            group_id,
             producer_id: self.id,
             producer_epoch: self.epoch,
             topics: vec![TxnOffsetCommitRequestTopic {
@@ -134,9 +138,12 @@ fn no_other_user_writes_into_an_open_transaction() {
     shared(&[]).client(async |client| {
         let owner = Writer::init(&client, "sure", Some("a")).await;
         let forger = Writer { id: owner.id, ..Writer::init(&client, INTRUDER, Some("b")).await };
-        assert_eq!((owner.write(0).await, owner.commit_offset().await), (Ok(0), ErrorCode::None));
         assert_eq!(
-            (forger.write(1).await, forger.commit_offset().await),
+            (owner.write(0).await, owner.commit_offset("g").await),
+            (Ok(0), ErrorCode::None)
+        );
+        assert_eq!(
+            (forger.write(1).await, forger.commit_offset("g").await),
             (Err(ANOTHERS), ANOTHERS)
         );
         assert_eq!(Writer { transactional_id: None, ..forger }.write(1).await, DENIED);
@@ -149,7 +156,7 @@ fn a_transactional_id_passes_to_another_user_with_its_producer() {
         let first = Writer::init(&client, "old", Some("a")).await;
         let next = Writer::init(&client, "new", Some("a")).await;
         assert_eq!(first.id, next.id);
-        assert_eq!((next.write(0).await, next.commit_offset().await), (Ok(0), ErrorCode::None));
+        assert_eq!((next.write(0).await, next.commit_offset("g").await), (Ok(0), ErrorCode::None));
         for _ in 0..8 {
             // Some get the shard that remembers the confirmation.
             let on = log_in(&client, INTRUDER).await;
