@@ -13,7 +13,7 @@ use std::path::Path;
 
 use crate::env::{Env, File, Open};
 use crate::ids::TopicPartition;
-use crate::producers::ProducersSnapshot;
+use crate::producers::{ProducerSnapshot, ProducersSnapshot, WINDOW_BATCHES, WrittenSnapshot};
 
 mod bare;
 mod facts;
@@ -71,6 +71,13 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
+    /// About the most bytes of a slot with so many producers and leader epochs.
+    pub(crate) fn bytes_for(producers: usize, epochs: usize) -> u64 {
+        let producer = size_of::<rkyv::Archived<ProducerSnapshot>>()
+            + WINDOW_BATCHES * size_of::<rkyv::Archived<WrittenSnapshot>>();
+        (1_024 + producers * producer + epochs * 32) as u64
+    }
+
     /// The bytes of a slot.
     pub fn encode(&self) -> Vec<u8> {
         let body = rkyv::to_bytes::<rkyv::rancor::Error>(self).expect("plain values serialize");
@@ -105,8 +112,8 @@ impl Checkpoint {
         Some(Checkpoint { committed, ..checkpoint })
     }
 
-    /// Writes it to the slot that its sequence number says. Durable when this returns.
-    pub async fn write<E: Env>(&self, env: &E, dir: &Path) -> io::Result<()> {
+    /// Writes it to the slot that its sequence number says. Durable when this returns its length.
+    pub async fn write<E: Env>(&self, env: &E, dir: &Path) -> io::Result<u64> {
         let bytes = self.encode();
         let path = dir.join(SLOTS[(self.sequence % 2) as usize]);
         let file = match env.open(&path, Open::Write) {
@@ -123,7 +130,8 @@ impl Checkpoint {
         };
         file.put(&bytes, 0)?;
         // A failed sync is final, even for lack of space: the page cache may have dropped the write.
-        file.sync().await.map_err(io::Error::other)
+        file.sync().await.map_err(io::Error::other)?;
+        Ok(bytes.len() as u64)
     }
 
     /// The newest whole checkpoint in a directory, durable now. An error if a slot belongs to

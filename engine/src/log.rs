@@ -141,7 +141,12 @@ pub struct Shared<E: Env> {
 impl<E: Env> Shared<E> {
     /// For logs that flush their own segments, until a journal is set.
     pub fn new(bounds: Bounds) -> Shared<E> {
-        let (disk, journal, files, scans) = Default::default();
+        Shared::on(Disk::default(), bounds)
+    }
+
+    /// The same on a given disk.
+    pub fn on(disk: Disk, bounds: Bounds) -> Shared<E> {
+        let (journal, files, scans) = Default::default();
         Shared { disk, journal, aside: aside::Lane::all(), files, scans, bounds }
     }
 
@@ -177,6 +182,8 @@ pub(crate) struct Inner<E: Env> {
     pub flushed: Watch,
     /// The state at the last checkpoint.
     pub checkpoint: Cell<CheckpointState>,
+    /// The room for the next checkpoint in both slots.
+    pub promise: disk::Promise,
     /// One task at a time writes a checkpoint, or removes or replaces segments.
     pub checkpoint_turns: Turns,
     /// See [`Log::committed`].

@@ -5,6 +5,7 @@
 
 use std::io;
 
+use super::disk::BLOCK_BYTES;
 use super::{Inner, Mutant, ReadError, State};
 use crate::checkpoint::Checkpoint;
 use crate::env::{Env, Queue, Trouble};
@@ -23,9 +24,21 @@ pub(crate) struct CheckpointState {
     pub committed: Offset,
     /// Bytes that had been put then; negative if opening the log scanned some.
     pub put_bytes: i64,
+    /// The lengths of the two files.
+    pub slot_bytes: [u64; 2],
 }
 
 impl<E: Env> Inner<E> {
+    /// Keeps the bytes free by which both slots may grow. Without a checkpoint no segment can be deleted, and a
+    /// batch of 69 bytes from a new producer adds several times as many to it.
+    pub(super) fn keep_room(&self, state: &State<E>) {
+        let needed = Checkpoint::bytes_for(state.producers.len(), state.epochs.entries().len());
+        let blocks = |bytes: u64| bytes.next_multiple_of(BLOCK_BYTES);
+        let lacking =
+            self.checkpoint.get().slot_bytes.map(|has| blocks(needed).saturating_sub(blocks(has)));
+        self.promise.set(if state.end > Offset::ZERO { lacking.iter().sum() } else { 0 });
+    }
+
     /// Has a checkpoint written in the background. A failure is only logged. One that waits for its turn
     /// serves all callers until then: clients can ask faster than a device writes.
     pub(super) fn checkpoint_soon(&self) {
@@ -117,17 +130,18 @@ impl<E: Env> Inner<E> {
 
     /// Writes a checkpoint of the time when so many bytes had been put.
     async fn store(&self, checkpoint: &Checkpoint, put_bytes: i64) -> io::Result<()> {
-        if let Err(error) = checkpoint.write(&self.env, &self.dir).await {
-            self.on_checkpoint_error(&error);
-            return Err(error);
-        }
+        let written = checkpoint.write(&self.env, &self.dir).await;
+        let len = written.inspect_err(|error| self.on_checkpoint_error(error))?;
         let mut done = self.checkpoint.get();
+        let slot = &mut done.slot_bytes[(checkpoint.sequence % 2) as usize];
+        *slot = len.max(*slot);
         done.sequence = checkpoint.sequence;
         done.put_bytes = put_bytes;
         done.start = Offset::new(checkpoint.log_start);
         done.end = Offset::new(checkpoint.offset);
         done.committed = Offset::new(checkpoint.committed);
         self.checkpoint.set(done);
+        self.keep_room(&self.state.borrow());
         Ok(())
     }
 

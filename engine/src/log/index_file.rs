@@ -4,6 +4,7 @@
 use std::io;
 use std::rc::Rc;
 
+use super::disk::BLOCK_BYTES;
 use super::read::Walk;
 use super::{Inner, Mutant, ReadError};
 use crate::env::{Env, File, Open, Queue};
@@ -33,6 +34,7 @@ impl Default for Scans {
 
 impl<E: Env> Inner<E> {
     /// Writes the segment's index beside it, as far as the first `synced` bytes go, if it is known.
+    /// An index takes nothing of the volume's reserve.
     pub(super) async fn save_index(&self, segment: &Segment<E>, synced: u64) -> io::Result<()> {
         let index = match &*segment.index.borrow() {
             _ if segment.replaced.get() => None,
@@ -40,9 +42,14 @@ impl<E: Env> Inner<E> {
             None => None,
         };
         let Some(bytes) = index else { return Ok(()) };
+        let (disk, len) = (&self.shared.disk, (bytes.len() as u64).next_multiple_of(BLOCK_BYTES));
+        if disk.free_bytes(100).is_some_and(|free| free < len) {
+            return Ok(());
+        }
         let path = index_path(&self.dir, segment.base);
         self.env.remove_if_there(&path).await?;
-        self.env.open(&path, Open::Create)?.put(&bytes, 0)
+        let file = self.env.open(&path, Open::Create)?;
+        if disk.has_room(&file, &self.dir, len, 100) { file.put(&bytes, 0) } else { Ok(()) }
     }
 
     async fn load_index(&self, segment: &Segment<E>) -> Option<Index> {

@@ -24,11 +24,12 @@ use std::rc::{Rc, Weak};
 use self::cases::{Action, Case};
 use self::observe::Suspect;
 use super::cursor::{Cursor, Step};
+use super::disk::Promise;
 use super::holes::Holes;
 use super::swap::finish_swaps;
 use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State};
 use crate::batch::Batch;
-use crate::checkpoint::{Checkpoint, Slots};
+use crate::checkpoint::{Checkpoint, SLOTS, Slots};
 use crate::config::LogConfig;
 use crate::env::{Entry, Env, File, Trouble};
 use crate::epochs::Epochs;
@@ -128,6 +129,8 @@ impl<E: Env> Log<E> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), Slots::default()),
             Err(error) => return Err(error.into()),
         };
+        let slot_bytes =
+            SLOTS.map(|name| entries.iter().find(|it| it.name == name).map_or(0, |it| it.len));
         let checkpoint = slots.newest;
         if checkpoint.is_none() {
             // Also when it exists: the crash may have come before its entry was durable.
@@ -166,6 +169,7 @@ impl<E: Env> Log<E> {
         let (recovered, start, end) = (scan.recovered, scan.start, scan.end);
         let committed = Offset::new(checkpoint.as_ref().map_or(0, |c| c.committed)).min(end);
         let checkpoint = CheckpointState {
+            slot_bytes,
             committed,
             sequence: scan.sequence,
             start,
@@ -190,11 +194,13 @@ impl<E: Env> Log<E> {
             flushed: Watch::new(0),
             checkpoint: checkpoint.into(),
             committed: committed.into(),
+            promise: Promise::new(&shared.disk),
             checkpoint_turns: Turns::default(),
             claim: None.into(),
             gate: Gate::default(),
             me: me.clone(),
         }));
+        log.0.keep_room(&log.0.state.borrow());
         Ok((log, recovered))
     }
 }
@@ -541,7 +547,7 @@ impl<'a, E: Env> Scan<'a, E> {
         match told.write(self.env, self.dir).await {
             // A log must also open on a full device, and the cut is synced at once.
             Err(error) if Trouble::of(&error) == Trouble::Full => return Ok(()),
-            told => told?,
+            told => _ = told?,
         }
         self.was_cut = true;
         Ok(())

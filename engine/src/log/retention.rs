@@ -113,6 +113,7 @@ impl<E: Env> Log<E> {
             self.0.state.borrow_mut().producers.forget_open();
         }
         self.0.state.borrow_mut().producers.expire(now, EXPIRED_PER_ROUND_MAX);
+        self.0.keep_room(&self.0.state.borrow());
         let is_idle = self.0.checkpoint.get().end >= self.end();
         let stored = if is_idle { Ok(()) } else { self.0.write_checkpoint_next().await };
         if (is_idle || stored.is_err()) && self.0.state.borrow().active().dirty.get() {

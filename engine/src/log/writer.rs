@@ -35,7 +35,7 @@ pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
 
 /// Markers of open transactions leave this percentage of what their log's records leave of a volume's reserve.
 /// It is below the coordinators' half, so that offset commits cannot keep a transaction from ending.
-const MARKER_PERCENT: u16 = 40;
+pub(super) const MARKER_PERCENT: u16 = 40;
 /// The same for other markers. It is above the coordinators' half, because a client can cause any number.
 const EMPTY_MARKER_PERCENT: u16 = 60;
 /// The same for a coordinator's decision. That is 45% of the reserve, so its markers have room too.
@@ -162,6 +162,7 @@ impl<E: Env> Inner<E> {
             }
         }
         stamped().for_each(|(header, batch)| state.note(segment, header, batch, now));
+        self.keep_room(state);
         file.begin_write_back(if synced { WRITE_BACK_SYNCED_BYTES } else { WRITE_BACK_BYTES });
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::batch::{BatchBuilder, Marker, NewRecord, Producer, check_trusted};
+use engine::batch::{BatchBuilder, Marker, NewRecord, Producer, Sequence, check_trusted};
 use engine::config::LogConfig;
 use engine::env::Env;
 use engine::env::sim::{Fault, Node, OpKind, Sim, SimEnv};
@@ -215,4 +215,43 @@ fn a_retired_log_holds_no_descriptor() {
         }
     })
     .expect("it runs");
+}
+
+#[test]
+fn checkpoints_and_indexes_leave_the_reserve_and_let_a_full_disk_delete() {
+    for (count, has_ids) in [(4, true), (100, false)] {
+        let sim = Sim::new(1);
+        let node = sim.node();
+        node.disk().set_capacity(Some(2 << 20));
+        let env = node.env();
+        node.run(async {
+            let (shared, mut logs) = (Shared::new(Bounds::default()), Vec::new());
+            for index in 0..count {
+                let config = LogConfig { reserve_percent: 100, ..LogConfig::default() };
+                logs.push(open(&env, index, config, &shared).await);
+            }
+            for (id, log) in (0..).map(ProducerId).zip(logs.iter().cycle()) {
+                let mut builder = BatchBuilder::new(1 << 10);
+                if has_ids {
+                    builder = builder.producer(Producer {
+                        id,
+                        epoch: ProducerEpoch(0),
+                        base_sequence: Some(Sequence::ZERO),
+                    });
+                }
+                builder.push(&NewRecord::default()).expect("it has room");
+                let batch = builder.build().expect("uncompressed");
+                if log.append(&check_trusted(&batch).expect("sound"), LeaderEpoch(0)).is_err() {
+                    break;
+                }
+            }
+            for log in logs.iter().filter(|log| log.size() > 0) {
+                log.maintain().await.expect("the checkpoint has room");
+                log.delete_before(log.start().plus(1), log.end()).await.expect("both have");
+            }
+            let space = node.disk().space();
+            assert!(space.usable_bytes > space.reserved_bytes() / 2, "{space:?}");
+        })
+        .expect("it runs");
+    }
 }

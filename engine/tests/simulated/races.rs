@@ -426,7 +426,9 @@ fn markers_that_end_nothing_leave_room_for_transactions_and_coordinators() {
         file.allocate(0, nearly_all).await.expect("it fits");
         begin_transaction(&log, 0);
         let taken = (1..100_000).take_while(|id| mark(&log, *id)).count();
-        assert!(taken > 200, "a producer whose records were refused can abort");
+        // Each one also takes its producer's room in both checkpoints.
+        assert!(taken > 50, "a producer whose records were refused can abort: {taken}");
+        log.maintain().await.expect("the checkpoint has room");
         let left = node.disk().space().usable_bytes;
         assert!(left > space.reserved_bytes() * 55 / 100, "the coordinators have room");
         let commits = env.open(Path::new("/commits"), Open::Create).expect("it is new");

@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use coordinator::image::Image;
 use engine::env::Env;
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use engine::journal::Journal;
 use engine::log::moving::{has_mark, unfinished};
-use engine::log::{Bounds, Shared};
+use engine::log::{Bounds, Disk, Shared};
 
 use crate::broker::files::{discarded, remove_files};
 
@@ -33,13 +33,21 @@ pub struct LogDir {
     /// How many partitions it stores. Counted only with several directories.
     partitions: AtomicUsize,
     failed: AtomicBool,
+    /// See [`Disk::sharing`].
+    promised: Arc<AtomicU64>,
 }
 
 impl LogDir {
     /// A directory with no known partitions. `has_failed`: it can be neither read nor written.
     pub fn new(path: &Path, has_failed: bool) -> LogDir {
         let (path, partitions) = (path.to_owned(), AtomicUsize::new(0));
-        LogDir { path, returns: false, partitions, failed: AtomicBool::new(has_failed) }
+        LogDir {
+            path,
+            returns: false,
+            partitions,
+            failed: AtomicBool::new(has_failed),
+            promised: Arc::default(),
+        }
     }
 
     /// Whether it cannot be used.
@@ -107,7 +115,8 @@ impl<E: Env> Stores<E> {
         let (old_files_max, written_files_max) =
             (part(bounds.old_files_max), part(bounds.written_files_max));
         let bounds = Bounds { old_files_max, written_files_max, ..bounds };
-        let shared = dirs.all.iter().map(|_| Shared::new(bounds)).collect();
+        let on = |dir: &LogDir| Shared::on(Disk::sharing(dir.promised.clone()), bounds);
+        let shared = dirs.all.iter().map(on).collect();
         Stores {
             dirs,
             shared,
