@@ -101,6 +101,8 @@ pub struct Bounds {
     pub old_files_max: usize,
     /// Most logs of a shard that keep a file open because they are written to; at least 1.
     pub written_files_max: usize,
+    /// Closed segments below 1 MiB from which on logs make few more. Each takes a block, an inode and 370 bytes of memory.
+    pub small_segments_max: usize,
     /// A mutant, to test the crash test; `None` everywhere else.
     pub mutant: Option<Mutant>,
 }
@@ -119,6 +121,7 @@ impl Default for Bounds {
             span_bytes_min: 48 << 10,
             old_files_max: 512,
             written_files_max: usize::MAX,
+            small_segments_max: 16_384,
             mutant: None,
         }
     }
@@ -134,6 +137,9 @@ pub struct Shared<E: Env> {
     aside: [Rc<aside::Lane>; 5],
     files: Rc<OpenFiles<E>>,
     scans: Rc<index_file::Scans>,
+    /// Each small closed segment has a clone of the inner one.
+    #[expect(clippy::redundant_allocation, reason = "clones of `Shared` must not count")]
+    small: Rc<Rc<()>>,
     /// Limits.
     pub bounds: Bounds,
 }
@@ -146,8 +152,28 @@ impl<E: Env> Shared<E> {
 
     /// The same on a given disk.
     pub fn on(disk: Disk, bounds: Bounds) -> Shared<E> {
-        let (journal, files, scans) = Default::default();
-        Shared { disk, journal, aside: aside::Lane::all(), files, scans, bounds }
+        let (journal, files, scans, small) = Default::default();
+        Shared { disk, journal, aside: aside::Lane::all(), files, scans, small, bounds }
+    }
+
+    fn on_closed(&self, segment: &Segment<E>) {
+        segment
+            .small
+            .set((segment.size.get() < SMALL_SEGMENT_BYTES).then(|| self.small.as_ref().clone()));
+    }
+
+    /// Whether a log's active segment has to stay open whatever its `segment.ms`, because it would be the third small one
+    /// in a row on a shard that has too many. A client chooses that setting, and could make a file of each batch.
+    fn is_crowded_by(&self, state: &State<E>, now: Timestamp) -> bool {
+        let small =
+            state.segments.iter().rev().take(3).filter(|it| it.size.get() < SMALL_SEGMENT_BYTES);
+        Rc::strong_count(&*self.small) > self.bounds.small_segments_max
+            && small.count() == 3
+            && state
+                .active()
+                .begun
+                .get()
+                .is_some_and(|at| now.millis_since(at) < CROWDED_SEGMENT_MS)
     }
 
     /// The shard's journal, if there is one.
@@ -254,6 +280,8 @@ pub(crate) struct State<E: Env> {
 const SMALL_SEGMENTS_MAX: usize = 64;
 const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 const SMALL_SEGMENT_MS_MAX: u64 = 3_600_000;
+/// The same age on a shard beyond [`Bounds::small_segments_max`]: a week, the default of `segment.ms`.
+const CROWDED_SEGMENT_MS: u64 = 7 * 24 * SMALL_SEGMENT_MS_MAX;
 
 /// Whether a log works.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -84,6 +84,8 @@ pub(crate) struct Segment<E: Env> {
     pub first_timestamp: Cell<Option<Timestamp>>,
     /// When that batch came, by the broker's clock, if this process knows.
     pub begun: Cell<Option<Timestamp>>,
+    /// Present if it was closed while small. Its shard counts the clones.
+    pub small: Cell<Option<Rc<()>>>,
     /// No longer part of the log: the file is being truncated or removed under its readers.
     pub gone: Gone,
     /// The bytes that may be sent without another look at them.
@@ -112,6 +114,7 @@ impl<E: Env> Segment<E> {
             latest: Cell::new((0, None)),
             first_timestamp: Cell::new(None),
             begun: Cell::new(None),
+            small: Cell::new(None),
             gone: Gone::default(),
             checked: CheckedRanges::default(),
             replaced: Cell::new(false),

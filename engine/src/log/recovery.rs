@@ -180,7 +180,10 @@ impl<E: Env> Log<E> {
         let Scan { segments, epochs, producers, .. } = scan;
         // A log takes a descriptor only when it is used.
         segments.iter().for_each(|segment| segment.close());
-        segments.iter().rev().skip(1).for_each(|segment| segment.finished.set(true));
+        for segment in segments.iter().rev().skip(1) {
+            segment.finished.set(true);
+            shared.on_closed(segment);
+        }
         let known = (epochs, producers);
         let compaction = (holes, cleaned.min(end));
         let state = State::opened(config.clone(), (start, end), segments, known, compaction);

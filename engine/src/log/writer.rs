@@ -80,7 +80,8 @@ impl<E: Env> Inner<E> {
         state: &mut State<E>,
         batches: &[(&Checked<'_>, Stamp)],
     ) -> Result<(), PutError> {
-        let (now, ages) = (self.env.wall(), self.may_roll_for_age());
+        let now = self.env.wall();
+        let ages = self.may_roll_for_age() && !self.shared.is_crowded_by(state, now);
         let mut rest = batches;
         while let [(first, at), ..] = rest {
             if state.must_roll(state.active().size.get(), first, at.base_offset, (now, ages)) {
@@ -177,6 +178,7 @@ impl<E: Env> Inner<E> {
         // Retention rolls logs that nobody writes to.
         segment.close();
         *segment.index.borrow_mut() = Some(Index::new(state.config.index_interval_bytes));
+        self.shared.on_closed(state.active());
         state.segments.push_back(segment);
         self.shared.disk.look_again();
         Ok(())

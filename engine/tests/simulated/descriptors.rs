@@ -255,3 +255,28 @@ fn checkpoints_and_indexes_leave_the_reserve_and_let_a_full_disk_delete() {
         .expect("it runs");
     }
 }
+
+#[test]
+fn a_shard_has_a_limit_of_small_segments() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let shared = Shared::new(Bounds { small_segments_max: 10, ..Bounds::default() });
+        let config = LogConfig { segment_ms: 1, ..LogConfig::default() };
+        let logs = [open(&env, 0, config, &shared).await, open(&env, 1, config, &shared).await];
+        let write = async |log: &Log<SimEnv>| {
+            for _ in 0..30 {
+                append(log, env.wall().0);
+                log.flush().await.expect("a healthy disk");
+                env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+            }
+            segments(&node) - logs.len()
+        };
+        assert_eq!(write(&logs[0]).await, 10);
+        assert_eq!(write(&logs[1]).await, 12, "each log may close two");
+        logs[0].delete_before(logs[0].end(), logs[0].end()).await.expect("a healthy disk");
+        assert_eq!(write(&logs[1]).await, 10);
+    })
+    .expect("it runs");
+}
