@@ -184,7 +184,7 @@ fn catch<M: Copy + Debug>(setup: Setup, layer: fn(M) -> Mutant, known: &[(M, u64
 #[test]
 fn log_mutants_are_caught() {
     use engine::log::Mutant::*;
-    let known = [(SkipSync, 0), (AnswerEarly, 67), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
+    let known = [(SkipSync, 1), (AnswerEarly, 67), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
     catch(single(), Mutant::Log, &known);
 }
 
@@ -194,12 +194,12 @@ fn replication_mutants_are_caught() {
     let known = [
         (TruncateByWatermark, 7),
         (ReadToEnd, 0),
-        (AdvanceUnderMinIsr, 123),
+        (AdvanceUnderMinIsr, 149),
         (RefusalsForgotten, 0),
     ];
     catch(Setup::default(), Mutant::Replication, &known);
     let deleting = Setup { deletions: true, ..Setup::default() };
-    catch(deleting, Mutant::Replication, &[(DeletesAlone, 216)]);
+    catch(deleting, Mutant::Replication, &[(DeletesAlone, 225)]);
 }
 
 #[test]
@@ -208,9 +208,9 @@ fn group_mutants_are_caught() {
     use coordinator::group::consumer::Mutant::{RevocationNotAwaited, UnreleasedGivenEarly};
     let known = [
         (CommitToldEarly, 31),
-        (StaleGenerationCommits, 6),
-        (AssignmentToldEarly, 179),
-        (PendingForever, 251),
+        (StaleGenerationCommits, 9),
+        (AssignmentToldEarly, 231),
+        (PendingForever, 316),
     ];
     catch(with_groups(), Mutant::Groups, &known);
     catch(
