@@ -17,8 +17,11 @@ const consumer = kafka.consumer({
 let mine = new Set()
 // A consumer that crashes leaves its group, and hears of that only after its restart.
 let hasCrashed = false
+// It also reports a rebalance when its session has ended while it looked for the coordinator.
+let heardAt = Date.now()
+consumer.on(consumer.events.HEARTBEAT, () => { heardAt = Date.now() })
 function release (kind) {
-  member.moved(hasCrashed ? 'lost' : kind, mine)
+  member.moved(hasCrashed || Date.now() - heardAt >= member.session ? 'lost' : kind, mine)
   mine = new Set()
 }
 consumer.on(consumer.events.REBALANCING, () => release('revoked'))
@@ -26,6 +29,7 @@ consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => {
   // An evicted member rejoins without any earlier event.
   if (mine.size) release('lost')
   hasCrashed = false
+  heardAt = Date.now()
   mine = new Set(payload.memberAssignment[topic] ?? [])
   member.moved('assigned', mine)
 })
