@@ -87,6 +87,7 @@ fn request_part(ask: &FetchAsk, part: &FetchPart) -> RequestPartition {
         log_start_offset: part.log_start.to_wire(),
         partition_epoch: part.partition_epoch.0,
         cleaned: part.cleaned.to_wire(),
+        free_bytes: part.free_bytes.map_or(-1, u64::cast_signed),
         ..Default::default()
     }
 }
@@ -112,6 +113,7 @@ pub fn decode_ask(request: &FetchRequest<'_>) -> Option<FetchAsk> {
                 durable_end: Offset::from_wire(part.durable_end)?,
                 log_start: Offset::from_wire(part.log_start_offset).unwrap_or(Offset::MAX),
                 cleaned: Offset::from_wire(part.cleaned).unwrap_or(Offset::MAX),
+                free_bytes: u64::try_from(part.free_bytes).ok(),
             });
         }
     }

@@ -202,6 +202,7 @@ fn isr_step((mut leader, epochs): (Leader, Epochs)) -> (Leader, Epochs) {
         let part = FetchPart {
             log_start: Offset::ZERO,
             cleaned: Offset::ZERO,
+            free_bytes: None,
             id: id(),
             leader_epoch: LeaderEpoch(1),
             partition_epoch: PartitionEpoch::default(),

@@ -133,6 +133,7 @@ impl Follower {
             durable_end: self.promise(view),
             log_start: view.start,
             cleaned: view.start,
+            free_bytes: None,
         }
     }
 

@@ -89,6 +89,8 @@ struct Peer {
     log_start: Offset,
     /// How far it had compacted its log then.
     cleaned: Offset,
+    /// The room on its disk then, if it said so.
+    free_bytes: Option<u64>,
     /// When the replica last reached the log end, or the log end as of an earlier fetch.
     caught_up_at: Instant,
     /// The leader has proposed an ISR without it, and it has not caught up since.
@@ -111,6 +113,7 @@ impl Peer {
             promise: Offset::ZERO,
             log_start: Offset::ZERO,
             cleaned: Offset::ZERO,
+            free_bytes: None,
             caught_up_at: now,
             is_late: false,
             refused: None,
@@ -267,6 +270,11 @@ impl Leader {
         self.peers.values().map(|peer| peer.cleaned).fold(Offset::MAX, Offset::min)
     }
 
+    /// The fewest free bytes that a follower in the ISR has reported.
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.isr.iter().filter_map(|id| self.peers.get(id)?.free_bytes).min()
+    }
+
     /// Whether the partition has other replicas.
     pub fn has_followers(&self) -> bool {
         !self.peers.is_empty()
@@ -373,7 +381,7 @@ impl Leader {
             None => peer.promise = peer.promise.max(part.durable_end),
         }
         (peer.promise, peer.log_start) = (peer.promise.min(end), part.log_start);
-        peer.cleaned = part.cleaned;
+        (peer.cleaned, peer.free_bytes) = (part.cleaned, part.free_bytes);
         let caught_up = match peer.fetched {
             _ if peer.promise >= end => Some(now),
             Some((at, end)) if peer.promise >= end => Some(at),

@@ -93,6 +93,8 @@ pub struct FetchPart {
     pub log_start: Offset,
     /// The follower has compacted everything below; likewise.
     pub cleaned: Offset,
+    /// The bytes that its disk had free for the log at a recent write. Only a compacted log says so.
+    pub free_bytes: Option<u64>,
 }
 
 /// A partition's entry together with its sender, as the leader receives it.

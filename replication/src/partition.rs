@@ -501,6 +501,13 @@ impl<E: Env> Partition<E> {
         self.0.log.retain(self.high_watermark()).await
     }
 
+    /// The bytes that the log can still take; `None` if that is unknown. The leader of a compacted log
+    /// goes by the fullest disk in its ISR.
+    pub fn free_bytes(&self) -> Option<u64> {
+        let of_followers = self.0.replica.borrow().leader().and_then(|leader| leader.free_bytes());
+        self.0.log.free_bytes().into_iter().chain(of_followers).min()
+    }
+
     /// Compacts the log below the last stable offset, if its settings ask for that and it is
     /// worthwhile. Runs on leaders and followers. Tombstones and markers stay while a replica needs them.
     pub async fn compact(&self, cleaner: &mut Cleaner) -> Result<Option<Compacted>, CompactError> {

@@ -6,6 +6,7 @@
 //! lock the writer out. Kafka has no such limits.
 //!
 //! A write counts as its part of the space that was free at its time, so it does not grow when others fill the disk.
+//! The fullest disk in the ISR counts: a follower without room never gets the marker that lets it compact.
 //! A restart forgets the counts, and a client may then take its part of the rest.
 
 use std::cell::RefCell;
@@ -103,7 +104,7 @@ pub(super) fn charge<E: NetEnv>(
     bytes: Written,
 ) {
     let Some(partition) = shard.0.partitions.opened(id) else { return };
-    let Some(free) = partition.log().free_bytes().map(|free| free.max(FREE_BYTES_MIN)) else {
+    let Some(free) = partition.free_bytes().map(|free| free.max(FREE_BYTES_MIN)) else {
         return;
     };
     let (ledger, tenant) = (&shard.state::<Ledger>().0, writer.tenant);

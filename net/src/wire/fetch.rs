@@ -98,6 +98,8 @@ message! {
         partition_epoch: i32 [12.., tag 10_001] = -1,
         /// Also private: the follower has compacted its log below this offset; -1 if not given.
         cleaned: i64 [12.., tag 10_002] = -1,
+        /// Also private: the bytes that the follower's disk can still take; -1 if not given.
+        free_bytes: i64 [12.., tag 10_003] = -1,
     }
 
     /// Partitions to remove from a session.

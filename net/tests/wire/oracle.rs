@@ -140,6 +140,7 @@ const NEWER: &[(&str, &str)] = &[
     ("DescribeLogDirsResponse", "is_cordoned"),
     ("FetchRequest", "cleaned"),
     ("FetchRequest", "durable_end"),
+    ("FetchRequest", "free_bytes"),
     ("FetchRequest", "partition_epoch"),
     ("FetchRequest", "stream_seq"),
     ("FetchResponse", "cleaned"),

@@ -19,6 +19,7 @@ fn standing(partition: i32, end: u64, durable: u64) -> FetchPart {
     FetchPart {
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
+        free_bytes: None,
         id: id(partition),
         leader_epoch: LeaderEpoch(1),
         partition_epoch: PartitionEpoch(1),

@@ -38,6 +38,7 @@ fn promise(leader: &mut Leader, durable: u64, position: Option<u64>, millis: u64
     let part = FetchPart {
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
+        free_bytes: None,
         id,
         leader_epoch: LeaderEpoch(4),
         partition_epoch: PartitionEpoch(1),

@@ -307,7 +307,8 @@ impl<E: Env> Partition<E> {
         let id = self.log().identity();
         let standing = self.0.view(|replica, view| Some(replica.follower()?.standing(id, view)))?;
         let (log_start, cleaned) = (self.log().stored_start(), self.log().cleaned());
-        Some(FetchPart { log_start, cleaned, ..standing })
+        let free_bytes = self.log().free_bytes().filter(|_| self.log().config().compacts);
+        Some(FetchPart { log_start, cleaned, free_bytes, ..standing })
     }
 
     fn taken(&self) -> Accepted {

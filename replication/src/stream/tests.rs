@@ -18,6 +18,7 @@ fn part(partition: i32, position: Option<u64>) -> FetchPart {
     FetchPart {
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
+        free_bytes: None,
         id: id(partition),
         leader_epoch: LeaderEpoch(1),
         partition_epoch: PartitionEpoch(1),

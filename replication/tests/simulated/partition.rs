@@ -651,6 +651,7 @@ fn a_tombstone_stays_while_a_replica_is_away_or_has_not_compacted() {
                     durable_end: end,
                     log_start: Offset::ZERO,
                     cleaned,
+                    free_bytes: None,
                 };
                 let fetch = ReplicaFetch { replica: other, broker_epoch: BrokerEpoch(1), part };
                 let _ = partition.on_replica_fetch(&fetch).expect("it follows");

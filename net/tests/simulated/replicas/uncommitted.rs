@@ -73,3 +73,29 @@ fn a_follower_that_truncates_keeps_no_other_partition_waiting() {
         world.settle(&ids).await;
     });
 }
+
+#[test]
+fn the_leader_of_a_compacted_log_goes_by_the_fullest_disk_in_its_isr() {
+    const SMALL: u64 = 64 << 20;
+    let world = World::new(1, |_| ());
+    for (broker, bytes) in BROKERS.into_iter().zip([64 * SMALL, 4 * SMALL, SMALL]) {
+        world.machine(broker).disk().set_capacity(Some(bytes));
+    }
+    world.sim.run_until(async {
+        let ids = world.create(1).await;
+        set_of_topic(&world, "cleanup.policy", "compact");
+        world.settle(&ids).await;
+        let leader = world.partition(BROKERS[0], ids[0]).expect("it is open");
+        let mut builder = BatchBuilder::new(1_000);
+        builder.push(&NewRecord { key: Some(b"k"), ..NewRecord::default() }).unwrap();
+        let (batch, mut link) =
+            (builder.build().unwrap(), world.connect(BROKERS[0], CLIENTS).await);
+        let has_about =
+            |bytes| leader.free_bytes().is_some_and(|it| (bytes / 4..bytes).contains(&it));
+        world.offer_batch(&mut link, ids[0], 1, &batch).await;
+        world.until("it knows the smallest disk", || has_about(SMALL)).await;
+        isolate(&world, BROKERS[2]);
+        world.offer_batch(&mut link, ids[0], 1, &batch).await;
+        world.until("it ignores a replica out of sync", || has_about(4 * SMALL)).await;
+    });
+}
