@@ -182,6 +182,13 @@ impl Shares {
 mod tests {
     use super::*;
 
+    /// Logs store tenants, and Rust does not promise its hash. These values are SipHash-1-3 with a key of zeros.
+    #[test]
+    fn a_client_is_the_same_tenant_with_every_compiler() {
+        let of = |user| Tenant::of(&Principal::of_user(user), [10, 0, 0, 1].into()).0;
+        assert_eq!([of("a"), of("ANONYMOUS")], [6759337740114777390, 3514507090375589212]);
+    }
+
     #[test]
     fn use_that_was_taken_over_leaves_room_but_not_without_end() {
         let (mut shares, mut used) = (Shares::default(), 16_000);
