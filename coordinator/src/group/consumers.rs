@@ -1,7 +1,6 @@
 //! Consumer groups in the machine: routes requests, applies their effects, and converts between the
 //! two protocols. A consumer group's own decisions are in [`super::consumer`].
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,10 +43,12 @@ fn inputs<'a>(seen: Observed<'a, Groups>, sight: &'a Sight, group: &str) -> Cons
     ConsumerContext { config, times, topics, patterns_max: *patterns_max, at: seen.at }
 }
 
-/// The regular expressions that groups use.
-pub(super) fn patterns(seen: Observed<'_, Groups>, soft: &Soft) -> BTreeSet<Arc<str>> {
+/// The regular expressions of each group that uses some.
+pub(super) fn patterns(seen: Observed<'_, Groups>, soft: &Soft) -> Vec<(String, Vec<Arc<str>>)> {
     let groups = soft.patterns.keys().filter_map(|name| find(seen.hard, name));
-    groups.flat_map(|(_, group)| group.pattern_texts()).map(Arc::from).collect()
+    groups
+        .map(|(name, it)| (name.to_string(), it.pattern_texts().map(Arc::from).collect()))
+        .collect()
 }
 
 impl Soft {

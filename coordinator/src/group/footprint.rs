@@ -9,7 +9,8 @@ use super::classic::member::{self, Member};
 use super::classic::subscription::read_topics;
 use super::classic::{CONSUMER, Live};
 use super::config::RECORDS_BYTES_MAX;
-use super::consumer::names::{GROUP_NAMES_MAX, stored_bytes};
+use super::consumer::embedded::ENTRIES_MAX;
+use super::consumer::names::stored_bytes;
 use super::consumer::patterns::{Amount, MACHINE_MAX};
 use super::consumer::records::MemberValue;
 use super::consumer::topics::{Postponed, Topics};
@@ -100,9 +101,10 @@ impl Footprint for Groups {
             Request::Join(it) => new(&it.group) + join(hard, soft, it),
             Request::ConsumerHeartbeat(it) if it.beat.epoch >= 0 => {
                 let converts = soft.live.get(&*it.group).filter(|_| it.beat.epoch == JOIN_EPOCH);
-                let classic = converts.map_or(0, |live| conversion(live, &it.topics));
+                let topics = &*it.topics.at_least(&soft.topics);
+                let classic = converts.map_or(0, |live| conversion(live, topics));
                 let own = consumers::find(hard, &it.group).map_or(CONSUMER_GROUP_BYTES, |_| 0);
-                new(&it.group) + own + classic + heartbeat(hard, soft, it)
+                new(&it.group) + own + classic + heartbeat(hard, soft, it, topics)
             }
             Request::CommitOffsets(it) => new(&it.group) + commit(hard, it, it.transactional),
             Request::Sync(it) => it.assignments.iter().map(|(_, one)| assignment(one)).sum(),
@@ -294,13 +296,15 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
     // In a consumer group the broker keeps a classic member's topics, and assigns them.
     let assigned = || {
         let group = consumers?;
-        let known = group.member(id);
+        let (known, topics) = (group.member(id), &*join.topics.at_least(&soft.topics));
         let wanted = read_topics(&join.protocols.first()?.metadata).ok()?.map_while(Result::ok);
-        let new = wanted.filter(|name| known.is_none_or(|it| !it.topics.contains(*name)));
+        let new = wanted
+            .take(ENTRIES_MAX)
+            .filter(|name| known.is_none_or(|it| !it.topics.contains(*name)));
         let counts =
-            new.map(|name| names([name]) + partitions(join.topics.by_name(name)) * ASSIGNED_BYTES);
-        let due = due(soft, group, soft.consumers.get(&*join.group)?, &join.topics);
-        Some(due + counts.take(GROUP_NAMES_MAX).sum::<usize>())
+            new.map(|name| names([name]) + partitions(topics.by_name(name)) * ASSIGNED_BYTES);
+        let due = due(soft, group, soft.consumers.get(&*join.group)?, topics);
+        Some(due + counts.sum::<usize>())
     };
     assigned().unwrap_or(0)
         + own
@@ -310,7 +314,8 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
 fn heartbeat(
     hard: &Hard,
     soft: &Soft,
-    ConsumerHeartbeat { group, beat, topics }: &ConsumerHeartbeat,
+    ConsumerHeartbeat { group, beat, .. }: &ConsumerHeartbeat,
+    topics: &dyn Topics,
 ) -> usize {
     let (life, each) = (soft.consumers.get(&**group), name_per_member(group));
     let group = consumers::find(hard, group).map(|(_, group)| group);

@@ -2,7 +2,6 @@
 //! subscriptions and assignments are bytes. `net` translates them and gives each [`GroupFault`] its
 //! number. Nothing here is tied to a shard, so requests and responses may cross lanes.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,8 +81,8 @@ pub enum Reply {
     Deleted(Vec<(String, Option<GroupFault>)>),
     /// To [`Request::See`] and [`Request::Matches`].
     Seen,
-    /// To [`Request::Patterns`].
-    Patterns(BTreeSet<Arc<str>>),
+    /// To [`Request::Patterns`]: groups and their expressions.
+    Patterns(Vec<(String, Vec<Arc<str>>)>),
     /// To [`Request::ForgetTopics`].
     Forgotten,
 }

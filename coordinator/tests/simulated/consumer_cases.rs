@@ -829,6 +829,7 @@ fn each_expression_in_use_is_looked_for_once_when_topics_come() {
         let Reply::Patterns(used) = fixture.g.now(Request::Patterns(fixture.topics.view())) else {
             panic!("another reply");
         };
+        let used = std::collections::BTreeSet::from_iter(used.into_iter().flat_map(|it| it.1));
         assert_eq!(used, ["t.*".into(), "u".into()].into());
         let found = used.into_iter().map(|text| (text.clone(), fixture.topics.find(&text)));
         let found = std::sync::Arc::new(found.collect());

@@ -14,6 +14,7 @@ use super::pending::{DEPARTURE_BYTES_MAX, PendingGroup};
 use super::records::{ClassicMember, Current, MemberState, MemberValue};
 use super::soft::{Alarm, millis};
 use super::{ConsumerContext, ConsumerGroup, Effects, Fault, Soft};
+use crate::group::config::RECORDS_BYTES_MAX;
 
 /// JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +74,13 @@ pub fn join(
     let first = join.protocols.first().ok_or(Fault::InconsistentGroupProtocol)?;
     if join.protocol_type != CONSUMER || !speaks_with_all(group, &join) {
         return Err(Fault::InconsistentGroupProtocol);
+    }
+    // The member's record holds all its metadata. Building the record first would cost a second.
+    if join.protocols.iter().map(|(_, said)| said.len()).sum::<usize>() > RECORDS_BYTES_MAX {
+        return Err(Fault::GroupTooLarge);
+    }
+    if embedded::subscription_entries(&first.1) > embedded::ENTRIES_MAX {
+        return Err(Fault::TooManyTopics);
     }
     let said = Subscription::read(&first.1).map_err(|_| Fault::InconsistentGroupProtocol)?;
     let protocol = first.0.clone();

@@ -49,6 +49,12 @@ pub struct ClassicConsumer {
 }
 
 impl ClassicConsumer {
+    /// Its metadata in the group's protocol, or else in its first.
+    fn subscription(&self, protocol: Option<&str>) -> &[u8] {
+        let chosen = self.protocols.iter().find(|(name, _)| Some(&**name) == protocol);
+        chosen.or(self.protocols.first()).map_or(&[], |(_, said)| said)
+    }
+
     /// About how many bytes it takes in its group's record, whichever protocol is chosen.
     pub(super) fn bytes(&self) -> usize {
         let names =
@@ -104,13 +110,19 @@ pub fn upgrade(
     if !inputs.config.migration.may_upgrade() {
         return Err(UpgradeError::NotWanted);
     }
-    // The new group's records hold all this metadata, and three keys for each member. Building them
-    // first would cost seconds.
+    // The new group's records hold all this metadata, the assigned partitions, and three keys for each member.
+    // Building them first would cost seconds.
     let metadata =
         classic.members.iter().flat_map(|member| &member.protocols).map(|(_, bytes)| bytes.len());
     let keys = classic.members.iter().map(|it| 3 * (name.len() + it.id.len() + RECORD_OVERHEAD));
+    let assigned = classic.members.iter().map(|it| it.assignment.len());
+    let entries = classic.members.iter().map(|it| {
+        embedded::subscription_entries(it.subscription(classic.protocol.as_deref()))
+            + embedded::assignment_entries(&it.assignment)
+    });
     if classic.members.len() > inputs.config.members_max
-        || metadata.chain(keys).sum::<usize>() > RECORDS_BYTES_MAX
+        || metadata.chain(keys).chain(assigned).sum::<usize>() > RECORDS_BYTES_MAX
+        || entries.sum::<usize>() > embedded::ENTRIES_MAX
     {
         return Err(UpgradeError::TooLarge);
     }
@@ -189,9 +201,7 @@ fn owners(people: &[(&ClassicConsumer, Read)]) -> Result<Vec<Named>, UpgradeErro
 
 fn read_person(person: &ClassicConsumer, protocol: Option<&str>) -> Result<Read, UpgradeError> {
     let unreadable = |error| UpgradeError::Unreadable { member: person.id.clone(), error };
-    let chosen = person.protocols.iter().find(|(name, _)| Some(&**name) == protocol);
-    let said = chosen.or(person.protocols.first()).map_or(&[][..], |(_, said)| said);
-    let said = Subscription::read(said).map_err(unreadable)?;
+    let said = Subscription::read(person.subscription(protocol)).map_err(unreadable)?;
     let given = embedded::read_assignment(&person.assignment).map_err(unreadable)?;
     if embedded::has_user_data(&person.assignment) {
         return Err(UpgradeError::UserData);

@@ -48,6 +48,32 @@ impl Subscription {
     }
 }
 
+/// Most topic entries that one decision reads from classic members: tens of milliseconds. One batch of the log
+/// holds no more subscribed names of 9 bytes.
+pub const ENTRIES_MAX: usize = 50_000;
+
+/// How many topics a subscription wants and owns, by its own counts. Allocates nothing.
+pub(super) fn subscription_entries(bytes: &[u8]) -> usize {
+    let owned = || {
+        let (version, mut reader) = open(bytes)?;
+        reader.list::<_, ()>(2, |topic| topic.string().map(drop))?;
+        reader.nullable_bytes()?;
+        if version >= 1 { reader.i32() } else { Ok(0) }
+    };
+    // Both begin with a count of topics.
+    assignment_entries(bytes) + entries(owned(), bytes)
+}
+
+/// How many topics an assignment has, by its own count.
+pub(super) fn assignment_entries(bytes: &[u8]) -> usize {
+    entries(open(bytes).and_then(|(_, mut reader)| reader.i32()), bytes)
+}
+
+/// An impossible count is 0, so that reading the list reports it.
+fn entries(count: Result<i32, BytesError>, of: &[u8]) -> usize {
+    count.ok().and_then(|it| usize::try_from(it).ok()).filter(|it| *it <= of.len()).unwrap_or(0)
+}
+
 /// The version of a subscription, without a look at the rest of it.
 pub fn version(subscription: &[u8]) -> i16 {
     open(subscription).map_or(0, |(version, _)| version.min(VERSION_MAX))

@@ -1,5 +1,6 @@
 //! The topics of the cluster, and the settings of groups, as groups look at them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -138,6 +139,14 @@ impl View {
     /// Switches to the topics of `newer` and keeps the matches of regular expressions.
     pub(crate) fn see(&mut self, newer: View) {
         self.topics = newer.topics;
+    }
+
+    /// A request's view with the topics that decide it: the machine may have `known` newer ones while it waited.
+    pub(crate) fn at_least(&self, known: &View) -> Cow<'_, View> {
+        match self.version() < known.version() {
+            true => Cow::Owned(View { topics: known.topics.clone(), ..self.clone() }),
+            false => Cow::Borrowed(self),
+        }
     }
 
     /// Stores the result of a search for all regular expressions in use.

@@ -168,7 +168,7 @@ fn partitions_that_a_member_does_not_give_up_stay_in_the_footprint() {
 fn a_departure_reads_no_subscription_of_those_who_stay() {
     let mut f = Fixture::new();
     f.beat(joining("a")).unwrap();
-    let owned: Named = (0..70_000).map(|n| (format!("{n:x}"), Vec::new())).collect();
+    let owned: Named = (0..49_000).map(|n| (format!("{n:x}"), Vec::new())).collect();
     let begun = std::time::Instant::now();
     for _ in 0..10 {
         let id = f.classic_join(classic(&Named::new(), -1)).member;
@@ -595,4 +595,57 @@ fn a_group_whose_assignments_have_user_data_stays_classic() {
     // Version 0, no topics, and one byte of user data.
     f.g.sync(&id, 1, &[(&id, "\0\0\0\0\0\0\0\0\0\x01x")]);
     assert_eq!(f.beat(joining("a")), Err(Fault::GroupIdNotFound));
+}
+
+#[test]
+fn a_request_that_has_waited_pays_for_the_topics_that_came_meanwhile() {
+    for is_classic in [false, true] {
+        let mut f = Fixture::new();
+        let first = Beat { topics: Some(vec!["late".into()]), ..joining("a") };
+        let (beat, topics) = (living("a", f.beat(first).unwrap().epoch), f.topics.view());
+        let request = match is_classic {
+            true => {
+                Request::Join(Join { topics, takes_member_id: false, ..consumer_of(&["late"]) })
+            }
+            false => Request::ConsumerHeartbeat(
+                ConsumerHeartbeat { group: "g".into(), beat, topics }.into(),
+            ),
+        };
+        f.topics.set("late", 1_000);
+        f.see();
+        f.g.pass_ms(2_000);
+        let (before, charged) = (bytes(&f), Groups::growth(&f.g.hard, &f.g.soft, &request));
+        f.g.ask(request);
+        assert!((50_000..=charged).contains(&(bytes(&f) - before)), "{charged}");
+    }
+}
+
+/// A classic member that names the topic "t" so many times as wanted, and as owned.
+fn repeating(wanted: usize, owned: usize) -> Join {
+    let list =
+        |count: usize, one: &[u8]| [&(count as i32).to_be_bytes()[..], &one.repeat(count)].concat();
+    let parts = [vec![0, 1], list(wanted, b"\0\x01t"), vec![0; 4], list(owned, b"\0\x01t\0\0\0\0")];
+    let protocols = vec![Protocol { name: "range".into(), metadata: parts.concat() }];
+    Join { protocols, takes_member_id: false, ..consumer() }
+}
+
+#[test]
+fn the_topics_of_classic_members_are_counted_before_they_are_read() {
+    use consumer::embedded::ENTRIES_MAX;
+    for (wanted, owned, fault) in [
+        (ENTRIES_MAX - 1, 1, None),
+        (ENTRIES_MAX + 1, 0, Some(GroupFault::InvalidRequest)),
+        (1, ENTRIES_MAX, Some(GroupFault::InvalidRequest)),
+        (1_000_000, 0, Some(GroupFault::GroupTooLarge)),
+    ] {
+        let mut f = Fixture::with(GroupConfig::default());
+        f.beat(joining("a")).unwrap();
+        let token = f.g.join(repeating(wanted, owned));
+        assert_eq!(f.g.joined(token).unwrap().generation.err(), fault, "{wanted}, {owned}");
+        // A conversion reads all members at once.
+        let mut f = Fixture::with(GroupConfig::default());
+        f.g.join(repeating(wanted - 1, owned));
+        f.g.join(repeating(1, 0));
+        assert_eq!(f.beat(joining("a")).err(), fault.map(|_| Fault::GroupIdNotFound));
+    }
 }
