@@ -6,6 +6,9 @@ use crate::batch::{Batch, Marker};
 use crate::ids::{Offset, ProducerId};
 use crate::segment::markers::Ended;
 
+/// The memory of one producer or one aborted transaction in [`Aborts`], at most.
+const ENTRY_BYTES: usize = 192;
+
 /// The aborted transactions of a log: for each producer the offsets between which its records do
 /// not count, both exclusive and rising.
 #[derive(Debug, Clone, Default)]
@@ -13,18 +16,36 @@ pub struct Aborts {
     spans: BTreeMap<ProducerId, Vec<(Option<Offset>, Offset)>>,
     /// The last marker of each producer so far.
     last: BTreeMap<ProducerId, Offset>,
+    /// Earlier rounds have removed the aborted records below this offset.
+    from: Offset,
+    entries: usize,
 }
 
 impl Aborts {
-    /// Notes a marker. They come in the order of their offsets, from the first of the log on.
+    /// For the records `from` an offset on. It needs no marker below that.
+    pub fn since(from: Offset) -> Aborts {
+        Aborts { from, ..Aborts::default() }
+    }
+
+    /// Notes a marker. They come in the order of their offsets.
     pub fn note(&mut self, ended: &Ended) {
         let after = self.last.insert(ended.producer, ended.at);
+        if ended.at < self.from {
+            return;
+        }
+        self.entries += usize::from(after.is_none());
         if ended.marker == Marker::Abort {
+            self.entries += 1;
             self.spans.entry(ended.producer).or_default().push((after, ended.at));
         }
     }
 
-    /// The offset of a producer's last marker.
+    /// The estimated memory for the markers since its start, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.entries * ENTRY_BYTES
+    }
+
+    /// The offset of a producer's last noted marker.
     pub fn last_marker(&self, id: ProducerId) -> Option<Offset> {
         self.last.get(&id).copied()
     }
@@ -32,7 +53,10 @@ impl Aborts {
     /// Whether a batch belongs to an aborted transaction.
     pub fn hold(&self, batch: &Batch<'_>) -> bool {
         let attributes = batch.attributes();
-        if !attributes.is_transactional() || attributes.is_control() {
+        if !attributes.is_transactional()
+            || attributes.is_control()
+            || batch.last_offset() < self.from
+        {
             return false;
         }
         let spans = batch.producer().and_then(|producer| self.spans.get(&producer.id));

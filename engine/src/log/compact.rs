@@ -26,6 +26,7 @@ use crate::segment::{Anew, SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 
 mod output;
+mod transactions;
 
 use output::Output;
 
@@ -51,7 +52,7 @@ pub struct Cleaner {
 
 impl Cleaner {
     /// A cleaner whose key map takes at most `dedupe_bytes`. The map exists only during a round,
-    /// and is no larger than the round needs.
+    /// and is no larger than the round needs. Aborted transactions may take as much again.
     pub fn new(dedupe_bytes: usize) -> Cleaner {
         Cleaner { dedupe_bytes, gives_up: false, scratch: Scratch::new(IN_TURN_BYTES_MAX) }
     }
@@ -150,7 +151,7 @@ impl<E: Env> Log<E> {
         if !surveyed.is_worth_it(&round.config) && !round.has_expired(surveyed, bound) {
             return Ok(None);
         }
-        let done = round.run(cleaner, surveyed, bound).await?;
+        let done = round.run(cleaner, surveyed).await?;
         tracing::info!(dir = %self.0.dir.display(), cleaned = %done.cleaned, keys = done.keys,
             read = done.read_bytes, written = done.written_bytes, "the log was compacted");
         Ok(Some(done))
@@ -350,16 +351,16 @@ impl<E: Env> Round<'_, E> {
     async fn run(
         mut self,
         cleaner: &mut Cleaner,
-        dirty: Survey,
-        bound: Offset,
+        mut dirty: Survey,
     ) -> Result<Compacted, CompactError> {
         // A round that fails is not tried again for them.
         self.log.state.borrow_mut().expiring = Expiring::NONE;
         let secret = [self.log.env.random(), self.log.env.random()];
+        let aborts = self.aborts(&mut dirty, cleaner.dedupe_bytes).await;
+        let aborts = aborts.map_err(|error| self.read_failure(error))?;
         // There are no more keys than offsets.
         let needed = KeyMap::bytes_for(dirty.to.since(dirty.from));
         let mut map = KeyMap::new(cleaner.dedupe_bytes.min(needed), secret, dirty.from);
-        let aborts = self.log.aborts(bound).await.map_err(|error| self.read_failure(error))?;
         let (aborts, none) = (Arc::new(aborts), Arc::default());
         let known =
             if self.log.shared.bounds.has(Mutant::CleanForAborted) { &none } else { &aborts };

@@ -76,11 +76,13 @@ pub enum Mutant {
     RemoveMarkersEarly,
     /// Records of aborted transactions replace others.
     CleanForAborted,
+    /// A round whose room for markers is full takes the undecided transactions for committed.
+    ForgetLateAborts,
 }
 
 impl Mutant {
     /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker.
-    pub const ALL: [Mutant; 34] = [
+    pub const ALL: [Mutant; 35] = [
         Mutant::SkipSync,
         Mutant::AnswerEarly,
         Mutant::IgnoreFailedSync,
@@ -115,5 +117,6 @@ impl Mutant {
         Mutant::ForgetAborted,
         Mutant::RemoveMarkersEarly,
         Mutant::CleanForAborted,
+        Mutant::ForgetLateAborts,
     ];
 }

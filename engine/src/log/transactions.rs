@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Admission, AppendError, Appended, Chunk, Inner, Log, Mutant, ReadError};
 use crate::batch::{Checked, Marker, batches};
-use crate::compaction::aborts::Aborts;
 use crate::env::Env;
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
 use crate::producers::transactions::{Ending, MarkerVerdict};
@@ -139,7 +138,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Reports the written markers from `from` on, in order, until the callback says stop.
-    async fn each_end(
+    pub(super) async fn each_end(
         &self,
         from: Offset,
         mut tell: impl FnMut(&Ended) -> bool,
@@ -168,24 +167,5 @@ impl<E: Env> Inner<E> {
             }
             self.env.turn().await;
         }
-    }
-
-    /// Which transactional records do not count, below the last stable offset `bound`.
-    pub(super) async fn aborts(&self, bound: Offset) -> Result<Aborts, ReadError> {
-        let mut aborts = Aborts::default();
-        let (since, start, written) = {
-            let state = self.state.borrow();
-            let since = state.producers.transactions_since();
-            (since, state.segments[0].base, state.written.clone())
-        };
-        if since.is_some() {
-            let _ = written.reach(bound.value()).await;
-            self.each_end(start, |ended| {
-                aborts.note(ended);
-                true
-            })
-            .await?;
-        }
-        Ok(aborts)
     }
 }

@@ -367,9 +367,13 @@ fn the_round_after_an_unfinished_one_removes_no_marker() {
 
 /// Appends a marker for a producer that may have no transaction here. Returns whether the log took it.
 fn mark(log: &Log<SimEnv>, id: i64) -> bool {
+    mark_as(log, id, Marker::Commit)
+}
+
+fn mark_as(log: &Log<SimEnv>, id: i64, marker: Marker) -> bool {
     let (id, epoch) = (ProducerId(id), ProducerEpoch(0));
     let producer = Producer { id, epoch, base_sequence: None };
-    let bytes = BatchBuilder::marker(Marker::Commit, producer, 0, Timestamp(1)).build().unwrap();
+    let bytes = BatchBuilder::marker(marker, producer, 0, Timestamp(1)).build().unwrap();
     let ending = Ending { producer: id, epoch, coordinator_epoch: 0, bumped: false };
     log.append_marker(&check_trusted(&bytes).unwrap(), &ending, LeaderEpoch(0)).is_ok()
 }
@@ -465,4 +469,42 @@ fn a_follower_has_room_for_the_decisions_of_its_leader() {
         assert_eq!(Vec::from_iter(taken), [false, true]);
     })
     .expect("it runs");
+}
+
+#[test]
+fn a_round_ends_where_its_room_for_aborted_transactions_does() {
+    with_log(eagerly_compacted(), async |env, log| {
+        let settle = async || env.sleep_until(env.now().after(Duration::from_secs(100))).await;
+        // All have one key. Only the first commits, and the second stays open to the end.
+        begin_transaction(log, 1);
+        assert!(mark(log, 1));
+        begin_transaction(log, 2);
+        for id in 3..200 {
+            begin_transaction(log, id);
+            assert!(mark_as(log, id, Marker::Abort));
+        }
+        begin_transaction(log, 1);
+        assert!(mark_as(log, 1, Marker::Abort) && mark_as(log, 2, Marker::Abort));
+        let bound = log.end();
+        append(log, env.wall(), 0..200);
+        settle().await;
+        log.evict_idle_producers();
+        let (mut cleaner, mut rounds) = (Cleaner::new(20_000), 0);
+        while log.compact(&mut cleaner, bound).await.unwrap().is_some() {
+            rounds += 1;
+        }
+        assert!((4..=5).contains(&rounds) && log.cleaned() == bound, "{rounds} rounds");
+        let (mut from, mut kept) = (Offset::ZERO, Vec::new());
+        while from < bound {
+            let chunk = log
+                .read(from, Limit { bytes_max: 1 << 20, bound, at_least_one: true })
+                .await
+                .unwrap();
+            let all = chunk.slices.iter().flat_map(|slice| batches(slice)).flatten();
+            let data = all.filter(|it| !it.attributes().is_control() && it.record_count() > 0);
+            kept.extend(data.map(|it| it.base_offset()));
+            from = chunk.next;
+        }
+        assert_eq!(kept, [Offset::ZERO]);
+    });
 }

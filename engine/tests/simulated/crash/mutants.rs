@@ -42,6 +42,7 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::CleanActive
         | Mutant::ForgetHoles
         | Mutant::RemoveMarkersEarly
+        | Mutant::ForgetLateAborts
         | Mutant::CleanForAborted => {
             |seed, mutant| crash_each(seed, &|seed| World::compacting(seed, mutant)).map(drop)
         }
@@ -56,10 +57,11 @@ fn scenario(mutant: Mutant) -> Scenario {
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
         let first = match mutant {
-            Mutant::RemoveMarkersEarly => 554,
+            Mutant::RemoveMarkersEarly => 617,
+            Mutant::ForgetLateAborts => 138,
             Mutant::CleanForAborted => 129,
             Mutant::SwapForwards => 82,
-            Mutant::ReplayTorn => 35,
+            Mutant::ReplayTorn => 52,
             Mutant::CutForwards => 130,
             Mutant::KeepCutEpochs => 52,
             Mutant::CutUnsynced => 22,
