@@ -89,12 +89,11 @@ struct Part {
 
 /// Brings the request's session to this shard, if any shard has it. The client may have created the
 /// session over a connection of another shard.
-async fn find_session<E: NetEnv>(shard: &Shard<E>, request: &FetchRequest<'_>) {
-    let id = request.session_id;
+async fn find_session<E: NetEnv>(shard: &Shard<E>, id: i32, tenant: Tenant) {
     if id == 0 || shard.0.sessions.borrow().has(id) {
         return;
     }
-    for call in shard.call_others(move |shard| shard.0.sessions.borrow_mut().take(id)) {
+    for call in shard.call_others(move |shard| shard.0.sessions.borrow_mut().take_own(id, tenant)) {
         if let Some(session) = call.answer().await {
             shard.0.sessions.borrow_mut().put(id, session);
         }
@@ -110,10 +109,11 @@ pub async fn start<E: NetEnv>(
     takes: impl Fn(usize) -> bool,
 ) -> Fetch {
     let allowed_at = context.policy.image.borrow().offset();
-    find_session(shard, request).await;
+    let tenant = context.tenant();
+    find_session(shard, request.session_id, tenant).await;
     // A request of a few bytes copies its whole session. Without memory, the client must name all anew.
     if !takes(shard.0.sessions.borrow().partitions(request.session_id) * PARTITION_BYTES) {
-        shard.0.sessions.borrow_mut().take(request.session_id);
+        shard.0.sessions.borrow_mut().take_own(request.session_id, tenant);
     }
     let (mut plan, mut allowed) = (plan(shard, request, context), Vec::new());
     if let Ok(plan) = &mut plan
@@ -129,7 +129,7 @@ pub async fn start<E: NetEnv>(
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max);
     let RequestContext { api, version, correlation_id, .. } = context;
     Fetch {
-        tenant: context.tenant(),
+        tenant,
         header: RequestHeader { api, version, correlation_id, client_id: None },
         max_wait: deadline::patience(request.max_wait_ms),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),

@@ -169,6 +169,12 @@ impl Sessions {
         self.sessions.get(&id).map_or(0, |session| session.partitions.len())
     }
 
+    /// [`Sessions::take`] for an id that a client names. Kafka lets any client end a session whose id it guesses.
+    pub fn take_own(&mut self, id: i32, tenant: Tenant) -> Option<Session> {
+        self.sessions.get(&id).filter(|it| it.tenant == tenant)?;
+        self.take(id)
+    }
+
     /// Takes a session away, for another shard or for good.
     pub fn take(&mut self, id: i32) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
@@ -197,11 +203,12 @@ impl Sessions {
     ) -> Result<Plan, SessionError> {
         if epoch <= 0 {
             let wants = each_once(wants);
-            self.take(id);
+            self.take_own(id, tenant);
             let session = if epoch == 0 { self.begin(tenant, now, &wants, random) } else { 0 };
             return Ok(Plan { session, incremental: false, wants });
         }
-        let session = self.sessions.get_mut(&id).ok_or(SessionError::Unknown(id))?;
+        let session = self.sessions.get_mut(&id).filter(|it| it.tenant == tenant);
+        let session = session.ok_or(SessionError::Unknown(id))?;
         if session.epoch != epoch {
             return Err(SessionError::Epoch { found: epoch, expected: session.epoch });
         }
@@ -347,6 +354,16 @@ mod tests {
         let later = [0, 11, 12, 24, 36, 48, 60].map(|seconds| granted((other, seconds)));
         assert_eq!(later, [1, 0, 1, 1, 1, 1, 0], "one in a tenth of two minutes");
         assert_eq!(granted((Tenant::BROKER, 72)), 0);
+    }
+
+    #[test]
+    fn another_client_can_neither_use_a_session_nor_end_it() {
+        let (mut sessions, other) = (Sessions::new(2), (Tenant::of_key("other"), Instant::ZERO));
+        let mut plan =
+            |by, named| sessions.plan(by, named, vec![(key(0), want(0))], [].into_iter(), 7);
+        let id = plan(at(0), (0, 0)).unwrap().session;
+        assert_eq!(plan(other, (id, 1)).unwrap_err(), SessionError::Unknown(id));
+        assert!(plan(other, (id, -1)).is_ok() && plan(at(0), (id, 1)).is_ok());
     }
 
     #[test]
