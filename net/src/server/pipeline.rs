@@ -55,7 +55,7 @@ use crate::wire::{DecodeErrorKind, Message, Outgoing, Reader, RequestHeader, Run
 
 /// Responses that are ready together leave in one write, up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
-/// Most topics and partitions of a Produce or Fetch that is never paced: some 50 µs of work.
+/// Most topics and partitions ([`Reader::weight`]) of a Produce or Fetch that is never paced: some 50 µs of work.
 const NARROW_ENTRIES_MAX: usize = 128;
 /// The memory of a wide request for each topic and partition while it starts, in bytes.
 const ENTRY_BYTES: usize = 160;
@@ -191,7 +191,7 @@ impl<E: NetEnv> Connection<E> {
             Ok::<_, End>(match key {
                 ProduceRequest::KEY => {
                     let request = ProduceRequest::decode(&mut body, version).map_err(malformed)?;
-                    let entries = request.topics.iter().map(|it| 1 + it.partitions.len()).sum();
+                    let entries = body.weight();
                     let wide = count(entries);
                     let mut memory = self.reserve(client, wide.map(|_| entries)).await?;
                     let start = pin!(async {
@@ -204,9 +204,7 @@ impl<E: NetEnv> Connection<E> {
                 }
                 FetchRequest::KEY => {
                     let request = FetchRequest::decode(&mut body, version).map_err(malformed)?;
-                    let wanted = request.topics.iter().map(|it| 1 + it.partitions.len());
-                    let gone = request.forgotten_topics.iter().map(|it| 1 + it.partitions.len());
-                    let entries = wanted.chain(gone).sum();
+                    let entries = body.weight();
                     let wide = count(entries);
                     let memory = self.reserve(client, wide.map(|_| entries)).await?;
                     let start = pin!(self.start_fetch(context, client, &request, memory));

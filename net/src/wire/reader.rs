@@ -15,6 +15,13 @@ pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 /// asks for all of them at once. Each element blocks the shard for up to two microseconds.
 pub const ELEMENTS_MAX: usize = 1 << 17;
 
+/// Most bytes of all strings in one request. Each pass over an array checks its strings again.
+pub const TEXT_BYTES_MAX: usize = 16 << 20;
+/// A string that is not ASCII counts so many times: mixed characters are checked at only 140 MB/s.
+const NON_ASCII_WEIGHT: usize = 16;
+/// So many bytes of strings take about the time and the memory of one element.
+const ELEMENT_TEXT_BYTES: usize = 128;
+
 /// Why a frame cannot be understood, and where.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("{kind} at byte {at}")]
@@ -44,6 +51,9 @@ pub enum DecodeErrorKind {
     /// A string is not UTF-8.
     #[error("string is not UTF-8")]
     BadUtf8,
+    /// The strings of a request exceed [`TEXT_BYTES_MAX`].
+    #[error("more than 16 MiB of strings, or 1 MiB of strings that are not ASCII")]
+    TooMuchText,
     /// Null where this version does not allow it.
     #[error("null where a value is required")]
     BadNull,
@@ -63,17 +73,26 @@ pub struct Reader<'a> {
     at: usize,
     /// How many more elements arrays may have.
     elements: usize,
+    /// How many more weighted bytes strings may have.
+    text: usize,
 }
 
 impl<'a> Reader<'a> {
     /// A reader at the start of `bytes`.
     pub const fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { bytes, at: 0, elements: usize::MAX }
+        Reader { bytes, at: 0, elements: usize::MAX, text: usize::MAX }
     }
 
-    /// A reader for a request, whose arrays have at most [`ELEMENTS_MAX`] elements together.
+    /// A reader for a request, whose arrays have at most [`ELEMENTS_MAX`] elements together, and whose
+    /// strings have at most [`TEXT_BYTES_MAX`].
     pub const fn of_request(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { bytes, at: 0, elements: ELEMENTS_MAX }
+        Reader { bytes, at: 0, elements: ELEMENTS_MAX, text: TEXT_BYTES_MAX }
+    }
+
+    /// The cost of what a [request's reader](Reader::of_request) has read, in elements. Tagged fields and strings count.
+    pub const fn weight(&self) -> usize {
+        ELEMENTS_MAX.saturating_sub(self.elements)
+            + TEXT_BYTES_MAX.saturating_sub(self.text) / ELEMENT_TEXT_BYTES
     }
 
     /// Bytes not yet read.
@@ -207,7 +226,14 @@ impl<'a> Reader<'a> {
     pub fn string(&mut self, flexible: bool) -> Result<Option<&'a str>, DecodeError> {
         let Some(len) = self.string_len(flexible)? else { return Ok(None) };
         let start = self.error(DecodeErrorKind::BadUtf8);
-        str::from_utf8(self.take(len)?).map(Some).map_err(|_| start)
+        let bytes = self.take(len)?;
+        // Later passes over an array have no limit, and skip the look at each byte.
+        if self.text != usize::MAX {
+            let weight = if bytes.is_ascii() { len } else { NON_ASCII_WEIGHT * len };
+            let too_much = DecodeError { kind: DecodeErrorKind::TooMuchText, ..start };
+            self.text = self.text.checked_sub(weight).ok_or(too_much)?;
+        }
+        str::from_utf8(bytes).map(Some).map_err(|_| start)
     }
 
     /// Kafka's (compact) nullable bytes and records.
@@ -250,11 +276,11 @@ impl<'a> Reader<'a> {
                 return Err(self.error(DecodeErrorKind::Truncated));
             }
             let bytes = &self.bytes[..self.at + len];
-            let mut inner = Reader { bytes, at: self.at, elements: self.elements };
+            let mut inner = Reader { bytes, ..*self };
             if field(tag, &mut inner)? {
                 inner.finish()?;
             }
-            self.elements = inner.elements;
+            (self.elements, self.text) = (inner.elements, inner.text);
             self.at += len;
         }
         Ok(())
@@ -334,6 +360,25 @@ mod tests {
                 "two tagged fields with an element each count as four"
             );
         }
+    }
+
+    #[test]
+    fn the_strings_of_a_request_have_so_many_bytes_together() {
+        for (letters, count) in [("ab", 1_024), ("é", 64)] {
+            let bytes = [&[0x40, 0], letters.repeat(8 << 10).as_bytes()].concat().repeat(count + 1);
+            let mut reader = Reader::of_request(&bytes);
+            assert!((0..count).all(|_| reader.string(false).is_ok()));
+            assert_eq!(reader.weight(), ELEMENTS_MAX);
+            assert_eq!(kind(reader.string(false)), DecodeErrorKind::TooMuchText);
+        }
+    }
+
+    #[test]
+    fn tagged_fields_and_their_strings_make_a_request_heavy() {
+        let bytes = [&[2, 7, 0, 0, 9, 9], "éééé".as_bytes()].concat();
+        let mut reader = Reader::of_request(&bytes);
+        assert_eq!(reader.tags(|tag, field| Ok(tag == 0 && field.string(true)?.is_some())), Ok(()));
+        assert_eq!(reader.weight(), 3);
     }
 
     #[test]

@@ -4,7 +4,8 @@
 //! pieces of work, at each of its steps. So these tasks wait in a line before they are polled:
 //!
 //! - a task that gives way twice in a row;
-//! - any task of a client, while more than [`READY_MAX`] tasks are ready.
+//! - any task of a client, while more than [`READY_MAX`] tasks are ready;
+//! - any task of a client, after one so slow that all ready tasks would take [`OVERRUN_MAX`] at its pace.
 //!
 //! Between two looks at sockets and timers the line gets one budget, and as many more as the other tasks have
 //! used. Tasks of [`Queue::Replication`] and [`Queue::Storage`] never enter it.
@@ -25,6 +26,7 @@ use futures_lite::future::yield_now;
 
 use super::{RealEnv, Runtime, TURN_BUDGET, uring};
 use crate::env::{Env, Queue};
+use crate::time::Instant;
 use crate::wait::Claims;
 
 /// After work that has kept the shard for so long at once, busy tasks [rest](REST).
@@ -75,6 +77,8 @@ pub(super) struct Line {
     spent: Cell<Duration>,
     /// A task is releasing the others.
     is_moving: Cell<bool>,
+    /// Until then even few tasks are a crowd, because one was slow.
+    slow_until: Cell<Option<Instant>>,
 }
 
 /// The tenant of the task that is being polled.
@@ -99,13 +103,17 @@ pub(super) fn watched(
     poll_fn(move |cx| {
         let (line, is_released) = (&env.0.line, std::mem::take(&mut is_in_line));
         let tenant = if claims.is_any() { 0 } else { last.tenant };
-        let is_crowded = || tenant != 0 && env.activity().runnable() > READY_MAX;
-        if may_wait && !is_released && (last.must_wait || is_crowded()) {
+        let ready = env.activity().runnable();
+        // A task that nobody waits behind does not read the clock.
+        let now = (last.tenant != 0 && ready > 1 && !is_released).then(|| env.now());
+        let is_slow = now.is_some() && now < line.slow_until.get();
+        let is_crowded = tenant != 0 && (ready > READY_MAX || is_slow);
+        if may_wait && !is_released && (last.must_wait || is_crowded) {
             line.enter(&env, (tenant, is_heavy), cx.waker().clone());
             is_in_line = true;
             return Poll::Pending;
         }
-        let begun = is_released.then(|| env.begin_budget());
+        let begun = is_released.then(|| env.begin_budget()).or(now);
         let (polls, is_busy) = (last.polls + 1, last.gives_way);
         // glommio may poll a new task inside its parent's poll.
         let parent =
@@ -113,7 +121,12 @@ pub(super) fn watched(
         let polled = claims.during(|| Pin::new(&mut task).poll(cx));
         last = POLLED.replace(parent);
         let took = begun.map_or(Duration::ZERO, |begun| env.now().since(begun));
-        line.spent.update(|spent| spent + took);
+        if is_released {
+            line.spent.update(|spent| spent + took);
+        }
+        if last.tenant != 0 && took * ready.min(READY_MAX) as u32 > OVERRUN_MAX {
+            line.slow_until.set(Some(env.now().after(took)));
+        }
         is_heavy = last.gives_way || took > LIGHT_MAX;
         polled
     })

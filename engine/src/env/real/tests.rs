@@ -122,6 +122,32 @@ fn a_tenant_with_one_busy_task_works_as_much_as_one_with_a_hundred() {
 }
 
 #[test]
+fn few_slow_tasks_that_wake_together_let_others_in_between() {
+    for runtime in [Runtime::Epoll, Runtime::Uring] {
+        let body = async |env: RealEnv| {
+            let (go, done) = (Watch::new(0), Rc::new(Cell::new(0)));
+            for _ in 0..40 {
+                let (its, go, done) = (env.clone(), go.clone(), done.clone());
+                env.spawn(Queue::Request, async move {
+                    its.set_tenant(3);
+                    go.reach(1).await.unwrap();
+                    spin(&its, Duration::from_millis(3));
+                    done.update(|done| done + 1);
+                });
+            }
+            env.sleep_until(env.now().after(Duration::from_millis(50))).await;
+            go.raise(1);
+            while done.get() == 0 {
+                env.sleep_until(env.now().after(Duration::from_micros(100))).await;
+            }
+            done.get()
+        };
+        let in_a_row = run(runtime, body).unwrap();
+        assert!(in_a_row < 20, "{runtime:?}: {in_a_row}");
+    }
+}
+
+#[test]
 fn a_task_rests_after_long_work() {
     run(Runtime::Epoll, async |env| {
         let (begun, piece) = (env.now(), Duration::from_millis(25));
