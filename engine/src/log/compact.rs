@@ -69,6 +69,8 @@ impl Cleaner {
 pub struct Compacted {
     /// First dirty offset now.
     pub cleaned: Offset,
+    /// Bytes of batches that were dirty when it began.
+    pub dirty_bytes: u64,
     /// Bytes of batches that were read to be filtered.
     pub read_bytes: u64,
     /// Bytes of batches that took their place.
@@ -353,6 +355,7 @@ impl<E: Env> Round<'_, E> {
         cleaner: &mut Cleaner,
         mut dirty: Survey,
     ) -> Result<Compacted, CompactError> {
+        self.done.dirty_bytes = dirty.dirty_bytes;
         // A round that fails is not tried again for them.
         self.log.state.borrow_mut().expiring = Expiring::NONE;
         let secret = [self.log.env.random(), self.log.env.random()];

@@ -159,6 +159,14 @@ const TURN_MAX: Duration = Duration::from_secs(1);
 /// next one may write gigabytes and fail again.
 const PAUSE_FACTOR: u32 = 100;
 
+/// A round is *wasteful* if it writes so many times its dirty bytes. With `min.cleanable.dirty.ratio=0`, one short record
+/// has a whole log rewritten. Such rounds of a shard get this part of its lane's time.
+const WASTE_FACTOR: u32 = 20;
+/// A round that writes fewer bytes is never wasteful.
+const WASTE_BYTES_MIN: u64 = 64 << 10;
+/// The longest wait of a log for that reason. It delays `max.compaction.lag.ms`.
+const WASTE_PAUSE_MAX: Duration = Duration::from_secs(600);
+
 /// The topics of a lane are compacted beside all others, so they delay only each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lane {
@@ -220,7 +228,7 @@ async fn compact<E: NetEnv>(
         Some(topic) if is_internal(&topic.name) => Lane::Internal,
         _ => Lane::Ordinary,
     };
-    let mut more = false;
+    let (mut more, mut paid_at) = (false, Instant::ZERO);
     let mut paused: BTreeMap<TopicPartition, Instant> = BTreeMap::new();
     loop {
         back_off(&shard, more).await;
@@ -262,6 +270,13 @@ async fn compact<E: NetEnv>(
             match done {
                 Ok(Some(done)) => {
                     more = true;
+                    let usual = WASTE_BYTES_MIN.max(done.dirty_bytes * u64::from(WASTE_FACTOR));
+                    if done.written_bytes > usual && lane != Lane::Internal {
+                        let now = shard.env().now();
+                        let debt = paid_at.since(now) + now.since(begun) * WASTE_FACTOR;
+                        paid_at = now.after(debt.min(WASTE_PAUSE_MAX));
+                        paused.insert(id, paid_at);
+                    }
                     if !done.was_costly && costly.borrow().get(&id.topic) == Some(&id) {
                         costly.borrow_mut().remove(&id.topic);
                     }

@@ -336,3 +336,29 @@ fn a_producer_id_does_not_tell_the_next() {
         assert!(ids[0] >= 0 && ids.windows(2).all(|two| two[1] - two[0] > 1 << 30), "{ids:?}");
     });
 }
+
+#[test]
+fn short_records_that_have_whole_logs_rewritten_get_little_of_the_cleaner_s_time() {
+    let broker = Broker::start(1, 1, &[("log.cleaner.backoff.ms", "10")]);
+    broker.client(async |client| {
+        let on = client.connect().await;
+        let eager = [
+            ("cleanup.policy", "compact"),
+            ("segment.ms", "1"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ];
+        create(&on, 4, &eager).await;
+        let mut busy = 0;
+        for number in 0..2_000 {
+            let (key, value) = if number < 4 { (b"a", vec![1; 100_000]) } else { (b"b", vec![1]) };
+            let (mut builder, timestamp) = (BatchBuilder::new(1 << 20), Timestamp(number.into()));
+            let record =
+                NewRecord { timestamp, key: Some(key), value: Some(&value), ..Default::default() };
+            builder.push(&record).expect("room");
+            on.exchange(&produce(number % 4, &builder.build().expect("uncompressed"))).await;
+            client.sleep(Duration::from_millis(10)).await;
+            busy += usize::from(broker.compacting[0].load(Ordering::Relaxed));
+        }
+        assert!((1..400).contains(&busy), "busy at {busy} of 2,000 looks");
+    });
+}
