@@ -210,7 +210,7 @@ impl<E: Env> Inner<E> {
                 continue;
             }
             self.patiently(async || self.file_to_read(segment)).await?;
-            let mut walk = self.walk(segment, 0, segment.base).await?;
+            let mut walk = self.in_turns(self.walk(segment, 0, segment.base).await?);
             while walk.at() < end
                 && let Some(found) = self.step(&mut walk).await?
             {

@@ -5,8 +5,10 @@ use std::io;
 use std::ops::Range;
 use std::rc::Rc;
 
+use super::index_file::SCAN_BYTES_MAX;
 use crate::batch::{Batch, HEADER_BYTES, Header, ShapeError};
 use crate::env::{Env, File, Slice};
+use crate::wait::{Turn, Turns};
 
 /// Largest piece that is read at once while walking, in bytes (one larger batch is read whole).
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -20,6 +22,8 @@ pub(crate) struct Cursor<E: Env> {
     end: u64,
     chunk: Option<(u64, Slice)>,
     chunk_bytes: usize,
+    /// See [`Cursor::take_turns`]; with the turn of the batch in `chunk`.
+    long: Option<Box<(Turns, Option<Turn>)>>,
 }
 
 /// The content at a position.
@@ -55,8 +59,15 @@ impl<E: Env> Cursor<E> {
             pos,
             end,
             chunk: None,
+            long: None,
             chunk_bytes: first_bytes.clamp(4096, FIRST_BYTES_MAX),
         }
+    }
+
+    /// From now on it holds a batch of over [`SCAN_BYTES_MAX`] only with one of these turns, and until its next step.
+    /// For walks that many logs make at once, and that no budget counts.
+    pub fn take_turns(&mut self, turns: &Turns) {
+        self.long = Some(Box::new((turns.clone(), None)));
     }
 
     /// Where the next step will look.
@@ -88,6 +99,9 @@ impl<E: Env> Cursor<E> {
 
     /// Takes the batch at the present position and moves behind it. Does not move on `Bad`.
     pub async fn next(&mut self) -> io::Result<Step> {
+        if self.long.as_mut().is_some_and(|long| long.1.take().is_some()) {
+            self.chunk = None;
+        }
         let left = usize::try_from(self.end.saturating_sub(self.pos)).unwrap_or(usize::MAX);
         if left == 0 {
             return Ok(Step::End);
@@ -104,6 +118,9 @@ impl<E: Env> Cursor<E> {
         };
         if size > left {
             return Ok(Step::Bad("longer than the data"));
+        }
+        if let Some(long) = self.long.as_mut().filter(|_| size > SCAN_BYTES_MAX) {
+            long.1 = Some(Box::pin(long.0.take()).await);
         }
         let range = self.need(size).await?;
         let (_, read) = self.chunk.as_ref().expect("just read");

@@ -15,7 +15,7 @@ use crate::segment::{Segment, index_path};
 use crate::wait::Turns;
 
 /// A scan gives up its turn and its memory after so many bytes. A batch that is longer counts as long.
-const SCAN_BYTES_MAX: usize = 4 << 20;
+pub(super) const SCAN_BYTES_MAX: usize = 4 << 20;
 /// Most scans of a shard at a time, besides one of a long batch.
 const SCANS_MAX: u64 = 8;
 
@@ -23,7 +23,8 @@ const SCANS_MAX: u64 = 8;
 /// scan holds a batch.
 pub(super) struct Scans {
     short: Turns,
-    long: Turns,
+    /// Recovery and truncation take it, too.
+    pub(super) long: Turns,
 }
 
 impl Default for Scans {

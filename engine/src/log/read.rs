@@ -293,6 +293,12 @@ impl<E: Env> Inner<E> {
         self.walk_in_steps(segment, pos, at, 64 << 10).await
     }
 
+    /// Makes a walk wait for the shard's turn before each long batch: see [`Cursor::take_turns`].
+    pub(super) fn in_turns(&self, mut walk: Walk<E>) -> Walk<E> {
+        walk.cursor.take_turns(&self.shared.scans.long);
+        walk
+    }
+
     async fn walk_in_steps(
         &self,
         segment: &Rc<Segment<E>>,

@@ -94,6 +94,7 @@ struct Scan<'a, E: Env> {
     env: &'a E,
     dir: &'a Path,
     bounds: Bounds,
+    long: &'a Turns,
     config: &'a LogConfig,
     segments: VecDeque<Rc<Segment<E>>>,
     epochs: Epochs,
@@ -147,7 +148,7 @@ impl<E: Env> Log<E> {
         };
         let cleaned = checkpoint.as_ref().map(|c| c.cleaned).or(facts.map(|facts| facts.cleaned));
         let cleaned = Offset::new(cleaned.unwrap_or(0));
-        let mut scan = Scan::new(env, dir, &config, shared.bounds, checkpoint.as_ref());
+        let mut scan = Scan::new(env, dir, &config, shared, checkpoint.as_ref());
         scan.holes = holes;
         scan.sequence = slots.facts.as_ref().map_or(0, |facts| facts.sequence);
         if let Some(facts) = facts {
@@ -225,13 +226,14 @@ impl<'a, E: Env> Scan<'a, E> {
         env: &'a E,
         dir: &'a Path,
         config: &'a LogConfig,
-        bounds: Bounds,
+        shared: &'a Shared<E>,
         checkpoint: Option<&'a Checkpoint>,
     ) -> Scan<'a, E> {
         Scan {
             env,
             dir,
-            bounds,
+            bounds: shared.bounds,
+            long: &shared.scans.long,
             config,
             segments: VecDeque::new(),
             epochs: Epochs::default(),
@@ -454,6 +456,7 @@ impl<'a, E: Env> Scan<'a, E> {
         }
         let before = self.recovered.batches;
         let mut cursor = Cursor::<E>::new(file.clone(), self.pos, len, 64 << 10);
+        cursor.take_turns(self.long);
         let fault = loop {
             let pos = cursor.pos();
             let fault = match cursor.next().await? {
@@ -473,6 +476,7 @@ impl<'a, E: Env> Scan<'a, E> {
             self.pos = cursor.pos();
             self.env.turn().await;
         };
+        drop(cursor);
         segment.size.set(self.pos);
         if let Some(fault) = fault {
             self.on_fault(segment, &file, len, fault).await?;

@@ -217,7 +217,7 @@ impl<E: Env> Inner<E> {
         let (pos, end) = self.end_before(&segment, offset).await?;
         let mut first_timestamp = None;
         if pos > 0 {
-            let mut walk = self.walk(&segment, 0, segment.base).await?;
+            let mut walk = self.in_turns(self.walk(&segment, 0, segment.base).await?);
             let first = self.step(&mut walk).await?.map(|first| first.batch().max_timestamp());
             first_timestamp = first.filter(|at| at.0 >= 0);
         }
@@ -232,7 +232,7 @@ impl<E: Env> Inner<E> {
     ) -> Result<(u64, Offset), ReadError> {
         let mut from = offset;
         loop {
-            let mut walk = self.enter(segment, from, 64 << 10).await?;
+            let mut walk = self.in_turns(self.enter(segment, from, 64 << 10).await?);
             let (begin, at) = (walk.pos(), walk.at());
             let (mut pos, mut end) = (begin, at);
             while let Some(found) = self.step(&mut walk).await?

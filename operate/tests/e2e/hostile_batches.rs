@@ -77,6 +77,15 @@ fn batches_that_inflate_keep_nobody_waiting() {
 
 #[test]
 fn indexes_of_many_segments_are_built_in_little_memory() {
+    read_long_batches_after(Signal::SIGTERM);
+}
+
+#[test]
+fn many_logs_with_long_batches_are_recovered_in_little_memory() {
+    read_long_batches_after(Signal::SIGKILL);
+}
+
+fn read_long_batches_after(signal: Signal) {
     const SEGMENTS: i32 = 40;
     let data = tempfile::tempdir().expect("a directory");
     let variables = [("RINGBOLT_MESSAGE_MAX_BYTES", "10000000"), ("RINGBOLT_SHARDS", "1")];
@@ -93,7 +102,7 @@ fn indexes_of_many_segments_are_built_in_little_memory() {
     for (index, batch) in (0..SEGMENTS).flat_map(|at| batches.iter().map(move |it| (at, it))) {
         assert_eq!(write_to(&mut client, index, batch).0, ErrorCode::None);
     }
-    assert_eq!(broker.signal(Signal::SIGTERM), Some(0));
+    assert_eq!(broker.signal(signal), (signal == Signal::SIGTERM).then_some(0));
     let mut remove = Command::new("find");
     let removed = remove.arg(data.path()).args(["-name", "*.index", "-delete"]).status();
     assert!(removed.expect("find runs").success());
