@@ -120,6 +120,8 @@ pub use encoded::{
 pub use error_code::ErrorCode;
 pub use header::{HeaderError, RequestHeader};
 pub use message::{Field, Message, Records, Request, Version};
-pub use reader::{DecodeError, DecodeErrorKind, ELEMENTS_MAX, Reader, STRING_BYTES_MAX};
+pub use reader::{
+    DecodeError, DecodeErrorKind, ELEMENTS_MAX, Reader, STRING_BYTES_MAX, TEXT_BYTES_MAX,
+};
 pub use shape::{Shape, ShapeField};
 pub use writer::{Cut, Measure, Sink, Writer};
