@@ -22,6 +22,10 @@ use crate::time::Timestamp;
 /// Most bytes that a batch of the log may decompress to while it is looked into.
 pub const STORED_BYTES_MAX: u64 = 256 << 20;
 
+/// Most bytes of a batch's records once it has a delete horizon, which adds up to 10 to each. librdkafka reads no
+/// batch beyond 100 MB. A longer one keeps its tombstones until newer records have replaced enough of it.
+const REBASED_BYTES_MAX: usize = 80 << 20;
+
 /// Memory for pruning, used again for the next batch.
 #[derive(Debug)]
 pub struct Scratch {
@@ -159,7 +163,7 @@ impl Batch<'_> {
 }
 
 /// Writes the time deltas of `records` relative to `to` instead of `from`. `None`, and nothing is
-/// changed, where a delta would be beyond 64 bits.
+/// changed, where a delta would be beyond 64 bits, or the records beyond [`REBASED_BYTES_MAX`].
 fn rebase(
     records: &mut Vec<u8>,
     body: &mut Vec<u8>,
@@ -182,6 +186,9 @@ fn rebase(
         body.extend_from_slice(record.rest());
         put_varlong(&mut anew, body.len() as i64);
         anew.extend_from_slice(body);
+        if anew.len() > REBASED_BYTES_MAX {
+            return Ok(None);
+        }
     }
     *records = anew;
     Ok(Some(to))
@@ -233,4 +240,16 @@ pub fn empty_of(old: &Header) -> [u8; HEADER_BYTES] {
     let mut out = [0; HEADER_BYTES];
     seal(header, &mut out).expect("a header is short");
     out
+}
+
+#[test]
+fn a_horizon_makes_no_batch_longer_than_readers_take() {
+    for (len, fits) in [(REBASED_BYTES_MAX - 9, true), (REBASED_BYTES_MAX - 8, false)] {
+        let mut records = Vec::new();
+        put_varlong(&mut records, len as i64 - 4);
+        records.resize(len, 0);
+        let base = rebase(&mut records, &mut Vec::new(), Timestamp(i64::MIN / 2), Timestamp(1));
+        assert_eq!(base, Ok(fits.then_some(Timestamp(1))));
+        assert_eq!(records.len(), if fits { REBASED_BYTES_MAX } else { len });
+    }
 }

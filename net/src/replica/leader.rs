@@ -27,7 +27,7 @@ use crate::broker::shard::Shard;
 use crate::broker::throttle;
 use crate::env::NetEnv;
 use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
-use crate::wire::{ErrorCode, Outgoing, encode_response};
+use crate::wire::{ErrorCode, Outgoing, RESPONSE_BYTES_MAX, encode_response};
 
 /// How often all partitions of a stream are checked, even without a notification.
 const LOOK_AT_ALL: Duration = Duration::from_secs(5);
@@ -301,14 +301,16 @@ impl<E: NetEnv> ReplicaRequest<E> {
     /// The parts that can be sent now. Partitions with nothing to send are watched.
     ///
     /// Each shard reads at least one batch, however long. So batches that find the response full wait for
-    /// the next one, except those of the shard whose partition has waited longest.
+    /// the next one, except those of the shard whose partition has waited longest. So do very long ones: two
+    /// of them would exceed what a response may have, at each attempt.
     async fn compose(&self, shard: &Shard<E>, seq: u64) -> Vec<Part> {
         let reads = self.session.stream.borrow().reads(seq);
         let eldest = reads.first().map(|read| shard.owner(read.id));
         let mut total = 0;
         let mut fits = |owner: usize, found: &ReadOne| {
             let len = found.iter().flat_map(|(pieces, ..)| pieces).map(Piece::size).sum::<usize>();
-            let fits = len == 0 || total < self.bytes_max || Some(owner) == eldest;
+            let has_room = total < self.bytes_max && len <= RESPONSE_BYTES_MAX / 4;
+            let fits = len == 0 || has_room || Some(owner) == eldest;
             total += if fits { len } else { 0 };
             fits
         };
