@@ -25,7 +25,7 @@ pub enum Aside {
     Look,
     /// Compressing a few megabytes: some 100 ms.
     Pack,
-    /// Compressing more, or scanning megabytes of gzip or zstd: seconds.
+    /// Compressing more, scanning megabytes of gzip or zstd, or listing all ACLs: seconds.
     Long,
     /// Compacting a batch: some 100 ms.
     Compact,
@@ -34,12 +34,17 @@ pub enum Aside {
 }
 
 impl Aside {
-    /// The kind for scanning this batch.
+    /// Most bytes of records that an [`Aside::Look`] scans; then the scan begins anew as [`Aside::Long`]. Each two
+    /// bytes may be a header, and 2 KB of zstd hold 33 million of those.
+    pub const LOOK_BYTES_MAX: u64 = 8 << 20;
+
+    /// The kind with which a scan of this batch begins.
     pub fn to_scan(header: &Header) -> Aside {
         /// Tiny blocks with tables of their own take up to 0.3 s for each MiB.
-        const BYTES_MAX: usize = 2 << 20;
+        const BYTES_MAX: u64 = 2 << 20;
         let has_tables = matches!(header.attributes().codec(), Some(Codec::Gzip | Codec::Zstd));
-        if has_tables && header.size() > BYTES_MAX { Aside::Long } else { Aside::Look }
+        let bytes_max = if has_tables { BYTES_MAX } else { Aside::LOOK_BYTES_MAX };
+        if header.size() as u64 > bytes_max { Aside::Long } else { Aside::Look }
     }
 }
 

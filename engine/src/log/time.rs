@@ -212,7 +212,7 @@ impl<E: Env> Inner<E> {
     async fn look_into<T: Send + 'static>(
         &self,
         found: &Found,
-        look: impl Fn(&Batch<'_>, u64) -> Result<T, RecordFault> + Send + 'static,
+        look: impl Fn(&Batch<'_>, u64) -> Result<T, RecordFault> + Copy + Send + 'static,
     ) -> Result<T, RecordFault> {
         let batch = found.batch();
         if batch.may_fit_a_turn() {
@@ -221,11 +221,18 @@ impl<E: Env> Inner<E> {
                 looked => return looked,
             }
         }
-        let copy = || {
+        let copy = |inflated_max| {
             let bytes = batch.bytes().to_vec();
-            move || look(&Batch::first(&bytes).expect("it was one"), STORED_BYTES_MAX)
+            move || look(&Batch::first(&bytes).expect("it was one"), inflated_max)
         };
-        self.shared.aside_prepared(&self.env, Aside::to_scan(&batch), copy).await
+        let (shared, env) = (&self.shared, &self.env);
+        if Aside::to_scan(&batch) == Aside::Look {
+            match shared.aside_prepared(env, Aside::Look, || copy(Aside::LOOK_BYTES_MAX)).await {
+                Err(RecordFault::Bomb) => {}
+                looked => return looked,
+            }
+        }
+        shared.aside_prepared(env, Aside::Long, || copy(STORED_BYTES_MAX)).await
     }
 }
 

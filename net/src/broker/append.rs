@@ -336,11 +336,19 @@ async fn aside<E: NetEnv>(
     until: Instant,
 ) -> Result<Ticket, Failure> {
     let Target { partition, rules, how } = target(shard, call, part)?;
-    let (sent, mut left) = (Sent(call.frame.clone(), part.range.clone()), *inflatable);
-    let scan = Header::peek(&sent).map_or(Aside::Look, Aside::to_scan);
-    let look = move || (OwnedBatch::check(sent, &rules, &mut left), left);
-    let (kept, left) = queued(shard, call.tenant, scan, look).await;
-    let inflated = std::mem::replace(inflatable, left) - left;
+    let sent = || Sent(call.frame.clone(), part.range.clone());
+    let mut scan = Header::peek(&sent()).map_or(Aside::Look, Aside::to_scan);
+    let (kept, inflated) = loop {
+        let most =
+            if scan == Aside::Look { Aside::LOOK_BYTES_MAX.min(*inflatable) } else { *inflatable };
+        let (sent, mut left) = (sent(), most);
+        let look = move || (OwnedBatch::check(sent, &rules, &mut left), most - left);
+        match queued(shard, call.tenant, scan, look).await {
+            (Err(BatchError::Bomb { .. }), _) if most < *inflatable => scan = Aside::Long,
+            looked => break looked,
+        }
+    };
+    *inflatable -= inflated;
     let mut kept = kept?;
     let mut _copy = None;
     if let Some(how) = how {

@@ -1,5 +1,7 @@
 //! Batches that are small on the wire and large when decompressed.
 
+use std::time::Instant;
+
 use engine::batch::{Codec, Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
 use net::wire::encode_request;
@@ -185,4 +187,38 @@ fn thousands_of_producers_push_out_nobody_who_may_try_again() {
     assert_eq!(write(&mut good, &mine), (ErrorCode::None, 0), "its retry is no second record");
     assert_eq!(write(&mut good, &numbered(1, 1)), (ErrorCode::None, taken + 1));
     assert_eq!(write(&mut broker.client_elsewhere(), &numbered(20_000, 0)).0, ErrorCode::None);
+}
+
+#[test]
+fn a_short_batch_of_millions_of_headers_is_scanned_beside_ordinary_ones() {
+    let batch = |records| {
+        let mut builder = BatchBuilder::new(64 << 20).codec(Codec::Zstd);
+        let headers = &vec![("", None); 10_000];
+        for _ in 0..records {
+            let record = NewRecord { timestamp: Timestamp(1), headers, ..Default::default() };
+            builder.push(&record).expect("it has room");
+        }
+        builder.build().expect("it compresses")
+    };
+    let (slow, ordinary) = (batch(3_200), batch(engine::batch::IN_TURN_BYTES_MAX / 20_000 + 1));
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
+    let (mut hostile, mut good) = (broker.client(), broker.client());
+    create_with(&mut good, "t", 2);
+    let took = |client: &mut _, index, batch: &[u8]| {
+        let begun = Instant::now();
+        assert_eq!(write_to(client, index, batch).0, ErrorCode::None);
+        begun.elapsed()
+    };
+    let is_beside = |_| {
+        std::thread::scope(|scope| {
+            let (long, mut longest) =
+                (scope.spawn(|| took(&mut hostile, 0, &slow)), Duration::ZERO);
+            while !long.is_finished() {
+                longest = longest.max(took(&mut good, 1, &ordinary));
+            }
+            longest < long.join().expect("no panic") / 2
+        })
+    };
+    assert!((0..3).any(is_beside));
 }
