@@ -3,17 +3,23 @@
 
 use std::borrow::Cow;
 
+use coordinator::cluster::Cluster;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{AccessEdit, Edited, Refusal, Reply, Request, admit_access};
+use engine::log::Aside;
 
 use super::context::RequestContext;
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
-use crate::wire::ErrorCode;
+use crate::wire::{Encoded, ErrorCode, Message, encode_response};
 
 /// How long a handler waits for the controller. These requests have no timeout of their own.
 const DECISION_WAIT_MS: i32 = 30_000;
+
+/// Most ACLs, users or quotas that the shard's own thread lists.
+const IN_TURN_ENTRIES_MAX: usize = 1_000;
 
 /// An error code and its message.
 pub(super) type Refused = (ErrorCode, Cow<'static, str>);
@@ -46,6 +52,39 @@ fn denied(code: ErrorCode) -> Refused {
             (code, "The audit trail takes no more changes for now.".into())
         }
         _ => (code, "Cluster authorization failed.".into()),
+    }
+}
+
+/// Builds a response that may list all `entries` of a kind. Many take tenths of a second, so another thread does that.
+pub(super) async fn list<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    entries: impl FnOnce(&Cluster) -> usize,
+    build: impl FnOnce(&Cluster, Encoder) -> Encoded + Send + 'static,
+) -> Encoded {
+    let encoder = Encoder::of(context);
+    if entries(shard.image().cluster()) <= IN_TURN_ENTRIES_MAX {
+        return build(shard.image().cluster(), encoder);
+    }
+    let _place = shard.0.queues.enter(context.tenant(), Work::Aside(Aside::Long)).await;
+    let image = shard.image();
+    let build = move || build(image.cluster(), encoder);
+    shard.0.stores.shared(0).aside(shard.env(), Aside::Long, build).await
+}
+
+/// [`RequestContext::encode`] for any thread.
+pub(super) struct Encoder {
+    version: i16,
+    correlation_id: i32,
+}
+
+impl Encoder {
+    pub fn of(context: RequestContext<'_>) -> Encoder {
+        Encoder { version: context.version, correlation_id: context.correlation_id }
+    }
+
+    pub fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
+        encode_response(response, self.version, self.correlation_id)
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use coordinator::cluster::Cluster;
 use coordinator::cluster::acl::{Acl, Filter, Operation, PatternType, Permission, ResourceType};
 use coordinator::controller::AccessEdit;
 
-use super::access::{self, Refused, error_of, invalid};
+use super::access::{self, Encoder, Refused, error_of, invalid};
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -22,16 +23,21 @@ const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 /// Answers DescribeAcls.
-pub fn describe<E: NetEnv>(
+pub async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = DescribeAclsRequest::decode(&mut body, context.version)?;
     let filter = allowed(context, Operation::Describe).and_then(|()| filter(&request));
-    let image = shard.image();
+    let is_refused = filter.is_err();
+    let entries = |cluster: &Cluster| if is_refused { 0 } else { cluster.acls().count() };
+    Ok(access::list(shard, context, entries, |cluster, to| listed(cluster, filter, to)).await)
+}
+
+fn listed(cluster: &Cluster, filter: Result<Filter, Refused>, to: Encoder) -> Encoded {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for acl in filter.iter().flat_map(|filter| image.cluster().acls().matching(filter)) {
+    for acl in filter.iter().flat_map(|filter| cluster.acls().matching(filter)) {
         let resource = (acl.resource_type, &acl.name, acl.pattern);
         found.entry(resource).or_default().push(describe_acls::Acl {
             principal: acl.principal.as_str().into(),
@@ -47,12 +53,12 @@ pub fn describe<E: NetEnv>(
         acls: acls.into(),
     });
     let (error_code, error_message) = error_of(&filter);
-    Ok(context.encode(&DescribeAclsResponse {
+    to.encode(&DescribeAclsResponse {
         error_code,
         error_message,
         resources: each.collect(),
         ..Default::default()
-    }))
+    })
 }
 
 /// Answers CreateAcls.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use coordinator::cluster::Cluster;
 use coordinator::cluster::acl::Operation;
 use coordinator::cluster::quota::{self, ENTITY_TYPES, Entity, Value};
 use coordinator::controller::AccessEdit;
 
-use super::access::{self, Refused, error_of, invalid};
+use super::access::{self, Encoder, Refused, error_of, invalid};
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -19,7 +20,7 @@ use crate::wire::message::Float;
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// Answers DescribeClientQuotas (Kafka's `ClientQuotasImage.describe`).
-pub fn describe<E: NetEnv>(
+pub async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -27,33 +28,47 @@ pub fn describe<E: NetEnv>(
     let request = DescribeClientQuotasRequest::decode(&mut body, context.version)?;
     let wanted =
         access::on_cluster(context, Operation::DescribeConfigs).and_then(|()| components(&request));
-    let image = shard.image();
-    let entries = wanted.as_ref().ok().map(|wanted| {
-        let ip = wanted.iter().find(|one| one.entity_type == "ip");
-        let address = ip.and_then(|ip| quota::address(ip.name?));
-        let fits = |one: &Component<'_>, (kind, name): (&str, Option<&str>)| {
-            kind == one.entity_type
-                && (one.match_type == MATCH_ANY || name == address.as_deref().or(one.name))
+    let Ok(wanted) = &wanted else {
+        let (error_code, error_message) = error_of(&wanted);
+        let refused = DescribeClientQuotasResponse {
+            error_code,
+            error_message,
+            entries: None,
+            ..Default::default()
         };
-        let found = image.cluster().quotas().iter().filter(|(entity, _)| {
-            wanted.iter().all(|one| entity.parts().any(|part| fits(one, part)))
-                && (!request.strict || entity.parts().count() == wanted.len())
-        });
-        let each = found.map(|(entity, values)| {
-            let part = |(entity_type, entity_name)| EntityPart { entity_type, entity_name };
-            let values =
-                values.iter().map(|(key, value)| QuotaValue { key, value: Float(value.0) });
-            DescribedEntity { entity: entity.parts().map(part).collect(), values: values.collect() }
-        });
-        each.collect()
+        return Ok(context.encode(&refused));
+    };
+    let owned = |one: &Component<'_>| {
+        let address = one.name.filter(|_| one.entity_type == "ip").and_then(quota::address);
+        let name = address.as_deref().or(one.name).map(str::to_owned);
+        (one.entity_type.to_owned(), (one.match_type != MATCH_ANY).then_some(name))
+    };
+    let (wanted, is_strict) = (Vec::from_iter(wanted.iter().map(owned)), request.strict);
+    let build = move |cluster: &Cluster, to| listed(cluster, &wanted, is_strict, to);
+    Ok(access::list(shard, context, |cluster| cluster.quotas().len(), build).await)
+}
+
+/// An entity type, and the name that it must have, if any. The default has the name `None`.
+type Wanted = (String, Option<Option<String>>);
+
+fn listed(cluster: &Cluster, wanted: &[Wanted], is_strict: bool, to: Encoder) -> Encoded {
+    let fits = |one: &Wanted, (kind, name): (&str, Option<&str>)| {
+        kind == one.0 && one.1.as_ref().is_none_or(|wanted| name == wanted.as_deref())
+    };
+    let found = cluster.quotas().iter().filter(|(entity, _)| {
+        wanted.iter().all(|one| entity.parts().any(|part| fits(one, part)))
+            && (!is_strict || entity.parts().count() == wanted.len())
     });
-    let (error_code, error_message) = error_of(&wanted);
-    Ok(context.encode(&DescribeClientQuotasResponse {
-        error_code,
-        error_message,
-        entries,
+    let each = found.map(|(entity, values)| {
+        let part = |(entity_type, entity_name)| EntityPart { entity_type, entity_name };
+        let values = values.iter().map(|(key, value)| QuotaValue { key, value: Float(value.0) });
+        DescribedEntity { entity: entity.parts().map(part).collect(), values: values.collect() }
+    });
+    to.encode(&DescribeClientQuotasResponse {
+        error_message: None,
+        entries: Some(each.collect()),
         ..Default::default()
-    }))
+    })
 }
 
 fn components<'a>(

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use coordinator::cluster::Cluster;
 use coordinator::cluster::access::{Credential, Credentials, Hidden, Mechanism};
 use coordinator::cluster::acl::Operation;
 use coordinator::controller::AccessEdit;
 use coordinator::image::Image;
 use security::{sasl, scram};
 
-use super::access::{self, error_of};
+use super::access::{self, Encoder, Refused, error_of};
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -85,18 +86,26 @@ fn unique<'n, T>(all: impl Iterator<Item = (&'n str, T)>) -> BTreeMap<&'n str, O
 }
 
 /// Answers DescribeUserScramCredentials (Kafka's `ScramImage.describe`).
-pub fn describe<E: NetEnv>(
+pub async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = DescribeUserScramCredentialsRequest::decode(&mut body, context.version)?;
     let allowed = access::on_cluster(context, Operation::Describe);
+    let names = Vec::from_iter(request.users.iter().flatten().map(|user| user.name));
+    if !names.is_empty() || allowed.is_err() {
+        return Ok(listed(shard.image().cluster(), &names, allowed, Encoder::of(context)));
+    }
+    let build = |cluster: &Cluster, to| listed(cluster, &[], allowed, to);
+    Ok(access::list(shard, context, |cluster| cluster.access().users.len(), build).await)
+}
+
+/// Without `names`, lists all users.
+fn listed(cluster: &Cluster, names: &[&str], allowed: Result<(), Refused>, to: Encoder) -> Encoded {
     let (error_code, error_message) = error_of(&allowed);
-    let image = shard.image();
-    let users = &image.cluster().access().users;
-    let mut found =
-        unique(request.users.iter().flatten().map(|user| (user.name, users.get(user.name))));
+    let users = &cluster.access().users;
+    let mut found = unique(names.iter().map(|&name| (name, users.get(name))));
     if found.is_empty() && allowed.is_ok() {
         found = users.iter().map(|(name, own)| (&**name, Some(Some(own)))).collect();
     }
@@ -127,12 +136,12 @@ pub fn describe<E: NetEnv>(
             ..Default::default()
         }
     });
-    Ok(context.encode(&DescribeUserScramCredentialsResponse {
+    to.encode(&DescribeUserScramCredentialsResponse {
         error_code,
         error_message,
         results: each.collect(),
         ..Default::default()
-    }))
+    })
 }
 
 /// Answers AlterUserScramCredentials. The salted password does not leave this broker.

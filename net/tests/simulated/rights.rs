@@ -10,6 +10,7 @@ use net::wire::alter_acls::{AclCreation, AclFilter, CreateAclsRequest, DeleteAcl
 use net::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestTopic as NewTopic,
 };
+use net::wire::describe_acls::DescribeAclsResponse;
 use net::wire::find_coordinator::FindCoordinatorRequest;
 use net::wire::metadata::{self, MetadataRequest};
 use net::wire::offset_commit::{
@@ -177,4 +178,33 @@ fn only_an_operator_uses_up_the_topics() {
         let made = broker.client(async |one| [create(one, "a").await, create(other, "b").await]);
         assert_eq!(made, expected);
     }
+}
+
+#[test]
+fn a_list_of_acls_is_whole_on_the_shard_s_thread_and_on_another() {
+    Broker::start(1, 1, &OPEN).client(async |client| {
+        let on = client.connect().await;
+        for count in [1_000, 1_001] {
+            let names = Vec::from_iter((0..count).map(|number| format!("{number:04}")));
+            let each = names.iter().map(|resource_name| AclCreation {
+                resource_type: 2,
+                resource_name,
+                resource_pattern_type: 3,
+                principal: "User:*",
+                host: "*",
+                operation: Operation::All as i8,
+                permission_type: 3,
+            });
+            on.call(&CreateAclsRequest { creations: each.collect() }, 3).await;
+            let all = AclFilter {
+                resource_type_filter: 1,
+                operation: 1,
+                permission_type: 1,
+                ..Default::default()
+            };
+            let answer = on.call(&all, 3).await;
+            let response: DescribeAclsResponse<'_> = answer.read();
+            assert!(response.resources.iter().map(|it| it.resource_name).eq(names));
+        }
+    });
 }
