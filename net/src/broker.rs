@@ -4,7 +4,7 @@
 //! * [`calls`] bring work to the shard that owns the partition, over the [`mesh`].
 //! * [`queues`], [`shares`] and `producers` keep one client from taking all of the work or of a limit.
 //! * [`roles`] applies the metadata image to partitions, and sends their ISR changes to the controller.
-//! * [`maintenance`] makes the rounds of retention and compaction.
+//! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction.
 //! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one.
 
 use coordinator::cluster::Topic;
@@ -13,6 +13,7 @@ use engine::ids::TopicId;
 
 pub mod append;
 pub mod calls;
+mod cleaner;
 pub(crate) mod concurrency;
 pub mod deadline;
 pub mod errors;

@@ -1,0 +1,273 @@
+//! Chooses the logs that a shard compacts, and their order.
+//!
+//! A round cannot be paused, and one client may have thousands of dirty logs. So each [`Account`] gets the same time in
+//! a pass over the logs. Kafka's `LogCleanerManager` takes the dirtiest log first, which one client can always have.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use coordinator::cluster::usage::{Owner, Part};
+use coordinator::controller::is_internal;
+use engine::env::Queue;
+use engine::ids::{TopicId, TopicPartition};
+use engine::log::{Cleaner, CompactError};
+use engine::time::Instant;
+use futures_lite::future;
+
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// The least time between two searches for a log to compact.
+const COMPACT_EVERY_MIN: Duration = Duration::from_millis(10);
+
+/// How long a shard waits before it asks again whether another one still compacts.
+const TURN_PAUSE: Duration = Duration::from_millis(100);
+
+/// A shard that has compacted for so long lets the others have a turn before its next round.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
+/// After a round has failed in the costly lane, its log waits so many times as long as the round took. The
+/// next one may write gigabytes and fail again.
+const PAUSE_FACTOR: u32 = 100;
+
+/// A round is *wasteful* if it writes so many times its dirty bytes. With `min.cleanable.dirty.ratio=0`, one short record
+/// has a whole log rewritten. Such rounds of a shard get this part of its lane's time.
+const WASTE_FACTOR: u32 = 20;
+/// A round that writes fewer bytes is never wasteful.
+const WASTE_BYTES_MIN: u64 = 64 << 10;
+/// The longest wait of a log for that reason. It delays `max.compaction.lag.ms`.
+const WASTE_PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// The topics of a lane are compacted beside all others, so they delay only each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    Ordinary,
+    /// A kilobyte can decompress to 30 MB.
+    Costly,
+    /// A round of a client's topic may take minutes. A coordinator's log would grow meanwhile, and with it the time of a failover.
+    Internal,
+}
+
+/// The time of each account in one pass.
+const SHARE: Duration = Duration::from_millis(250);
+
+/// The payer of a topic's rounds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Account {
+    Client(Owner),
+    /// The topics of an operator have no owner.
+    Topic(TopicId),
+}
+
+/// The time that each account has used in advance (deficit round robin: Shreedhar and Varghese, 1995).
+#[derive(Default)]
+struct Debts(BTreeMap<Account, Duration>);
+
+impl Debts {
+    fn has_time(&self, account: Account) -> bool {
+        self.0.get(&account).is_none_or(|debt| *debt < SHARE)
+    }
+
+    fn charge(&mut self, account: Account, took: Duration) {
+        *self.0.entry(account).or_default() += took;
+    }
+
+    /// Gives each account its share. After a pass without work, gives all so much that one can go on.
+    fn end_pass(&mut self, has_worked: bool) {
+        let least = self.0.values().min().filter(|_| !has_worked);
+        let paid = least.map_or(SHARE, |least| SHARE.max(*least));
+        self.0.retain(|_, debt| {
+            *debt = debt.saturating_sub(paid);
+            !debt.is_zero()
+        });
+    }
+}
+
+/// Begins the tasks of a shard, one for each lane.
+pub(super) fn begin<E: NetEnv>(shard: &Shard<E>) {
+    let costly = Rc::default();
+    for lane in [Lane::Ordinary, Lane::Costly, Lane::Internal] {
+        shard.env().spawn(Queue::Background, compact(shard.clone(), lane, Rc::clone(&costly)));
+    }
+}
+
+/// The right to compact in a lane, which one shard of a broker has at a time.
+struct Turn(Arc<AtomicBool>);
+
+impl Turn {
+    fn take(busy: &Arc<AtomicBool>) -> Option<Turn> {
+        (!busy.swap(true, Ordering::AcqRel)).then(|| Turn(busy.clone()))
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
+}
+
+/// Waits for `log.cleaner.backoff.ms`, as it is from moment to moment. With `more` to do, waits only briefly.
+async fn back_off<E: NetEnv>(shard: &Shard<E>, more: bool) {
+    let (env, options, changed) = (shard.env(), shard.options(), &shard.0.retention);
+    let begun = env.now();
+    loop {
+        let every = match shard.dynamic().limits.compaction_check_ms {
+            _ if more => COMPACT_EVERY_MIN,
+            millis if millis == options.limits.compaction_check_ms => options.compact_every,
+            millis => Duration::from_millis(millis),
+        };
+        let due = async {
+            let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+            future::or(stopping, env.sleep_until(begun.after(every.max(COMPACT_EVERY_MIN)))).await;
+            false
+        };
+        if !future::or(due, async { changed.reach(changed.value() + 1).await.is_ok() }).await {
+            return;
+        }
+    }
+}
+
+/// Compacts the logs of a lane that are worth it, one round of one log after the other. `costly` has the
+/// topics of the costly lane, each with the partition whose last round put it there.
+async fn compact<E: NetEnv>(
+    shard: Shard<E>,
+    lane: Lane,
+    costly: Rc<RefCell<BTreeMap<TopicId, TopicPartition>>>,
+) {
+    let new = |bytes| Cleaner::new(bytes).giving_up(lane != Lane::Costly);
+    let mut dedupe_bytes = shard.options().limits.dedupe_bytes;
+    let mut cleaner = new(dedupe_bytes);
+    let lane_of = |topic| match shard.image().topic_by_id(topic) {
+        _ if costly.borrow().contains_key(&topic) => Lane::Costly,
+        Some(topic) if is_internal(&topic.name) => Lane::Internal,
+        _ => Lane::Ordinary,
+    };
+    let (mut more, mut paid_at) = (false, Instant::ZERO);
+    let mut paused: BTreeMap<TopicPartition, Instant> = BTreeMap::new();
+    // When each log and each topic last had a round. Within an account, the one that has waited longest is next.
+    let (mut logs, mut topics) = (BTreeMap::new(), BTreeMap::new());
+    let mut debts = Debts::default();
+    // Counted across passes: the pause between two is too short for another shard to notice.
+    let mut held_for = Duration::ZERO;
+    loop {
+        back_off(&shard, more).await;
+        let limits = shard.dynamic().limits;
+        if limits.dedupe_bytes != dedupe_bytes {
+            dedupe_bytes = limits.dedupe_bytes;
+            cleaner = new(dedupe_bytes);
+        }
+        more = false;
+        costly.borrow_mut().retain(|_, &mut id| shard.0.partitions.opened(id).is_some());
+        paused.retain(|_, until| shard.env().now() < *until);
+        // Kept from log to log: otherwise each look at a log would wait for a round of another shard.
+        let mut held: Option<Turn> = None;
+        let (mut all, mut has_worked, mut is_unfinished) = (shard.0.partitions.all(), false, false);
+        all.retain(|(_, partition)| partition.log().config().compacts);
+        logs.retain(|&id, _| shard.0.partitions.opened(id).is_some());
+        topics.retain(|&id, _| shard.image().topic_by_id(id).is_some());
+        all.sort_by_cached_key(|(id, _)| (topics.get(&id.topic).copied(), logs.get(id).copied()));
+        for (id, partition) in all {
+            if shard.0.phase.stopping.value() > 0 {
+                return;
+            }
+            if !shard.knows_time() {
+                break;
+            }
+            if lane_of(id.topic) != lane || paused.contains_key(&id) {
+                continue;
+            }
+            let owner = shard.image().cluster().usage().owner(&Part::Topic(id.topic));
+            let account = owner.map_or(Account::Topic(id.topic), Account::Client);
+            if !debts.has_time(account) {
+                is_unfinished = true;
+                continue;
+            }
+            while held.is_none() {
+                if let Some(turn) = Turn::take(&shard.options().compacting[lane as usize]) {
+                    held = Some(turn);
+                    break;
+                }
+                if shard.0.phase.stopping.value() > 0 {
+                    return;
+                }
+                shard.env().sleep_until(shard.env().now().after(TURN_PAUSE)).await;
+            }
+            let begun = shard.env().now();
+            let done = partition.compact(&mut cleaner).await;
+            if !matches!(done, Ok(None)) {
+                debts.charge(account, shard.env().now().since(begun));
+                logs.insert(id, begun);
+                topics.insert(id.topic, begun);
+                has_worked = true;
+            }
+            match done {
+                Ok(Some(done)) => {
+                    more = true;
+                    let usual = WASTE_BYTES_MIN.max(done.dirty_bytes * u64::from(WASTE_FACTOR));
+                    if done.written_bytes > usual && lane != Lane::Internal {
+                        let now = shard.env().now();
+                        let debt = paid_at.since(now) + now.since(begun) * WASTE_FACTOR;
+                        paid_at = now.after(debt.min(WASTE_PAUSE_MAX));
+                        paused.insert(id, paid_at);
+                    }
+                    if !done.was_costly && costly.borrow().get(&id.topic) == Some(&id) {
+                        costly.borrow_mut().remove(&id.topic);
+                    }
+                }
+                Ok(None) if lane == Lane::Internal => {
+                    partition.log().roll_if_overgrown(partition.last_stable_offset())
+                }
+                Ok(None) | Err(CompactError::Interrupted) => {}
+                Err(error @ CompactError::Costly) => {
+                    tracing::info!(%id, %error, "a topic is compacted apart from the others");
+                    costly.borrow_mut().insert(id.topic, id);
+                }
+                Err(error) => {
+                    if let CompactError::Unreadable(error) = &error {
+                        shard.0.partitions.on_error(&shard, id, error);
+                    }
+                    tracing::warn!(%id, %error, "a log was not compacted");
+                    if lane == Lane::Costly {
+                        let now = shard.env().now();
+                        paused.insert(id, now.after(now.since(begun) * PAUSE_FACTOR));
+                    }
+                }
+            }
+            held_for += shard.env().now().since(begun);
+            if held_for > TURN_MAX {
+                (held, held_for) = (None, Duration::ZERO);
+                shard.env().sleep_until(shard.env().now().after(2 * TURN_PAUSE)).await;
+            }
+            shard.env().turn().await;
+        }
+        debts.end_pass(has_worked);
+        // Rounds that only fail wait for the next look.
+        more |= is_unfinished && !has_worked;
+        if shard.0.phase.stopping.value() > 0 {
+            return;
+        }
+    }
+}
+
+#[test]
+fn accounts_get_the_same_time_whatever_their_rounds_take() {
+    let (mut debts, mut used) = (Debts::default(), [Duration::ZERO; 2]);
+    for _ in 0..100 {
+        for (number, took) in [(0, 10 * SHARE), (1, SHARE / 10)] {
+            let account = Account::Client(Owner(number as i64));
+            while debts.has_time(account) {
+                debts.charge(account, took);
+                used[number] += took;
+            }
+        }
+        debts.end_pass(true);
+    }
+    assert_eq!(used, [100 * SHARE; 2]);
+    debts.charge(Account::Client(Owner(0)), 100 * SHARE);
+    debts.end_pass(false);
+    assert!(debts.0.is_empty(), "nobody waits for an idle cleaner");
+}
