@@ -83,6 +83,17 @@ const MESSAGE_ENTRIES_MAX: u64 = 256;
 type Raft<E, S> = openraft::Raft<Types, Applier<E, S>>;
 type Metrics = openraft::type_config::alias::WatchReceiverOf<Types, openraft::RaftMetrics<Types>>;
 
+/// How much of a volume's [reserve](engine::env::Space::reserved_bytes) is free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// Three quarters or more.
+    Enough,
+    /// A quarter or more. Committed offsets on the same volume need half.
+    Low,
+    /// Less.
+    Short,
+}
+
 /// How a voter is run.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -499,10 +510,9 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         })
     }
 
-    /// Whether less than a quarter of the volume's [reserve](engine::env::Space::reserved_bytes) is free:
-    /// here, or on so many followers that no majority has room.
-    pub async fn is_short_of_space(&self) -> bool {
-        self.0.log.is_short_of_space().await || self.0.peers.needs_a_full_one()
+    /// How full this node's volume is. Also [`Room::Short`] if that holds for so many followers that no majority has room.
+    pub async fn room(&self) -> Room {
+        if self.0.peers.needs_a_full_one() { Room::Short } else { self.0.log.room().await }
     }
 
     /// Appends one entry, if this node leads in `term`. Returns when the entry is committed and

@@ -25,12 +25,13 @@ use futures_lite::future;
 use super::published::Published;
 use crate::cluster::Cluster;
 use crate::cluster::features::METADATA_VERSION;
+use crate::cluster::usage::Owner;
 use crate::config::{BATCH_BYTES_MAX, Config};
-use crate::controller::{Controller, Reply, Request};
+use crate::controller::{AccessEdit, Controller, Reply, Request};
 use crate::journal;
 use crate::machine::Machine;
 use crate::quorum::types::{Decided, count_of};
-use crate::quorum::{Changes, ProposeError, Quorum, Turn};
+use crate::quorum::{Changes, ProposeError, Quorum, Room, Turn};
 use crate::records::Record;
 use crate::runtime::driver::{Driver, Log, PendingCommit};
 use crate::runtime::{Answer, RequestError};
@@ -40,10 +41,33 @@ const ENTRY_BYTES: usize = 1 << 20;
 /// Most changes that pass on a nearly full volume, and the longest of them, in bytes.
 const REPAIRS_MAX: usize = 50;
 const REPAIR_BYTES_MAX: usize = 512;
+/// Of these, the most for all clients and for one.
+const CLIENTS_REPAIRS_MAX: usize = 40;
+const CLIENT_REPAIRS_MAX: usize = 15;
 /// The same for the time of deciding: refused requests cost time and make no records.
 const ENTRY_TIME: Duration = Duration::from_millis(5);
 /// After clients' requests have taken longer than that, they pause for as long again, but at most for this time.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
+
+/// The sender of a change, on a nearly full volume.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Asker {
+    Operator,
+    Client(Owner),
+    /// Any user may ask for delegation tokens. All count as one client.
+    Tokens,
+}
+
+impl Asker {
+    fn of(request: &Request) -> Asker {
+        let is_token =
+            |edit: &_| matches!(edit, AccessEdit::CreateToken(_) | AccessEdit::ExpireToken { .. });
+        match request {
+            Request::AlterAccess { edits, .. } if edits.iter().any(is_token) => Asker::Tokens,
+            _ => request.by().map_or(Asker::Operator, Asker::Client),
+        }
+    }
+}
 
 /// Runs the controller while this node leads. Cloning shares it.
 pub(super) struct Control<E: Env>(Rc<Inner<E>>);
@@ -61,8 +85,8 @@ struct Inner<E: Env> {
     driver: Driver<E, Controller, EntryCommit>,
     /// The commit of the newest entry. A stop fails it without waiting for the quorum.
     in_flight: RefCell<EntryCommit>,
-    /// Changes that have passed since the volume is nearly full.
-    repairs: Cell<usize>,
+    /// The askers of the changes that have passed since the volume is nearly full.
+    repairs: RefCell<Vec<Asker>>,
     /// The end of the pause for clients' requests.
     clients_from: Cell<Instant>,
 }
@@ -147,7 +171,7 @@ impl<E: Env> Control<E> {
             published: published.clone(),
             driver: Driver::new(env, config, |never| match never {}),
             in_flight: RefCell::default(),
-            repairs: Cell::new(0),
+            repairs: RefCell::default(),
             clients_from: Cell::new(Instant::ZERO),
         }));
         // It decides on heartbeats, so it must not wait behind the clients of a broker in this process.
@@ -170,7 +194,8 @@ impl<E: Env> Control<E> {
     }
 
     /// The last of a volume is for registrations, failovers and deletions: without them nobody could make
-    /// room. A few short changes pass as well, such as a retention or a quota.
+    /// room. A few short changes pass as well, such as a retention or a quota. Clients are stopped
+    /// earlier than operators, while there is still room for committed offsets.
     async fn has_space_for(&self, request: &Request) -> bool {
         let may_repair = match request {
             Request::AlterConfigs { .. } | Request::AlterAccess { .. } => true,
@@ -182,13 +207,24 @@ impl<E: Env> Control<E> {
             _ => return true,
         };
         let Inner { quorum, repairs, .. } = &*self.0;
-        if !quorum.is_short_of_space().await {
-            repairs.set(0);
-            return true;
+        let asker = Asker::of(request);
+        match quorum.room().await {
+            Room::Enough => {
+                repairs.borrow_mut().clear();
+                return true;
+            }
+            Room::Low if asker == Asker::Operator => return true,
+            Room::Low | Room::Short => {}
         }
-        let passes =
-            may_repair && repairs.get() < REPAIRS_MAX && request.encode().len() <= REPAIR_BYTES_MAX;
-        repairs.update(|count| count + usize::from(passes));
+        let mut repairs = repairs.borrow_mut();
+        let has_share = asker == Asker::Operator
+            || repairs.len() < CLIENTS_REPAIRS_MAX
+                && repairs.iter().filter(|it| **it == asker).count() < CLIENT_REPAIRS_MAX;
+        let passes = may_repair
+            && has_share
+            && repairs.len() < REPAIRS_MAX
+            && request.encode().len() <= REPAIR_BYTES_MAX;
+        repairs.extend(passes.then_some(asker));
         passes
     }
 

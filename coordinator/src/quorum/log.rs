@@ -25,6 +25,7 @@ use engine::wait::Watch;
 use openraft::async_runtime::OneshotSender;
 use openraft::storage::IOFlushed;
 
+use super::Room;
 use super::facts::Facts;
 use super::mutant::Mutant;
 use super::runtime::{World, oneshot};
@@ -61,7 +62,7 @@ struct Inner<E: Env> {
     work: Watch,
     /// Bytes of records that were appended or found, to know when a snapshot is due.
     record_bytes: Cell<u64>,
-    is_short_of_space: Cell<bool>,
+    room: Cell<Room>,
     /// Memberships that were appended, by index; they count before they are committed.
     memberships: RefCell<Vec<(u64, Membership)>>,
     mutant: Option<Mutant>,
@@ -139,7 +140,7 @@ impl<E: Env> Entries<E> {
             commands: RefCell::default(),
             work: Watch::new(0),
             record_bytes: Cell::new(record_bytes),
-            is_short_of_space: Cell::new(writer.is_short_of_space()),
+            room: Cell::new(writer.room()),
             memberships: RefCell::new(memberships),
             mutant,
         }));
@@ -234,13 +235,13 @@ impl<E: Env> Entries<E> {
         self.ask(|done| Command::Reserve { bytes, done }).await
     }
 
-    /// Whether the volume is nearly full. It looks again only if it was at the last reservation.
-    pub async fn is_short_of_space(&self) -> bool {
-        if self.0.is_short_of_space.get() {
+    /// How full the volume is. It looks again only if it lacked room at the last reservation.
+    pub async fn room(&self) -> Room {
+        if self.0.room.get() != Room::Enough {
             // The next reservation reports an error again.
             let _ = self.reserve(0).await;
         }
-        self.0.is_short_of_space.get()
+        self.0.room.get()
     }
 
     /// Waits until everything that was appended before is on the device.
@@ -295,7 +296,7 @@ impl<E: Env> Entries<E> {
                 }
                 Some(Command::Reserve { bytes, done }) => {
                     let reserved = writer.reserve(bytes + MARGIN_BYTES).await;
-                    self.0.is_short_of_space.set(writer.is_short_of_space());
+                    self.0.room.set(writer.room());
                     let _ = done.send(reserved);
                 }
                 Some(Command::Settle { done }) => {

@@ -13,6 +13,7 @@ use openraft::raft::{
 };
 
 use super::Raft;
+use super::Room;
 use super::layout::{EntryV1, LogIdV1, SnapshotMetaV1, VoteV1};
 use super::log::Entries;
 use super::memory::Memory;
@@ -55,7 +56,7 @@ impl<E: Env, S: Memory> Receiving<E, S> {
                 Ok(Ok(())) => self.answer(ask).await.unwrap_or_else(ReplyBodyV1::Refused),
             },
         };
-        let is_short = body == ReplyBodyV1::Appended && self.log.is_short_of_space().await;
+        let is_short = body == ReplyBodyV1::Appended && self.log.room().await == Room::Short;
         let mut reply = self.peers.reply(body).encode();
         reply.extend(is_short.then_some(SHORT_OF_SPACE));
         reply

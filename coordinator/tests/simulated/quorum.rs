@@ -184,7 +184,7 @@ fn a_leader_knows_when_no_majority_has_room() {
         }
         cluster.sim.run_for(Duration::from_millis(300));
         let leader = cluster.voter(at).expect("it runs");
-        cluster.ask(at, async move { leader.is_short_of_space().await })
+        cluster.ask(at, async move { leader.room().await == coordinator::quorum::Room::Short })
     };
     assert_eq!([0, 1, 2, 0].map(is_short), [false, false, true, false]);
 }

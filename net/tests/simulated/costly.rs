@@ -23,22 +23,25 @@ use net::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
-use net::wire::{ErrorCode, encode_request};
+use net::wire::produce::{self, ProduceRequest};
+use net::wire::{ErrorCode, Records, encode_request};
 
 use crate::broker::{Broker, Connection};
 use crate::consumer_groups::find;
+use crate::late::log_in;
 use crate::long_batches::{base_of, produce};
+use crate::owners::{shared, shared_on};
+use crate::sim_cluster::identities::{INTRUDER, NODE};
 
 pub async fn create(on: &Connection, num_partitions: i32, settings: &[(&str, &str)]) {
+    create_named(on, "t", num_partitions, settings).await;
+}
+
+async fn create_named(on: &Connection, name: &str, num_partitions: i32, settings: &[(&str, &str)]) {
     let setting = |&(name, value)| RequestConfig { name, value: Some(value) };
     let configs = Vec::from_iter(settings.iter().map(setting)).into();
-    let topics = [NewTopic {
-        name: "t",
-        num_partitions,
-        replication_factor: 1,
-        configs,
-        ..Default::default()
-    }];
+    let topics =
+        [NewTopic { name, num_partitions, replication_factor: 1, configs, ..Default::default() }];
     on.call(&CreateTopicsRequest { topics: (&topics).into(), ..Default::default() }, 7).await;
 }
 
@@ -111,7 +114,7 @@ fn a_topic_that_is_too_costly_for_the_ordinary_cleaner_is_compacted_all_the_same
 
 #[test]
 fn the_last_of_a_disk_is_for_deletions_and_a_few_repairs() {
-    let broker = Broker::start(1, 1, &[]);
+    let broker = shared(&[]);
     let create = async |on: &Connection, name: &str| {
         let topics =
             [NewTopic { name, num_partitions: 1, replication_factor: 1, ..Default::default() }];
@@ -132,14 +135,24 @@ fn the_last_of_a_disk_is_for_deletions_and_a_few_repairs() {
         let response: IncrementalAlterConfigsResponse<'_> = answer.read();
         response.responses.first().expect("one").error_code == ErrorCode::None
     };
-    broker.client(async |client| assert!(create(&client.connect().await, "t").await));
     // The reserve is 32 parts.
-    broker.leave_free(7);
+    broker.leave_free(16);
     broker.client(async |client| {
-        let on = client.connect().await;
-        assert!(alter(&on, 100).await, "it finds the disk full");
+        let (on, other) = (log_in(&client, NODE).await, log_in(&client, INTRUDER).await);
+        assert!(alter(&on, 100).await, "it finds the disk low");
+        assert!(!create(&other, "u").await);
+        for days in 1..=16 {
+            assert_eq!(alter(&other, days).await, days <= 15);
+        }
+        assert!(alter(&log_in(&client, "sure").await, 99).await);
+        assert!(create(&on, "v").await);
+    });
+    broker.leave_free(4);
+    broker.client(async |client| {
+        let on = log_in(&client, NODE).await;
+        assert!(alter(&on, 100).await, "the 17th");
         assert!(!create(&on, "u").await);
-        for days in 1..=51 {
+        for days in 18..=51 {
             assert_eq!(alter(&on, days).await, days <= 50);
         }
         let request = DeleteTopicsRequest { topic_names: vec!["t"].into(), ..Default::default() };
@@ -148,7 +161,7 @@ fn the_last_of_a_disk_is_for_deletions_and_a_few_repairs() {
         assert_eq!(response.topics.first().expect("one").error_code, ErrorCode::None);
     });
     broker.leave_free(100);
-    broker.client(async |client| assert!(create(&client.connect().await, "u").await));
+    broker.client(async |client| assert!(create(&log_in(&client, INTRUDER).await, "u").await));
 }
 
 #[test]
@@ -361,4 +374,54 @@ fn short_records_that_have_whole_logs_rewritten_get_little_of_the_cleaner_s_time
         }
         assert!((1..400).contains(&busy), "busy at {busy} of 2,000 looks");
     });
+}
+
+#[test]
+fn many_dirty_logs_of_one_client_or_topic_do_not_come_before_all_others() {
+    /// Gives each partition a closed segment whose first record is obsolete.
+    async fn dirty(on: &Connection, name: &str, partitions: i32) {
+        create_named(on, name, partitions, &[("cleanup.policy", "compact"), ("segment.ms", "5")])
+            .await;
+        for timestamp in [1, 2, 100].map(Timestamp) {
+            let (mut builder, key) = (BatchBuilder::new(1 << 20), Some(&b"k"[..]));
+            builder.push(&NewRecord { timestamp, key, value: key, headers: &[] }).expect("room");
+            let batch = builder.build().expect("uncompressed");
+            let of =
+                |index| produce::RequestPartition { index, records: Some(Records::Here(&batch)) };
+            let partitions = (0..partitions).map(of).collect();
+            let topics =
+                vec![produce::RequestTopic { name, partitions, ..Default::default() }].into();
+            on.call(
+                &ProduceRequest { acks: 1, timeout_ms: 60_000, topics, ..Default::default() },
+                9,
+            )
+            .await;
+        }
+    }
+    for (user, topics) in [(INTRUDER, 100), ("sure", 1)] {
+        let broker = shared_on(1, &[("log.cleaner.backoff.ms", "100")]);
+        broker.compacting[0].store(true, Ordering::Relaxed);
+        broker.client(async |client| {
+            let (many, few) = (log_in(&client, user).await, log_in(&client, "sure").await);
+            for number in 0..topics {
+                dirty(&many, &format!("many{number}"), 400 / topics).await;
+            }
+            let names = Vec::from_iter(('A'..='Z').map(String::from));
+            for name in &names {
+                dirty(&few, name, 1).await;
+            }
+            broker.compacting[0].store(false, Ordering::Relaxed);
+            // All rounds together take 2.7 s.
+            let begun = client.now();
+            for name in &names {
+                while first_offset(&few, name).await == 0 {
+                    assert!(
+                        client.now().since(begun) < Duration::from_millis(1_500),
+                        "{name} beside {user}"
+                    );
+                    client.sleep(Duration::from_millis(50)).await;
+                }
+            }
+        });
+    }
 }

@@ -25,7 +25,11 @@ const ANOTHERS: ErrorCode = ErrorCode::InvalidProducerIdMapping;
 
 /// A broker with the topic "t", on which all users may use all topics, groups and transactional ids.
 pub fn shared(settings: &[(&'static str, &str)]) -> Broker {
-    let broker = secure_with(2, settings);
+    shared_on(2, settings)
+}
+
+pub fn shared_on(shards: usize, settings: &[(&'static str, &str)]) -> Broker {
+    let broker = secure_with(shards, settings);
     broker.client(async |client| {
         let root = log_in(&client, NODE).await;
         create(&root, 1, &[]).await;

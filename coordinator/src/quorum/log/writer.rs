@@ -10,6 +10,7 @@ use super::super::facts::Facts;
 use super::super::mutant::Mutant;
 use super::super::types::{Entry, LogId};
 use super::frame::{self, Context};
+use crate::quorum::Room;
 
 /// A segment that has grown beyond this is followed by another, in bytes.
 const SEGMENT_BYTES: u64 = 4 << 20;
@@ -138,10 +139,14 @@ impl<E: Env> Writer<E> {
         }
     }
 
-    /// Whether less than a quarter of the volume's [reserve](engine::env::Space::reserved_bytes) is free.
-    pub fn is_short_of_space(&self) -> bool {
+    /// How full the volume is.
+    pub fn room(&self) -> Room {
         let space = self.segments.back().and_then(|last| last.file.space().ok());
-        space.is_some_and(|space| space.usable_bytes < space.reserved_bytes() / 4)
+        match space {
+            Some(it) if it.usable_bytes < it.reserved_bytes() / 4 => Room::Short,
+            Some(it) if it.usable_bytes < it.reserved_bytes() / 4 * 3 => Room::Low,
+            _ => Room::Enough,
+        }
     }
 
     /// A last segment that takes entries, with room for so many bytes.
