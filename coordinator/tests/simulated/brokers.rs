@@ -34,7 +34,7 @@ fn whatever_brokers_do_the_invariants_hold() {
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
-        kit::catch(mutant, 0, run);
+        kit::catch(mutant, run);
     }
 }
 

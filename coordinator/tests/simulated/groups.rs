@@ -47,20 +47,14 @@ fn mixed_members_are_served() {
 #[test]
 fn classic_mutants_are_caught() {
     for mutant in group::Mutant::ALL {
-        let first = match mutant {
-            group::Mutant::StaleGenerationCommits => 21,
-            group::Mutant::SessionsNotTakenUp => 46,
-            group::Mutant::SyncWaitsForever => 61,
-            _ => 0,
-        };
-        kit::catch(mutant, first, |seed, mutant| {
+        kit::catch(mutant, |seed, mutant| {
             World::run(seed, Members::Classic, GroupConfig { mutant, ..GroupConfig::default() })
         });
     }
 }
 
 fn catch(members: Members, mutant: consumer::Mutant) {
-    kit::catch(mutant, 0, |seed, mutant| {
+    kit::catch(mutant, |seed, mutant| {
         let mut config = GroupConfig::default();
         config.consumer.mutant = mutant;
         World::run(seed, members, config)

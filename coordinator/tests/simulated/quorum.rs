@@ -200,13 +200,7 @@ fn the_same_seed_is_the_same_run() {
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
-        let first = match mutant {
-            Mutant::VoteUnsynced => 276,
-            Mutant::KeepTruncated => 60,
-            Mutant::ShowReplaced => 23,
-            _ => 0,
-        };
-        kit::catch(mutant, first, |seed, active| match mutant {
+        kit::catch(mutant, |seed, active| match mutant {
             Mutant::FoundUnasked => upkeep::grown(seed, active),
             Mutant::ObeyStrangers => upkeep::claimed(seed, active),
             Mutant::BelieveCopies => upkeep::restored(seed, active),

@@ -46,15 +46,10 @@ fn copies_are_exactly_once() {
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
-        let first = match mutant {
-            Mutant::CompletesAnother => 63,
-            Mutant::TimeoutsForgotten => 158,
-            _ => 0,
-        };
-        kit::catch(mutant, first, |seed, mutant| World::new(seed, mutant.map(Bug::Machine)).run());
+        kit::catch(mutant, |seed, mutant| World::new(seed, mutant.map(Bug::Machine)).run());
     }
     for bug in [Bug::EffectsEarly, Bug::MarkerToldEarly] {
-        kit::catch(bug, 0, |seed, bug| World::new(seed, bug).run());
+        kit::catch(bug, |seed, bug| World::new(seed, bug).run());
     }
 }
 

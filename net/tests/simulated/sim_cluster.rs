@@ -175,55 +175,41 @@ fn the_same_seed_is_the_same_story() {
     assert_ne!(run(1, single()), run(2, single()));
 }
 
-/// Catches each mutant, beginning at the seed that caught it last time. Returns the failures.
-fn catch<M: Copy + Debug>(setup: Setup, layer: fn(M) -> Mutant, known: &[(M, u64)]) -> Vec<String> {
+/// Catches each mutant. Returns the failures.
+fn catch<M: Copy + Debug>(setup: Setup, layer: fn(M) -> Mutant, known: &[M]) -> Vec<String> {
     let run = |seed, mutant: Option<M>| run(seed, Setup { mutant: mutant.map(layer), ..setup });
-    known.iter().map(|&(mutant, first)| seeds::catch(mutant, first, run)).collect()
+    known.iter().map(|&mutant| seeds::catch(mutant, run)).collect()
 }
 
 #[test]
 fn log_mutants_are_caught() {
     use engine::log::Mutant::*;
-    let known = [(SkipSync, 1), (AnswerEarly, 67), (ForgetProducers, 0), (ReplayOtherDevice, 0)];
+    let known = [SkipSync, AnswerEarly, ForgetProducers, ReplayOtherDevice];
     catch(single(), Mutant::Log, &known);
 }
 
 #[test]
 fn replication_mutants_are_caught() {
     use replication::mutant::Mutant::*;
-    let known = [
-        (TruncateByWatermark, 7),
-        (ReadToEnd, 0),
-        (AdvanceUnderMinIsr, 149),
-        (RefusalsForgotten, 0),
-    ];
+    let known = [TruncateByWatermark, ReadToEnd, AdvanceUnderMinIsr, RefusalsForgotten];
     catch(Setup::default(), Mutant::Replication, &known);
     let deleting = Setup { deletions: true, ..Setup::default() };
-    catch(deleting, Mutant::Replication, &[(DeletesAlone, 225)]);
+    catch(deleting, Mutant::Replication, &[DeletesAlone]);
 }
 
 #[test]
 fn group_mutants_are_caught() {
     use coordinator::group::Mutant::*;
     use coordinator::group::consumer::Mutant::{RevocationNotAwaited, UnreleasedGivenEarly};
-    let known = [
-        (CommitToldEarly, 31),
-        (StaleGenerationCommits, 9),
-        (AssignmentToldEarly, 231),
-        (PendingForever, 316),
-    ];
+    let known = [CommitToldEarly, StaleGenerationCommits, AssignmentToldEarly, PendingForever];
     catch(with_groups(), Mutant::Groups, &known);
-    catch(
-        with_groups(),
-        Mutant::Consumers,
-        &[(UnreleasedGivenEarly, 2), (RevocationNotAwaited, 2)],
-    );
+    catch(with_groups(), Mutant::Consumers, &[UnreleasedGivenEarly, RevocationNotAwaited]);
 }
 
 #[test]
 fn runtime_mutants_are_caught() {
     use coordinator::runtime::Mutant::*;
-    let known = [(ReplyBeforeCommit, 23), (AnswersWhileLoading, 6), (LoadsToWatermark, 5)];
+    let known = [ReplyBeforeCommit, AnswersWhileLoading, LoadsToWatermark];
     assert_eq!(known.len(), coordinator::runtime::Mutant::ALL.len());
     catch(with_groups(), Mutant::Runtime, &known);
 }
@@ -232,11 +218,9 @@ fn runtime_mutants_are_caught() {
 fn authorizer_mutants_are_caught() {
     use intruder::Mutant::*;
     let setup = Setup { identities: true, ..Setup::default() };
-    for how in catch(
-        setup,
-        Mutant::Authorizer,
-        &[(AllowsAfterRestart, 3), (ControllerAllows, 3), (AnyProducerId, 3)],
-    ) {
+    for how in
+        catch(setup, Mutant::Authorizer, &[AllowsAfterRestart, ControllerAllows, AnyProducerId])
+    {
         assert!(how.starts_with("IntruderIsDenied"), "{how}");
     }
 }

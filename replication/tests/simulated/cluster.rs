@@ -223,8 +223,7 @@ fn consumers_see_whole_transactions_whatever_ends_and_breaks() {
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::OF_TRANSACTIONS {
-        let first = if mutant == Mutant::WatermarkTwice { 67 } else { 0 };
-        seeds::catch(mutant, first, |seed, mutant| Ok(transact(seed, mutant)));
+        seeds::catch(mutant, |seed, mutant| Ok(transact(seed, mutant)));
     }
 }
 

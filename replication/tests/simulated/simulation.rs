@@ -24,13 +24,8 @@ fn whatever_happens_the_promises_hold_and_it_goes_on() {
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
-        let first = match mutant {
-            Mutant::ObeyZombies => 760,
-            Mutant::PromiseEarly => 803,
-            _ => 0,
-        };
         // Only a broken safety invariant counts, not a stall or a panic.
-        seeds::catch(mutant, first, |seed, mutant| {
+        seeds::catch(mutant, |seed, mutant| {
             match seeds::attempt(|| Ok(run(World::new(seed, mutant), 4 * STEPS))) {
                 Ok(Err(how)) if !how.starts_with("Liveness") => Err(how),
                 _ => Ok(()),

@@ -65,18 +65,33 @@ pub fn all<T: Send>(
         .collect()
 }
 
+/// The table that `scripts/mutants --write` keeps. Without it a search only takes longer.
+const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/MUTANTS.md");
+
+/// The seeds of a mutant in that table: one for each simulation that has it.
+fn known(table: &str, mutant: &str) -> Vec<u64> {
+    let of_row = |row: &str| match Vec::from_iter(row.split(" | "))[..] {
+        [_, name, .., seed, _] if name == mutant => seed.parse().ok(),
+        _ => None,
+    };
+    table.lines().filter_map(of_row).collect()
+}
+
 /// Finds a seed that fails with `mutant` and passes without it, and prints it for `scripts/mutants`.
-/// The search begins at `first`, the seed that caught the mutant last time, and wraps around.
+/// The search begins with the seeds that caught it last time, from `scripts/MUTANTS.md`.
 /// Returns the message of the failure.
 ///
 /// # Panics
 /// When no seed below [`MUTANT_SEEDS_MAX`] fails, or when the seed also fails without the mutant.
 pub fn catch<M: Copy + Debug, T>(
     mutant: M,
-    first: u64,
     run: impl Fn(u64, Option<M>) -> Result<T, String>,
 ) -> String {
-    for seed in (first..MUTANT_SEEDS_MAX).chain(0..first) {
+    let known = known(&std::fs::read_to_string(TABLE).unwrap_or_default(), &format!("{mutant:?}"));
+    // Earlier searches have passed over the lower seeds, and those seldom change.
+    let first = known.last().copied().unwrap_or(0);
+    let others = (first..MUTANT_SEEDS_MAX).chain(0..first).filter(|seed| !known.contains(seed));
+    for seed in known.iter().rev().copied().chain(others) {
         let Err(how) = attempt(|| run(seed, Some(mutant))) else { continue };
         if let Err(how) = attempt(|| run(seed, None)) {
             panic!("SEED={seed} also fails without {mutant:?}: {how}");
@@ -103,9 +118,15 @@ mod tests {
     }
 
     #[test]
+    fn the_table_has_a_seed_for_each_simulation() {
+        let table = std::fs::read_to_string(TABLE).expect("it is in the repository");
+        assert_eq!(known(&table, "SkipSync").len(), 2);
+    }
+
+    #[test]
     fn only_a_failure_that_the_mutant_causes_catches_it() {
-        assert_eq!(catch((), 5, |seed, mutant| fails_if(seed == 2 && mutant.is_some())), "Broken");
-        assert!(attempt(|| Ok(catch((), 0, |seed, _| fails_if(seed == 2)))).is_err());
-        assert!(attempt(|| Ok(catch((), 0, |_, _| fails_if(false)))).is_err());
+        assert_eq!(catch((), |seed, mutant| fails_if(seed == 2 && mutant.is_some())), "Broken");
+        assert!(attempt(|| Ok(catch((), |seed, _| fails_if(seed == 2)))).is_err());
+        assert!(attempt(|| Ok(catch((), |_, _| fails_if(false)))).is_err());
     }
 }

@@ -56,24 +56,7 @@ fn scenario(mutant: Mutant) -> Scenario {
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
-        let first = match mutant {
-            Mutant::RemoveMarkersEarly => 617,
-            Mutant::ForgetLateAborts => 138,
-            Mutant::CleanForAborted => 129,
-            Mutant::SwapForwards => 82,
-            Mutant::ReplayTorn => 52,
-            Mutant::CutForwards => 130,
-            Mutant::KeepCutEpochs => 52,
-            Mutant::CutUnsynced => 22,
-            Mutant::SwapUnsynced
-            | Mutant::RemoveMarksEarly
-            | Mutant::CleanUnknown
-            | Mutant::ForgetHoles => 9,
-            _ => 0,
-        };
         let run = scenario(mutant);
-        seeds::catch(mutant, first, |seed, mutant| {
-            run(seed, mutant).map_err(|broken| broken.to_string())
-        });
+        seeds::catch(mutant, |seed, mutant| run(seed, mutant).map_err(|broken| broken.to_string()));
     }
 }
