@@ -296,7 +296,16 @@ impl<E: Env> Facts<E> {
         self.update(|facts| facts.purged = Some(purged)).await
     }
 
-    /// How often the log was cut before now.
+    /// Raises the count of truncations to a number that no client can guess, unless that was done before.
+    pub async fn hide_truncations(&self, env: &E) -> io::Result<()> {
+        const SECRET_MIN: u64 = 1 << 62;
+        if self.truncations() >= SECRET_MIN {
+            return Ok(());
+        }
+        self.update(|facts| facts.truncations = SECRET_MIN + env.random() % SECRET_MIN).await
+    }
+
+    /// How often the log was cut before now, counted from a secret number.
     pub fn truncations(&self) -> u64 {
         self.0.now.borrow().truncations
     }

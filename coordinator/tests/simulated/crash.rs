@@ -9,7 +9,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::config::Config;
-use coordinator::controller::{CreatedTopic, Heartbeat, NewTopic, Refusal, Reply, Request};
+use coordinator::controller::{
+    Change, ConfigChange, CreatedTopic, Heartbeat, NewTopic, Refusal, Reply, Request,
+};
 use coordinator::image::Image;
 use coordinator::metadata::{Metadata, Opened};
 use coordinator::runtime::RequestError;
@@ -256,6 +258,57 @@ fn many_lives_each_cut_at_random() {
             node.end(end);
         }
     });
+}
+
+/// A whole frame of the log in ASCII. It claims that all entries were synced.
+fn forged_frame(truncations: u64) -> String {
+    let with_chain = |chain: u64| {
+        let words =
+            [40 | chain << 32, 1, 1 << 62, truncations, 1, 1, 0, 0, 0].map(u64::to_le_bytes);
+        let crc = crc32c::crc32c(words.as_flattened()).to_le_bytes();
+        String::from_utf8([b"RBqe", &crc, words.as_flattened()].concat()).ok()
+    };
+    (0..1 << 16).find_map(with_chain).expect("one in sixteen")
+}
+
+#[test]
+fn frames_in_a_name_do_not_make_a_torn_entry_pass_for_damage() {
+    // The odd length puts them at every alignment.
+    let name = (forged_frame(0) + &forged_frame(1 << 62) + "x").repeat(100);
+    kit::each_seed(200, |seed| {
+        let sim = Sim::new(seed);
+        let (node, told, name) = (sim.node(), Shown::default(), name.clone());
+        let (env, disk) = (node.env(), node.disk());
+        node.run(async move {
+            let (metadata, _) = open(&env).await;
+            register(&metadata, &Shown::default()).await.unwrap();
+            let side = if seed % 2 == 0 { Side::Before } else { Side::After };
+            disk.cut_at(Cut { step: disk.steps() + seed / 2 % 4, side, end: End::PowerCut });
+            let setting = ("consumer.session.timeout.ms".into(), Some("50000".into()));
+            let groups = vec![ConfigChange { name, change: Change::Replace(vec![setting]) }];
+            let request = Request::AlterGroupConfigs { groups, validate_only: false, by: None };
+            let reply = metadata.request(request).await.unwrap().reply;
+            assert!(matches!(reply, Reply::AlteredConfigs(all) if all[0].1.is_ok()));
+        });
+        node.end(End::PowerCut);
+        live(&node, &told, 1, 0).expect("nobody ends it");
+    });
+}
+
+#[test]
+fn a_damaged_entry_before_later_ones_is_no_torn_end() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    live(&node, &Shown::default(), 0, 0).unwrap();
+    node.end(End::Kill);
+    let (env, disk) = (node.env(), node.disk());
+    let log = disk.files().into_iter().find(|name| name.ends_with(".entries")).unwrap();
+    assert!(disk.rot(&PathBuf::from(log), 8 * 50));
+    let opened =
+        node.run(
+            async move { Metadata::open(&env, Path::new(DIR), BrokerId(1), config()).await.err() },
+        );
+    assert!(opened.flatten().expect("it is refused").to_string().contains("had been durable"));
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! 12  4  the CRC of the frame before it in this segment; 0 for the first
 //! 16  8  index of the entry
 //! 24  8  every entry below this index was synced when this one was written
-//! 32  8  how often the log had been cut before
+//! 32  8  how often the log had been cut before, counted from a secret number
 //! 40  …  the archive (rkyv, checked on read), then zeros up to a multiple of 8
 //! ```
 //! A frame names its predecessor, so frames left over from a truncation can never follow the frames
@@ -114,16 +114,17 @@ pub(super) fn scan(bytes: &[u8], first: u64) -> Vec<(Frame, u64)> {
 
 /// Whether a frame after `at` proves that entry `index`, which should be there, had been synced.
 /// The entry is then damaged, not merely torn. Frames written before the log's last truncation
-/// prove nothing.
+/// prove nothing. Neither does one that a client has put into a name: it cannot know `truncations`.
 pub(super) fn proves_damage(bytes: &[u8], at: u64, index: u64, truncations: u64) -> bool {
     let from = usize::try_from(at).unwrap_or(usize::MAX).min(bytes.len());
     let rest = &bytes[from..];
     (0..rest.len()).step_by(ALIGN).any(|at| {
+        let count = rest.get(at + 32..).and_then(<[u8]>::first_chunk);
+        // The facts are one behind if their newer file is damaged.
+        let is_own = |count: &_| u64::from_le_bytes(*count).wrapping_sub(truncations) <= 1;
         rest[at..].starts_with(MAGIC)
-            && decode(&rest[at..]).is_some_and(|frame| {
-                let context = frame.context;
-                context.truncations >= truncations && context.synced > index
-            })
+            && count.is_some_and(is_own)
+            && decode(&rest[at..]).is_some_and(|frame| frame.context.synced > index)
     })
 }
 

@@ -96,6 +96,8 @@ impl<E: Env> Writer<E> {
             writer.push(segment);
         }
         env.sync_dir(dir).await.map_err(|error| failed(dir, error))?;
+        // Only now: the frames of an older release count from 0.
+        facts.hide_truncations(env).await.map_err(|error| failed(dir, error))?;
         let kept = entries.into_iter().filter(|entry| entry.log_id.index >= start).collect();
         Ok((writer, kept))
     }
