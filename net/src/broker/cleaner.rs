@@ -110,16 +110,21 @@ impl Drop for Turn {
     }
 }
 
-/// Waits for `log.cleaner.backoff.ms`, as it is from moment to moment. With `more` to do, waits only briefly.
+/// `log.cleaner.backoff.ms`.
+fn check_interval<E: NetEnv>(shard: &Shard<E>) -> Duration {
+    let options = shard.options();
+    match shard.dynamic().limits.compaction_check_ms {
+        millis if millis == options.limits.compaction_check_ms => options.compact_every,
+        millis => Duration::from_millis(millis),
+    }
+}
+
+/// Waits for that time, as it is from moment to moment. With `more` to do, waits only briefly.
 async fn back_off<E: NetEnv>(shard: &Shard<E>, more: bool) {
-    let (env, options, changed) = (shard.env(), shard.options(), &shard.0.retention);
+    let (env, changed) = (shard.env(), &shard.0.retention);
     let begun = env.now();
     loop {
-        let every = match shard.dynamic().limits.compaction_check_ms {
-            _ if more => COMPACT_EVERY_MIN,
-            millis if millis == options.limits.compaction_check_ms => options.compact_every,
-            millis => Duration::from_millis(millis),
-        };
+        let every = if more { COMPACT_EVERY_MIN } else { check_interval(shard) };
         let due = async {
             let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
             future::or(stopping, env.sleep_until(begun.after(every.max(COMPACT_EVERY_MIN)))).await;
@@ -165,7 +170,7 @@ async fn compact<E: NetEnv>(
         paused.retain(|_, until| shard.env().now() < *until);
         // Kept from log to log: otherwise each look at a log would wait for a round of another shard.
         let mut held: Option<Turn> = None;
-        let (mut all, mut has_worked, mut is_unfinished) = (shard.0.partitions.all(), false, false);
+        let (mut all, mut has_worked) = (shard.0.partitions.all(), false);
         all.retain(|(_, partition)| partition.log().config().compacts);
         logs.retain(|&id, _| shard.0.partitions.opened(id).is_some());
         topics.retain(|&id, _| shard.image().topic_by_id(id).is_some());
@@ -183,7 +188,7 @@ async fn compact<E: NetEnv>(
             let owner = shard.image().cluster().usage().owner(&Part::Topic(id.topic));
             let account = owner.map_or(Account::Topic(id.topic), Account::Client);
             if !debts.has_time(account) {
-                is_unfinished = true;
+                more = true;
                 continue;
             }
             while held.is_none() {
@@ -231,10 +236,10 @@ async fn compact<E: NetEnv>(
                         shard.0.partitions.on_error(&shard, id, error);
                     }
                     tracing::warn!(%id, %error, "a log was not compacted");
-                    if lane == Lane::Costly {
-                        let now = shard.env().now();
-                        paused.insert(id, now.after(now.since(begun) * PAUSE_FACTOR));
-                    }
+                    // The next pass may follow at once, for the sake of other logs.
+                    let (now, least) = (shard.env().now(), check_interval(&shard));
+                    let factor = if lane == Lane::Costly { PAUSE_FACTOR } else { 0 };
+                    paused.insert(id, now.after(least.max(now.since(begun) * factor)));
                 }
             }
             held_for += shard.env().now().since(begun);
@@ -245,8 +250,6 @@ async fn compact<E: NetEnv>(
             shard.env().turn().await;
         }
         debts.end_pass(has_worked);
-        // Rounds that only fail wait for the next look.
-        more |= is_unfinished && !has_worked;
         if shard.0.phase.stopping.value() > 0 {
             return;
         }
