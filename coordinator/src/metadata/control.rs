@@ -54,7 +54,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(300);
 enum Asker {
     Operator,
     Client(Owner),
-    /// Any user may ask for delegation tokens. All count as one client.
+    /// Any user may create and renew delegation tokens. All count as one client.
     Tokens,
 }
 
@@ -198,6 +198,12 @@ impl<E: Env> Control<E> {
     /// earlier than operators, while there is still room for committed offsets.
     async fn has_space_for(&self, request: &Request) -> bool {
         let may_repair = match request {
+            // Revoking a token is a deletion.
+            Request::AlterAccess { edits, .. }
+                if matches!(edits[..], [AccessEdit::ExpireToken { after_ms: ..0, .. }]) =>
+            {
+                return true;
+            }
             Request::AlterConfigs { .. } | Request::AlterAccess { .. } => true,
             Request::CreateTopics { .. }
             | Request::CreatePartitions { .. }
