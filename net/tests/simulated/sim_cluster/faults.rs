@@ -236,6 +236,8 @@ impl World {
                 let _ = env.remove(&dir.join(entry.name)).await;
             }
         }
+        // A power cut would bring them back, and no start reads below a checkpoint.
+        let _ = env.sync_dir(dir).await;
         machine.end(End::Kill);
         self.begin_one(machine);
     }
