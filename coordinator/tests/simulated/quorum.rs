@@ -1,5 +1,5 @@
 //! Whole quorums on the simulator: elections, decisions, crashes at every write, partitions also in
-//! one direction, restarts. Invariants: OneLeaderPerTerm · PrefixesAgree · EveryEntryComes ·
+//! one direction, restarts. Invariants: OneLeaderPerTerm · VotesAreKept · PrefixesAgree · EveryEntryComes ·
 //! CommittedIsNeverLost · SnapshotsAreWhole · OpensAfterACrash · Liveness; and what the library
 //! asserts about itself.
 
@@ -91,6 +91,27 @@ fn apart(seed: u64, voters: usize, mutant: Option<Mutant>) {
         cluster.refusals();
     }
     cluster.settle();
+}
+
+/// One run in which all lose their power as soon as one leads. Later writes would hide an unsynced vote.
+fn just_elected(seed: u64, mutant: Option<Mutant>) {
+    let cluster = Cluster::new(seed, 3, mutant);
+    let (limit, term) = (Duration::from_secs(20), |at| Some(cluster.voter(at)?.status().term));
+    for _ in 0..4 {
+        cluster.heal();
+        cluster.within(limit, "somebody leads", || cluster.leader().is_some());
+        let at = cluster.leader().expect("one leads");
+        let before = term(at);
+        cluster.places.iter().for_each(|place| place.node.end(End::PowerCut));
+        cluster.start(at);
+        cluster.within(limit, "it opens", || term(at).is_some_and(|term| term > 0));
+        assert!(term(at) >= before, "VotesAreKept: {:?} after {before:?}", term(at));
+    }
+}
+
+#[test]
+fn a_leader_remembers_its_election() {
+    kit::each_seed(10, |seed| just_elected(seed, None));
 }
 
 fn runs(count: u64, voters: usize) {
@@ -201,6 +222,7 @@ fn the_same_seed_is_the_same_run() {
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
         kit::catch(mutant, |seed, active| match mutant {
+            Mutant::VoteUnsynced => just_elected(seed, active),
             Mutant::FoundUnasked => upkeep::grown(seed, active),
             Mutant::ObeyStrangers => upkeep::claimed(seed, active),
             Mutant::BelieveCopies => upkeep::restored(seed, active),
