@@ -97,6 +97,8 @@ pub struct Bounds {
     pub unflushed_bytes_max: u64,
     /// Fewest bytes of a [`Span`]. Fewer cost less to copy than to send from the page cache.
     pub span_bytes_min: u64,
+    /// Most bytes of a segment that compaction writes, unless it has a single batch; up to [`SEGMENT_BYTES_MAX`].
+    pub rewritten_bytes_max: u64,
     /// Most files that all logs of a shard keep open only for readers.
     pub old_files_max: usize,
     /// Most logs of a shard that keep a file open because they are written to; at least 1.
@@ -119,6 +121,7 @@ impl Default for Bounds {
             checkpoint_bytes: 64 << 20,
             unflushed_bytes_max: 64 << 20,
             span_bytes_min: 48 << 10,
+            rewritten_bytes_max: SEGMENT_BYTES_MAX,
             old_files_max: 512,
             written_files_max: usize::MAX,
             small_segments_max: 16_384,

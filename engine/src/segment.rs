@@ -240,14 +240,27 @@ pub(crate) fn index_path(dir: &Path, base: Offset) -> PathBuf {
 pub(crate) struct Anew {
     pub base: Offset,
     pub end: Offset,
-    /// The file is complete and durable, and the segments it replaces may be gone. Otherwise it is
-    /// ignored.
-    pub whole: bool,
+    pub stage: Stage,
+}
+
+/// The progress of such a file; the suffix of its name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Stage {
+    /// The file may be incomplete, and is ignored.
+    Cleaned,
+    /// The file is the first of several. While it exists, all of them are ignored.
+    Split,
+    /// The file is complete and durable, and the segments it replaces may be gone.
+    Swap,
 }
 
 impl Anew {
     pub fn path(self, dir: &Path) -> PathBuf {
-        let suffix = if self.whole { "swap" } else { "cleaned" };
+        let suffix = match self.stage {
+            Stage::Cleaned => "cleaned",
+            Stage::Split => "split",
+            Stage::Swap => "swap",
+        };
         let (base, end) = (self.base.value(), self.end.value());
         dir.join(format!("{base:020}-{end:020}.{suffix}"))
     }
@@ -255,14 +268,15 @@ impl Anew {
     /// Parses a file name of this kind.
     pub fn parse(name: &str) -> Option<Anew> {
         let (stem, suffix) = name.split_once('.')?;
-        let whole = match suffix {
-            "swap" => true,
-            "cleaned" => false,
+        let stage = match suffix {
+            "cleaned" => Stage::Cleaned,
+            "split" => Stage::Split,
+            "swap" => Stage::Swap,
             _ => return None,
         };
         let (base, end) = stem.split_once('-')?;
         let (base, end) = (parse_offset(base)?, parse_offset(end)?);
-        Some(Anew { base, end, whole })
+        Some(Anew { base, end, stage })
     }
 }
 

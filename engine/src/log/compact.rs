@@ -22,7 +22,7 @@ use crate::compaction::plan::{Expiring, Extent, Survey, groups, survey};
 use crate::config::LogConfig;
 use crate::env::{Env, File, Trouble};
 use crate::ids::{Offset, ProducerId};
-use crate::segment::{Anew, SEGMENT_BYTES_MAX, Segment};
+use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 
 mod output;
@@ -542,7 +542,7 @@ impl<E: Env> Round<'_, E> {
         self.log.shared.aside(&self.log.env, kind, work).await
     }
 
-    /// Rewrites a group of segments as one, and swaps it in.
+    /// Rewrites a group of segments, and swaps the copy in.
     async fn rewrite(
         &mut self,
         group: Range<usize>,
@@ -550,36 +550,39 @@ impl<E: Env> Round<'_, E> {
         scratch: &mut Scratch,
     ) -> Result<(), CompactError> {
         let (base, end) = (self.extents[group.start].base, self.extents[group.end - 1].end);
-        let file = Anew { base, end, whole: false };
-        let (log, interval) = (self.log, self.config.index_interval_bytes);
-        let output = Output::create(&log.env, &log.dir, file, interval).await;
-        let mut output = output.map_err(|error| log.why(error))?;
-        let changed = match self.copy(group.clone(), &mut output, filter, scratch).await {
-            Ok(changed) => changed,
-            Err(error) => {
-                // If the file stays, opening the log removes it.
-                let _ = output.abandon().await;
-                return Err(error);
+        let output = Output::create(self.log, base..end, self.config.index_interval_bytes).await;
+        let mut output = output.map_err(|error| self.log.why(error))?;
+        let replaced = match self.copy(group.clone(), &mut output, filter, scratch).await {
+            Ok(false) if group.len() == 1 => {
+                return output.abandon().await.map_err(|error| self.log.why(error));
             }
+            Ok(_) => self.replace(group, &mut output).await,
+            Err(error) => Err(error),
         };
-        self.done.written_bytes += output.bytes();
-        if !changed && group.len() == 1 {
-            return output.abandon().await.map_err(|error| log.why(error));
+        if replaced.is_err() {
+            // If a file stays, opening the log removes it.
+            let _ = output.abandon().await;
         }
-        let sync = !log.shared.bounds.has(Mutant::SwapUnsynced);
-        let new = output.finish(sync).await.map_err(|error| log.why(error))?;
+        replaced
+    }
+
+    /// Replaces a group with its copy.
+    async fn replace(
+        &mut self,
+        group: Range<usize>,
+        output: &mut Output<'_, E>,
+    ) -> Result<(), CompactError> {
+        let (log, end) = (self.log, self.extents[group.end - 1].end);
+        let new = output.finish().await.map_err(|error| log.why(error))?;
         let old = self.pass(group.end);
         self.done.replaced += old.len();
-        match log.swap(old, new.clone(), file).await {
-            Ok(true) => {}
-            Ok(false) => {
-                let _ = log.env.remove(&file.path(&log.dir)).await;
-                return Err(CompactError::Interrupted);
-            }
-            Err(error) => return Err(log.why(error)),
+        if !log.swap(old, new.clone(), end).await.map_err(|error| log.why(error))? {
+            return Err(CompactError::Interrupted);
         }
-        if let Err(error) = log.save_index(&new, new.size.get()).await {
-            tracing::debug!(dir = %log.dir.display(), %error, "the index was not saved");
+        for new in new {
+            if let Err(error) = log.save_index(&new, new.size.get()).await {
+                tracing::debug!(dir = %log.dir.display(), %error, "the index was not saved");
+            }
         }
         Ok(())
     }
@@ -588,7 +591,7 @@ impl<E: Env> Round<'_, E> {
     async fn copy(
         &mut self,
         group: Range<usize>,
-        output: &mut Output<E>,
+        output: &mut Output<'_, E>,
         filter: &mut Filter,
         scratch: &mut Scratch,
     ) -> Result<bool, CompactError> {
@@ -614,10 +617,6 @@ impl<E: Env> Round<'_, E> {
                     Err(RecordFault::Bomb) => self.decide_aside(filter, &batch, place).await?,
                     fate => fate?,
                 };
-                if output.bytes() > u64::from(u32::MAX) {
-                    // Batches can grow when they are compressed anew. Positions have 32 bits.
-                    return Err(RecordFault::Bomb.into());
-                }
                 changed |= !matches!(fate, Fate::Whole);
                 let bytes: &[u8] = match &fate {
                     Fate::Whole => batch.bytes(),
@@ -640,17 +639,18 @@ impl<E: Env> Round<'_, E> {
                 self.take_turn(scratch).await?;
             }
         }
+        self.done.written_bytes += output.bytes;
         Ok(changed)
     }
 
     /// Whether a copy of `old_bytes` may grow by `len`. Only one that is no longer than its source may use
     /// the reserve, and only a third of what is left: metadata and committed offsets need the rest.
-    fn has_room(&self, output: &Output<E>, len: u64, old_bytes: u64) -> bool {
+    fn has_room(&self, output: &Output<'_, E>, len: u64, old_bytes: u64) -> bool {
         let (disk, percent) = (&self.log.shared.disk, self.config.reserve_percent);
-        let bytes = output.bytes() + len;
-        let is_small = || output.open.space().is_ok_and(|space| bytes <= space.usable_bytes / 2);
+        let bytes = output.bytes + len;
+        let is_small = || output.file().space().is_ok_and(|space| bytes <= space.usable_bytes / 2);
         percent == 0
-            || disk.has_room(&output.open, &self.log.dir, len, percent)
+            || disk.has_room(output.file(), &self.log.dir, len, percent)
             || bytes <= old_bytes && is_small()
     }
 

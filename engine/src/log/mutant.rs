@@ -54,6 +54,8 @@ pub enum Mutant {
     SwapUnsynced,
     /// A compacted segment takes its place before the other segments that it merges are removed.
     SwapForwards,
+    /// The later parts of a split segment count before its first part does.
+    SplitUnannounced,
     /// Tombstones are removed before their horizon.
     RemoveMarksEarly,
     /// Compaction goes beyond the range that its full map covers.
@@ -82,7 +84,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker.
-    pub const ALL: [Mutant; 35] = [
+    pub const ALL: [Mutant; 36] = [
         Mutant::SkipSync,
         Mutant::AnswerEarly,
         Mutant::IgnoreFailedSync,
@@ -106,6 +108,7 @@ impl Mutant {
         Mutant::ForgetCut,
         Mutant::SwapUnsynced,
         Mutant::SwapForwards,
+        Mutant::SplitUnannounced,
         Mutant::RemoveMarksEarly,
         Mutant::CleanUnknown,
         Mutant::CleanActive,

@@ -252,7 +252,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Removes the files of segments that lie wholly below `start`, oldest first.
-    async fn remove_below(&self, start: Offset) -> io::Result<()> {
+    pub(super) async fn remove_below(&self, start: Offset) -> io::Result<()> {
         loop {
             let gone = {
                 let mut state = self.state.borrow_mut();

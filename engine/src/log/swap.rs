@@ -11,6 +11,15 @@
 //! that another still has, the first file's name says so. Saved indexes are removed before the
 //! first rename, because they describe the replaced segments.
 //!
+//! A copy that has outgrown a segment has several files. One rename makes all of them count:
+//!
+//! ```text
+//!   A-D.cleaned  X-D.cleaned              written and synced
+//!   A-D.split    X-D.cleaned              while this name exists, no `.swap` counts
+//!   A-D.split    X-D.swap
+//!   A-X.swap     X-D.swap                 each goes on as above, for its own offsets
+//! ```
+//!
 //! Readers that hold a replaced segment go on in its file, which lives as long as its descriptor.
 //!
 //! Source: Kafka's `LocalLog.replaceSegments`, whose names carry no end, so that recovery has to
@@ -23,21 +32,21 @@ use std::rc::Rc;
 use super::{Inner, Mutant, Status};
 use crate::env::{Entry, Env, Queue, patiently};
 use crate::ids::Offset;
-use crate::segment::{Anew, Segment, index_path, log_path, parse_log_name};
+use crate::segment::{Anew, Segment, Stage, index_path, log_path, parse_log_name};
 
 impl<E: Env> Inner<E> {
-    /// Replaces the consecutive segments `old` with `new`, whose `file` is complete and synced.
+    /// Replaces the consecutive segments `old` up to `end` with `new`, whose files are complete and synced.
     /// Returns false and does nothing if they are no longer part of the log. Runs in its own task,
     /// so that a cancelled caller does not leave it half done.
     pub(super) async fn swap(
         &self,
         old: Vec<Rc<Segment<E>>>,
-        new: Rc<Segment<E>>,
-        file: Anew,
+        new: Vec<Rc<Segment<E>>>,
+        end: Offset,
     ) -> io::Result<bool> {
         let log = self.strong();
         let swap = async move {
-            let swapped = log.swap_here(&old, new, file).await;
+            let swapped = log.swap_here(&old, new, end).await;
             for segment in old {
                 segment.drop_removed().await;
             }
@@ -49,31 +58,40 @@ impl<E: Env> Inner<E> {
     async fn swap_here(
         &self,
         old: &[Rc<Segment<E>>],
-        new: Rc<Segment<E>>,
-        file: Anew,
+        new: Vec<Rc<Segment<E>>>,
+        end: Offset,
     ) -> io::Result<bool> {
         let _turn = self.checkpoint_turns.take().await;
         // The old segments are on the device, and the journal would restore their old content.
-        self.forget(file.end).await?;
+        self.forget(end).await?;
         if !self.holds(old) {
             return Ok(false);
         }
         // Readers continue with the old segments' open descriptors.
         old.iter().for_each(|segment| segment.replaced.set(true));
-        if let Err(error) = self.commit(old, file).await {
+        let ends = new.iter().skip(1).map(|next| next.base).chain([end]);
+        let files =
+            new.iter().zip(ends).map(|(it, end)| Anew { base: it.base, end, stage: Stage::Swap });
+        let files: Vec<_> = files.collect();
+        let stage = match files.len() {
+            1 => Stage::Swap,
+            _ if self.shared.bounds.has(Mutant::SplitUnannounced) => Stage::Cleaned,
+            _ => Stage::Split,
+        };
+        let first = Anew { stage, end, ..files[0] };
+        if let Err(error) = self.announce(old, first).await {
             old.iter().for_each(|segment| segment.replaced.set(false));
             return Err(error);
         }
-        let whole = Anew { whole: true, ..file };
-        let swapped = match self.shared.bounds.has(Mutant::SwapForwards) {
-            true => self.take_place_forwards(old, whole).await,
-            false => take_place(&self.env, &self.dir, whole, old[1..].iter().map(|s| s.base)).await,
-        };
-        if let Err(error) = swapped {
+        if let Err(error) = self.carry_out(old, first, &files).await {
             self.fail("replacing segments in", &error);
             return Err(error);
         }
         self.exchange(old, new);
+        if files.len() > 1 {
+            // The log may start in a later part.
+            self.remove_below(self.checkpoint.get().start).await?;
+        }
         Ok(true)
     }
 
@@ -90,8 +108,8 @@ impl<E: Env> Inner<E> {
         same && state.status == Status::Open && !state.truncating
     }
 
-    /// Once this returns, the new file is the valid one.
-    async fn commit(&self, old: &[Rc<Segment<E>>], file: Anew) -> io::Result<()> {
+    /// Gives the first new file the name `first`. After an error the log goes on with its old segments.
+    async fn announce(&self, old: &[Rc<Segment<E>>], first: Anew) -> io::Result<()> {
         for segment in old {
             self.patient_file(segment).await?;
         }
@@ -99,13 +117,35 @@ impl<E: Env> Inner<E> {
         for segment in old {
             self.env.remove_if_there(&index_path(&self.dir, segment.base)).await?;
         }
-        let whole = Anew { whole: true, ..file };
-        self.env.rename(&file.path(&self.dir), &whole.path(&self.dir)).await?;
-        if let Err(error) = self.sync_names().await {
-            self.fail("replacing segments in", &error);
-            return Err(error);
+        self.rename(Anew { stage: Stage::Cleaned, ..first }, first).await
+    }
+
+    /// Does the remaining steps. After an error only opening the log can finish or undo them.
+    async fn carry_out(
+        &self,
+        old: &[Rc<Segment<E>>],
+        first: Anew,
+        files: &[Anew],
+    ) -> io::Result<()> {
+        self.sync_names().await?;
+        if files.len() > 1 {
+            for &file in &files[1..] {
+                self.rename(Anew { end: first.end, stage: Stage::Cleaned, ..file }, file).await?;
+            }
+            self.sync_names().await?;
+            self.rename(first, files[0]).await?;
+            self.sync_names().await?;
+        } else if self.shared.bounds.has(Mutant::SwapForwards) {
+            return self.take_place_forwards(old, first).await;
+        }
+        for &file in files {
+            take_place(&self.env, &self.dir, file, old.iter().map(|it| it.base)).await?;
         }
         Ok(())
+    }
+
+    async fn rename(&self, from: Anew, to: Anew) -> io::Result<()> {
+        self.env.rename(&from.path(&self.dir), &to.path(&self.dir)).await
     }
 
     /// [`Mutant::SwapForwards`].
@@ -119,25 +159,26 @@ impl<E: Env> Inner<E> {
     }
 
     /// Swaps the segments in memory.
-    fn exchange(&self, old: &[Rc<Segment<E>>], new: Rc<Segment<E>>) {
+    fn exchange(&self, old: &[Rc<Segment<E>>], new: Vec<Rc<Segment<E>>>) {
         let mut state = self.state.borrow_mut();
         let first = state.segments.iter().position(|s| Rc::ptr_eq(s, &old[0]));
         // Any task that could remove the segment waits for the turn.
         let first = first.expect("segments stay while a checkpoint's turn is held");
-        state.segments.drain(first + 1..first + old.len());
-        state.segments[first] = new;
+        state.segments.drain(first..first + old.len());
+        new.into_iter().rev().for_each(|segment| state.segments.insert(first, segment));
     }
 }
 
-/// Removes the other segments that are in `file`, then gives it the name of the first. The names
+/// Removes those of the segments `old` that begin inside `file`, then names it as a segment. The names
 /// are durable when this returns.
 async fn take_place<E: Env>(
     env: &E,
     dir: &Path,
     file: Anew,
-    others: impl ExactSizeIterator<Item = Offset>,
+    old: impl Iterator<Item = Offset>,
 ) -> io::Result<()> {
-    let some = others.len() > 0;
+    let mut others = old.filter(|&base| base > file.base && base < file.end).peekable();
+    let some = others.peek().is_some();
     for base in others {
         env.remove_if_there(&log_path(dir, base)).await?;
         env.remove_if_there(&index_path(dir, base)).await?;
@@ -158,19 +199,30 @@ pub(super) async fn finish_swaps<E: Env>(
     dir: &Path,
     entries: Vec<Entry>,
 ) -> io::Result<Vec<Entry>> {
-    let mut found = false;
-    for file in entries.iter().filter_map(|entry| Anew::parse(&entry.name)) {
-        found = true;
-        if !file.whole {
-            env.remove(&file.path(dir)).await?;
-            continue;
-        }
-        tracing::info!(dir = %dir.display(), base = %file.base, end = %file.end,
-            "finishing an interrupted swap of compacted segments");
-        let bases = entries.iter().filter_map(|entry| parse_log_name(&entry.name));
-        let others: Vec<_> = bases.filter(|&base| base > file.base && base < file.end).collect();
-        take_place(env, dir, file, others.into_iter()).await?;
+    let files: Vec<_> = entries.iter().filter_map(|entry| Anew::parse(&entry.name)).collect();
+    if files.is_empty() {
+        return Ok(entries);
     }
-    // There is rarely a swap, so a large directory is rarely read twice.
-    if found { env.list(dir).await } else { Ok(entries) }
+    let at = |stage| files.iter().copied().filter(move |file| file.stage == stage);
+    if files.iter().any(|file| file.stage != Stage::Cleaned) {
+        // The process may have been killed before its last rename was durable.
+        env.sync_dir(dir).await?;
+    }
+    if at(Stage::Split).next().is_some() {
+        for file in at(Stage::Swap).chain(at(Stage::Split)) {
+            env.remove(&file.path(dir)).await?;
+            env.sync_dir(dir).await?;
+        }
+    } else {
+        for file in at(Stage::Swap) {
+            tracing::info!(dir = %dir.display(), base = %file.base, end = %file.end,
+                "finishing an interrupted swap of compacted segments");
+            let old = entries.iter().filter_map(|entry| parse_log_name(&entry.name));
+            take_place(env, dir, file, old).await?;
+        }
+    }
+    for file in at(Stage::Cleaned) {
+        env.remove(&file.path(dir)).await?;
+    }
+    env.list(dir).await
 }

@@ -165,3 +165,8 @@ fn every_crash_of_a_compacted_log_leaves_what_was_promised() {
         each_seed(40, |seed| crash_each(seed, &|seed| World::compacting(seed, None))).iter().sum();
     assert!(!seeds::are_default() || cuts > 40 * 20, "{cuts} boundaries: the lives are too short");
 }
+
+#[test]
+fn every_crash_of_a_split_leaves_what_was_promised() {
+    each_seed(30, |seed| crash_each(seed, &|seed| World::splitting(seed, None)));
+}

@@ -93,6 +93,7 @@ impl World {
             checkpoint_bytes: random.between(1_000, 50_000),
             unflushed_bytes_max: random.between(1_000, 50_000),
             span_bytes_min: 1,
+            rewritten_bytes_max: if keys.is_multiple_of(3) { 700 } else { 1 << 30 },
             old_files_max: 2,
             ..Bounds::default()
         };

@@ -98,7 +98,9 @@ async fn work(env: &SimEnv, log: &Log<SimEnv>, random: Random) {
 }
 
 async fn begin(env: &SimEnv, config: &LogConfig) -> (Log<SimEnv>, Shared<SimEnv>) {
-    let (data, shared) = (Path::new("/data"), Shared::new(Bounds::default()));
+    // Compaction splits the longer segments.
+    let bounds = Bounds { rewritten_bytes_max: 500, ..Bounds::default() };
+    let (data, shared) = (Path::new("/data"), Shared::new(bounds));
     journal::recover(env, data, None).await.expect("a healthy device");
     let limits = Limits { part_bytes: 32 << 10, ..Limits::default() };
     shared.set_journal(Journal::open(env, data, 0, &shared.disk, limits).await.expect("room"));
@@ -265,6 +267,32 @@ fn a_move_keeps_few_segments_open() {
         moving.catch_up().await.expect("enough descriptors");
     })
     .expect("it runs");
+}
+
+#[test]
+fn a_segment_that_grows_when_it_is_rewritten_is_split_at_the_limit() {
+    let sizes = |rewritten_bytes_max| {
+        let sim = Sim::new(1);
+        let node = sim.node();
+        let env = node.env();
+        let run = node.run(async {
+            let shared = Shared::new(Bounds { rewritten_bytes_max, ..Bounds::default() });
+            let log = open(&env, 0, eagerly_compacted(), &shared).await;
+            // A delete horizon makes each tombstone longer.
+            (0..4).for_each(|at| append(&log, Timestamp(1), 25 * at..25 * (at + 1)));
+            log.flush().await.expect("a healthy device");
+            env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+            log.compact(&mut Cleaner::new(1 << 20), log.end()).await.expect("it has room");
+            assert_eq!(log.cleaned(), Offset::new(75));
+        });
+        run.expect("it runs");
+        let logs = node.disk().files().into_iter().filter(|name| name.ends_with(".log"));
+        Vec::from_iter(logs.map(|name| node.disk().bytes(Path::new(&name)).unwrap().len() as u64))
+    };
+    let [grown, active] = sizes(1 << 20)[..] else { panic!("two segments") };
+    assert!(grown > eagerly_compacted().segment_bytes);
+    assert_eq!(sizes(grown), [grown, active]);
+    assert_eq!(sizes(grown - 1), [grown / 3 * 2, grown / 3, active]);
 }
 
 /// Small segments, of which every round removes all that it may.

@@ -415,5 +415,6 @@ fn a_lack_of_descriptors_costs_only_time() {
 fn compaction_on_a_bad_device_loses_nothing() {
     for run in [fail_in, fill_in, starve_in] {
         each_seed(SEEDS / 4, |seed| run(seed, World::compacting(seed, None)));
+        each_seed(SEEDS / 4, |seed| run(seed, World::splitting(seed, None)));
     }
 }

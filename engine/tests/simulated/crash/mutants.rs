@@ -46,6 +46,9 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::CleanForAborted => {
             |seed, mutant| crash_each(seed, &|seed| World::compacting(seed, mutant)).map(drop)
         }
+        Mutant::SplitUnannounced => {
+            |seed, mutant| crash_each(seed, &|seed| World::splitting(seed, mutant)).map(drop)
+        }
         Mutant::IgnoreFailedSync => faults::fail,
         Mutant::KeepRefused => faults::fill,
         Mutant::BlameDevice => faults::starve,

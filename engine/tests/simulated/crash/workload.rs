@@ -130,6 +130,13 @@ impl World {
         world
     }
 
+    /// The same, where most copies are too long for one segment.
+    pub fn splitting(seed: u64, mutant: Option<Mutant>) -> World {
+        let mut world = World::compacting(seed, mutant);
+        world.bounds.rewritten_bytes_max = 100 + seed % 4 * 150;
+        world
+    }
+
     /// The shared state for the logs of a new process, after its start-up work.
     pub async fn shared(&self, env: &SimEnv) -> Result<Shared<SimEnv>, OpenError> {
         let (data, shared) = (Path::new("/data"), Shared::new(self.bounds));
