@@ -211,6 +211,7 @@ fn conversion(live: &Live, topics: &dyn Topics) -> usize {
     let subscribed: usize = BTreeMap::from_iter(known).into_values().map(|it| it as usize).sum();
     (entries(|it| it.assignment.len()) + subscribed) * ASSIGNED_BYTES
         + entries(Member::bytes) * NAME_BYTES
+        + live.members().iter().map(|(id, _)| id.len()).sum::<usize>()
 }
 
 /// Members share their topics in memory, but the log has them once for each, and a load reads them all.
@@ -285,8 +286,12 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
     };
     let known = classic.or_else(converted);
     let (protocols, strings) = known.unwrap_or_default();
-    let own = known
-        .map_or(MEMBER_BYTES + name_per_member(&join.group) + name_per_member(id), |_| 0)
+    let of_id = |id: &str| id.len() + name_per_member(id);
+    // A consumer group makes an id from all of this string.
+    let prefix = join.instance.as_ref().unwrap_or(&join.client_id);
+    let new_id = if join.member.is_empty() && consumers.is_some() { prefix } else { &join.member };
+    let own = known.map_or(MEMBER_BYTES + name_per_member(&join.group), |_| 0)
+        + of_id(new_id).saturating_sub(known.map_or(0, |_| of_id(id)))
         + offered(join.protocols.len(), member::bytes(&join.protocols)).saturating_sub(protocols)
         + METADATA_WEIGHT * longer([join.client_id.len(), len(&join.instance)], strings);
     let known_type = match consumers {
@@ -343,7 +348,7 @@ fn heartbeat(
         .as_deref()
         .filter(|text| like.is_none_or(|it| it.pattern.as_deref() != Some(text)));
     let found = pattern
-        .and_then(|text| topics.matching(text).or_else(|| soft.topics.matching(text))?.topics.ok());
+        .and_then(|text| topics.matching(text).or_else(|| soft.topics.searched(text))?.topics.ok());
     let wanted =
         list.into_iter().flatten().filter(is_new).chain(found.iter().flat_map(|all| all.iter()));
     let before = soft.patterns_of_all;

@@ -1,6 +1,7 @@
 //! Consumer groups in the machine, case by case: beside classic ones, over failovers, and on the
 //! way from one protocol to the other. Expectations are Kafka's.
 
+mod charges;
 mod crowds;
 mod mixed;
 

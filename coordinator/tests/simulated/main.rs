@@ -13,6 +13,7 @@ mod group_costs;
 mod group_runtime;
 mod group_transactions;
 mod groups;
+mod heap;
 mod kit;
 mod members;
 mod quorum;

@@ -317,8 +317,8 @@ pub(super) fn replace(
 fn merge(known: Option<&MemberValue>, beat: &Heartbeat) -> MemberValue {
     let mut member = known.cloned().unwrap_or_else(MemberValue::nothing);
     member.classic = None;
-    member.client_id.clone_from(&beat.client_id);
-    member.client_host.clone_from(&beat.client_host);
+    // `clone_from` would keep the memory of a longer string, and only lengths are counted.
+    (member.client_id, member.client_host) = (beat.client_id.clone(), beat.client_host.clone());
     if let Some(instance) = &beat.instance {
         member.instance = Some(instance.as_str().into());
     }

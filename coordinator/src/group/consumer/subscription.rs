@@ -8,7 +8,7 @@ use engine::ids::TopicId;
 use super::names::Names;
 use super::patterns::Found;
 use super::records::{Change, MemberValue};
-use super::topics::Topics;
+use super::topics::{Topics, View};
 use super::{ConsumerConfig, ConsumerGroup, Mutant};
 use crate::group::assignor::{Assignor, Consumer, Partitions};
 
@@ -44,10 +44,13 @@ impl ConsumerGroup {
         {
             return 0;
         }
-        let wanted = self.wanted_by_any(topics);
-        let partitions: usize = wanted.iter().map(|(_, count)| *count as usize).sum();
-        let given = self.targets.values().flat_map(|it| it.values());
-        partitions.saturating_sub(given.map(|all| all.len()).sum())
+        // No topic pays for another: members may keep the partitions of one that has left the target.
+        let wanted = self.wanted_by_any(topics).into_iter();
+        let mut missing = BTreeMap::from_iter(wanted.map(|(id, count)| (id, count as usize)));
+        for (id, given) in self.targets.values().flat_map(|it| it.iter()) {
+            missing.entry(*id).and_modify(|count| *count = count.saturating_sub(given.len()));
+        }
+        missing.into_values().sum()
     }
 
     /// The partition counts of the topics that the group's expressions are about to match, too. `known` has the
@@ -55,14 +58,14 @@ impl ConsumerGroup {
     pub(in crate::group) fn unresolved(
         &self,
         life: &super::Soft,
-        known: &dyn Topics,
+        known: &View,
         topics: &dyn Topics,
     ) -> Vec<usize> {
         let mut counts = Vec::new();
         let has_news = life.topics_seen.is_none_or(|(_, looks)| looks != known.looks());
         for text in self.pattern_users.keys() {
             let brought = topics.matching(text);
-            let found = brought.or_else(|| known.matching(text).filter(|_| has_news));
+            let found = brought.or_else(|| known.searched(text).filter(|_| has_news));
             let Some(Found { version, topics: Ok(names) }) = found else { continue };
             let before = self.patterns.get(text);
             if before.is_some_and(|it| it.version >= version) {

@@ -149,6 +149,11 @@ impl View {
         }
     }
 
+    /// The matches of the last search. A machine's view also has those that its previous request brought.
+    pub(crate) fn searched(&self, pattern: &str) -> Option<Found> {
+        self.matches.get(pattern).cloned()
+    }
+
     /// Stores the result of a search for all regular expressions in use.
     pub(crate) fn on_look(&mut self, matches: Arc<Matches>) {
         self.matches = matches;
@@ -192,7 +197,7 @@ impl Topics for View {
 
     fn matching(&self, pattern: &str) -> Option<Found> {
         let brought = self.brought.as_ref().filter(|(text, _)| **text == *pattern);
-        brought.map(|(_, found)| found).or_else(|| self.matches.get(pattern)).cloned()
+        brought.map(|(_, found)| found.clone()).or_else(|| self.searched(pattern))
     }
 
     fn takes_stale(&self) -> bool {

@@ -19,7 +19,7 @@ const LONG: usize = 32_000;
 /// Members of such a group whose three tombstones each are within [`DEPARTURE_BYTES_MAX`].
 const FEW: usize = DEPARTURE_BYTES_MAX / (3 * LONG);
 
-fn bytes(fixture: &Fixture) -> usize {
+pub fn bytes(fixture: &Fixture) -> usize {
     Groups::sizes(&fixture.g.hard, &fixture.g.soft, std::ops::Bound::Unbounded)
         .map(|(_, bytes)| bytes)
         .sum()
@@ -648,4 +648,12 @@ fn the_topics_of_classic_members_are_counted_before_they_are_read() {
         f.g.join(repeating(1, 0));
         assert_eq!(f.beat(joining("a")).err(), fault.map(|_| Fault::GroupIdNotFound));
     }
+}
+
+#[test]
+fn a_member_does_not_keep_the_memory_of_a_longer_client_id() {
+    let mut f = Fixture::new();
+    let epoch = f.beat(Beat { client_id: "c".repeat(LONG), ..joining("a") }).unwrap().epoch;
+    f.beat(Beat { topics: Some(vec!["u".into()]), ..living("a", epoch) }).unwrap();
+    assert!(group(&f, "g").member("a").unwrap().client_id.capacity() < LONG);
 }

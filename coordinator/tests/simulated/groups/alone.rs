@@ -44,7 +44,7 @@ impl Alone {
             let (key, value) = record.store();
             let read = Stored::load(key.as_deref(), value.as_deref()).unwrap();
             assert_eq!(record, read);
-            Groups::apply(&mut self.hard, Offset::new(self.log.len() as u64), &read);
+            Groups::apply(&mut self.hard, Offset::new(self.log.len() as u64), &record);
             self.log.push((key, value));
         }
         let parts = self.log[first..].iter().flat_map(|(key, value)| key.iter().chain(value));
