@@ -39,6 +39,9 @@ pub use topics::{Partition, Topic, TopicPartition};
 pub const ROUNDS_MAX: usize = 3;
 /// Most partitions, groups or resources in one request.
 const KEYS_MAX: usize = 2_000;
+/// Most bytes of their names, unless there is only one. Other clients choose the names of groups, and a
+/// broker reads 1 MiB of strings that are not ASCII.
+const KEY_BYTES_MAX: usize = 512 << 10;
 /// Most bytes of offsets that one call of an [`Admin::frugal`] client returns: 100,000 with short names.
 pub const OFFSETS_BYTES_MAX: usize = 8 << 20;
 /// Pause between two attempts.
@@ -261,7 +264,7 @@ impl Admin {
     }
 
     /// Groups `keys` by the receivers that `route` names, and has `ask` send each its share, sorted.
-    fn scatter<K: Ord + Clone, V>(
+    fn scatter<K: Key, V>(
         &mut self,
         keys: impl IntoIterator<Item = K>,
         route: impl Fn(&mut Admin, &[K]) -> Result<Each<K, To>>,
@@ -278,7 +281,7 @@ impl Admin {
             } else if round > 0 {
                 self.back_off();
             }
-            for open in open.chunks(KEYS_MAX) {
+            for open in portions(&open) {
                 let mut shares: BTreeMap<To, Vec<K>> = BTreeMap::new();
                 for (key, to) in route(self, open)? {
                     match to {
@@ -300,6 +303,44 @@ impl Admin {
         }
         Ok(each)
     }
+}
+
+/// A thing that a request asks about, among many.
+trait Key: Ord + Clone {
+    fn name_bytes(&self) -> usize;
+}
+
+impl Key for String {
+    fn name_bytes(&self) -> usize {
+        self.len()
+    }
+}
+
+impl Key for TopicPartition {
+    fn name_bytes(&self) -> usize {
+        self.topic.len()
+    }
+}
+
+impl Key for Resource {
+    fn name_bytes(&self) -> usize {
+        match self {
+            Resource::Topic(name) | Resource::Group(name) => name.len(),
+            Resource::Broker(_) | Resource::Cluster => 0,
+        }
+    }
+}
+
+/// Divides keys among requests, by [`KEYS_MAX`] and [`KEY_BYTES_MAX`].
+fn portions<K: Key>(mut keys: &[K]) -> impl Iterator<Item = &[K]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fitting = keys.iter().take(KEYS_MAX).take_while(|key| {
+            bytes += key.name_bytes();
+            bytes <= KEY_BYTES_MAX
+        });
+        keys.split_off(..fitting.count().max(1))
+    })
 }
 
 type Talk<'t> = dyn FnMut(&mut Client) -> Result<(), ClientError> + 't;
@@ -343,4 +384,13 @@ fn check_leader(code: ErrorCode, message: Option<&str>) -> Result<()> {
         ErrorCode::UnknownTopicOrPartition => check(ErrorCode::NotLeaderOrFollower, None),
         code => check(code, message),
     }
+}
+
+#[test]
+fn a_request_has_so_many_keys_and_so_many_bytes_of_them() {
+    let lens =
+        |count, bytes| Vec::from_iter(portions(&vec!["x".repeat(bytes); count]).map(<[_]>::len));
+    assert_eq!(lens(KEYS_MAX + 1, 1), [KEYS_MAX, 1]);
+    assert_eq!(lens(5, KEY_BYTES_MAX / 4), [4, 1]);
+    assert_eq!(lens(2, KEY_BYTES_MAX + 1), [1, 1]);
 }

@@ -9,7 +9,7 @@ use net::wire::list_offsets::{self, ListOffsetsRequest};
 use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 
 use super::hostile::{MIB, WAIT_MAX};
-use super::hostile_answers::find_groups;
+use super::hostile_answers::{commit, find_groups};
 use super::*;
 
 /// Longest string of a request, in bytes.
@@ -102,4 +102,21 @@ fn a_partition_in_thousands_of_topic_entries_is_looked_up_in_none() {
     assert_eq!(response.topics.len(), 10_000);
     let mut each = response.topics.iter().flat_map(|topic| topic.partitions.first());
     assert!(each.all(|one| one.error_code == ErrorCode::InvalidRequest));
+}
+
+#[test]
+fn groups_with_long_names_hide_no_other_from_the_operator() {
+    let data = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start(data.path());
+    let mut client = broker.client();
+    create(&mut client, "t");
+    find_groups(&mut client);
+    for name in (0..36).map(|number| format!("é{number:032000}")).chain(["other".into()]) {
+        commit(&mut client, &name, "t", 1, "");
+    }
+    let mut list = Command::new(env!("CARGO_BIN_EXE_ringbolt"));
+    list.args(["group", "list", "--bootstrap-server", &broker.address.to_string()]);
+    let listed = list.output().expect("the binary starts");
+    assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
+    assert!(String::from_utf8_lossy(&listed.stdout).contains("other"));
 }
