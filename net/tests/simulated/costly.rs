@@ -11,6 +11,10 @@ use net::wire::alter_configs::{
 use net::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic as NewTopic,
 };
+use net::wire::delegation_tokens::{
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
+    ExpireDelegationTokenResponse,
+};
 use net::wire::delete_groups::DeleteGroupsRequest;
 use net::wire::delete_records::{self, DeleteRecordsRequest};
 use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
@@ -112,6 +116,43 @@ fn a_topic_that_is_too_costly_for_the_ordinary_cleaner_is_compacted_all_the_same
     });
 }
 
+/// Sets the retention of "t", and tells whether that was done.
+async fn alter(on: &Connection, days: u64) -> bool {
+    let value = (days * 86_400_000).to_string();
+    let configs =
+        [ChangedEntry { name: "retention.ms", config_operation: SET, value: Some(&value) }];
+    let (resource_type, configs) = (RESOURCE_TOPIC, (&configs).into());
+    let resources = [Change { resource_type, resource_name: "t", configs }];
+    let request =
+        IncrementalAlterConfigsRequest { resources: (&resources).into(), validate_only: false };
+    let answer = on.call(&request, 1).await;
+    let response: IncrementalAlterConfigsResponse<'_> = answer.read();
+    response.responses.first().expect("one").error_code == ErrorCode::None
+}
+
+#[test]
+fn clients_share_forty_repairs_and_can_still_revoke_a_token() {
+    let broker = shared(&[("delegation.token.secret.key", "secret")]);
+    let hmac = broker.client(async |client| {
+        let request = CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() };
+        let answer = log_in(&client, "sure").await.call(&request, 2).await;
+        answer.read::<CreateDelegationTokenResponse<'_>>().hmac.to_vec()
+    });
+    broker.leave_free(16);
+    broker.client(async |client| {
+        assert!(alter(&log_in(&client, NODE).await, 100).await, "it finds the disk low");
+        for (days, user) in (1..=41).zip([INTRUDER, "sure", "plain"].into_iter().cycle()) {
+            assert_eq!(alter(&log_in(&client, user).await, days).await, days <= 40);
+        }
+        for (expiry_time_period_ms, passes) in [(3_600_000, false), (-1, true)] {
+            let request = ExpireDelegationTokenRequest { hmac: &hmac, expiry_time_period_ms };
+            let answer = log_in(&client, "sure").await.call(&request, 2).await;
+            let response: ExpireDelegationTokenResponse = answer.read();
+            assert_eq!(response.error_code == ErrorCode::None, passes);
+        }
+    });
+}
+
 #[test]
 fn the_last_of_a_disk_is_for_deletions_and_a_few_repairs() {
     let broker = shared(&[]);
@@ -122,18 +163,6 @@ fn the_last_of_a_disk_is_for_deletions_and_a_few_repairs() {
         let answer = on.call(&request, 7).await;
         let response: CreateTopicsResponse<'_> = answer.read();
         response.topics.first().expect("one").error_code == ErrorCode::None
-    };
-    let alter = async |on: &Connection, days: u64| {
-        let value = (days * 86_400_000).to_string();
-        let configs =
-            [ChangedEntry { name: "retention.ms", config_operation: SET, value: Some(&value) }];
-        let (resource_type, configs) = (RESOURCE_TOPIC, (&configs).into());
-        let resources = [Change { resource_type, resource_name: "t", configs }];
-        let request =
-            IncrementalAlterConfigsRequest { resources: (&resources).into(), validate_only: false };
-        let answer = on.call(&request, 1).await;
-        let response: IncrementalAlterConfigsResponse<'_> = answer.read();
-        response.responses.first().expect("one").error_code == ErrorCode::None
     };
     // The reserve is 32 parts.
     broker.leave_free(16);
