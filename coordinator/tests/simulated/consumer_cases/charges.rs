@@ -27,6 +27,8 @@ struct Walk {
     random: Random,
     /// Few requests are of the consumer protocol.
     is_classic: bool,
+    /// Topics are narrow, and only the first strings are long. No high estimate then hides memory that is left over.
+    is_lean: bool,
     joins: Vec<Token>,
     /// The members of the last classic generation.
     classic_ids: Vec<String>,
@@ -42,7 +44,12 @@ impl Walk {
     }
 
     fn text(&self) -> String {
-        self.pick(&["x", "y"]).repeat(if self.random.chance(1, 6) { LONG } else { 1 })
+        let may_be_long = !self.is_lean || self.f.kinds().is_empty();
+        self.pick(&["x", "y"]).repeat(if may_be_long && self.random.chance(1, 6) {
+            LONG
+        } else {
+            1
+        })
     }
 
     fn topics(&self) -> Vec<&'static str> {
@@ -123,7 +130,7 @@ impl Walk {
             14..17 => {
                 let (gone, new) = (self.pick(&TOPICS), self.pick(&TOPICS));
                 self.f.topics.delete(gone);
-                self.f.topics.set(new, 100);
+                self.f.topics.set(new, if self.is_lean { 1 } else { 100 });
                 return self.maybe(|| Request::See(self.f.topics.view()));
             }
             17 if self.random.chance(1, 4) => self.f.g.fail_over(),
@@ -137,8 +144,15 @@ fn run(seed: u64) -> Result<(), String> {
     let f =
         if seed.is_multiple_of(2) { Fixture::new() } else { Fixture::with(GroupConfig::default()) };
     let (random, is_classic) = (Random::new(seed, Stream::Workload, 0), seed.is_multiple_of(3));
-    let mut walk = Walk { f, random, is_classic, joins: Vec::new(), classic_ids: Vec::new() };
-    for step in 0..walk.pick(&[4, 10, 30, 120]) {
+    let mut walk = Walk {
+        f,
+        random,
+        is_classic,
+        is_lean: seed % 5 < 2,
+        joins: Vec::new(),
+        classic_ids: Vec::new(),
+    };
+    for step in 0..walk.pick(&[4, 10, 30, if walk.is_lean { 6 } else { 120 }]) {
         let (before, mut charged) = (bytes(&walk.f), 0);
         if let Some(mut request) = walk.step() {
             let Alone { hard, soft, .. } = &walk.f.g;
@@ -167,5 +181,5 @@ fn run(seed: u64) -> Result<(), String> {
 #[test]
 fn no_step_adds_more_than_it_was_charged_and_all_memory_is_counted() {
     // In this seed, the matches of an earlier request hid newer ones from the estimate.
-    seeds::all(seeds::chosen(1_000).chain([2_738]), run);
+    seeds::all(seeds::chosen(2_000).chain([2_738]), run);
 }
