@@ -114,6 +114,9 @@ const MEMBER_BYTES: usize = 128;
 /// Selecting a protocol scans all protocols of all members.
 pub const PROTOCOLS_MAX: usize = 100;
 
+/// The same for all classic members of a group together. They may all go in one step.
+pub const GROUP_PROTOCOLS_MAX: usize = 2 * config::MEMBERS_MAX;
+
 /// Most bytes of one member's metadata in all these protocols. The selected protocol's metadata
 /// must fit into one batch of the log. The rest stays in memory until the member leaves.
 pub const PROTOCOLS_BYTES_MAX: usize = 4 * config::RECORDS_BYTES_MAX;
@@ -425,11 +428,15 @@ fn check_join(seen: Observed<'_, Groups>, join: &Join) -> Result<(), GroupFault>
     if is_long { Err(GroupFault::InvalidRequest) } else { Ok(()) }
 }
 
-/// Refuses a member if the metadata of other members has used up the limit.
+/// Refuses a member if other members have used up the limit on metadata or on protocols.
 fn check_room(soft: &Soft, join: &Join) -> Result<(), GroupFault> {
     let Some(live) = soft.live.get(&*join.group) else { return Ok(()) };
     let others = live.members_bytes() - live.members().get(&*join.member).map_or(0, Member::bytes);
-    let fits = others + classic::member::bytes(&join.protocols) <= MEMBERS_BYTES_MAX;
+    let place = join.instance.as_deref().and_then(|instance| live.static_member(instance));
+    let known = live.members().get(place.map_or(&*join.member, |id| &**id));
+    let more = join.protocols.len().saturating_sub(known.map_or(0, |it| it.protocols().len()));
+    let fits = others + classic::member::bytes(&join.protocols) <= MEMBERS_BYTES_MAX
+        && (more == 0 || live.protocol_count() + more <= GROUP_PROTOCOLS_MAX);
     fits.then_some(()).ok_or(GroupFault::GroupMaxSizeReached)
 }
 

@@ -202,6 +202,11 @@ impl Live {
         self.members.bytes
     }
 
+    /// How many protocols its members offer, each counted once for each member.
+    pub(super) fn protocol_count(&self) -> usize {
+        self.members.protocols
+    }
+
     /// The number of ids that wait for their members, and the protocol type.
     pub(super) fn pending_and_type(&self) -> (usize, &str) {
         (self.pending.iter().size_hint().0, self.protocol_type.as_deref().unwrap_or_default())

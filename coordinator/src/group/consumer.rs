@@ -233,6 +233,11 @@ impl ConsumerGroup {
         Amount { patterns: self.patterns.len(), names }
     }
 
+    /// The bytes of the names that they match.
+    pub(in crate::group) fn matched_bytes(&self) -> usize {
+        self.patterns.values().flat_map(|it| it.topics.iter()).map(String::len).sum()
+    }
+
     /// The texts of these expressions.
     pub fn pattern_texts(&self) -> impl Iterator<Item = &str> {
         self.patterns.keys().map(|text| &**text)

@@ -267,7 +267,7 @@ fn upgrade(
     let sight = soft.sight(name);
     let inputs = inputs(seen, &sight, name);
     let (group, records) =
-        convert::upgrade(name, &live.to_consumers(), &inputs).map_err(|why| {
+        live.to_consumers().and_then(|it| convert::upgrade(name, &it, &inputs)).map_err(|why| {
             tracing::info!(group = %name, %why, "cannot become a consumer group");
             Fault::GroupIdNotFound
         })?;

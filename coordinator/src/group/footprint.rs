@@ -67,6 +67,7 @@ impl Footprint for Groups {
                     CONSUMER_GROUP_BYTES
                         + consumer_group(group)
                         + group.members().len() * each
+                        + group.matched_bytes()
                         + patterns(group.patterns(), soft.patterns_of_all)
                 }
             };
@@ -260,8 +261,8 @@ fn due(
     let partitions = group.untargeted(life, view);
     let before = soft.patterns_of_all;
     let after = Amount { names: before.names + matched.len(), ..before };
-    let weight = partitions + matched.iter().sum::<usize>();
-    weight * ASSIGNED_BYTES + patterns(after, after) - patterns(before, before)
+    let new: usize = matched.iter().map(|(name, count)| name + count * ASSIGNED_BYTES).sum();
+    new + partitions * ASSIGNED_BYTES + patterns(after, after) - patterns(before, before)
 }
 
 fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
@@ -303,13 +304,15 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
         let group = consumers?;
         let (known, topics) = (group.member(id), &*join.topics.at_least(&soft.topics));
         let wanted = read_topics(&join.protocols.first()?.metadata).ok()?.map_while(Result::ok);
-        let new = wanted
-            .take(ENTRIES_MAX)
-            .filter(|name| known.is_none_or(|it| !it.topics.contains(*name)));
+        let wanted = BTreeSet::from_iter(wanted.take(ENTRIES_MAX));
+        // Even a shorter list is a copy, if the member has shared its last one.
+        let is_same = known.is_some_and(|it| it.topics.iter().eq(&wanted));
+        let list = if is_same { 0 } else { names(&wanted) };
+        let new = wanted.iter().filter(|name| known.is_none_or(|it| !it.topics.contains(**name)));
         let counts =
-            new.map(|name| names([name]) + partitions(topics.by_name(name)) * ASSIGNED_BYTES);
+            new.map(|name| name.len() + 1 + partitions(topics.by_name(name)) * ASSIGNED_BYTES);
         let due = due(soft, group, soft.consumers.get(&*join.group)?, topics);
-        Some(due + counts.sum::<usize>())
+        Some(due + list + counts.sum::<usize>())
     };
     assigned().unwrap_or(0)
         + own
@@ -358,6 +361,7 @@ fn heartbeat(
     };
     own + list.map_or(0, names)
         + due
+        + found.iter().flat_map(|all| all.iter()).map(String::len).sum::<usize>()
         + wanted.map(assigned).sum::<usize>() * ASSIGNED_BYTES
         + patterns(after, after)
         - patterns(before, before)

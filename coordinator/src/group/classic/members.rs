@@ -14,6 +14,8 @@ use crate::machine::Token;
 pub struct Members {
     /// The bytes of their metadata.
     pub(super) bytes: usize,
+    /// The lengths of their lists of protocols.
+    pub(super) protocols: usize,
     by_id: BTreeMap<Rc<str>, Member>,
     /// How many members support each protocol. Kafka: `ClassicGroup.supportedProtocols`.
     able: BTreeMap<String, usize>,
@@ -67,6 +69,7 @@ impl Members {
 
     fn count(&mut self, member: &Member) {
         self.bytes += member.bytes();
+        self.protocols += member.protocols().len();
         for name in member.can_do() {
             match self.able.get_mut(name) {
                 Some(count) => *count += 1,
@@ -77,6 +80,7 @@ impl Members {
 
     fn discount(&mut self, member: &Member) {
         self.bytes -= member.bytes();
+        self.protocols -= member.protocols().len();
         for name in member.can_do() {
             let count = self.able.get_mut(name).expect("it was counted when the member came");
             *count -= 1;

@@ -8,13 +8,20 @@ use engine::time::Timestamp;
 use super::context::ClassicContext;
 use super::member::Member;
 use super::{CONSUMER, Live, Phase};
-use crate::group::consumer::convert::{ClassicConsumer, ClassicGroup};
+use crate::group::config::RECORDS_BYTES_MAX;
+use crate::group::consumer::convert::{ClassicConsumer, ClassicGroup, UpgradeError};
 use crate::group::request::GroupFault;
 use crate::group::timers::Alarm;
 
 impl Live {
-    /// The group as input for the conversion to a consumer group.
-    pub(in crate::group) fn to_consumers(&self) -> ClassicGroup {
+    /// The group as input for the conversion to a consumer group. One whose strings fit no batch is not copied.
+    pub(in crate::group) fn to_consumers(&self) -> Result<ClassicGroup, UpgradeError> {
+        let strings = self.members.iter().map(|(id, it)| {
+            id.len() + it.client_id.len() + it.instance.as_ref().map_or(0, String::len) + it.bytes()
+        });
+        if strings.sum::<usize>() > RECORDS_BYTES_MAX {
+            return Err(UpgradeError::TooLarge);
+        }
         let member = |(id, member): (&Rc<str>, &Member)| ClassicConsumer {
             id: id.to_string(),
             instance: member.instance.clone(),
@@ -29,12 +36,12 @@ impl Live {
                 .collect(),
             assignment: member.assignment.clone(),
         };
-        ClassicGroup {
+        Ok(ClassicGroup {
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.as_deref().map(String::from),
             members: self.members.iter().map(member).collect(),
-        }
+        })
     }
 
     /// The live state of a former consumer group: stable, and each member keeps its partitions.

@@ -14,6 +14,7 @@ use super::pending::{DEPARTURE_BYTES_MAX, PendingGroup};
 use super::records::{ClassicMember, Current, MemberState, MemberValue};
 use super::soft::{Alarm, millis};
 use super::{ConsumerContext, ConsumerGroup, Effects, Fault, Soft};
+use crate::group::GROUP_PROTOCOLS_MAX;
 use crate::group::config::RECORDS_BYTES_MAX;
 
 /// JoinGroup.
@@ -87,6 +88,14 @@ pub fn join(
     let is_known = group.member(&join.member).is_some();
     let place = join.instance.as_deref().and_then(|instance| group.static_member(instance));
     if group.members().len() >= inputs.config.members_max && !is_known && place.is_none() {
+        return Err(Fault::GroupMaxSizeReached);
+    }
+    let offered = |it: &MemberValue| it.classic.as_ref().map_or(0, |it| it.protocols.len());
+    let known = group.member(place.map_or(&*join.member, |id| &**id));
+    let more = join.protocols.len().saturating_sub(known.map_or(0, |it| offered(it)));
+    if more > 0
+        && group.members().map(|(_, it)| offered(it)).sum::<usize>() + more > GROUP_PROTOCOLS_MAX
+    {
         return Err(Fault::GroupMaxSizeReached);
     }
     let id: Rc<str> = if join.member.is_empty() {

@@ -255,7 +255,11 @@ pub(super) fn downgrade(
         && (1..=inputs.config.classic_members_max).contains(&group.members().len());
     // Each departure asks again. So a group that is too large must cost nothing here.
     let longest = |it: &ClassicMember| it.protocols.iter().map(|(_, said)| said.len()).max();
-    let said: Option<usize> = group.members().map(|(_, it)| longest(it.classic.as_ref()?)).sum();
+    let bytes = |(id, it): (&Rc<str>, &Rc<MemberValue>)| {
+        let names = id.len() + it.client_id.len() + it.instance.as_deref().map_or(0, str::len);
+        Some(names + longest(it.classic.as_ref()?)?)
+    };
+    let said: Option<usize> = group.members().map(bytes).sum();
     if !is_allowed || said? > DEPARTURE_BYTES_MAX {
         return None;
     }

@@ -53,14 +53,14 @@ impl ConsumerGroup {
         missing.into_values().sum()
     }
 
-    /// The partition counts of the topics that the group's expressions are about to match, too. `known` has the
-    /// machine's matches, and `topics` is the view of the request.
+    /// The topics that the group's expressions are about to match, too: the bytes of each name, and its partitions.
+    /// `known` has the machine's matches, and `topics` is the view of the request.
     pub(in crate::group) fn unresolved(
         &self,
         life: &super::Soft,
         known: &View,
         topics: &dyn Topics,
-    ) -> Vec<usize> {
+    ) -> Vec<(usize, usize)> {
         let mut counts = Vec::new();
         let has_news = life.topics_seen.is_none_or(|(_, looks)| looks != known.looks());
         for text in self.pattern_users.keys() {
@@ -74,7 +74,9 @@ impl ConsumerGroup {
             let is_new = |name: &&String| before.is_none_or(|it| !it.topics.contains(*name));
             let is_seen = |name: &&String| topics.visible().is_none_or(|(may, by)| may(by, name));
             let new = names.iter().filter(is_new).filter(is_seen);
-            counts.extend(new.map(|name| topics.by_name(name).map_or(0, |it| it.1 as usize)));
+            counts.extend(
+                new.map(|name| (name.len(), topics.by_name(name).map_or(0, |it| it.1 as usize))),
+            );
         }
         counts
     }

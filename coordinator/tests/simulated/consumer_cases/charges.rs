@@ -12,13 +12,18 @@ use engine::env::sim::{Random, Stream, seeds};
 use super::crowds::bytes;
 use super::*;
 
-const TOPICS: [&str; 4] = ["a1", "a2", "b1", "b2"];
+/// It stands for many names of the usual length.
+const LONG_TOPIC: &str = match str::from_utf8(&[b'b'; 2_500]) {
+    Ok(name) => name,
+    Err(_) => panic!("it is ASCII"),
+};
+const TOPICS: [&str; 4] = ["a1", "a2", "b1", LONG_TOPIC];
 const PATTERNS: [&str; 3] = ["a.*", "b.*", ".*1"];
 /// A step may add so many bytes for free. A long string or a topic takes much more.
 const SLACK_BYTES: usize = 2_000;
 
 /// The memory of a machine itself, and of its view of the topics.
-const MACHINE_BYTES: usize = 16_000;
+const MACHINE_BYTES: usize = 24_000;
 /// Bytes of a long string.
 const LONG: usize = 30_000;
 

@@ -657,3 +657,37 @@ fn a_member_does_not_keep_the_memory_of_a_longer_client_id() {
     f.beat(Beat { topics: Some(vec!["u".into()]), ..living("a", epoch) }).unwrap();
     assert!(group(&f, "g").member("a").unwrap().client_id.capacity() < LONG);
 }
+
+#[test]
+fn the_classic_members_of_either_kind_of_group_offer_so_many_protocols_together() {
+    use coordinator::group::GROUP_PROTOCOLS_MAX;
+    for is_consumer_group in [false, true] {
+        let mut f = Fixture::new();
+        if is_consumer_group {
+            f.beat(joining("a")).unwrap();
+        }
+        let mut is_refused = |member: usize, count: usize| {
+            let protocol = |n: usize| Protocol { name: n.to_string(), metadata: subscription(&[]) };
+            let protocols = (0..count).map(protocol).collect();
+            let token = f.g.join(Join { protocols, ..fixed(&member.to_string()) });
+            f.g.joined(token)
+                .is_some_and(|it| it.generation == Err(GroupFault::GroupMaxSizeReached))
+        };
+        let full = GROUP_PROTOCOLS_MAX / 64;
+        assert!(!(0..full).any(|member| is_refused(member, 64)));
+        assert!(is_refused(full, 1) && is_refused(0, 65));
+        assert!(!is_refused(0, 63), "a static member takes its own place");
+        assert!(!is_refused(full, 1));
+    }
+}
+
+#[test]
+fn the_names_that_expressions_match_count_with_their_length() {
+    let mut f = Fixture::new();
+    (0..200).for_each(|number| f.topics.set(&format!("x{number:0248}"), 1));
+    for n in 0..GROUP_MAX.patterns {
+        f.beat(matching(&n.to_string(), &format!("x.*|{n}"))).unwrap();
+    }
+    let (counted, real) = (bytes(&f), crate::heap::freed_by(f.g.hard));
+    assert!(real <= counted, "{real} bytes count for {counted}");
+}
