@@ -37,9 +37,9 @@ pub fn init() {
     let wanted = std::env::var("RINGBOLT_LOG_FILTER").unwrap_or_else(|_| FILTER.into());
     // Colours are for people, not for a file, a pipe or the journal.
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    let log = fmt::layer()
-        .with_ansi(io::stderr().is_terminal() && !plain)
-        .with_writer(Arc::new(Lines::new(io::stderr())));
+    let has_colours = io::stderr().is_terminal() && !plain;
+    let lines = Lines { has_colours, ..Lines::new(io::stderr()) };
+    let log = fmt::layer().with_ansi(has_colours).with_writer(Arc::new(lines));
     let log = log.with_filter(EnvFilter::new(format!("{wanted},audit=off")));
     tracing_subscriber::registry()
         .with(log)
@@ -78,7 +78,10 @@ impl Write for AuditTrail {
 }
 
 /// Writes lines to `W`; threads share it.
-pub struct Lines<W: Write>(Mutex<State<W>>);
+pub struct Lines<W: Write> {
+    state: Mutex<State<W>>,
+    has_colours: bool,
+}
 
 struct State<W> {
     to: W,
@@ -99,17 +102,17 @@ impl<W: Write> Lines<W> {
     /// Nothing was written yet.
     pub fn new(to: W) -> Lines<W> {
         let allowance = Allowance { lines: BURST_LINES_MAX, counted: Instant::now(), left_out: 0 };
-        Lines(Mutex::new(State { to, allowance: Some(allowance) }))
+        Lines { state: Mutex::new(State { to, allowance: Some(allowance) }), has_colours: false }
     }
 
     /// Cuts long lines, and leaves none out.
     fn unlimited(to: W) -> Lines<W> {
-        Lines(Mutex::new(State { to, allowance: None }))
+        Lines { state: Mutex::new(State { to, allowance: None }), has_colours: false }
     }
 
     fn write_line(&self, line: &[u8], now: Instant) -> io::Result<()> {
         // A panic during an earlier write does not harm the next line.
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let State { to, allowance } = &mut *state;
         let count = line.len().min(LINE_BYTES_MAX).div_ceil(COUNTED_BYTES) as u64;
         let taken = allowance.as_mut().map_or(Some(0), |allowance| allowance.take(count, now));
@@ -117,12 +120,27 @@ impl<W: Write> Lines<W> {
         if left_out > 0 {
             writeln!(to, "({left_out} more lines were left out here)")?;
         }
-        if line.len() <= LINE_BYTES_MAX {
-            return to.write_all(line);
-        }
-        let cut = line.len() - LINE_BYTES_MAX;
-        to.write_all(String::from_utf8_lossy(&line[..LINE_BYTES_MAX]).as_bytes())?;
-        writeln!(to, "… ({cut} more bytes)")
+        let (kept, cut) = line.split_at(line.len().min(LINE_BYTES_MAX));
+        let (text, end) = match (cut.len(), kept.strip_suffix(b"\n")) {
+            (0, Some(text)) => (text, "\n".into()),
+            (0, None) => (kept, String::new()),
+            (cut, _) => (kept, format!("… ({cut} more bytes)\n")),
+        };
+        to.write_all((self.printable(&String::from_utf8_lossy(text)) + &end).as_bytes())
+    }
+
+    /// Replaces control characters with spaces. With a line feed in a name, a client could forge a line of the audit trail.
+    fn printable(&self, text: &str) -> String {
+        let is_colour = |rest: &str| {
+            let code = rest.strip_prefix("\x1b[").filter(|_| self.has_colours);
+            code.is_some_and(|it| {
+                it.trim_start_matches(|c| matches!(c, '0'..='9' | ';')).starts_with('m')
+            })
+        };
+        let shown = |(at, c): (usize, char)| {
+            if c.is_control() && !is_colour(&text[at..]) { ' ' } else { c }
+        };
+        text.char_indices().map(shown).collect()
     }
 }
 
@@ -155,7 +173,7 @@ impl<W: Write> Write for &Lines<W> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).to.flush()
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).to.flush()
     }
 }
 
@@ -164,7 +182,7 @@ mod tests {
     use super::*;
 
     fn written(lines: &Lines<Vec<u8>>) -> String {
-        let mut state = lines.0.lock().expect("no panic");
+        let mut state = lines.state.lock().expect("no panic");
         String::from_utf8(std::mem::take(&mut state.to)).expect("text")
     }
 
@@ -196,6 +214,17 @@ mod tests {
             lines.write_line(&[b'x'; LINE_BYTES_MAX], now).expect("memory");
         }
         assert_eq!(written(&lines).len(), BURST_LINES_MAX as usize * COUNTED_BYTES);
+    }
+
+    #[test]
+    fn a_name_begins_no_line_and_steers_no_terminal() {
+        for (has_colours, expected) in [(false, " [2ma b  [2J é\n"), (true, "\x1b[2ma b  [2J é\n")]
+        {
+            let lines = Lines { has_colours, ..Lines::new(Vec::new()) };
+            let line = "\x1b[2ma\nb\r\x1b[2J\u{9b}é\n";
+            lines.write_line(line.as_bytes(), Instant::now()).expect("memory");
+            assert_eq!(written(&lines), expected);
+        }
     }
 
     #[test]
