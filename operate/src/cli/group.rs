@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use net::wire::ErrorCode;
 use serde_json::json;
 
-use super::output::{Confirm, DRY_RUN, list, note, or_dash, printable, progress, table};
+use super::output::{Confirm, DRY_RUN, brief, list, note, or_dash, printable, progress, table};
 use super::{Connection, Exit, Outcome, topic};
 use crate::admin::{Admin, Error, OffsetSpec, ResetTo, only};
 use crate::units::{self, count, plural};
@@ -154,9 +154,9 @@ fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
         lags.extend(committed.and(Some(lag)));
         offsets.push(json!({
             "topic": id.topic, "partition": id.partition, "committed": committed, "end": end,
-            "lag": lag, "member": owner.map(|it| &it.id),
+            "lag": lag, "member": owner.map(|it| brief(&it.id)),
         }));
-        let owner = owner.map(|it| format!("{}@{}", it.client_id, it.host));
+        let owner = owner.map(|it| format!("{}@{}", brief(&it.client_id), it.host));
         rows.push([
             id.topic,
             id.partition.to_string(),

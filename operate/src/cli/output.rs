@@ -13,6 +13,11 @@ use super::Outcome;
 /// Longest work without a progress bar.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
+/// Longest cell that widens its column, in bytes. Each row is padded to that width.
+const CELL_BYTES_MAX: usize = 320;
+/// Stands for a longer cell during the layout. No printable cell has this character.
+const LONG_CELL: char = '\x01';
+
 /// The last line of a dry run.
 pub const DRY_RUN: &str = "This was a dry run: nothing was changed.";
 
@@ -56,14 +61,32 @@ pub fn table<const N: usize>(
 ) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_header(heads.map(|head| head.trim_start_matches('>')));
-    table.add_rows(rows.into_iter().map(|row| row.map(|cell| printable(&cell))));
+    let mut long = Vec::new();
+    for row in rows {
+        table.add_row(row.map(|cell| match printable(&cell) {
+            cell if cell.len() <= CELL_BYTES_MAX => cell,
+            cell => {
+                long.push(cell);
+                LONG_CELL.into()
+            }
+        }));
+    }
     for (column, head) in table.column_iter_mut().zip(heads) {
         column.set_padding((0, 2));
         if head.starts_with('>') {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
-    table.trim_fmt()
+    let long = long.iter().map(String::as_str).chain([""]);
+    table.trim_fmt().split(LONG_CELL).zip(long).flat_map(<[&str; 2]>::from).collect()
+}
+
+/// The beginning of a name that many rows repeat.
+pub fn brief(name: &str) -> String {
+    match name.split_at(name.floor_char_boundary(CELL_BYTES_MAX)) {
+        (all, "") => all.into(),
+        (start, _) => format!("{start}…"),
+    }
 }
 
 /// The text without control characters.
@@ -160,6 +183,19 @@ pub fn progress<T>(message: &str, work: impl FnOnce(&ProgressBar) -> T) -> T {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_long_cell_is_shown_whole_and_widens_no_other_row() {
+        for (bytes, width) in
+            [(super::CELL_BYTES_MAX, super::CELL_BYTES_MAX), (super::CELL_BYTES_MAX + 1, 1)]
+        {
+            let long = "x".repeat(bytes);
+            let text =
+                super::table(["A", "B"], [[long.clone(), "1".into()], ["y".into(), "2".into()]]);
+            assert_eq!(text, format!("{:width$}  B\n{long}  1\n{:width$}  2", "A", "y"));
+            assert_eq!(super::brief(&long) == long, width > 1);
+        }
+    }
+
     #[test]
     fn no_name_steers_the_terminal() {
         assert_eq!(super::escaped("a\x1b\u{9b}\n"), "a\\u001b\\u009b\n");

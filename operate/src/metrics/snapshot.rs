@@ -25,6 +25,8 @@ pub const OTHER: &str = "(other)";
 pub const GROUPS_MAX: usize = 250;
 /// Most bytes of their names together.
 pub const GROUP_NAME_BYTES_MAX: usize = 16 << 10;
+/// Longest name of a group with series of its own, in bytes.
+pub const GROUP_LABEL_BYTES_MAX: usize = 255;
 /// Most pairs of API and error with series of their own.
 pub const ERRORS_MAX: usize = 200;
 /// How long a scrape waits for the shards.
@@ -241,15 +243,16 @@ impl GroupSeries {
     }
 }
 
-/// Groups with members come first, and among them the pairs with most lag. The rest has only its lag.
+/// Groups with members come first, and among them the pairs with most lag. The rest has its lag, and
+/// the longest stall of a group with members: no client can silence the alert for another's group.
 pub fn bound_groups(groups: &[GroupLag]) -> Vec<GroupSeries> {
     let pairs = groups.iter().flat_map(|group| group.topics.iter().map(move |it| (group, it)));
     let mut pairs = Vec::from_iter(pairs);
     pairs.sort_by_key(|(group, (_, sum))| std::cmp::Reverse((group.is_active, sum.lag)));
     let mut room = Room { series: GROUPS_MAX, bytes: GROUP_NAME_BYTES_MAX };
-    let (mut all, mut rest) = (Vec::new(), None::<TopicLag>);
+    let (mut all, mut rest) = (Vec::new(), None::<(TopicLag, bool)>);
     for (GroupLag { name, is_active, .. }, (topic, &sum)) in pairs {
-        if room.admits(&[name, topic]) {
+        if name.len() <= GROUP_LABEL_BYTES_MAX && room.admits(&[name, topic]) {
             all.push(GroupSeries {
                 group: name.clone(),
                 topic: topic.clone(),
@@ -257,15 +260,35 @@ pub fn bound_groups(groups: &[GroupLag]) -> Vec<GroupSeries> {
                 sum,
             });
         } else {
-            let rest = rest.get_or_insert_default();
+            let (rest, has_members) = rest.get_or_insert_default();
             rest.lag = rest.lag.saturating_add(sum.lag);
+            if *is_active {
+                (rest.stalled, *has_members) = (rest.stalled.max(sum.stalled), true);
+            }
         }
     }
-    all.extend(rest.map(|sum| GroupSeries {
+    all.extend(rest.map(|(sum, is_active)| GroupSeries {
         group: OTHER.into(),
         topic: OTHER.into(),
-        is_active: false,
+        is_active,
         sum,
     }));
     all
+}
+
+#[test]
+fn a_group_without_series_of_its_own_still_shows_its_stall() {
+    let group = |(bytes, is_active, seconds)| {
+        let sum = TopicLag { lag: seconds, committed: 0, stalled: Duration::from_secs(seconds) };
+        GroupLag {
+            name: "g".repeat(bytes),
+            is_active,
+            topics: [("t".into(), sum)].into(),
+            ..GroupLag::default()
+        }
+    };
+    let long = GROUP_LABEL_BYTES_MAX + 1;
+    let series = bound_groups(&[(long - 1, true, 1), (long, true, 2), (long, false, 3)].map(group));
+    let shown = series.iter().map(|it| (it.group.len(), it.is_active, it.sum.stalled.as_secs()));
+    assert_eq!(Vec::from_iter(shown), [(long - 1, true, 1), (OTHER.len(), true, 2)]);
 }
