@@ -212,7 +212,7 @@ fn conversion(live: &Live, topics: &dyn Topics) -> usize {
     let subscribed: usize = BTreeMap::from_iter(known).into_values().map(|it| it as usize).sum();
     (entries(|it| it.assignment.len()) + subscribed) * ASSIGNED_BYTES
         + entries(Member::bytes) * NAME_BYTES
-        + live.members().iter().map(|(id, _)| id.len()).sum::<usize>()
+        + live.members().keys().map(|id| id.len()).sum::<usize>()
 }
 
 /// Members share their topics in memory, but the log has them once for each, and a load reads them all.
