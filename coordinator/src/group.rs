@@ -114,7 +114,7 @@ const MEMBER_BYTES: usize = 128;
 /// Selecting a protocol scans all protocols of all members.
 pub const PROTOCOLS_MAX: usize = 100;
 
-/// The same for all classic members of a group together. They may all go in one step.
+/// Most protocols that the classic members of a group offer together. One LeaveGroup may remove them all.
 pub const GROUP_PROTOCOLS_MAX: usize = 2 * config::MEMBERS_MAX;
 
 /// Most bytes of one member's metadata in all these protocols. The selected protocol's metadata

@@ -244,7 +244,7 @@ impl GroupSeries {
 }
 
 /// Groups with members come first, and among them the pairs with most lag. The rest has its lag, and
-/// the longest stall of a group with members: no client can silence the alert for another's group.
+/// the longest stall of a group with members, so that the alert covers every group of the sample.
 pub fn bound_groups(groups: &[GroupLag]) -> Vec<GroupSeries> {
     let pairs = groups.iter().flat_map(|group| group.topics.iter().map(move |it| (group, it)));
     let mut pairs = Vec::from_iter(pairs);
