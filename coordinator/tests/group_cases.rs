@@ -732,12 +732,12 @@ fn who_joins_does_not_wait_for_a_look_at_all_that_others_offer() {
     let protocols: Vec<Protocol> = (0..PROTOCOLS_MAX).map(protocol).collect();
     let last = protocols[PROTOCOLS_MAX - 1..].to_vec();
     let old = Join { takes_member_id: false, ..consumer() };
-    for _ in 0..1_000 {
+    for _ in 1..coordinator::group::GROUP_PROTOCOLS_MAX / PROTOCOLS_MAX {
         g.join(Join { protocols: protocols.clone(), ..old.clone() });
     }
     g.join(Join { protocols: last, ..old });
     let start = std::time::Instant::now();
-    for _ in 0..100 {
+    for _ in 0..300 {
         let asked = g.join(Join { protocols: protocols.clone(), ..consumer() });
         let joined = g.joined(asked).unwrap();
         assert_eq!(joined.generation, Err(GroupFault::MemberIdRequired));
