@@ -15,7 +15,7 @@ use super::consumer::patterns::{Amount, MACHINE_MAX};
 use super::consumer::records::MemberValue;
 use super::consumer::topics::{Postponed, Topics};
 use super::consumer::{ConsumerGroup, JOIN_EPOCH};
-use super::offsets::METADATA_BYTES;
+use super::offsets::{METADATA_BYTES, pending, topic_bytes};
 use super::records::ClassicValue;
 use super::request::{CommitOffsets, ConsumerHeartbeat, Join, Request};
 use super::{Group, Groups, Hard, Soft, consumers};
@@ -25,7 +25,6 @@ use crate::machine::{Footprint, LISTED_WEIGHT};
 const GROUP_BYTES: usize = 512;
 const MEMBER_BYTES: usize = 1 << 10;
 const OFFSET_BYTES: usize = 160 + METADATA_BYTES;
-const PENDING_BYTES: usize = 2 << 10;
 /// A consumer group has several trees, even without members.
 const CONSUMER_GROUP_BYTES: usize = 3 << 10;
 /// An assigned partition, if it is its member's only one of the topic. Another assignor or another member
@@ -71,12 +70,11 @@ impl Footprint for Groups {
                         + patterns(group.patterns(), soft.patterns_of_all)
                 }
             };
-            let (count, metadata) = hard.offsets.size_of(name);
-            let offsets = count * (OFFSET_BYTES + name_per_offset(name)) + metadata;
+            let (count, strings) = hard.offsets.size_of(name);
+            let offsets = count * (OFFSET_BYTES + name_per_offset(name)) + strings;
             (&**name, listed(name) + own + offsets)
         });
         let pending = hard.pending.sizes(from);
-        let pending = pending.map(|(name, count, bytes)| (name, count * PENDING_BYTES + bytes));
         // Both are in order, and a group may be in either.
         let (mut stored, mut pending) = (stored.peekable(), pending.peekable());
         std::iter::from_fn(move || {
@@ -376,12 +374,22 @@ impl CommitOffsets {
 
 fn commit(hard: &Hard, commit: &CommitOffsets, is_pending: bool) -> usize {
     let committed = hard.offsets.lookup(&commit.group);
-    let each =
-        commit.topics.iter().flat_map(|(topic, all)| all.iter().map(move |one| (topic, one)));
-    each.map(|(topic, one)| match committed(topic, one.partition) {
-        _ if is_pending => PENDING_BYTES + commit.group.len() + len(&one.metadata),
-        Some(old) => len(&one.metadata).saturating_sub(old.metadata().len().max(METADATA_BYTES)),
-        None => OFFSET_BYTES + name_per_offset(&commit.group) + len(&one.metadata),
-    })
-    .sum()
+    let mut bytes = if is_pending { pending::producer_bytes(&commit.group) } else { 0 };
+    for (topic, all) in &commit.topics {
+        let mut name = topic_bytes(topic);
+        for one in all {
+            let metadata = len(&one.metadata);
+            bytes += match committed(topic, one.partition) {
+                _ if is_pending => pending::offset_bytes(&commit.group, topic, metadata),
+                Some(old) => metadata.saturating_sub(old.metadata().len().max(METADATA_BYTES)),
+                None => {
+                    OFFSET_BYTES
+                        + name_per_offset(&commit.group)
+                        + metadata
+                        + std::mem::take(&mut name)
+                }
+            };
+        }
+    }
+    bytes
 }

@@ -5,14 +5,14 @@
 //! promise is 300 (`tests/group_memory.rs`).
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::rc::Rc;
 
 use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Timestamp;
 
 use super::records::OffsetValue;
-use interned::Names;
+use interned::{Names, Numbers};
 
 pub mod commit;
 pub mod fetch;
@@ -23,14 +23,31 @@ pub mod sweep;
 /// Metadata that counts as part of every offset, in bytes. That of Kafka Streams varies below it.
 pub const METADATA_BYTES: usize = 32;
 
+/// The memory of a topic's name in the table. Each group with offsets of the topic pays for it.
+pub(super) fn topic_bytes(name: &str) -> usize {
+    160 + name.len()
+}
+
+fn metadata_bytes(metadata: &str) -> usize {
+    metadata.len().saturating_sub(METADATA_BYTES)
+}
+
 /// The committed offsets of one partition's groups.
 #[derive(Clone, Default)]
 pub struct OffsetTable {
-    groups: Names,
+    groups: BTreeMap<Rc<str>, OfGroup>,
+    group_numbers: Numbers,
     topics: Names,
     committed: BTreeMap<Spot, Committed>,
-    /// By the number of a group, its metadata beyond [`METADATA_BYTES`] each.
-    metadata_bytes: Vec<usize>,
+}
+
+/// A group with offsets.
+#[derive(Clone)]
+struct OfGroup {
+    number: u32,
+    count: u32,
+    /// See [`OffsetTable::size_of`].
+    bytes: usize,
 }
 
 /// The key of an offset, with names replaced by their numbers.
@@ -39,6 +56,22 @@ struct Spot {
     group: u32,
     topic: u32,
     partition: i32,
+}
+
+impl Spot {
+    fn of_group(group: u32) -> RangeInclusive<Spot> {
+        Spot { group, topic: 0, partition: i32::MIN }..=Spot {
+            group,
+            topic: u32::MAX,
+            partition: i32::MAX,
+        }
+    }
+
+    /// The [`topic_bytes`] of this offset, unless its group has another one of that topic among `all`.
+    fn name_bytes(self, all: &BTreeMap<Spot, Committed>, topic: &str) -> usize {
+        let of_topic = Spot { partition: i32::MIN, ..self }..=Spot { partition: i32::MAX, ..self };
+        if all.range(of_topic).all(|(it, _)| *it == self) { topic_bytes(topic) } else { 0 }
+    }
 }
 
 /// A committed offset as the table holds it.
@@ -87,37 +120,41 @@ impl Committed {
 impl OffsetTable {
     /// Remembers an offset.
     pub(super) fn put(&mut self, group: &Rc<str>, topic: &str, partition: i32, of: &OffsetValue) {
-        let group_number = self.groups.number(group);
-        let topic_number = self.topics.number(topic);
-        let spot = Spot {
-            group: group_number.unwrap_or_else(|| self.groups.add(group.clone())),
-            topic: topic_number.unwrap_or_else(|| self.topics.add(topic.into())),
-            partition,
-        };
-        let group = spot.group as usize;
-        self.metadata_bytes.resize(self.metadata_bytes.len().max(group + 1), 0);
-        self.metadata_bytes[group] += of.metadata.len().saturating_sub(METADATA_BYTES);
+        let group = self.groups.entry(group.clone()).or_insert_with(|| {
+            let is_used = |it| self.committed.range(Spot::of_group(it)).next().is_some();
+            OfGroup { number: self.group_numbers.take(is_used), count: 0, bytes: 0 }
+        });
+        let number = self.topics.number(topic).unwrap_or_else(|| self.topics.add(topic.into()));
+        let spot = Spot { group: group.number, topic: number, partition };
+        group.bytes += metadata_bytes(&of.metadata);
         if let Some(old) = self.committed.insert(spot, Committed::new(of)) {
-            self.metadata_bytes[group] -= old.metadata().len().saturating_sub(METADATA_BYTES);
+            group.bytes -= metadata_bytes(old.metadata());
         } else {
-            self.groups.hold(spot.group);
+            group.bytes += spot.name_bytes(&self.committed, topic);
+            group.count += 1;
             self.topics.hold(spot.topic);
         }
     }
 
     /// Forgets an offset, if there was one.
-    pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
-        let Some(spot) = self.spot(group, topic, partition) else { return };
-        if let Some(old) = self.committed.remove(&spot) {
-            self.metadata_bytes[spot.group as usize] -=
-                old.metadata().len().saturating_sub(METADATA_BYTES);
-            self.groups.let_go(spot.group);
-            self.topics.let_go(spot.topic);
+    pub(super) fn remove(&mut self, name: &str, topic: &str, partition: i32) {
+        let Some(spot) = self.spot(name, topic, partition) else { return };
+        let Some(old) = self.committed.remove(&spot) else { return };
+        let group = self.groups.get_mut(name).expect("it had an offset");
+        group.bytes -= metadata_bytes(old.metadata()) + spot.name_bytes(&self.committed, topic);
+        group.count -= 1;
+        if group.count == 0 {
+            self.groups.remove(name);
         }
+        self.topics.let_go(spot.topic);
+    }
+
+    fn number(&self, group: &str) -> Option<u32> {
+        self.groups.get(group).map(|it| it.number)
     }
 
     fn spot(&self, group: &str, topic: &str, partition: i32) -> Option<Spot> {
-        let (group, topic) = (self.groups.number(group)?, self.topics.number(topic)?);
+        let (group, topic) = (self.number(group)?, self.topics.number(topic)?);
         Some(Spot { group, topic, partition })
     }
 
@@ -131,7 +168,7 @@ impl OffsetTable {
         &'a self,
         group: &str,
     ) -> impl Fn(&str, i32) -> Option<&'a Committed> + use<'a> {
-        let group = self.groups.number(group);
+        let group = self.number(group);
         move |topic, partition| {
             self.committed.get(&Spot {
                 group: group?,
@@ -141,10 +178,9 @@ impl OffsetTable {
         }
     }
 
-    /// The number of a group's offsets, and the bytes of their metadata beyond [`METADATA_BYTES`] each.
+    /// The number of a group's offsets, and the bytes of their topics' names and of their metadata beyond [`METADATA_BYTES`] each.
     pub fn size_of(&self, group: &str) -> (usize, usize) {
-        let size = |number| (self.groups.holders(number), self.metadata_bytes[number as usize]);
-        self.groups.number(group).map_or((0, 0), size)
+        self.groups.get(group).map_or((0, 0), |it| (it.count as usize, it.bytes))
     }
 
     /// All that a group committed: topic, partition, offset; the partitions of a topic in one run.
@@ -162,12 +198,11 @@ impl OffsetTable {
         group: &str,
         after: Option<(&str, i32)>,
     ) -> impl Iterator<Item = (&'a Rc<str>, i32, &'a Committed)> + use<'a> {
-        let range = self.groups.number(group).map(|group| {
+        let range = self.number(group).map(|group| {
             let after = after.and_then(|(topic, partition)| {
                 Some(Spot { group, topic: self.topics.number(topic)?, partition })
             });
-            let first = Spot { group, topic: 0, partition: i32::MIN };
-            let last = Spot { group, topic: u32::MAX, partition: i32::MAX };
+            let (first, last) = Spot::of_group(group).into_inner();
             let from = after.map_or(Bound::Included(first), Bound::Excluded);
             self.committed.range((from, Bound::Included(last)))
         });
@@ -179,7 +214,7 @@ impl OffsetTable {
 
     /// Whether a group has committed anything.
     pub fn has_group(&self, group: &str) -> bool {
-        self.groups.number(group).is_some()
+        self.number(group).is_some()
     }
 
     /// How many there are.

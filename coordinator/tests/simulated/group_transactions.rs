@@ -1,5 +1,7 @@
 //! Offsets that are committed in transactions, case by case. Expectations are Kafka's.
 
+mod charges;
+
 use std::ops::Bound;
 use std::time::Duration;
 

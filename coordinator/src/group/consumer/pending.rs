@@ -157,10 +157,12 @@ impl<'a> PendingGroup<'a> {
                 continue;
             };
             let before = self.group().patterns.get(&text).cloned();
+            // Only news are charged. And each name costs an ACL check, which is too much for every member that joins.
+            if before.is_some() && !has_news {
+                continue;
+            }
             let topics = match self.inputs.topics.visible() {
                 None => topics,
-                // Each name costs an ACL check, which is too much for every member that joins.
-                Some(_) if before.is_some() && !has_news => continue,
                 Some((visible, image)) => {
                     Arc::new(topics.iter().filter(|name| visible(image, name)).cloned().collect())
                 }

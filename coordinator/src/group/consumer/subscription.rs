@@ -62,12 +62,14 @@ impl ConsumerGroup {
         topics: &dyn Topics,
     ) -> Vec<(usize, usize)> {
         let mut counts = Vec::new();
-        let has_news = life.topics_seen.is_none_or(|(_, looks)| looks != known.looks());
+        let has_news = life.topics_seen != Some((topics.changed(), known.looks()));
         for text in self.pattern_users.keys() {
-            let brought = topics.matching(text);
-            let found = brought.or_else(|| known.searched(text).filter(|_| has_news));
-            let Some(Found { version, topics: Ok(names) }) = found else { continue };
             let before = self.patterns.get(text);
+            if before.is_some() && !has_news {
+                continue;
+            }
+            let found = topics.matching(text).or_else(|| known.searched(text));
+            let Some(Found { version, topics: Ok(names) }) = found else { continue };
             if before.is_some_and(|it| it.version >= version) {
                 continue;
             }

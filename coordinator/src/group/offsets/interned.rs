@@ -1,15 +1,29 @@
 //! Interned names: each is stored once under a number, as long as it is referenced.
+//!
+//! The numbers index no array. One late name would keep all of that alive, and nothing counts such memory.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Names and their numbers. Numbers are used again, in an order that depends on nothing but the
-/// calls.
+/// Hands out numbers in turn, and begins again after the last one.
+#[derive(Clone, Default)]
+pub(super) struct Numbers(u32);
+
+impl Numbers {
+    pub fn take(&mut self, is_used: impl Fn(u32) -> bool) -> u32 {
+        let free = (self.0..=u32::MAX).chain(0..self.0).find(|it| !is_used(*it));
+        let number = free.expect("memory ends before the numbers");
+        self.0 = number.wrapping_add(1);
+        number
+    }
+}
+
+/// Names and their numbers, which depend on nothing but the calls.
 #[derive(Clone, Default)]
 pub struct Names {
     by_name: BTreeMap<Rc<str>, u32>,
-    by_number: Vec<Slot>,
-    free: Vec<u32>,
+    by_number: BTreeMap<u32, Slot>,
+    numbers: Numbers,
 }
 
 #[derive(Clone)]
@@ -27,45 +41,42 @@ impl Names {
 
     /// Gives a number to a name that has none. Its reference count starts at zero.
     pub fn add(&mut self, name: Rc<str>) -> u32 {
-        let slot = Slot { name: name.clone(), holders: 0 };
-        let number = match self.free.pop() {
-            Some(number) => {
-                self.by_number[number as usize] = slot;
-                number
-            }
-            None => {
-                self.by_number.push(slot);
-                u32::try_from(self.by_number.len() - 1).expect("memory ends before the numbers")
-            }
-        };
+        let number = self.numbers.take(|it| self.by_number.contains_key(&it));
+        self.by_number.insert(number, Slot { name: name.clone(), holders: 0 });
         let before = self.by_name.insert(name, number);
         assert!(before.is_none(), "a name has one number");
         number
     }
 
+    fn slot(&mut self, number: u32) -> &mut Slot {
+        self.by_number.get_mut(&number).expect("the number is in use")
+    }
+
     /// Adds a reference.
     pub fn hold(&mut self, number: u32) {
-        self.by_number[number as usize].holders += 1;
+        self.slot(number).holders += 1;
     }
 
     /// Drops a reference. The last one removes the name.
     pub fn let_go(&mut self, number: u32) {
-        let slot = &mut self.by_number[number as usize];
+        let slot = self.slot(number);
         slot.holders -= 1;
         if slot.holders == 0 {
-            let name = std::mem::replace(&mut slot.name, "".into());
-            self.by_name.remove(&name);
-            self.free.push(number);
+            let gone = self.by_number.remove(&number).expect("the number is in use");
+            self.by_name.remove(&gone.name);
         }
-    }
-
-    /// The reference count of a number that is in use.
-    pub fn holders(&self, number: u32) -> usize {
-        self.by_number[number as usize].holders as usize
     }
 
     /// The name of a number that is in use.
     pub fn name(&self, number: u32) -> &Rc<str> {
-        &self.by_number[number as usize].name
+        &self.by_number[&number].name
     }
+}
+
+#[test]
+fn numbers_wrap_around_those_in_use() {
+    let mut names = Names::default();
+    assert_eq!(names.add("a".into()), 0);
+    names.numbers = Numbers(u32::MAX);
+    assert_eq!(["b", "c"].map(|name| names.add(name.into())), [u32::MAX, 1]);
 }

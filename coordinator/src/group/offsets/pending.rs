@@ -8,6 +8,17 @@ use std::ops::Bound;
 use engine::ids::{Offset, ProducerId};
 
 use crate::group::records::{OffsetKey, OffsetValue};
+use crate::machine::LISTED_WEIGHT;
+
+/// The memory of one offset. The group's name counts for each, because a commit looks it up for each.
+pub(in crate::group) fn offset_bytes(group: &str, topic: &str, metadata_bytes: usize) -> usize {
+    (2 << 10) + group.len() + 2 * topic.len() + metadata_bytes
+}
+
+/// The memory of each producer with offsets of a group: four trees, and the name of a group that may be new.
+pub(in crate::group) fn producer_bytes(group: &str) -> usize {
+    (2 << 10) + (1 + LISTED_WEIGHT) * group.len()
+}
 
 /// Pending offsets by group, because requests name groups, and an index by producer.
 #[derive(Clone, Default)]
@@ -104,19 +115,14 @@ impl Pending {
         }
     }
 
-    /// Each group `from` a name on, the number of its offsets, and the bytes of their metadata and of its name. The name
-    /// counts for each offset, because a commit looks it up for each.
-    pub fn sizes<'a>(
-        &'a self,
-        from: Bound<&'a str>,
-    ) -> impl Iterator<Item = (&'a str, usize, usize)> {
+    /// Each group `from` a name on, and the estimated memory of its offsets in bytes.
+    pub fn sizes<'a>(&'a self, from: Bound<&'a str>) -> impl Iterator<Item = (&'a str, usize)> {
         self.groups.range::<str, _>((from, Bound::Unbounded)).map(|(name, it)| {
-            let holders = it.topics.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
-            let each = holders.map(|(_, value)| name.len() + value.metadata.len());
-            let own = name.len() * (it.producers.len() + crate::machine::LISTED_WEIGHT);
-            let (count, bytes) =
-                each.fold((0, own), |(count, bytes), len| (count + 1, bytes + len));
-            (&**name, count, bytes)
+            let each = it.topics.iter().flat_map(|(topic, all)| {
+                let holders = all.values().flat_map(BTreeMap::values);
+                holders.map(|(_, value)| offset_bytes(name, topic, value.metadata.len()))
+            });
+            (&**name, it.producers.len() * producer_bytes(name) + each.sum::<usize>())
         })
     }
 

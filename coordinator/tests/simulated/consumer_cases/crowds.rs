@@ -691,3 +691,29 @@ fn the_names_that_expressions_match_count_with_their_length() {
     let (counted, real) = (bytes(&f), crate::heap::freed_by(f.g.hard));
     assert!(real <= counted, "{real} bytes count for {counted}");
 }
+
+#[test]
+fn matches_that_had_no_room_are_charged_when_they_get_some() {
+    for topics_change in [false, true] {
+        let mut f = Fixture::new();
+        let epoch = f.beat(matching("a", "x.*")).unwrap().epoch;
+        (0..200).for_each(|number| f.topics.set(&format!("x{number:0248}"), 1));
+        f.g.now(Request::Matches(std::sync::Arc::new(
+            [("x.*".into(), f.topics.find("x.*"))].into(),
+        )));
+        let usual = std::mem::replace(&mut f.g.config.consumer.records_bytes_max, 10_000);
+        assert_eq!(f.beat(living("a", epoch)).unwrap().epoch, epoch, "there is no room");
+        f.g.config.consumer.records_bytes_max = usual;
+        if topics_change {
+            f.topics.set("other", 1);
+        }
+        let (beat, topics) = (joining("b"), f.topics.view());
+        let request = Request::ConsumerHeartbeat(
+            ConsumerHeartbeat { group: "g".into(), beat, topics }.into(),
+        );
+        let allowed = bytes(&f) + Groups::growth(&f.g.hard, &f.g.soft, &request);
+        f.g.now(request);
+        assert!(bytes(&f) <= allowed, "{} bytes for {allowed}", bytes(&f));
+        assert_eq!(group(&f, "g").patterns().names, if topics_change { 200 } else { 0 });
+    }
+}
