@@ -174,6 +174,11 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         self.0.driver.with_soft(|soft| look(&self.0.hard.borrow(), soft))
     }
 
+    /// Changes the soft state in a way that needs no record, no reply and no timer.
+    pub fn change_soft(&self, change: impl FnOnce(&mut M::Soft)) {
+        self.0.driver.change_soft(change);
+    }
+
     /// Sends a request to the machine. Its records are `part` of a transaction, if that is given.
     async fn ask(
         &self,

@@ -4,7 +4,7 @@
 //! * [`calls`] bring work to the shard that owns the partition, over the [`mesh`].
 //! * [`queues`], [`shares`] and `producers` keep one client from taking all of the work or of a limit.
 //! * [`roles`] applies the metadata image to partitions, and sends their ISR changes to the controller.
-//! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction.
+//! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
 //! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one.
 
 use coordinator::cluster::Topic;
@@ -23,6 +23,7 @@ pub mod log_dirs;
 pub mod maintenance;
 pub mod mesh;
 pub mod moves;
+pub mod opening;
 pub mod partitions;
 pub mod peers;
 pub(crate) mod producers;

@@ -91,8 +91,9 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     }
 }
 
-/// Notifies the machines of created and deleted topics.
+/// Notifies the machines of a new image, and of its created and deleted topics.
 pub fn on_image<E: NetEnv>(shard: &Shard<E>, delta: &Delta) {
+    shard.groups().on_topics(shard);
     // A change of ACLs may show or hide topics, too.
     if !delta.created.is_empty() || shard.options().broker.security.authorizer {
         patterns::look_soon(shard);

@@ -239,6 +239,12 @@ fn alter_topic(
     if check_lags(&before).is_ok() {
         check_lags(&after)?;
     }
+    let only_compacts =
+        |all: &Overrides| all.get("cleanup.policy").is_some_and(|it| it.trim() == "compact");
+    if super::is_internal(&change.name) && only_compacts(&before) && !only_compacts(&after) {
+        let message = "An internal topic needs cleanup.policy=compact, or it loses offsets and transactions, or fills the disk.";
+        return Err(Refusal::new(Why::ConfigInvalid, message));
+    }
     let topic = topic.ok_or_else(unknown_topic)?.id;
     bytes.take("", &before, &after)?;
     share.take([(Part::TopicSettings(topic), of_settings("", &after))])?;

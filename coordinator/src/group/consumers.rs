@@ -89,6 +89,14 @@ impl Soft {
         }
     }
 
+    /// Lets go of older topics. Otherwise each idle machine keeps another version of all metadata.
+    /// The first view has to come with a request, because it sets timers.
+    pub fn on_topics(&mut self, view: &View) {
+        if (UNKNOWN + 1..view.version()).contains(&self.topics.version()) {
+            self.topics.see(view.clone());
+        }
+    }
+
     /// Applies their own settings to groups that were loaded before those settings were known.
     fn take_up_times(&mut self, seen: Observed<'_, Groups>) {
         for (name, mut life) in std::mem::take(&mut self.consumers) {

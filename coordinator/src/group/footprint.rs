@@ -201,14 +201,17 @@ fn conversion(live: &Live, topics: &dyn Topics) -> usize {
     // All protocols count, whichever is chosen.
     let offered = || live.members().values().flat_map(Member::protocols);
     // A group with more metadata is not converted, and reading it would cost much.
-    if offered().map(|it| it.metadata.len()).sum::<usize>() > RECORDS_BYTES_MAX {
+    let metadata: usize = offered().map(|it| it.metadata.len()).sum();
+    if metadata > RECORDS_BYTES_MAX {
         return 0;
     }
     let wanted = offered().filter_map(|it| read_topics(&it.metadata).ok());
-    let known =
-        wanted.flat_map(|all| all.map_while(Result::ok)).filter_map(|it| topics.by_name(it));
+    let wanted = Vec::from_iter(wanted.flat_map(|all| all.map_while(Result::ok)));
+    let known = wanted.iter().filter_map(|it| topics.by_name(it));
     let subscribed: usize = BTreeMap::from_iter(known).into_values().map(|it| it as usize).sum();
-    (entries(|it| it.assignment.len()) + subscribed) * ASSIGNED_BYTES
+    // All other metadata may be partitions that a member claims to own. They need not exist.
+    let claimed = (metadata - wanted.iter().map(|it| it.len()).sum::<usize>()) / 4;
+    (entries(|it| it.assignment.len()) + subscribed + claimed) * ASSIGNED_BYTES
         + entries(Member::bytes) * NAME_BYTES
         + live.members().keys().map(|id| id.len()).sum::<usize>()
 }

@@ -174,6 +174,10 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         look(&self.state.borrow().soft)
     }
 
+    pub fn change_soft(&self, change: impl FnOnce(&mut M::Soft)) {
+        change(&mut self.state.borrow_mut().soft);
+    }
+
     pub fn is_beginning(&self) -> bool {
         M::is_beginning(&self.state.borrow().soft)
     }

@@ -2,6 +2,7 @@
 //! them (KIP-554).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use coordinator::cluster::Cluster;
 use coordinator::cluster::access::{Credential, Credentials, Hidden, Mechanism};
@@ -24,11 +25,11 @@ use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 /// The users and delegation tokens of an image, for logins.
 ///
 /// A token is valid only under the `delegation.token.secret.key` that issued it, as in Kafka.
-pub struct Stored<'i>(pub &'i Image, pub &'i security::Settings);
+pub struct Stored<'i>(pub &'i dyn Fn() -> Arc<Image>, pub &'i security::Settings);
 
 impl sasl::Credentials for Stored<'_> {
     fn user(&self, name: &str, hash: scram::Hash) -> Option<scram::Credential> {
-        for_login(self.0.cluster().access().users.get(name)?, hash)
+        for_login(self.0().cluster().access().users.get(name)?, hash)
     }
 
     fn token(&self, id: &str, hash: scram::Hash) -> Option<(scram::Credential, String, i64)> {
@@ -36,8 +37,8 @@ impl sasl::Credentials for Stored<'_> {
             self.1.token_secret.as_ref()?,
             id,
         ));
-        let token = self
-            .0
+        let image = self.0();
+        let token = image
             .cluster()
             .access()
             .tokens

@@ -31,7 +31,10 @@ use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 /// Without documentation, 20,000 topics fit.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 
-/// Requests for more resources than this are handled one at a time.
+/// So many repeated resources fill a response, even if it shows none of their settings. Each costs a look at all.
+const REPEATS_MAX: usize = 1_024;
+
+/// Requests for more resources than this wait for [`Shard::describing`].
 const RESOURCES_BESIDE_MAX: usize = 50;
 
 /// A place that a value comes from, or could come from.
@@ -254,24 +257,27 @@ pub async fn describe_configs<E: NetEnv>(
         true => Some(shard.describing(context.tenant()).await),
         false => None,
     };
-    let mut left = ANSWER_BYTES_MAX;
+    let (mut left, mut seen) = (Some(ANSWER_BYTES_MAX), BTreeSet::new());
+    let too_large = || {
+        let message = "The response would be too large; ask for fewer resources at once.";
+        (ErrorCode::InvalidRequest, message.to_owned())
+    };
     let mut results = Vec::with_capacity(request.resources.len());
     for resource in request.resources.iter() {
         let (kind, name) = (resource.resource_type, resource.resource_name);
         let allowed = authorize(context, Operation::DescribeConfigs, kind, name);
-        let found = allowed.and_then(|()| find(shard, &resource)).and_then(|found| {
+        let found = allowed.and_then(|()| {
+            let room = left.ok_or_else(too_large)?;
+            let found = find(shard, &resource)?;
             let wanted = wanted(&resource);
             let entries: Vec<Entry<'_>> = found
                 .into_iter()
                 .filter(|told| wanted.as_ref().is_none_or(|wanted| wanted.contains(told.name)))
                 .map(|told| entry(told, &request))
                 .collect();
-            let bytes = entries.iter().map(bytes_of).sum();
-            left = left.checked_sub(bytes).ok_or((
-                ErrorCode::InvalidRequest,
-                "The response would be too large; ask for fewer resources at once.".to_owned(),
-            ))?;
-            Ok(entries)
+            let least = if seen.insert((kind, name)) { 0 } else { ANSWER_BYTES_MAX / REPEATS_MAX };
+            left = room.checked_sub(least.max(entries.iter().map(bytes_of).sum()));
+            left.map(|_| entries).ok_or_else(too_large)
         });
         let of = ResponseResource {
             // Kafka has no null here.

@@ -12,6 +12,7 @@ use super::admin;
 use super::context::RequestContext;
 use super::metadata::Placed;
 use crate::broker::errors;
+use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::describe_topic_partitions::{
@@ -36,6 +37,11 @@ pub async fn describe_topic_partitions<E: NetEnv>(
     if cursor.is_some_and(astray) {
         return Ok(context.encode(&refused(&request)));
     }
+    // The topics that a client may not see make the way to a full page long.
+    let _place = match all {
+        true => Some(shard.0.queues.enter(context.tenant(), Work::Describe).await),
+        false => None,
+    };
     let image = shard.image();
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let left = limit.min(shard.options().broker.describe_partitions_max).max(1);

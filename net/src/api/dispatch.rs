@@ -1,5 +1,7 @@
 //! The handler of each API except Produce, Fetch and the SASL exchange.
 
+use engine::wait::Watch;
+
 use super::context::RequestContext;
 use super::{
     acls, alter_configs, api_versions, client_quotas, cluster, consumer_groups, create_topics,
@@ -11,11 +13,12 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, Reader};
 
-/// Handles a request. Bytes behind the body are ignored, as in Kafka.
+/// Handles a request. Bytes behind the body are ignored, as in Kafka. `left` rises when the client hangs up.
 pub async fn dispatch<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     body: Reader<'_>,
+    left: &Watch,
 ) -> Result<Encoded, DecodeError> {
     match context.api.key {
         2 => offsets::list_offsets(shard, context, body).await,
@@ -32,7 +35,7 @@ pub async fn dispatch<E: NetEnv>(
         18 => api_versions::api_versions(shard, context, body),
         19 => create_topics::create_topics(shard, context, body).await,
         20 => topics::delete_topics(shard, context, body).await,
-        21 => offsets::delete_records(shard, context, body).await,
+        21 => offsets::delete_records(shard, context, body, left).await,
         22 => producers::init_producer_id(shard, context, body).await,
         24 => transactions::add_partitions(shard, context, body).await,
         25 => transactions::add_offsets(shard, context, body).await,

@@ -345,6 +345,7 @@ impl Fetch {
             find(&image, shard, key, want, self.isolation)
         };
         let wanted: Vec<_> = plan.wants.iter().enumerate().map(find).collect();
+        drop(image);
         let specs: Vec<_> = wanted.iter().flatten().copied().collect();
         // The owners read at the same time, and the memory was reserved only once.
         let (tenant, share) = (self.tenant, bytes_max / owners(shard, &specs));

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::Topic;
@@ -12,7 +13,7 @@ use coordinator::group::request::{
     Request,
 };
 use coordinator::image::Image;
-use engine::ids::{LeaderEpoch, PartitionIndex, TopicId};
+use engine::ids::{LeaderEpoch, TopicId};
 
 use super::context::RequestContext;
 use super::describe_groups::ANSWER_BYTES_MAX;
@@ -64,22 +65,33 @@ impl<'a> Named<'a> {
         context: RequestContext<'_>,
         image: &'a Image,
         by_id: bool,
-    ) -> Result<&'a Topic, ErrorCode> {
+    ) -> Result<Known, ErrorCode> {
         let name = self.authorized(context, Operation::Read, image, by_id)?;
-        image.topic(name).map(|topic| &**topic).ok_or(ErrorCode::UnknownTopicOrPartition)
+        image.topic(name).map(|topic| Known::of(topic)).ok_or(ErrorCode::UnknownTopicOrPartition)
+    }
+}
+
+/// All that a request keeps of a topic while it waits: see [`Shard::image`].
+pub(super) struct Known {
+    pub(super) name: Arc<str>,
+    pub(super) id: TopicId,
+    partitions: i32,
+}
+
+impl Known {
+    pub(super) fn of(topic: &Topic) -> Known {
+        Known { name: topic.name.clone(), id: topic.id, partitions: topic.partitions.len() as i32 }
     }
 }
 
 /// Refuses a partition that the topic does not have. Tools ask for the end of every partition with
 /// a committed offset, and would wait for this one forever.
 pub(super) fn check_partition(
-    topic: Result<&Topic, ErrorCode>,
+    topic: &Result<Known, ErrorCode>,
     index: i32,
 ) -> Result<(), ErrorCode> {
-    match topic?.partition(PartitionIndex(index)) {
-        Some(_) => Ok(()),
-        None => Err(ErrorCode::UnknownTopicOrPartition),
-    }
+    let count = topic.as_ref().map_err(|code| *code)?.partitions;
+    (0..count).contains(&index).then_some(()).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// The outcome of each partition that was passed to the group, in that order.
@@ -109,11 +121,11 @@ pub async fn commit<E: NetEnv>(
     let by_id = context.version >= BY_ID;
     let allowed = context.authorize(Operation::Read, Resource::Group(request.group_id));
     let named = request.topics.iter().map(|of| Named { name: of.name, id: of.topic_id });
-    let known: Vec<Result<&Topic, ErrorCode>> =
+    let known: Vec<_> =
         named.map(|topic| allowed.and_then(|()| topic.readable(context, &image, by_id))).collect();
     let topics = request.topics.iter().zip(&known).filter_map(|(topic, known)| {
         let there = topic.partitions.iter();
-        let there = there.filter(|one| check_partition(*known, one.partition_index).is_ok());
+        let there = there.filter(|one| check_partition(known, one.partition_index).is_ok());
         let each = there.map(|one| OffsetOf {
             partition: one.partition_index,
             offset: one.committed_offset,
@@ -122,7 +134,8 @@ pub async fn commit<E: NetEnv>(
             metadata: one.committed_metadata.map(str::to_owned),
         });
         let each: Vec<_> = each.collect();
-        (!each.is_empty()).then(|| (known.expect("it has partitions").name.to_string(), each))
+        (!each.is_empty())
+            .then(|| (known.as_ref().expect("it has partitions").name.to_string(), each))
     });
     let retention = u64::try_from(request.retention_time_ms).ok().map(Duration::from_millis);
     let commit = CommitOffsets {
@@ -134,7 +147,7 @@ pub async fn commit<E: NetEnv>(
         transactional: false,
         retention,
         topics: topics.collect(),
-        view: View::new(image.clone()),
+        view: View::new(image),
     };
     let answered = match commit.topics.is_empty() {
         true => Ok(Vec::new()),
@@ -153,7 +166,7 @@ pub async fn commit<E: NetEnv>(
     let mut answered = answered.map(codes);
     let topics = request.topics.iter().zip(&known).map(|(topic, known)| {
         let partitions = topic.partitions.iter().map(|one| {
-            let error_code = match (check_partition(*known, one.partition_index), &mut answered) {
+            let error_code = match (check_partition(known, one.partition_index), &mut answered) {
                 (Err(code), _) => code,
                 (_, Err(code)) => *code,
                 (_, Ok(codes)) => codes.next().expect("one for each"),
@@ -464,7 +477,8 @@ pub async fn delete<E: NetEnv>(
     }
     let find = |name| Named { name, id: TopicId::ZERO }.readable(context, &image, false);
     let known = Vec::from_iter(request.topics.iter().map(|topic| find(topic.name)));
-    let topics = request.topics.iter().zip(&known).map(|(topic, &known)| {
+    drop(image);
+    let topics = request.topics.iter().zip(&known).map(|(topic, known)| {
         let each = topic.partitions.iter().map(|one| one.partition_index);
         (topic.name.to_owned(), each.filter(|at| check_partition(known, *at).is_ok()).collect())
     });
@@ -479,7 +493,7 @@ pub async fn delete<E: NetEnv>(
     {
         Ok(Reply::OffsetsDeleted(Ok(outcomes))) => {
             let mut codes = codes(outcomes);
-            let topics = request.topics.iter().zip(&known).map(|(topic, &known)| {
+            let topics = request.topics.iter().zip(&known).map(|(topic, known)| {
                 let each = topic.partitions.iter().map(|one| {
                     let partition_index = one.partition_index;
                     let error_code = match check_partition(known, partition_index) {

@@ -173,6 +173,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
             }
         }
     }
+    drop(image);
     for ((name, index), answer) in of.into_iter().zip(shard.ask(asks).await) {
         let QueryResult::Moving(answer) = answer else {
             unreachable!("what is told is of its question's kind")

@@ -28,7 +28,7 @@ use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// How long the handler waits for topics to be created before it reports them as missing.
 const CREATION_WAIT_MS: i32 = 5_000;
-/// Responses with more partitions than this are built one at a time.
+/// Responses with more partitions than this wait for [`Shard::describing`].
 const PARTITIONS_BESIDE_MAX: usize = 200;
 
 /// The topics that a client asks about, without duplicates.
@@ -70,7 +70,8 @@ pub async fn metadata<E: NetEnv>(
     {
         failures = create_missing(shard, context, names).await;
     }
-    let _turn = match wanted.partitions(&shard.image()) > PARTITIONS_BESIDE_MAX {
+    let is_long = wanted.partitions(&shard.image()) > PARTITIONS_BESIDE_MAX;
+    let _turn = match is_long {
         true => Some(shard.describing(context.tenant()).await),
         false => None,
     };
@@ -158,7 +159,6 @@ async fn create_missing<'a, E: NetEnv>(
     context: RequestContext<'_>,
     names: &[&'a str],
 ) -> Refused<'a> {
-    let image = shard.image();
     // Internal topics are created by the coordinators that write them.
     let creatable = |name: &str| !admin::is_internal(name) && check_topic_name(name).is_ok();
     let partitions = shard.options().broker.topics.num_partitions;
@@ -168,7 +168,9 @@ async fn create_missing<'a, E: NetEnv>(
             // The others stay unknown, and the client asks again.
             break;
         }
-        if image.topic(name).is_some() || !context.may(Operation::Describe, Resource::Topic(name)) {
+        if shard.image().topic(name).is_some()
+            || !context.may(Operation::Describe, Resource::Topic(name))
+        {
             continue;
         }
         if let Err(code) = context.authorize_topic_or_cluster(Operation::Create, name) {

@@ -13,6 +13,7 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::image::Image;
 use engine::ids::{LeaderEpoch, Offset, TopicId};
 use engine::time::Timestamp;
+use engine::wait::Watch;
 
 use super::admin;
 use super::context::RequestContext;
@@ -213,11 +214,12 @@ pub async fn offset_for_leader_epoch<E: NetEnv>(
 }
 
 /// Answers DeleteRecords (Kafka's `ReplicaManager.deleteRecords`). The client's timeout is for
-/// the followers.
+/// the followers, and ends when it has `left`.
 pub async fn delete_records<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
+    left: &Watch,
 ) -> Result<Encoded, DecodeError> {
     let request = DeleteRecordsRequest::decode(&mut body, context.version)?;
     let image = shard.image();
@@ -260,7 +262,8 @@ pub async fn delete_records<E: NetEnv>(
             });
         }
     }
-    let mut told = delete_everywhere(shard, asks, request.timeout_ms).await.into_iter();
+    drop(image);
+    let mut told = delete_everywhere(shard, asks, request.timeout_ms, left).await.into_iter();
     let mut answers = answers.into_iter();
     let mut answer = || match answers.next().expect("one for each partition") {
         Some(error_code) => Err(error_code),
@@ -284,6 +287,7 @@ async fn delete_everywhere<E: NetEnv>(
     shard: &Shard<E>,
     asks: Vec<Query>,
     timeout_ms: i32,
+    left: &Watch,
 ) -> Vec<Result<Offset, ErrorCode>> {
     /// Longest pause between two looks at the followers.
     const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -299,7 +303,8 @@ async fn delete_everywhere<E: NetEnv>(
     let mut pause = Duration::from_millis(1);
     loop {
         let asks = open.iter().map(|at| Query::LowWatermark(ids[*at])).collect();
-        let (mut told, is_late) = (shard.ask(asks).await.into_iter(), env.now() >= until);
+        let mut told = shard.ask(asks).await.into_iter();
+        let is_late = env.now() >= until || left.value() > 0;
         open.retain(|&at| {
             let Some(QueryResult::LowWatermark(low)) = told.next() else {
                 unreachable!("what is told is of its question's kind")

@@ -29,6 +29,7 @@ use replication::{Acks, Ticket};
 
 use super::admin;
 use super::context::RequestContext;
+use super::group_offsets::Known;
 use super::leaders::Leaders;
 use super::producer_owners::check_taken_over;
 use super::refusals::Refusals;
@@ -133,7 +134,7 @@ async fn authorize_producers<E: NetEnv>(
                 continue;
             }
             let name = request.transactional_id.filter(|_| header.attributes().is_transactional());
-            let found = topic_of(&shard.image(), topic.name, topic.topic_id).cloned();
+            let found = topic_of(&shard.image(), topic.name, topic.topic_id).map(Known::of);
             let checked = match (name, taken_over, found) {
                 (None, ..) => context.authorize(Operation::ClusterAction, Resource::Cluster),
                 (_, Some((id, checked)), _) if id == by.id => checked,

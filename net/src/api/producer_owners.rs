@@ -17,12 +17,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use coordinator::cluster::Topic;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::transaction::request::Producer;
 use engine::ids::ProducerId;
 
 use super::context::RequestContext;
+use super::group_offsets::Known;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
@@ -93,7 +93,7 @@ pub(super) async fn check_taken_over<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     (transactional_id, producer): (&str, Producer),
-    topic: &Topic,
+    topic: &Known,
 ) -> Result<(), ErrorCode> {
     let (confirmed, key) = (shard.state::<Confirmed>(), (context.tenant(), producer.id));
     if !confirmed.0.borrow().contains(&key) {

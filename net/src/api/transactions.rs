@@ -89,13 +89,12 @@ pub async fn add_partitions<E: NetEnv>(
     if transactions.iter().map(count).sum::<usize>() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
-    let image = shard.image();
     let mut results = Vec::with_capacity(transactions.len());
     for transaction in transactions.iter() {
-        let added = add(shard, context, &image, &transaction).await;
+        let added = add(shard, context, &transaction).await;
         results.push(AddPartitionsToTxnResult {
             transactional_id: Cow::Borrowed(transaction.transactional_id),
-            topic_results: topic_results(context, &image, &transaction.topics, &added),
+            topic_results: topic_results(context, &shard.image(), &transaction.topics, &added),
         });
     }
     let response = match batched {
@@ -152,7 +151,6 @@ pub(super) fn authorize_offsets(
 async fn add<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
-    image: &Image,
     transaction: &AddPartitionsToTxnTransaction<'_>,
 ) -> Added {
     let (version, id) = (context.version, Resource::TransactionalId(transaction.transactional_id));
@@ -162,6 +160,7 @@ async fn add<E: NetEnv>(
         return Added::Refused(code);
     }
     let known = |topic: AddPartitionsToTxnTopic<'_>| {
+        let image = &shard.image();
         authorize_topic(context, topic.name).is_ok()
             && is_same_topic(image, topic.name, topic.topic_id)
             && topic.partitions.iter().all(|index| exists(image, topic.name, index))

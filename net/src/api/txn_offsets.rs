@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use coordinator::cluster::Topic;
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{CommitOffsets, OffsetOf, Reply};
 use engine::ids::LeaderEpoch;
@@ -47,11 +46,11 @@ pub async fn commit<E: NetEnv>(
     let by_id = context.version >= BY_ID;
     let allowed = authorize_offsets(context, request.transactional_id, request.group_id);
     let named = request.topics.iter().map(|of| Named { name: of.name, id: of.topic_id });
-    let known: Vec<Result<&Topic, ErrorCode>> =
+    let known: Vec<_> =
         named.map(|topic| allowed.and_then(|()| topic.readable(context, &image, by_id))).collect();
     let topics = request.topics.iter().zip(&known).filter_map(|(topic, known)| {
         let there = topic.partitions.iter();
-        let there = there.filter(|one| check_partition(*known, one.partition_index).is_ok());
+        let there = there.filter(|one| check_partition(known, one.partition_index).is_ok());
         let each = there.map(|one| OffsetOf {
             partition: one.partition_index,
             offset: one.committed_offset,
@@ -60,7 +59,8 @@ pub async fn commit<E: NetEnv>(
             metadata: one.committed_metadata.map(str::to_owned),
         });
         let each: Vec<_> = each.collect();
-        (!each.is_empty()).then(|| (known.expect("it has partitions").name.to_string(), each))
+        (!each.is_empty())
+            .then(|| (known.as_ref().expect("it has partitions").name.to_string(), each))
     });
     let commit = CommitOffsets {
         group: request.group_id.to_owned(),
@@ -71,7 +71,7 @@ pub async fn commit<E: NetEnv>(
         is_old: false,
         retention: None,
         topics: topics.collect(),
-        view: View::new(image.clone()),
+        view: View::new(image),
         transactional: true,
     };
     let by = InTransaction {
@@ -101,7 +101,7 @@ pub async fn commit<E: NetEnv>(
     let mut answered = answered.map(|all| codes(all).map(|code| code_for(code, version)));
     let topics = request.topics.iter().zip(&known).map(|(topic, known)| {
         let partitions = topic.partitions.iter().map(|one| {
-            let error_code = match (check_partition(*known, one.partition_index), &mut answered) {
+            let error_code = match (check_partition(known, one.partition_index), &mut answered) {
                 (Err(code), _) => code,
                 (_, Err(code)) => *code,
                 (_, Ok(codes)) => codes.next().expect("one for each"),

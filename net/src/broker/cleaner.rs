@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coordinator::cluster::usage::{Owner, Part};
 use coordinator::controller::is_internal;
 use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
@@ -19,6 +18,7 @@ use engine::time::Instant;
 use futures_lite::future;
 
 use crate::broker::shard::Shard;
+use crate::broker::shares::Account;
 use crate::env::NetEnv;
 
 /// The least time between two searches for a log to compact.
@@ -54,14 +54,6 @@ enum Lane {
 
 /// The time of each account in one pass.
 const SHARE: Duration = Duration::from_millis(250);
-
-/// The payer of a topic's rounds.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Account {
-    Client(Owner),
-    /// The topics of an operator have no owner.
-    Topic(TopicId),
-}
 
 /// The time that each account has used in advance (deficit round robin: Shreedhar and Varghese, 1995).
 #[derive(Default)]
@@ -185,8 +177,7 @@ async fn compact<E: NetEnv>(
             if lane_of(id.topic) != lane || paused.contains_key(&id) {
                 continue;
             }
-            let owner = shard.image().cluster().usage().owner(&Part::Topic(id.topic));
-            let account = owner.map_or(Account::Topic(id.topic), Account::Client);
+            let account = Account::of(&shard.image(), id.topic);
             if !debts.has_time(account) {
                 more = true;
                 continue;
@@ -258,6 +249,7 @@ async fn compact<E: NetEnv>(
 
 #[test]
 fn accounts_get_the_same_time_whatever_their_rounds_take() {
+    use coordinator::cluster::usage::Owner;
     let (mut debts, mut used) = (Debts::default(), [Duration::ZERO; 2]);
     for _ in 0..100 {
         for (number, took) in [(0, 10 * SHARE), (1, SHARE / 10)] {

@@ -1,4 +1,4 @@
-//! The rounds that a shard makes over its partitions: opening, checkpoints, retention, and the
+//! The rounds that a shard makes over its partitions: checkpoints, retention, and the
 //! removal of deleted topics.
 
 use std::io;
@@ -7,65 +7,20 @@ use std::time::Duration;
 
 use coordinator::controller::Request;
 use engine::env::Queue;
-use engine::ids::{TopicId, TopicPartition};
+use engine::ids::TopicId;
 use engine::log::ReadError;
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
 
 use crate::broker::cleaner;
-use crate::broker::concurrency::bounded;
 use crate::broker::files::remove_files;
 use crate::broker::log_dirs::topic_dir;
+use crate::broker::opening;
 use crate::broker::producers;
 use crate::broker::shard::Shard;
 use crate::broker::strays;
 use crate::env::NetEnv;
-
-/// Partitions that a shard opens concurrently at start-up. They wait for the device, and their
-/// syncs share commits of the file system's journal.
-const OPENING_MAX: usize = 32;
-/// Delay before reopening a partition that found its device full.
-const OPEN_AGAIN: Duration = Duration::from_secs(1);
-
-/// Opens the shard's partitions in the background. A request for an unopened partition opens it at
-/// once. New topics follow as the image changes.
-pub async fn open_own<E: NetEnv>(shard: Shard<E>) {
-    let unopened = &shard.0.unopened;
-    loop {
-        let seen = shard.0.metadata.image_offset.value();
-        let found: Vec<_> = unopened.borrow().iter().copied().collect();
-        let (opening, ids) = (shard.clone(), found.clone());
-        let each = ids.into_iter().map(move |id| open_one(opening.clone(), id));
-        bounded(shard.env(), Queue::Background, OPENING_MAX, each).await;
-        let again = found.iter().any(|id| unopened.borrow().contains(id));
-        if !again && seen > 0 {
-            shard.0.stores.on_all_opened();
-        }
-        let changed = shard.0.metadata.image_offset.reach(seen + 1);
-        let stopping = shard.0.phase.stopping.reach(1);
-        let later = async {
-            match again {
-                true => shard.env().sleep_until(shard.env().now().after(OPEN_AGAIN)).await,
-                false => std::future::pending().await,
-            }
-            Ok(())
-        };
-        let _ = future::or(future::or(changed, stopping), later).await;
-        if shard.0.phase.stopping.value() > 0 {
-            return;
-        }
-    }
-}
-
-/// Opens one partition. A failure is logged where it occurs, and returned to later requests.
-async fn open_one<E: NetEnv>(shard: Shard<E>, id: TopicPartition) {
-    let _ = shard.0.partitions.get(&shard, id).await;
-    // Not if it found the device full.
-    if shard.0.partitions.is_settled(id) {
-        shard.0.unopened.borrow_mut().remove(&id);
-    }
-}
 
 /// The least time between two rounds of chores.
 const CHORES_EVERY_MIN: Duration = Duration::from_millis(10);
@@ -112,7 +67,7 @@ async fn look_after<E: NetEnv>(
 /// Begins the rounds that every log needs.
 pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     let (env, options) = (shard.env(), shard.options());
-    env.spawn(Queue::Background, open_own(shard.clone()));
+    env.spawn(Queue::Background, opening::open_own(shard.clone()));
     let maintain =
         look_after(shard.clone(), options.maintain_every, Watch::default(), async |log| {
             log.maintain().await

@@ -214,8 +214,7 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     async fn open(&self, shard: &Shard<E>, id: TopicPartition) -> Result<(), Unavailable> {
-        let image = shard.image();
-        let topic = image.topic_by_id(id.topic).ok_or(Unavailable::Unknown)?.clone();
+        let topic = shard.image().topic_by_id(id.topic).ok_or(Unavailable::Unknown)?.clone();
         let partition = topic.partition(id.partition).ok_or(Unavailable::Unknown)?.clone();
         let me = shard.options().me;
         if !partition.replicas.contains(&me) {
@@ -230,11 +229,12 @@ impl<E: NetEnv> Partitions<E> {
             self.renew_soon(shard, id);
             return Ok(());
         }
+        let (config, name) = (Rc::new(shard.log_config(&topic)), topic.name.clone());
+        drop(topic);
         let deleted = self.deleted.borrow().last().copied();
         if let Some(deleted) = deleted.filter(|_| self.deleted.borrow().len() > DELETED_MAX) {
             self.purge_one(shard, deleted).await;
         }
-        let config = Rc::new(shard.log_config(&topic));
         let (dir, shared) = shard.0.stores.of(id);
         let env = shard.env();
         let is_stale = self.stale.has(id)
@@ -250,7 +250,7 @@ impl<E: NetEnv> Partitions<E> {
         let is_damaged = matches!(&found, Err(OpenError::Damaged { .. } | OpenError::Gap { .. }));
         let opened: Result<_, Arc<str>> = match found {
             Err(OpenError::Device(error)) if is_short(&error) => {
-                tracing::warn!(topic = %topic.name, partition = %id.partition, %error,
+                tracing::warn!(topic = %name, partition = %id.partition, %error,
                     "a partition could not be opened yet");
                 let why: Arc<str> = error.to_string().into();
                 opening.end(Place::Short(why.clone()));
@@ -258,7 +258,7 @@ impl<E: NetEnv> Partitions<E> {
             }
             Ok((log, recovered)) => {
                 if recovered.batches > 0 || recovered.cut.is_some() {
-                    tracing::info!(topic = %topic.name, partition = %id.partition,
+                    tracing::info!(topic = %name, partition = %id.partition,
                         end = %log.end(), scanned = recovered.scanned_bytes,
                         cut = ?recovered.cut, "recovered");
                 }
@@ -270,7 +270,7 @@ impl<E: NetEnv> Partitions<E> {
                 Ok(Partition::open(env, log, me, replication, &shard.0.notices))
             }
             Err(error) => {
-                tracing::error!(topic = %topic.name, partition = %id.partition, %error,
+                tracing::error!(topic = %name, partition = %id.partition, %error,
                     "the partition is offline");
                 // A read failure counts like a write failure: this broker's leaderships must go to
                 // other brokers.

@@ -36,6 +36,7 @@ use crate::broker::calls::{self, ShardEnds, ShardMesh};
 use crate::broker::fetch_session::Sessions;
 use crate::broker::log_dirs::{LogDir, LogDirs, Stores};
 use crate::broker::moves::Moves;
+use crate::broker::opening::Unopened;
 use crate::broker::partitions::Partitions;
 use crate::broker::peers::Peers;
 use crate::broker::producers::ProducerShares;
@@ -43,7 +44,7 @@ use crate::broker::query::{self, Query, QueryResult};
 use crate::broker::queues::{Place, Queues, Work};
 use crate::broker::read::Oversized;
 use crate::broker::roles;
-use crate::broker::shares::{Shares, Tenant};
+use crate::broker::shares::{Account, Shares, Tenant};
 use crate::broker::throttle::{Throttle, Throttled};
 use crate::broker::usage::Usage;
 use crate::config::dynamic::Dynamic;
@@ -259,15 +260,14 @@ pub(crate) struct Inner<E: NetEnv> {
     pub isr: IsrChanges,
     pub partitions: Partitions<E>,
     pub moves: Moves,
-    /// Partitions that the image assigns to this shard and that are not open yet, unless a request
-    /// opened them.
-    pub unopened: RefCell<BTreeSet<TopicPartition>>,
+    pub unopened: RefCell<Unopened>,
     /// Where they are stored.
     pub stores: Stores<E>,
     pub sessions: RefCell<Sessions>,
     /// Costly work, by client.
     pub queues: Queues,
-    /// Long descriptions are built one at a time: each takes much memory until it is encoded.
+    /// Long descriptions are built two at a time: each takes much memory until it is encoded. A client has
+    /// at most one of the turns, so its slow request delays no other client.
     describing: Turns,
     /// Clients' requests on their way to the controller.
     pub deciding: Turns,
@@ -337,7 +337,7 @@ impl<E: NetEnv> Shard<E> {
             stores,
             sessions: sessions.into(),
             queues: Queues::default(),
-            describing: Turns::default(),
+            describing: Turns::new(2),
             deciding: Turns::new(DECIDING_MAX),
             lines: Lines::default(),
             peers: Peers::default(),
@@ -407,7 +407,8 @@ impl<E: NetEnv> Shard<E> {
         self.0.metadata.dynamic.borrow().clone()
     }
 
-    /// The present image of the cluster.
+    /// The present image of the cluster. A request must not keep it, or a topic of it, while it waits, unless its
+    /// client's queue admits only a few. Thousands may wait, each with another version of megabytes.
     pub fn image(&self) -> Arc<Image> {
         self.0.metadata.image.borrow().clone()
     }
@@ -557,9 +558,13 @@ impl<E: NetEnv> Shard<E> {
                 }
             }
             match (replica.before, replica.after) {
-                (None, Some(_)) => _ = self.0.unopened.borrow_mut().insert(replica.id),
+                (None, Some(_)) => self
+                    .0
+                    .unopened
+                    .borrow_mut()
+                    .insert(replica.id, Account::of(&image, replica.id.topic)),
                 (Some(_), Some(_)) => {}
-                (_, None) => _ = self.0.unopened.borrow_mut().remove(&replica.id),
+                (_, None) => self.0.unopened.borrow_mut().remove(replica.id),
             }
             // This broker may have missed that it was taken away.
             let is_added = |known: &coordinator::cluster::Partition| known.adding.contains(&me);

@@ -10,7 +10,10 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, Ipv6Addr};
 
+use coordinator::cluster::usage::{Owner, Part};
+use coordinator::image::Image;
 use engine::env::Env;
+use engine::ids::TopicId;
 use security::Principal;
 
 /// Most clients with an account of their own. Further ones share one.
@@ -61,6 +64,21 @@ impl Tenant {
         let mut hasher = DefaultHasher::new();
         (0u8, key).hash(&mut hasher);
         Tenant(hasher.finish())
+    }
+}
+
+/// The payer of the background work on a topic.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Account {
+    Client(Owner),
+    /// The topics of an operator have no owner.
+    Topic(TopicId),
+}
+
+impl Account {
+    pub fn of(image: &Image, topic: TopicId) -> Account {
+        let owner = image.cluster().usage().owner(&Part::Topic(topic));
+        owner.map_or(Account::Topic(topic), Account::Client)
     }
 }
 

@@ -178,7 +178,7 @@ impl<E: NetEnv> Server<E> {
                 }
             };
             let (now, image) = (self.env.now(), self.metadata.image());
-            let stored = Stored(&image, &broker.security);
+            let stored = Stored(&|| image.clone(), &broker.security);
             let intercept = authentication.intercept(&self.env, &self.handshakes, &frame, &stored);
             let intercepted = self.before(deadline, async { Ok(intercept.await) }).await?;
             drop(image);

@@ -84,6 +84,14 @@ impl<E: NetEnv> Hosted<E> for Groups {
 }
 
 impl<E: NetEnv> Host<E, Groups> {
+    /// Gives all machines the present image.
+    pub(super) fn on_topics(&self, shard: &Shard<E>) {
+        let view = View::new(shard.image());
+        for running in self.machines.borrow().values() {
+            running.runtime.change_soft(|soft| soft.on_topics(&view));
+        }
+    }
+
     /// Removes the committed offsets of deleted topics.
     pub fn forget_topics(&self, shard: &Shard<E>, topics: Vec<String>) {
         if topics.is_empty() {

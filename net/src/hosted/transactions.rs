@@ -119,8 +119,7 @@ pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missin
         let _place = place.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         return confirm_there(shard, leader, &ask).await;
     }
-    let image = shard.image();
-    if !ask.partitions.iter().all(|(name, id, _)| is_same_topic(&image, name, *id)) {
+    if !ask.partitions.iter().all(|(name, id, _)| is_same_topic(&shard.image(), name, *id)) {
         return Err(ErrorCode::CoordinatorNotAvailable);
     }
     let add = AddPartitions {

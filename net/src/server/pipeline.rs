@@ -14,7 +14,7 @@
 //!
 //! When a client hangs up, its reader raises `Connection::left`. A parked Fetch then cancels its calls
 //! to other shards, reads once more and answers. A waiting JoinGroup is dropped without a response,
-//! and so is a request that still waits in its queue.
+//! and so is a request that still waits in its queue. DeleteRecords stops waiting for followers.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -123,8 +123,7 @@ impl<E: NetEnv> Connection<E> {
         }
         let turns = self.shard.connections().handshakes(self.listener.role);
         let intercept = async {
-            // The waits below must not keep this image in memory.
-            let stored = Stored(&self.shard.image(), &self.shard.options().broker.security);
+            let stored = Stored(&|| self.shard.image(), &self.shard.options().broker.security);
             Ok(authentication.intercept(env, turns, &frame, &stored).await)
         };
         let ended = async {
@@ -490,7 +489,7 @@ impl<E: NetEnv> Connection<E> {
         }
         let policy = Policy::of(&self.shard);
         let context = RequestContext::new(&header, client, &policy, env.now());
-        let handler = pin!(dispatch(&self.shard, context, body));
+        let handler = pin!(dispatch(&self.shard, context, body, &self.left));
         let handled = async { Some(queues.timed(env, tenant, handler).await) };
         let left = async {
             if handling != Handling::Waits {

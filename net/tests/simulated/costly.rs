@@ -18,11 +18,14 @@ use net::wire::delegation_tokens::{
 use net::wire::delete_groups::DeleteGroupsRequest;
 use net::wire::delete_records::{self, DeleteRecordsRequest};
 use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
-use net::wire::describe_configs::RESOURCE_TOPIC;
+use net::wire::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResponse, RESOURCE_TOPIC, RequestResource,
+};
 use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use net::wire::metadata::MetadataRequest;
 use net::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
@@ -453,4 +456,82 @@ fn many_dirty_logs_of_one_client_or_topic_do_not_come_before_all_others() {
             }
         });
     }
+}
+
+/// Asks for one setting of each topic.
+fn describing<'a>(names: impl Iterator<Item = &'a str>) -> DescribeConfigsRequest<'a> {
+    let of = |resource_name| RequestResource {
+        resource_type: RESOURCE_TOPIC,
+        resource_name,
+        configuration_keys: Some(vec!["segment.ms"].into()),
+    };
+    DescribeConfigsRequest { resources: names.map(of).collect(), ..Default::default() }
+}
+
+#[test]
+fn long_descriptions_of_one_client_delay_no_other_and_repeat_little() {
+    let broker = Broker::start(1, 1, &[]);
+    let other = broker.other_host();
+    broker.client(async |client| {
+        let (on, beside) = (client.connect().await, other.connect().await);
+        create(&on, 201, &[]).await;
+        let is_done = std::cell::Cell::new(false);
+        let slow = async {
+            let answer = on.call(&describing(std::iter::repeat_n("t", 65_000)), 4).await;
+            is_done.set(true);
+            let response: DescribeConfigsResponse<'_> = answer.read();
+            response.results.iter().filter(|it| it.error_code.is_none()).count()
+        };
+        let quick = async {
+            let mut longest = Duration::ZERO;
+            while !is_done.get() {
+                let begun = client.now();
+                beside.call(&MetadataRequest { topics: None, ..Default::default() }, 9).await;
+                longest = longest.max(client.now().since(begun));
+            }
+            longest
+        };
+        let (described, longest) = futures_lite::future::zip(slow, quick).await;
+        // The slow request takes 16 ms of simulated time.
+        assert!(longest < Duration::from_millis(8), "{longest:?}");
+        assert_eq!(described, 1_024);
+    });
+}
+
+#[test]
+fn batches_with_a_foreign_producer_id_cost_no_more_in_a_wide_topic() {
+    shared_on(1, &[]).client(async |client| {
+        let on = log_in(&client, INTRUDER).await;
+        create_named(&on, "wide", 1_000, &[]).await;
+        create_named(&on, "thin", 1, &[]).await;
+        let answer = log_in(&client, "sure")
+            .await
+            .call(&InitProducerIdRequest { transactional_id: None, ..Default::default() }, 4)
+            .await;
+        let id = engine::ids::ProducerId(answer.read::<InitProducerIdResponse>().producer_id);
+        let by = engine::batch::Producer {
+            id,
+            epoch: engine::ids::ProducerEpoch(0),
+            base_sequence: None,
+        };
+        let mut builder = BatchBuilder::new(1 << 20).producer(by);
+        builder.push(&NewRecord::default()).expect("room");
+        let batch = builder.build().expect("uncompressed");
+        let took = async |name| {
+            let partitions =
+                vec![produce::RequestPartition { index: 0, records: Some(Records::Here(&batch)) }]
+                    .into();
+            let topics =
+                vec![produce::RequestTopic { name, partitions, ..Default::default() }; 10_000]
+                    .into();
+            let begun = std::time::Instant::now();
+            on.call(&ProduceRequest { acks: 1, topics, ..Default::default() }, 9).await;
+            begun.elapsed()
+        };
+        let mut ratios = Vec::new();
+        for _ in 0..5 {
+            ratios.push(took("wide").await.div_duration_f64(took("thin").await));
+        }
+        assert!(ratios.iter().any(|ratio| *ratio < 2.0), "{ratios:?} times a narrow topic");
+    });
 }

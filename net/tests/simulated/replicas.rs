@@ -26,6 +26,8 @@ mod log_dirs;
 mod responses;
 #[path = "replicas/uncommitted.rs"]
 mod uncommitted;
+#[path = "replicas/waits.rs"]
+mod waits;
 #[path = "replicas/world.rs"]
 mod world;
 

@@ -48,25 +48,31 @@ pub struct DescribedMember {
     pub target: Partitions,
 }
 
-/// About how many bytes a topic or a partition of an assignment takes, at least.
-const ENTRY_BYTES: usize = 24;
+/// About how many bytes a partition of an assignment takes.
+const PARTITION_BYTES: usize = 24;
+/// The same for a topic: two trees and two lists, and the name that the response adds to its id.
+const TOPIC_BYTES: usize = 200 + crate::controller::TOPIC_NAME_BYTES_MAX;
+/// The same for a subscribed name, beyond its text.
+const NAME_BYTES: usize = 64;
 
 /// Most subscribed names in one description. Members share their lists, and a description repeats them.
 pub const NAMES_MAX: usize = 250_000;
 /// Most bytes of those names.
 pub const NAMES_BYTES_MAX: usize = 16 << 20;
 /// Most bytes of one description.
-pub const BYTES_MAX: usize = 48 << 20;
+pub const BYTES_MAX: usize = 64 << 20;
 
 impl DescribedMember {
     fn size(&self) -> usize {
         let assigned = |all: &Partitions| {
-            all.values().map(|partitions| (partitions.len() + 1) * ENTRY_BYTES).sum::<usize>()
+            all.values()
+                .map(|partitions| TOPIC_BYTES + partitions.len() * PARTITION_BYTES)
+                .sum::<usize>()
         };
         let others = [&self.instance, &self.rack, &self.pattern].into_iter().flatten();
         let texts = self.id.len() + self.client_id.len() + self.client_host.len();
         let texts = texts + others.map(String::len).sum::<usize>();
-        let topics = self.topics.iter().map(|topic| topic.len() + ENTRY_BYTES).sum::<usize>();
+        let topics = self.topics.iter().map(|topic| topic.len() + NAME_BYTES).sum::<usize>();
         let partitions = assigned(&self.assignment) + assigned(&self.target);
         size_of::<DescribedMember>() + texts + topics + partitions
     }

@@ -359,7 +359,7 @@ fn a_description_stops_at_its_limit() {
     let few = describe::BYTES_MAX / (2 * LONG + 1_000);
     (0..few).for_each(|n| drop(f.beat(long(n)).unwrap()));
     assert_eq!(f.describe().unwrap().members.len(), few);
-    (few..few + 20).for_each(|n| drop(f.beat(long(n)).unwrap()));
+    (few..few + 30).for_each(|n| drop(f.beat(long(n)).unwrap()));
     assert_eq!(f.describe().err(), Some(GroupFault::AnswerFull));
 }
 
@@ -716,4 +716,28 @@ fn matches_that_had_no_room_are_charged_when_they_get_some() {
         assert!(bytes(&f) <= allowed, "{} bytes for {allowed}", bytes(&f));
         assert_eq!(group(&f, "g").patterns().names, if topics_change { 200 } else { 0 });
     }
+}
+
+#[test]
+fn a_description_counts_its_memory_and_the_names_that_the_response_adds() {
+    let mut f = Fixture::new();
+    (0..100).for_each(|number| f.topics.set(&format!("x{number:0248}"), 1));
+    f.beat(matching("a", "x.*")).unwrap();
+    let described = f.describe().unwrap();
+    assert!(described.size() >= crate::heap::freed_by(described) + 2 * 100 * 249);
+}
+
+#[test]
+fn a_conversion_is_charged_for_the_partitions_that_members_claim() {
+    let (mut f, mut join) = (Fixture::new(), repeating(1, 1));
+    let metadata = &mut join.protocols[0].metadata;
+    metadata.truncate(metadata.len() - 4);
+    metadata.extend([5_000].into_iter().chain(0..5_000).flat_map(i32::to_be_bytes));
+    f.g.join(join);
+    let asked =
+        ConsumerHeartbeat { group: "g".into(), beat: joining("a"), topics: f.topics.view() };
+    let charged = Groups::growth(&f.g.hard, &f.g.soft, &Request::ConsumerHeartbeat(asked.into()));
+    let before = bytes(&f);
+    f.beat(joining("a")).unwrap();
+    assert!((2_000_000..=charged).contains(&(bytes(&f) - before)));
 }

@@ -249,3 +249,32 @@ fn nobody_waits_longer_than_five_minutes() {
         assert_eq!(answer.read::<FetchResponse<'_>>().error_code, ErrorCode::None);
     });
 }
+
+#[test]
+fn an_internal_topic_stays_compacted() {
+    on_brokers(&[], async |client| {
+        let on = client.connect().await;
+        assert_eq!(find_group(&on, "g").await, ErrorCode::None);
+        for (name, config_operation, value, expected) in [
+            ("cleanup.policy", SET, Some("delete"), ErrorCode::InvalidConfig),
+            ("cleanup.policy", SET, Some("compact,delete"), ErrorCode::InvalidConfig),
+            ("cleanup.policy", DELETE, None, ErrorCode::InvalidConfig),
+            ("cleanup.policy", SET, Some("compact"), ErrorCode::None),
+            ("segment.ms", SET, Some("60000"), ErrorCode::None),
+        ] {
+            let configs = vec![ChangedEntry { name, config_operation, value }].into();
+            let change = Change {
+                resource_type: RESOURCE_TOPIC,
+                resource_name: "__consumer_offsets",
+                configs,
+            };
+            let request = IncrementalAlterConfigsRequest {
+                resources: vec![change].into(),
+                validate_only: false,
+            };
+            let answer = on.call(&request, 1).await;
+            let response: IncrementalAlterConfigsResponse<'_> = answer.read();
+            assert_eq!(response.responses.first().expect("one").error_code, expected, "{value:?}");
+        }
+    });
+}

@@ -89,7 +89,7 @@ pub struct World {
     pub decider: Rc<Decider>,
     pub topic: Cell<TopicId>,
     lives: Rc<RefCell<BTreeMap<BrokerId, Vec<Shard<SimEnv>>>>>,
-    options: Vec<Arc<Options>>,
+    pub options: Vec<Arc<Options>>,
     shards: [usize; 3],
     pub sim: Sim,
 }
@@ -178,9 +178,7 @@ impl World {
             join(&decider, &shards[0]).await;
             for (shard, bindings) in shards.iter().zip(bindings) {
                 node::listen(shard, bindings).await.expect("the bindings are there");
-                shard
-                    .env()
-                    .spawn(Queue::Background, net::broker::maintenance::open_own(shard.clone()));
+                shard.env().spawn(Queue::Background, net::broker::opening::open_own(shard.clone()));
                 shard.env().spawn(Queue::Replication, follower::run(shard.clone()));
                 shard.env().spawn(Queue::Replication, roles::alter_partitions(shard.clone()));
                 let losing = shard.clone();
