@@ -115,7 +115,7 @@ impl Machine for Controller {
                 Reply::CreatedTopics(topics::create(seen, topics, validate_only, share, records))
             }
             Request::DeleteTopics { topics } => {
-                Reply::DeletedTopics(topics::delete(seen, topics, records))
+                Reply::DeletedTopics(topics::delete(seen, &mut soft.unpurged, topics, records))
             }
             Request::CreatePartitions { topics, validate_only, .. } => {
                 Reply::CreatedPartitions(topics::widen(seen, topics, validate_only, share, records))

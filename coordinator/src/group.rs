@@ -271,7 +271,10 @@ impl Machine for Groups {
                 soft.topics.on_look(matches);
                 Reply::Seen
             }
-            Request::ForgetTopics(topics, view) => {
+            Request::ForgetTopics(mut topics, view) => {
+                // Every machine gets all names. Pending offsets have no index by topic.
+                topics
+                    .retain(|it| seen.hard.offsets.has_topic(it) || !seen.hard.pending.is_empty());
                 soft.see(seen, view);
                 let at = (seen.at.wall, seen.at.now);
                 soft.sweep.forget(topics, at, &mut soft.timers);

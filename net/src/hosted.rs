@@ -98,7 +98,7 @@ pub fn on_image<E: NetEnv>(shard: &Shard<E>, delta: &Delta) {
     if !delta.created.is_empty() || shard.options().broker.security.authorizer {
         patterns::look_soon(shard);
     }
-    let names = delta.deleted.iter().map(|topic| topic.name.to_string());
+    let names = delta.deleted.iter().map(|topic| topic.name.clone());
     shard.groups().forget_topics(shard, names.collect());
 }
 

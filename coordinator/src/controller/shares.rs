@@ -3,6 +3,10 @@
 //! A client may have three times as much as stays free (Choudhury and Hahne's dynamic threshold). One client thus
 //! stops at three quarters of a limit, and the next at three quarters of the rest. Kafka has no such limits.
 
+use std::collections::BTreeMap;
+
+use engine::ids::{BrokerId, TopicId};
+
 use super::loads::LOAD_BYTES_MAX;
 use super::{Controller, Refusal, Why};
 use crate::cluster::features::{METADATA_VERSION, OWNERS};
@@ -92,5 +96,48 @@ impl<'a> Share<'a> {
         if !records.is_empty() {
             records.extend(self.records);
         }
+    }
+}
+
+/// The former owners of deleted topics whose files are still being removed. A new controller knows none of them.
+#[derive(Debug, Default)]
+pub(super) struct Unpurged {
+    owners: BTreeMap<TopicId, Owner>,
+    /// How many wait for a live broker. Known only while a request may reach a share.
+    counts: BTreeMap<Owner, usize>,
+}
+
+impl Unpurged {
+    /// Prepares for a request that may delete so many `more` topics.
+    pub fn begin(&mut self, seen: Observed<'_, Controller>, more: usize) {
+        let (cluster, count) = (seen.hard, seen.hard.deleted_topic_count());
+        if self.owners.len() > 2 * count {
+            self.owners.retain(|topic, _| cluster.deleted_topic(*topic).is_some());
+        }
+        self.counts.clear();
+        if count + more
+            > OWN_PER_FREE_MAX * seen.config.deleted_topics_max.saturating_sub(count + more)
+        {
+            let is_live = |one: &BrokerId| cluster.broker(*one).is_some_and(|it| !it.fenced);
+            let waiting = cluster.deleted_topics().filter(|(_, it)| it.holders.iter().any(is_live));
+            for owner in waiting.filter_map(|(topic, _)| self.owners.get(&topic)) {
+                *self.counts.entry(*owner).or_default() += 1;
+            }
+        }
+    }
+
+    /// Admits the deletion of a topic. Its owner stops at three quarters of the limit.
+    pub fn take(&mut self, seen: Observed<'_, Controller>, topic: TopicId) -> Result<(), Refusal> {
+        let Some(owner) = seen.hard.usage().owner(&Part::Topic(topic)) else { return Ok(()) };
+        let own = self.counts.entry(owner).or_default();
+        if *own >= OWN_PER_FREE_MAX * seen.config.deleted_topics_max.saturating_sub(*own) {
+            let message = format!(
+                "The files of {own} deleted topics of its creator are still being removed."
+            );
+            return Err(Refusal::new(Why::LimitReached, message));
+        }
+        *own += 1;
+        self.owners.insert(topic, owner);
+        Ok(())
     }
 }

@@ -8,7 +8,7 @@ use engine::ids::{BrokerId, PartitionIndex, TopicId};
 
 use super::loads::{INTERNAL_BYTES, Loads};
 use super::random::Random;
-use super::shares::Share;
+use super::shares::{Share, Unpurged};
 use super::{
     Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, TopicRef, Why,
     check_topic_name, configs, is_internal, placement,
@@ -399,6 +399,7 @@ pub(super) fn unknown_topic() -> Refusal {
 
 pub(super) fn delete(
     seen: Observed<'_, Controller>,
+    unpurged: &mut Unpurged,
     topics: Vec<TopicRef>,
     records: &mut Vec<Record>,
 ) -> Vec<Deletion> {
@@ -412,6 +413,7 @@ pub(super) fn delete(
     for found in topics.iter().filter_map(|(topic, _)| find(topic)) {
         *mentions.entry(found.id).or_default() += 1;
     }
+    unpurged.begin(seen, mentions.len());
     let mut deletions = seen.hard.deleted_topic_count();
     let lacking = (deletions + mentions.len()).saturating_sub(seen.config.deleted_topics_max);
     deletions -= forget_deleted(seen.hard, lacking, records);
@@ -420,7 +422,8 @@ pub(super) fn delete(
         .map(|(topic, duplicate)| {
             let found = find(&topic);
             let twice = found.is_some_and(|found| mentions[&found.id] > 1);
-            let result = check_deletion(seen, &topic, found, duplicate, twice, deletions);
+            let result = check_deletion(seen, &topic, found, duplicate, twice, deletions)
+                .and_then(|found| unpurged.take(seen, found.id).map(|()| found));
             let deleted = result.as_ref().ok().copied();
             if let Some(deleted) = deleted {
                 deletions += 1;

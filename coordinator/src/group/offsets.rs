@@ -217,6 +217,11 @@ impl OffsetTable {
         self.number(group).is_some()
     }
 
+    /// Whether any group has committed for a topic.
+    pub(super) fn has_topic(&self, topic: &str) -> bool {
+        self.topics.number(topic).is_some()
+    }
+
     /// How many there are.
     pub fn len(&self) -> usize {
         self.committed.len()

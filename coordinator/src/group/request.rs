@@ -49,7 +49,7 @@ pub enum Request {
     Matches(Arc<Matches>),
     /// Deletes the committed offsets of these deleted topics. Not from a client: the task that
     /// follows the metadata image sends it. Answered at once; the work is done in steps.
-    ForgetTopics(Vec<String>, View),
+    ForgetTopics(Vec<Arc<str>>, View),
 }
 
 /// A response, of the same kind as its request.

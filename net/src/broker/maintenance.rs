@@ -93,6 +93,9 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     cleaner::begin(shard);
 }
 
+/// Most purged topics that the controller has not heard of. Until then they count against further deletions.
+const UNREPORTED_MAX: usize = 1_000;
+
 /// Removes the remains of deleted topics on all shards, and reports that to the controller. Runs on
 /// shard 0, whenever the image has topics to purge.
 pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
@@ -104,27 +107,33 @@ pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
             .filter(|(_, topic)| topic.holders.contains(&shard.options().me))
             .map(|(id, _)| id)
             .collect();
-        for &topic in &topics {
-            let purge = async move |shard: &Shard<E>| shard.0.partitions.purge(shard, topic).await;
-            let calls: Vec<_> = shard.others().map(|other| shard.call(other, purge)).collect();
-            purge(&shard).await;
-            for call in calls {
-                call.answer().await;
+        let next = image.offset().value() + 1;
+        drop(image);
+        for some in topics.chunks(UNREPORTED_MAX) {
+            for &topic in some {
+                purge_one(&shard, topic).await;
             }
-            for (data, _) in shard.0.stores.usable() {
-                remove_topic(&shard, data, topic).await;
-            }
-        }
-        if !topics.is_empty() {
             let broker = shard.options().me;
-            shard.control(Request::PurgedTopics { broker, topics }).await;
+            shard.control(Request::PurgedTopics { broker, topics: some.to_vec() }).await;
         }
-        let changed = shard.0.metadata.image_offset.reach(image.offset().value() + 1);
+        let changed = shard.0.metadata.image_offset.reach(next);
         let stopping = shard.0.phase.stopping.reach(1);
         let _ = future::or(changed, stopping).await;
         if shard.0.phase.stopping.value() > 0 {
             return;
         }
+    }
+}
+
+async fn purge_one<E: NetEnv>(shard: &Shard<E>, topic: TopicId) {
+    let purge = async move |shard: &Shard<E>| shard.0.partitions.purge(shard, topic).await;
+    let calls: Vec<_> = shard.others().map(|other| shard.call(other, purge)).collect();
+    purge(shard).await;
+    for call in calls {
+        call.answer().await;
+    }
+    for (data, _) in shard.0.stores.usable() {
+        remove_topic(shard, data, topic).await;
     }
 }
 

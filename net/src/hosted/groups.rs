@@ -1,5 +1,7 @@
 //! Consumer groups on this broker: machines on the partitions of `__consumer_offsets`.
 
+use std::sync::Arc;
+
 use coordinator::group::Groups;
 use coordinator::group::consumer::JOIN_EPOCH;
 use coordinator::group::consumer::topics::View;
@@ -93,7 +95,7 @@ impl<E: NetEnv> Host<E, Groups> {
     }
 
     /// Removes the committed offsets of deleted topics.
-    pub fn forget_topics(&self, shard: &Shard<E>, topics: Vec<String>) {
+    pub fn forget_topics(&self, shard: &Shard<E>, topics: Vec<Arc<str>>) {
         if topics.is_empty() {
             return;
         }

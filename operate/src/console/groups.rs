@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use super::view::{self, Page, count, known, link, note, table, tile};
 use super::{Visit, charts};
 use crate::admin::{GroupListing, Lag, Result, only};
+use crate::cli::output::brief;
 use crate::{lag, units};
 
 /// The groups on the overview.
@@ -119,7 +120,7 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
                         td.n { (count(it.committed)) }
                         td.n.wide { (known(it.end.map(count))) }
                         td { (charts::meter(it.lag.unwrap_or(0) as u64, most as u64, "")) (known(it.lag.map(count))) }
-                        td.wide.wrap.dim { (known(owners.get(&it.id).map(|it| format!("{} at {}", it.client_id, it.host)))) }
+                        td.wide.wrap.dim { (known(owners.get(&it.id).map(|it| format!("{} at {}", brief(&it.client_id), it.host)))) }
                     } }
                 }))
                 (foot)
@@ -138,11 +139,11 @@ pub(super) fn members(visit: &mut Visit<'_>) -> Result<Page> {
         &["Client", "Host", "Partitions.n", "Instance.wide", "Member id.wide"],
         html! {
             @for it in rows { tr {
-                td.wrap { (it.client_id) }
+                td.wrap { (brief(&it.client_id)) }
                 td { (it.host) }
                 td.n { (count(it.assignment.len())) }
-                td.wide.wrap { (known(it.instance_id.clone())) }
-                td.wide.wrap.dim { (it.id) }
+                td.wide.wrap { (known(it.instance_id.as_deref().map(brief))) }
+                td.wide.wrap.dim { (brief(&it.id)) }
             } }
         },
     );

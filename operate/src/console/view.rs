@@ -3,6 +3,7 @@
 use maud::{DOCTYPE, Markup, html};
 
 use crate::admin::{Error, Result};
+use crate::cli::output::brief;
 use crate::http::Request;
 
 /// Most rows of a table on one page.
@@ -89,9 +90,13 @@ pub fn url(path: &str, fields: &[(&str, &str)]) -> String {
     )
 }
 
-/// A link that shows a name, and leads to its page at `path`.
+/// Longest address of a link, in bytes. A request's head has at most twice as many.
+const LINK_BYTES_MAX: usize = 8 << 10;
+
+/// A link that shows the beginning of a name, and leads to its page at `path`. Clients choose names of up to 32 KB.
 pub fn link(path: &str, name: &str) -> Markup {
-    html! { a href=(url(path, &[("name", name)])) { (name) } }
+    let to = Some(url(path, &[("name", name)])).filter(|it| it.len() <= LINK_BYTES_MAX);
+    html! { a href=[to] { (brief(name)) } }
 }
 
 /// The requested address, on its first page, with one field changed.
@@ -235,4 +240,11 @@ pub fn number<T: std::str::FromStr>(text: &str, what: &str) -> Result<T> {
 pub fn order(request: &Request, usual: &str, other: &str) -> Markup {
     let other = if request.field("sort") == other { usual } else { other };
     html! { small { a href=(url_with(request, "sort", other)) { "Sort by " (other) } } }
+}
+
+#[test]
+fn a_long_name_makes_no_long_link() {
+    let of = |len| link("/", &"n".repeat(len)).into_string();
+    assert!(of(LINK_BYTES_MAX - 7).contains("href"));
+    assert!(of(LINK_BYTES_MAX - 6).len() < 400);
 }

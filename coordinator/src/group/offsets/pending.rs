@@ -131,6 +131,11 @@ impl Pending {
         self.groups.contains_key(group)
     }
 
+    /// Whether no open transaction has offsets.
+    pub(in crate::group) fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+
     /// All pending offsets from `first` on, in order: group, topic, partition, and its latest value.
     pub(in crate::group) fn since<'a>(
         &'a self,

@@ -10,6 +10,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::TopicId;
 use engine::time::{Instant, Timestamp};
@@ -33,7 +34,7 @@ pub(in crate::group) const TOMBSTONE_BYTES: usize = 64;
 pub struct Sweep {
     walk: Option<Walk>,
     /// Topics that are gone, for the next walk, and since when.
-    gone: BTreeMap<String, Timestamp>,
+    gone: BTreeMap<Arc<str>, Timestamp>,
     /// The time of the next check for expired offsets.
     expiry: Instant,
 }
@@ -47,7 +48,7 @@ struct Walk {
     inside: Option<(Rc<str>, i32)>,
     /// Deleted topics. Only offsets committed before the deletion are removed, because the topic
     /// may have been created again.
-    gone: BTreeMap<String, Timestamp>,
+    gone: BTreeMap<Arc<str>, Timestamp>,
     /// Whether this walk also expires old offsets.
     expire: bool,
 }
@@ -93,7 +94,7 @@ impl Sweep {
     /// Topics are gone.
     pub(in crate::group) fn forget(
         &mut self,
-        topics: Vec<String>,
+        topics: Vec<Arc<str>>,
         (wall, now): (Timestamp, Instant),
         timers: &mut Timers,
     ) {

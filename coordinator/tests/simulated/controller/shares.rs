@@ -108,3 +108,21 @@ fn no_owner_is_written_before_all_nodes_can_read_it() {
     assert_eq!(c.create_one(topic("t", 1, 1)), None);
     assert_eq!(c.cluster.usage().owners().count(), 0);
 }
+
+#[test]
+fn of_deleted_topics_that_wait_for_a_live_broker() {
+    let mut c = Alone::with_brokers(1);
+    c.config.deleted_topics_max = 16;
+    let churn = |c: &mut Alone, by| {
+        c.by = Some(Owner(by));
+        let name = format!("t{by}");
+        let once = |_: &usize| {
+            (c.create_one(topic(&name, 1, 1)), c.delete(vec![by_name(&name)])).1 == [None]
+        };
+        (0..99).take_while(once).count()
+    };
+    assert_eq!([churn(&mut c, 1), churn(&mut c, 2)], [12, 4]);
+    let topics = c.cluster.deleted_topics().map(|(topic, _)| topic).collect();
+    c.ask(Request::PurgedTopics { broker: BrokerId(1), topics });
+    assert_eq!(churn(&mut c, 1), 12);
+}
