@@ -159,7 +159,14 @@ impl World {
         let shards: Vec<_> = ends
             .map(|(index, (calls, answers))| {
                 let ends = Ends { calls, answers };
-                Shard::new(&machine.env(), index, count, options.clone(), ends, |_, _| {})
+                Shard::new(
+                    &machine.env(),
+                    index,
+                    count,
+                    options.clone(),
+                    ends,
+                    net::hosted::on_image,
+                )
             })
             .collect();
         let [clients, peers] =
