@@ -492,7 +492,7 @@ fn long_descriptions_of_one_client_delay_no_other_and_repeat_little() {
             longest
         };
         let (described, longest) = futures_lite::future::zip(slow, quick).await;
-        // The slow request takes 16 ms of simulated time.
+        // The slow request takes 70 ms of simulated time.
         assert!(longest < Duration::from_millis(8), "{longest:?}");
         assert_eq!(described, 1_024);
     });
