@@ -353,16 +353,18 @@ fn heartbeat(
         .filter(|text| like.is_none_or(|it| it.pattern.as_deref() != Some(text)));
     let found = pattern
         .and_then(|text| topics.matching(text).or_else(|| soft.topics.searched(text))?.topics.ok());
-    let wanted =
-        list.into_iter().flatten().filter(is_new).chain(found.iter().flat_map(|all| all.iter()));
+    // Other clients' hidden topics must not make a join expensive.
+    let matched = found.iter().flat_map(|all| all.iter());
+    let matched = Vec::from_iter(matched.filter(|name| topics.is_visible(name)));
+    let wanted = list.into_iter().flatten().filter(is_new).chain(matched.iter().copied());
     let before = soft.patterns_of_all;
     let after = Amount {
         patterns: before.patterns + usize::from(found.is_some()),
-        names: before.names + found.as_ref().map_or(0, |all| all.len()),
+        names: before.names + matched.len(),
     };
     own + list.map_or(0, names)
         + due
-        + found.iter().flat_map(|all| all.iter()).map(String::len).sum::<usize>()
+        + matched.iter().map(|name| name.len()).sum::<usize>()
         + wanted.map(assigned).sum::<usize>() * ASSIGNED_BYTES
         + patterns(after, after)
         - patterns(before, before)

@@ -472,9 +472,10 @@ pub async fn list<E: NetEnv>(
     });
     if let Some(pattern) = pattern {
         let all = Arc::new(listed);
-        let found = patterns::among(shard, pattern, all.clone(), |all| {
-            Box::new(all.iter().map(|one| one.transactional_id.as_str()))
-        });
+        let found =
+            patterns::among(shard, &shard.searches().long_steps, pattern, all.clone(), |all| {
+                Box::new(all.iter().map(|one| one.transactional_id.as_str()))
+            });
         let (found, took) = found.await;
         listed = Arc::unwrap_or_clone(all);
         listed.retain(|one| found.as_ref().is_ok_and(|all| all.contains(&one.transactional_id)));

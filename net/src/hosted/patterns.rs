@@ -46,8 +46,10 @@ const NAME_BYTES: usize = 48;
 /// The state of a shard's searches.
 #[derive(Default)]
 pub struct Searches {
-    /// The right to compare names.
+    /// The right to compare the names of topics.
     steps: Turns,
+    /// The same for other names. One of 32 KB may take a second, and no join must wait for that.
+    pub(crate) long_steps: Turns,
     /// The right to make a list of names for a search. No budget counts it, so requests wait without one.
     pub(crate) lists: Turns,
     /// The right to re-evaluate all expressions.
@@ -110,13 +112,15 @@ pub async fn give_way<E: NetEnv>(shard: &Shard<E>, took: Duration) {
 async fn timed_search<E: NetEnv>(shard: &Shard<E>, text: &str) -> (Found, Duration) {
     let image = shard.image();
     let version = image.version();
-    let (topics, took) = among(shard, text, image, |image| image.names()).await;
+    let (topics, took) =
+        among(shard, &shard.searches().steps, text, image, |image| image.names()).await;
     (Found { version, topics }, took)
 }
 
 /// The names that match an expression, or a message that says why it is invalid; and the time of the work.
 pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
     shard: &Shard<E>,
+    steps: &Turns,
     text: &str,
     of: Arc<N>,
     names: impl Fn(&N) -> Box<dyn Iterator<Item = &str> + '_> + Copy + Send + 'static,
@@ -128,15 +132,12 @@ pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
             let begun = E::processor_time();
             let took = || E::processor_time() - begun;
             let stepped = search.map_or_else(|| Search::new(&text), Ok).map(|mut search| {
-                let mut is_done = search.step(names(&of));
-                while !is_done && took() < SLICE {
-                    is_done = search.step(names(&of));
-                }
+                let is_done = search.step(names(&of), || took() < SLICE);
                 (search, is_done)
             });
             (stepped, took())
         };
-        let (stepped, took) = shard.searches().steps.take().await.apart(shard.env(), slice).await;
+        let (stepped, took) = steps.take().await.apart(shard.env(), slice).await;
         spent += took;
         match stepped {
             Ok((stepped, false)) => search = Some(stepped),

@@ -52,21 +52,29 @@ impl Subscription {
 /// holds no more subscribed names of 9 bytes.
 pub const ENTRIES_MAX: usize = 50_000;
 
-/// How many topics a subscription wants and owns, by its own counts. Allocates nothing.
+/// How many topics a subscription wants and owns, by its own counts. Two partitions count as one more. Allocates nothing.
 pub(super) fn subscription_entries(bytes: &[u8]) -> usize {
     let owned = || {
-        let (version, mut reader) = open(bytes)?;
-        reader.list::<_, ()>(2, |topic| topic.string().map(drop))?;
-        reader.nullable_bytes()?;
-        if version >= 1 { reader.i32() } else { Ok(0) }
+        let (version, mut reader) = open(bytes).ok()?;
+        reader.list::<_, ()>(2, |topic| topic.string().map(drop)).ok()?;
+        reader.nullable_bytes().ok()?;
+        (version >= 1).then(|| named_entries(reader, bytes))
     };
-    // Both begin with a count of topics.
-    assignment_entries(bytes) + entries(owned(), bytes)
+    entries(open(bytes).and_then(|(_, mut reader)| reader.i32()), bytes) + owned().unwrap_or(0)
 }
 
-/// How many topics an assignment has, by its own count.
+/// The same for an assignment.
 pub(super) fn assignment_entries(bytes: &[u8]) -> usize {
-    entries(open(bytes).and_then(|(_, mut reader)| reader.i32()), bytes)
+    open(bytes).map_or(0, |(_, reader)| named_entries(reader, bytes))
+}
+
+fn named_entries(mut reader: Reader<'_>, of: &[u8]) -> usize {
+    let (topics, mut partitions) = (entries(reader.i32(), of), 0);
+    let _ = (0..topics).try_for_each(|_| {
+        reader.string()?;
+        reader.list::<_, ()>(4, |it| it.i32().map(|_| partitions += 1))
+    });
+    topics + partitions / 2
 }
 
 /// An impossible count is 0, so that reading the list reports it.

@@ -7,6 +7,7 @@
 //! topics are created, each expression in use is resolved again once, however many groups use it.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,6 +56,35 @@ pub struct Found {
     pub topics: Result<Arc<BTreeSet<String>>, String>,
 }
 
+/// One request compares no further expression of its group once it has compared so many matches. Each may
+/// cost a check of ACLs, and a client need not be allowed to see any of them.
+pub const COMPARED_MAX: usize = 20_000;
+
+/// The version in which topics last changed, and the number of searches for all expressions.
+pub(super) type Seen = (i64, u64);
+
+/// When a group last compared each expression with its matches. It has hashes, because nothing counts its memory.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Compared(Vec<(u64, Seen)>);
+
+impl Compared {
+    fn hash(text: &str) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::new().hash_one(text)
+    }
+
+    pub fn at(&self, text: &str) -> Option<Seen> {
+        let hash = Compared::hash(text);
+        self.0.iter().find(|it| it.0 == hash).map(|it| it.1)
+    }
+
+    pub fn note(&mut self, text: &str, seen: Seen) {
+        let hash = Compared::hash(text);
+        self.0.retain(|it| it.0 != hash);
+        self.0.insert(0, (hash, seen));
+        self.0.truncate(GROUP_MAX.patterns);
+    }
+}
+
 /// A search for the names that an expression stands for, step by step.
 #[derive(Debug)]
 pub struct Search {
@@ -71,12 +101,19 @@ impl Search {
     }
 
     /// Matches some more of these names, which must be the same at each step. Returns whether the
-    /// search is done.
-    pub fn step<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> bool {
+    /// search is done. It goes on while it `has_time`, because finding its place again takes long.
+    pub fn step<'n>(
+        &mut self,
+        names: impl Iterator<Item = &'n str>,
+        has_time: impl Fn() -> bool,
+    ) -> bool {
         let mut left = STEP_BYTES_MAX;
         for name in names.skip(self.seen) {
             if left == 0 {
-                return false;
+                if !has_time() {
+                    return false;
+                }
+                left = STEP_BYTES_MAX;
             }
             self.seen += 1;
             left = left.saturating_sub(name.len().max(1));
@@ -142,9 +179,9 @@ mod tests {
     fn a_step_is_as_long_as_its_names() {
         let names = ["a".repeat(STEP_BYTES_MAX), "b".into(), "a".into()];
         let mut search = Search::new("a+").expect("valid");
-        assert!(!search.step(names.iter().map(String::as_str)));
+        assert!(!search.step(names.iter().map(String::as_str), || false));
         assert_eq!(search.seen, 1);
-        assert!(search.step(names.iter().map(String::as_str)));
+        assert!(search.step(names.iter().map(String::as_str), || false));
         assert_eq!(search.into_names().len(), 2);
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::convert::{ClassicConsumer, ClassicGroup};
 use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
-use super::patterns::{Amount, Found};
+use super::patterns::{Amount, Found, Seen};
 use super::records::{Change, Current, GroupValue, MemberValue, PatternValue};
 use super::soft::Soft;
 use super::topics::{Postponed, Topics, UNKNOWN};
@@ -147,20 +147,24 @@ impl<'a> PendingGroup<'a> {
         }
     }
 
-    /// Stores the known matches of the members' patterns, as far as there is room. `has_news`: topics
-    /// or matches have changed since the last call.
-    fn resolve_patterns(&mut self, soft: &mut Soft, has_news: bool) {
-        let follows = self.inputs.topics.postponed() == Postponed::Nothing;
-        for text in Vec::from_iter(self.group().pattern_users.keys().filter(|_| follows).cloned()) {
+    /// Stores the known matches of the members' patterns, as far as there is room. Returns whether none is left
+    /// for a later request.
+    fn resolve_patterns(&mut self, soft: &mut Soft, seen: Seen) -> bool {
+        let (topics, group) = (self.inputs.topics, self.before);
+        let follows = topics.postponed() == Postponed::Nothing;
+        let due = group.map(|it| it.to_compare(soft, seen, |text| topics.matching(text)));
+        let (due, are_all) = due.unwrap_or((Vec::new(), true));
+        let is_new = |text: &Rc<str>| !self.group().patterns.contains_key(text);
+        let all = self.group().pattern_users.keys();
+        for text in
+            Vec::from_iter(all.filter(|it| follows && (due.contains(it) || is_new(it))).cloned())
+        {
+            soft.compared.note(&text, seen);
             let Some(Found { version, topics: Ok(topics) }) = self.inputs.topics.matching(&text)
             else {
                 continue;
             };
             let before = self.group().patterns.get(&text).cloned();
-            // Only news are charged. And each name costs an ACL check, which is too much for every member that joins.
-            if before.is_some() && !has_news {
-                continue;
-            }
             let topics = match self.inputs.topics.visible() {
                 None => topics,
                 Some((visible, image)) => {
@@ -193,21 +197,22 @@ impl<'a> PendingGroup<'a> {
             change.into_iter().for_each(|change| self.put(change));
         }
         soft.patterns = self.group().patterns();
+        follows && are_all
     }
 
     /// Begins a new epoch if `bump` is set or the topics have changed since the current epoch.
     /// Computes a new target if the current one is from an older epoch and has stood long enough.
     pub(super) fn advance(&mut self, soft: &mut Soft, bump: bool) {
-        let seen = Some((self.inputs.topics.changed(), self.inputs.topics.looks()));
+        let seen = (self.inputs.topics.changed(), self.inputs.topics.looks());
         let postponed = self.inputs.topics.postponed();
-        if bump || soft.topics_seen != seen && postponed != Postponed::Target {
-            self.resolve_patterns(soft, soft.topics_seen != seen);
+        if bump || soft.topics_seen != Some(seen) && postponed != Postponed::Target {
+            let is_resolved = self.resolve_patterns(soft, seen);
             let hash = self.group().hash_of_topics(self.inputs.topics);
             if bump || hash != self.group().topics_hash {
                 let value = GroupValue::next(self.group(), hash, self.inputs.at.wall);
                 self.put(Change::Group(Some(value)));
             }
-            soft.topics_seen = seen.filter(|_| postponed == Postponed::Nothing);
+            soft.topics_seen = is_resolved.then_some(seen);
         }
         let is_old = self.group().epoch() > self.group().target_epoch();
         let is_due = soft.may_assign(&self.inputs.times, self.inputs.at.now)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use engine::time::Instant;
 
-use super::patterns::Amount;
+use super::patterns::{Amount, Compared, Seen};
 use super::records::{Current, MemberState, MemberValue};
 use super::{ConsumerConfig, ConsumerGroup, Mutant, Times};
 
@@ -31,7 +31,8 @@ pub struct Soft {
     by_alarm: BTreeMap<(Rc<str>, Alarm), Instant>,
     /// The state that the group's epoch reflects: when topics last changed, and how many times
     /// patterns were resolved.
-    pub(super) topics_seen: Option<(i64, u64)>,
+    pub(super) topics_seen: Option<Seen>,
+    pub(super) compared: Compared,
     /// When the target was last made.
     pub(super) assigned_at: Option<Instant>,
     /// The last epoch whose target was reported as too large.
@@ -78,7 +79,7 @@ impl Soft {
 
     /// Forces a new check of the group's topics, after a decision that checked them is discarded.
     pub(super) fn look_again(&mut self, group: Option<&ConsumerGroup>) {
-        (self.topics_seen, self.assigned_at) = (None, None);
+        (self.topics_seen, self.compared, self.assigned_at) = Default::default();
         self.patterns = group.map(ConsumerGroup::patterns).unwrap_or_default();
     }
 

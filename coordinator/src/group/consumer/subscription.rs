@@ -6,7 +6,7 @@ use std::rc::Rc;
 use engine::ids::TopicId;
 
 use super::names::Names;
-use super::patterns::Found;
+use super::patterns::{COMPARED_MAX, Found, Seen};
 use super::records::{Change, MemberValue};
 use super::topics::{Topics, View};
 use super::{ConsumerConfig, ConsumerGroup, Mutant};
@@ -53,6 +53,27 @@ impl ConsumerGroup {
         missing.into_values().sum()
     }
 
+    /// The expressions that the next request compares with their matches, and whether it leaves none.
+    /// The one that has waited longest comes first. The request's charge and its decision both go by this.
+    pub(super) fn to_compare(
+        &self,
+        life: &super::Soft,
+        seen: Seen,
+        matching: impl Fn(&str) -> Option<Found>,
+    ) -> (Vec<Rc<str>>, bool) {
+        let all = self.pattern_users.keys().take_while(|_| life.topics_seen != Some(seen));
+        let all = all.map(|text| (life.compared.at(text), text));
+        let mut due = BTreeSet::from_iter(all.filter(|(at, _)| *at != Some(seen)));
+        let (mut chosen, mut names) = (Vec::new(), 0);
+        while names < COMPARED_MAX
+            && let Some((_, text)) = due.pop_first()
+        {
+            names += matching(text).and_then(|it| it.topics.ok()).map_or(0, |it| it.len());
+            chosen.push(text.clone());
+        }
+        (chosen, due.is_empty())
+    }
+
     /// The topics that the group's expressions are about to match, too: the bytes of each name, and its partitions.
     /// `known` has the machine's matches, and `topics` is the view of the request.
     pub(in crate::group) fn unresolved(
@@ -62,20 +83,15 @@ impl ConsumerGroup {
         topics: &dyn Topics,
     ) -> Vec<(usize, usize)> {
         let mut counts = Vec::new();
-        let has_news = life.topics_seen != Some((topics.changed(), known.looks()));
-        for text in self.pattern_users.keys() {
-            let before = self.patterns.get(text);
-            if before.is_some() && !has_news {
-                continue;
-            }
-            let found = topics.matching(text).or_else(|| known.searched(text));
-            let Some(Found { version, topics: Ok(names) }) = found else { continue };
+        let matching = |text: &str| topics.matching(text).or_else(|| known.searched(text));
+        for text in self.to_compare(life, (topics.changed(), known.looks()), matching).0 {
+            let Some(Found { version, topics: Ok(names) }) = matching(&text) else { continue };
+            let before = self.patterns.get(&text);
             if before.is_some_and(|it| it.version >= version) {
                 continue;
             }
             let is_new = |name: &&String| before.is_none_or(|it| !it.topics.contains(*name));
-            let is_seen = |name: &&String| topics.visible().is_none_or(|(may, by)| may(by, name));
-            let new = names.iter().filter(is_new).filter(is_seen);
+            let new = names.iter().filter(is_new).filter(|name| topics.is_visible(name));
             counts.extend(
                 new.map(|name| (name.len(), topics.by_name(name).map_or(0, |it| it.1 as usize))),
             );

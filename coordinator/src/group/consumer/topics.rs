@@ -52,6 +52,10 @@ pub trait Topics {
     fn visible(&self) -> Option<(&Visible, &Image)> {
         None
     }
+    /// Whether a topic passes that test.
+    fn is_visible(&self, name: &str) -> bool {
+        self.visible().is_none_or(|(may, by)| may(by, name))
+    }
 }
 
 /// Growth that comes from other clients' topics, and waits for a later heartbeat. Each step includes the one before.

@@ -94,6 +94,10 @@ impl Walk {
         if let Some(text) = beat.pattern.as_deref().filter(|_| self.random.chance(1, 2)) {
             topics = topics.with(text.into(), self.f.topics.find(text));
         }
+        if beat.client_id == "y" {
+            // Members of one group may have different rights.
+            topics = topics.limited_to(Some(Arc::new(|_, name| name.starts_with('a'))));
+        }
         Request::ConsumerHeartbeat(ConsumerHeartbeat { group: "g".into(), beat, topics }.into())
     }
 

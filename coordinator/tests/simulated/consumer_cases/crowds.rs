@@ -698,9 +698,7 @@ fn matches_that_had_no_room_are_charged_when_they_get_some() {
         let mut f = Fixture::new();
         let epoch = f.beat(matching("a", "x.*")).unwrap().epoch;
         (0..200).for_each(|number| f.topics.set(&format!("x{number:0248}"), 1));
-        f.g.now(Request::Matches(std::sync::Arc::new(
-            [("x.*".into(), f.topics.find("x.*"))].into(),
-        )));
+        f.g.now(Request::Matches(Arc::new([("x.*".into(), f.topics.find("x.*"))].into())));
         let usual = std::mem::replace(&mut f.g.config.consumer.records_bytes_max, 10_000);
         assert_eq!(f.beat(living("a", epoch)).unwrap().epoch, epoch, "there is no room");
         f.g.config.consumer.records_bytes_max = usual;
@@ -727,17 +725,68 @@ fn a_description_counts_its_memory_and_the_names_that_the_response_adds() {
     assert!(described.size() >= crate::heap::freed_by(described) + 2 * 100 * 249);
 }
 
-#[test]
-fn a_conversion_is_charged_for_the_partitions_that_members_claim() {
-    let (mut f, mut join) = (Fixture::new(), repeating(1, 1));
+/// A classic member that says that it owns so many partitions.
+fn claiming(count: i32) -> Join {
+    let mut join = repeating(1, 1);
     let metadata = &mut join.protocols[0].metadata;
     metadata.truncate(metadata.len() - 4);
-    metadata.extend([5_000].into_iter().chain(0..5_000).flat_map(i32::to_be_bytes));
-    f.g.join(join);
+    metadata.extend([count].into_iter().chain(0..count).flat_map(i32::to_be_bytes));
+    join
+}
+
+#[test]
+fn claimed_partitions_are_counted_before_they_are_read() {
+    let most = 2 * (embedded::ENTRIES_MAX as i32 - 2) + 1;
+    for (count, fault) in [(most, Fault::GroupTooLarge), (most + 1, Fault::GroupIdNotFound)] {
+        let mut f = Fixture::new();
+        f.g.join(claiming(count));
+        assert_eq!(f.beat(joining("a")).err(), Some(fault));
+    }
+}
+
+#[test]
+fn a_conversion_is_charged_for_the_partitions_that_members_claim() {
+    let mut f = Fixture::new();
+    f.g.join(claiming(5_000));
     let asked =
         ConsumerHeartbeat { group: "g".into(), beat: joining("a"), topics: f.topics.view() };
     let charged = Groups::growth(&f.g.hard, &f.g.soft, &Request::ConsumerHeartbeat(asked.into()));
     let before = bytes(&f);
     f.beat(joining("a")).unwrap();
     assert!((2_000_000..=charged).contains(&(bytes(&f) - before)));
+}
+
+#[test]
+fn a_join_pays_nothing_for_matches_that_it_may_not_see() {
+    let mut f = Fixture::new();
+    let charges = [(); 2].map(|()| {
+        let topics = f.topics.view().with("t.*".into(), f.topics.find("t.*"));
+        let topics = topics.limited_to(Some(Arc::new(|_, name| name == "t")));
+        f.topics.set("theirs", 10_000);
+        let asked = ConsumerHeartbeat { group: "g".into(), beat: matching("a", "t.*"), topics };
+        Groups::growth(&f.g.hard, &f.g.soft, &Request::ConsumerHeartbeat(asked.into()))
+    });
+    assert_eq!(charges[0], charges[1]);
+}
+
+#[test]
+fn expressions_with_many_hidden_matches_take_turns_even_while_topics_change() {
+    for (hidden, at_once) in
+        [(consumer::patterns::COMPARED_MAX - 1, 1), (consumer::patterns::COMPARED_MAX - 2, 2)]
+    {
+        let (mut f, texts) = (Fixture::new(), ["x.*", "x.*|1", "x.*|2", "x.*|3"]);
+        texts.iter().for_each(|text| _ = f.beat(matching(text, text)).unwrap());
+        f.topics.set("x", 1);
+        let names = (0..hidden).map(|number| format!("x{number}")).chain(["x".into()]);
+        let found = Found { topics: Ok(Arc::new(names.collect())), ..f.topics.find("x") };
+        f.g.now(Request::Matches(Arc::new(texts.map(|text| (text.into(), found.clone())).into())));
+        for step in 1..=texts.len() / at_once {
+            if step % 2 == 1 {
+                f.topics.grow("u");
+            }
+            let view = f.topics.view().limited_to(Some(Arc::new(|_, name| name == "x")));
+            f.beat_seeing("g", matching("x.*", "x.*"), view).unwrap();
+            assert_eq!(group(&f, "g").patterns().names, step * at_once);
+        }
+    }
 }

@@ -1,12 +1,13 @@
 //! The topics that groups are shown.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use coordinator::group::assignor::Partitions;
 use coordinator::group::consumer::patterns::{Found, Search};
 use coordinator::group::consumer::times::Own;
 use coordinator::group::consumer::topics::{Topics, View};
+use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicId};
 
 /// Topics by name, with as many partitions.
@@ -54,7 +55,7 @@ impl Table {
     /// The topics that a regular expression matches.
     pub fn find(&self, pattern: &str) -> Found {
         let topics = Search::new(pattern).map(|mut search| {
-            while !search.step(self.names()) {}
+            while !search.step(self.names(), || false) {}
             search.into_names()
         });
         Found { version: self.version, topics }
@@ -68,6 +69,12 @@ impl Table {
 }
 
 impl Topics for Table {
+    /// A view applies a client's rights only if it has one.
+    fn image(&self) -> Option<&Image> {
+        static EMPTY: LazyLock<Image> = LazyLock::new(Image::empty);
+        Some(&EMPTY)
+    }
+
     fn version(&self) -> i64 {
         self.version
     }
