@@ -266,6 +266,7 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
         shard.env().turn().await;
         return reply;
     }
+    let waits = M::waits(&request);
     let checked_at = M::needs_image(&request).then(|| shard.0.metadata.image_offset.value());
     let there = async move |shard: &Shard<E>| {
         let image_offset = &shard.0.metadata.image_offset;
@@ -274,9 +275,11 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
             let reached = deadline::in_time(shard, until, image_offset.reach(offset)).await;
             reached.and_then(Result::ok).ok_or(ErrorCode::CoordinatorLoadInProgress)?;
         }
-        shard.0.queues.paced(shard.env(), tenant, serve::<E, M>(shard, tenant, id, request)).await
+        writes::paced(shard, tenant, serve::<E, M>(shard, tenant, id, request)).await
     };
-    shard.call(owner, there).answer().await
+    // The pipeline drops such a request when its client hangs up. No budget would count the copy that went on.
+    let call = if waits { shard.park(owner, there) } else { shard.call(owner, there) };
+    call.answer().await
 }
 
 /// The machine of one partition of this shard.

@@ -209,6 +209,7 @@ pub(super) fn decide_heartbeat(
         },
         None => begin(seen, soft, name.into(), None, beat, out),
     };
+    soft.topics.forget_brought();
     // A response without changes reveals nothing new, so it need not wait. The member must not be
     // declared dead because nothing becomes durable for a while.
     let is_quiet = out.records.len() == records

@@ -196,6 +196,8 @@ pub async fn sync<E: NetEnv>(
         },
         Ok(Reply::Synced(Err(fault))) => failed(of_group(fault)),
         Ok(_) => unreachable!("a reply is of its request's kind"),
+        // As in Kafka. Java's consumer would throw; with this code it joins again.
+        Err(ErrorCode::CoordinatorLoadInProgress) => failed(ErrorCode::RebalanceInProgress),
         Err(code) => failed(code),
     };
     Ok(context.encode(&answer))

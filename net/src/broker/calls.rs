@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | answers at once | [`Shard::call_now`] | nothing is left to stop |
 //! | works | [`Shard::call`], [`Shard::scatter`] | the work goes on to its end |
-//! | only waits | [`Shard::park`] | the wait ends |
+//! | may stop at any wait | [`Shard::park`] | the wait ends |
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -121,20 +121,17 @@ impl<E: NetEnv> Shard<E> {
     }
 
     /// Runs `wait` on another shard, for as long as the caller keeps the [`Awaited`].
-    pub fn park(
+    pub fn park<T: Send + 'static>(
         &self,
         to: usize,
-        wait: impl AsyncFnOnce(&Shard<E>) + Send + 'static,
-    ) -> Awaited<E, ()> {
+        wait: impl AsyncFnOnce(&Shard<E>) -> T + Send + 'static,
+    ) -> Awaited<E, T> {
         let tenant = Tenant::of_task(self.env());
         self.call_in_order(to, async move |shard, reply| {
             let forgotten = reply.0.forgotten();
             shard.env().clone().spawn(Queue::Request, async move {
                 tenant.adopt_task(shard.env());
-                let answered = async {
-                    wait(&shard).await;
-                    reply.send(());
-                };
+                let answered = async { reply.send(wait(&shard).await) };
                 future::or(answered, async { _ = forgotten.reach(1).await }).await;
             });
         })

@@ -168,14 +168,14 @@ impl<E: NetEnv, T: Send + 'static> Outbox<E, T> {
         Outbox { lane, waiting: RefCell::new(VecDeque::new()), pumping: Cell::new(false) }
     }
 
-    /// Signals that the caller no longer waits. If the lane is full, the signal is dropped and the
-    /// other shard waits for the full requested time.
+    /// Signals that the caller no longer waits. If the lane is full, the signal goes ahead of the next call:
+    /// a destructor cannot start a task.
     fn forget(&self, number: u64) {
         let numbered = Numbered { number, value: None };
         if self.pumping.get() {
             self.waiting.borrow_mut().push_back(numbered);
-        } else {
-            let _ = self.lane.try_send(numbered);
+        } else if let Err(Refused::Full(numbered)) = self.lane.try_send(numbered) {
+            self.waiting.borrow_mut().push_back(numbered);
         }
     }
 
@@ -189,7 +189,7 @@ impl<E: NetEnv, T: Send + 'static> Outbox<E, T> {
         find: impl Fn(&I) -> &Vec<Option<Outbox<E, T>>> + 'static,
     ) {
         let outbox = outboxes[to].as_ref().expect("a shard does not call itself");
-        let value = if outbox.pumping.get() {
+        let value = if outbox.pumping.get() || !outbox.waiting.borrow().is_empty() {
             value
         } else {
             match outbox.lane.try_send(value) {
@@ -336,6 +336,11 @@ mod tests {
                 }
                 assert_eq!((shards[0].outstanding(), shards[1].forgettable()), (0, 0), "{seed}");
                 assert_eq!(forgotten.get(), 10);
+                let calls: Vec<_> = (0..10).map(|_| shards[0].call(&env, 1, 1)).collect();
+                env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+                drop(calls);
+                shards[0].call(&env, 1, 0).answer().await;
+                assert_eq!(shards[1].forgettable(), 0, "a full lane loses no signal");
             });
         }
     }

@@ -164,7 +164,7 @@ pub async fn commit_in_transaction<E: NetEnv>(
     }
     let there = async move |shard: &Shard<E>| {
         let (tenant, id) = (by.tenant, location.partition);
-        shard.0.queues.paced(shard.env(), tenant, commit_here(shard, id, by, commit)).await
+        writes::paced(shard, tenant, commit_here(shard, id, by, commit)).await
     };
     shard.call(owner, there).answer().await
 }

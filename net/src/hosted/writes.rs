@@ -67,7 +67,7 @@ pub(super) fn is_in_debt<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) -> bool {
 /// # Errors
 /// COORDINATOR_LOAD_IN_PROGRESS, which clients retry, after [`IMAGES_MAX`] changes of the metadata.
 pub(super) async fn turn<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) -> Result<(), ErrorCode> {
-    let (env, queues, images) = (shard.env(), &shard.0.queues, &shard.0.metadata.images);
+    let (env, queues) = (shard.env(), &shard.0.queues);
     let wait = || shard.state::<Debts>().wait(tenant, env.now());
     if wait().is_none() && !queues.is_busy(tenant, Work::Rewrite) {
         return Ok(());
@@ -79,11 +79,31 @@ pub(super) async fn turn<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) -> Result<
         }
         Ok(())
     };
-    let outdated = async {
-        let _ = images.reach(images.value() + IMAGES_MAX).await;
-        Err(ErrorCode::CoordinatorLoadInProgress)
+    future::or(paid, outdated(shard)).await
+}
+
+/// Serves a request from another shard behind its client's slow ones. It fails like [`turn`].
+pub(super) async fn paced<E: NetEnv, T>(
+    shard: &Shard<E>,
+    tenant: Tenant,
+    serve: impl Future<Output = Result<T, ErrorCode>>,
+) -> Result<T, ErrorCode> {
+    let (env, queues) = (shard.env(), &shard.0.queues);
+    if tenant == Tenant::BROKER {
+        return serve.await;
+    }
+    let is_next = async {
+        queues.pace(env, tenant).await;
+        Ok(())
     };
-    future::or(paid, outdated).await
+    future::or(is_next, outdated(shard)).await?;
+    queues.timed(env, tenant, pin!(serve)).await
+}
+
+async fn outdated<E: NetEnv>(shard: &Shard<E>) -> Result<(), ErrorCode> {
+    let images = &shard.0.metadata.images;
+    let _ = images.reach(images.value() + IMAGES_MAX).await;
+    Err(ErrorCode::CoordinatorLoadInProgress)
 }
 
 /// The sender of a request, and how its writes count.

@@ -314,7 +314,7 @@ async fn join(on: &Connection, member: &str) -> (String, i32, ErrorCode) {
     (response.member_id.into_owned(), response.generation_id, response.error_code)
 }
 
-async fn sync(on: &Connection, member: &str, generation: i32) -> Result<Vec<u8>, ErrorCode> {
+pub async fn sync(on: &Connection, member: &str, generation: i32) -> Result<Vec<u8>, ErrorCode> {
     let request = SyncGroupRequest {
         group_id: "g",
         generation_id: generation,

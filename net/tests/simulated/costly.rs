@@ -25,6 +25,8 @@ use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsRespon
 use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use net::wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use net::wire::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use net::wire::metadata::MetadataRequest;
 use net::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -533,5 +535,41 @@ fn batches_with_a_foreign_producer_id_cost_no_more_in_a_wide_topic() {
             ratios.push(took("wide").await.div_duration_f64(took("thin").await));
         }
         assert!(ratios.iter().any(|ratio| *ratio < 2.0), "{ratios:?} times a narrow topic");
+    });
+}
+
+#[test]
+fn a_join_that_waits_on_another_shard_ends_when_its_client_leaves() {
+    Broker::start(1, 3, &[("offsets.topic.num.partitions", "1")]).client(async |client| {
+        let on = client.connect().await;
+        create(&on, 32, &[]).await;
+        find(&client, &on).await;
+        let of = |partition_index| OffsetCommitRequestPartition {
+            partition_index,
+            ..Default::default()
+        };
+        let (partitions, group_id) = ((0..32).map(of).collect(), &*"g".repeat(32_000));
+        let topics =
+            vec![OffsetCommitRequestTopic { name: "t", partitions, ..Default::default() }].into();
+        let commit = OffsetCommitRequest { group_id, topics, ..Default::default() };
+        for round in 0..170 {
+            on.call(&commit, 8).await;
+            // From here on, the client's next write waits for a quarter of a second.
+            if round >= 160 {
+                let join = JoinGroupRequest {
+                    group_id: "abandoned",
+                    session_timeout_ms: 60_000,
+                    rebalance_timeout_ms: 60_000,
+                    protocol_type: "any",
+                    protocols: vec![JoinGroupRequestProtocol { name: "p", metadata: &[] }].into(),
+                    ..Default::default()
+                };
+                let leaving = client.connect().await;
+                leaving.send(&join, 3).await;
+                client.sleep(Duration::from_millis(20)).await;
+            }
+        }
+        let answer = on.call(&ListGroupsRequest::default(), 5).await;
+        assert_eq!(answer.read::<ListGroupsResponse<'_>>().groups.len(), 1, "a join went on");
     });
 }

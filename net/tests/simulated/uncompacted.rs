@@ -11,7 +11,7 @@ use net::wire::offset_commit::{
 };
 
 use crate::broker::{Broker, Client, Connection};
-use crate::consumer_groups::{beat, joining, living};
+use crate::consumer_groups::{beat, joining, living, sync};
 use crate::late::log_in;
 use crate::owners::{Writer, shared};
 use crate::sim_cluster::identities::INTRUDER;
@@ -80,6 +80,11 @@ fn a_client_gets_a_sixteenth_behind_its_own_open_transaction() {
         let stored = repeat(&client, INTRUDER, 100, SECOND / 5).await;
         assert!((55..68).contains(&stored), "{stored}");
         assert_eq!(repeat(&client, "sure", 100, SECOND / 5).await, 100, "it is not this one's");
+        assert_eq!(
+            sync(&on, "b", 1).await,
+            Err(ErrorCode::RebalanceInProgress),
+            "Java retries this code"
+        );
         // The client keeps its members, and can abort its transaction.
         assert_eq!(beat(&on, living("a", epoch)).await.code, ErrorCode::None);
         abort(&on, "a").await;

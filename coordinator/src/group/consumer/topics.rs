@@ -140,6 +140,11 @@ impl View {
         self.visible = from.visible.take();
     }
 
+    /// Frees the matches that a request has brought. Nothing counts them.
+    pub(crate) fn forget_brought(&mut self) {
+        self.brought = None;
+    }
+
     /// Switches to the topics of `newer` and keeps the matches of regular expressions.
     pub(crate) fn see(&mut self, newer: View) {
         self.topics = newer.topics;
@@ -153,7 +158,7 @@ impl View {
         }
     }
 
-    /// The matches of the last search. A machine's view also has those that its previous request brought.
+    /// The matches of the last search.
     pub(crate) fn searched(&self, pattern: &str) -> Option<Found> {
         self.matches.get(pattern).cloned()
     }

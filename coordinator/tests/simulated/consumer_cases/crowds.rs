@@ -790,3 +790,13 @@ fn expressions_with_many_hidden_matches_take_turns_even_while_topics_change() {
         }
     }
 }
+
+#[test]
+fn a_machine_does_not_keep_the_hidden_matches_that_a_join_has_brought() {
+    let mut f = Fixture::new();
+    let found = f.topics.find("t.*");
+    let names = Arc::downgrade(found.topics.as_ref().unwrap());
+    let view = f.topics.view().with("t.*".into(), found).limited_to(Some(Arc::new(|_, _| false)));
+    f.beat_seeing("g", matching("a", "t.*"), view).unwrap();
+    assert_eq!(names.strong_count(), 0);
+}
