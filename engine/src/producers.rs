@@ -49,7 +49,7 @@ pub const RETRY_MS: u64 = 60_000;
 pub struct ProducerLimits {
     /// Most producers that one partition remembers; at least 1. At the limit a new producer
     /// replaces the longest-idle one without an open transaction, or waits until that one has been
-    /// idle for [`RETRY_MS`]. This also limits open transactions. About 300 bytes each.
+    /// idle for [`RETRY_MS`]. This also limits open transactions. About 480 bytes each.
     pub producers_max: usize,
     /// How long an idle producer is remembered, in ms (`producer.id.expiration.ms`).
     pub expiration_ms: u64,
