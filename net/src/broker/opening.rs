@@ -13,7 +13,7 @@ use crate::broker::shard::Shard;
 use crate::broker::shares::Account;
 use crate::env::NetEnv;
 
-/// Partitions that a shard opens concurrently at start-up. They wait for the device, and their
+/// Partitions that a shard opens concurrently. They wait for the device, and their
 /// syncs share commits of the file system's journal.
 const OPENING_MAX: usize = 32;
 /// Delay before reopening a partition that found its device full.

@@ -244,6 +244,19 @@ fn a_name_that_no_topic_can_have_is_not_copied_for_many_partitions() {
     });
 }
 
+/// How many times as long a request about one topic takes as about another, at best: the machine may be busy.
+async fn least_ratio<'a>(
+    took: impl AsyncFn(&'a str) -> Duration,
+    one: &'a str,
+    other: &'a str,
+) -> f64 {
+    let mut least = f64::MAX;
+    for _ in 0..5 {
+        least = least.min(took(one).await.div_duration_f64(took(other).await));
+    }
+    least
+}
+
 #[test]
 fn the_settings_of_a_topic_are_read_once_for_a_request() {
     Broker::start(1, 1, &[]).client(async |client| {
@@ -259,11 +272,8 @@ fn the_settings_of_a_topic_are_read_once_for_a_request() {
             on.call(&request, 2).await;
             begun.elapsed()
         };
-        let mut ratios = Vec::new();
-        for _ in 0..3 {
-            ratios.push(took("t").await.div_duration_f64(took("u").await));
-        }
-        assert!(ratios.iter().any(|ratio| *ratio < 4.0), "{ratios:?} times an unknown topic");
+        let ratio = least_ratio(took, "t", "u").await;
+        assert!(ratio < 4.0, "{ratio} times an unknown topic");
     });
 }
 
@@ -530,11 +540,8 @@ fn batches_with_a_foreign_producer_id_cost_no_more_in_a_wide_topic() {
             on.call(&ProduceRequest { acks: 1, topics, ..Default::default() }, 9).await;
             begun.elapsed()
         };
-        let mut ratios = Vec::new();
-        for _ in 0..5 {
-            ratios.push(took("wide").await.div_duration_f64(took("thin").await));
-        }
-        assert!(ratios.iter().any(|ratio| *ratio < 2.0), "{ratios:?} times a narrow topic");
+        let ratio = least_ratio(took, "wide", "thin").await;
+        assert!(ratio < 2.0, "{ratio} times a narrow topic");
     });
 }
 

@@ -68,6 +68,7 @@ pub(super) fn assignment_entries(bytes: &[u8]) -> usize {
     open(bytes).map_or(0, |(_, reader)| named_entries(reader, bytes))
 }
 
+/// Counts up to the first malformed entry. Reading the list reports that error.
 fn named_entries(mut reader: Reader<'_>, of: &[u8]) -> usize {
     let (topics, mut partitions) = (entries(reader.i32(), of), 0);
     let _ = (0..topics).try_for_each(|_| {
