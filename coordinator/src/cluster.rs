@@ -21,12 +21,14 @@ mod broker;
 pub mod features;
 pub mod map;
 mod partition;
+mod partitions;
 pub mod quota;
 pub mod usage;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Incarnation};
 pub(crate) use partition::min_isr;
 pub use partition::{Partition, PartitionEpoch, Replicas, nobody};
+pub use partitions::Partitions;
 
 /// Name of a cluster for its whole life, in Kafka's form: 22 characters of URL-safe base64.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -74,7 +76,7 @@ pub struct Topic {
     /// Its name; unique, and does not collide with another after `.` → `_`.
     pub name: Arc<str>,
     /// Its partitions, by index; never empty.
-    pub partitions: Vec<Partition>,
+    pub partitions: Partitions,
     /// Settings that differ from the brokers', by name.
     pub overrides: Overrides,
 }
@@ -96,7 +98,7 @@ impl Topic {
 
     /// How many replicas its first partition has, which is what Kafka shows.
     pub fn replication_factor(&self) -> usize {
-        self.partitions.first().map_or(0, |partition| partition.replicas.len())
+        self.partitions.get(0).map_or(0, |partition| partition.replicas.len())
     }
 }
 
@@ -476,8 +478,9 @@ impl Cluster {
             .collect();
         for id in led {
             self.change_topic(id, |topic| {
-                for partition in &mut topic.partitions {
-                    if partition.leader == Some(broker) {
+                for at in 0..topic.partitions.len() {
+                    if topic.partitions[at].leader == Some(broker) {
+                        let partition = &mut topic.partitions[at];
                         partition.leader_epoch.0 += 1;
                         partition.epoch.0 += 1;
                     }

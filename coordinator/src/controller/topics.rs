@@ -177,7 +177,7 @@ fn create_one(
     if let Some(unified) = unified {
         taking.unified.insert(unified, new.name.clone());
     }
-    Ok(Arc::new(Topic { id, name: new.name.into(), partitions: placed, overrides }))
+    Ok(Arc::new(Topic { id, name: new.name.into(), partitions: placed.into(), overrides }))
 }
 
 /// An id that no topic has or had in this cluster's memory.

@@ -158,8 +158,8 @@ impl Delta {
         let changed = self.changed.iter().map(|one| (Some(&one.before), Some(&one.after)));
         deleted.chain(created).chain(changed).flat_map(move |(before, after)| {
             let topic: &Arc<Topic> = after.or(before).expect("a difference has a side");
-            let count = topic.partitions.len();
-            (0..).map(PartitionIndex).take(count).filter_map(move |partition| {
+            let changed = topic.partitions.unshared(after.and(before).map(|it| &it.partitions));
+            changed.map(|at| PartitionIndex(at as i32)).filter_map(move |partition| {
                 let kept = |kept: &&Partition| kept.replicas.contains(&broker);
                 let was = before.and_then(|topic| topic.partition(partition)).filter(kept);
                 let is = after.and_then(|topic| topic.partition(partition)).filter(kept);

@@ -346,7 +346,7 @@ impl From<TopicV1> for Topic {
         Topic {
             id: TopicId::from_bytes(topic.id),
             name: topic.name.into(),
-            partitions: partitions(topic.partitions),
+            partitions: partitions(topic.partitions).into(),
             overrides: BTreeMap::from_iter(topic.overrides),
         }
     }

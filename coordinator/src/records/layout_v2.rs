@@ -226,7 +226,7 @@ impl From<TopicV2> for Topic {
         Topic {
             id: TopicId::from_bytes(topic.id),
             name: topic.name.into(),
-            partitions: partitions(topic.partitions),
+            partitions: partitions(topic.partitions).into(),
             overrides: topic.overrides.into_iter().collect(),
         }
     }

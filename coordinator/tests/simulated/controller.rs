@@ -111,7 +111,7 @@ fn a_broker_that_is_down_is_given_replicas_where_the_others_are_too_few() {
     assert_eq!(made[2].1.as_ref().unwrap_err().why, Why::ReplicationFactorInvalid);
     assert_eq!(c.widen(more("before", 4)), None);
     for (name, first) in [("three", 0), ("before", 2)] {
-        for partition in &c.cluster.topic(name).unwrap().partitions[first..] {
+        for partition in c.cluster.topic(name).unwrap().partitions.iter().skip(first) {
             assert_eq!(partition.replicas.len(), 3);
             assert_ne!(partition.replicas[0], BrokerId(2), "who is down is not to be preferred");
             assert!(!partition.isr.contains(&BrokerId(2)) && partition.isr.len() == 2);

@@ -486,7 +486,8 @@ fn what_the_first_release_wrote_is_read() {
     assert!(!again.fenced && again.directory == DirectoryId::UNKNOWN);
     let mut c = Alone::new(Default::default(), 1);
     c.cluster = cluster;
-    let led = |c: &Alone| c.cluster.topics().flat_map(|t| t.partitions.clone()).collect::<Vec<_>>();
+    let led =
+        |c: &Alone| c.cluster.topics().flat_map(|t| &t.partitions).cloned().collect::<Vec<_>>();
     let before = led(&c);
     // The first release's broker returns under this one: it keeps what it has.
     c.log = vec![Vec::new(); 100];

@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use coordinator::cluster::Topic;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::image::Image;
+use engine::wait::Watch;
 
 use super::admin;
 use super::context::RequestContext;
 use super::metadata::Placed;
 use crate::broker::errors;
-use crate::broker::queues::Work;
+use crate::broker::queues::{Work, unless_left};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::describe_topic_partitions::{
@@ -21,12 +22,13 @@ use crate::wire::describe_topic_partitions::{
 };
 use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
-/// Answers DescribeTopicPartitions (Kafka's `DescribeTopicPartitionsRequestHandler`).
+/// Answers DescribeTopicPartitions (Kafka's `DescribeTopicPartitionsRequestHandler`). `None`: the client has `left` its queue.
 pub async fn describe_topic_partitions<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
-) -> Result<Encoded, DecodeError> {
+    left: &Watch,
+) -> Result<Option<Encoded>, DecodeError> {
     let request = DescribeTopicPartitionsRequest::decode(&mut body, context.version)?;
     let cursor = request.cursor.as_ref().map(|at| (at.topic_name, at.partition_index));
     let (from, _) = cursor.unwrap_or_default();
@@ -35,13 +37,16 @@ pub async fn describe_topic_partitions<E: NetEnv>(
     let all = request.topics.is_empty();
     let astray = |(topic, partition)| partition < 0 || (!all && !named.contains(topic));
     if cursor.is_some_and(astray) {
-        return Ok(context.encode(&refused(&request)));
+        return Ok(Some(context.encode(&refused(&request))));
     }
     // The topics that a client may not see make the way to a full page long.
-    let _place = match all {
-        true => Some(shard.0.queues.enter(context.tenant(), Work::Describe).await),
+    let place = match all {
+        true => unless_left(left, shard.0.queues.enter(context.tenant(), Work::Describe)).await,
         false => None,
     };
+    if all && place.is_none() {
+        return Ok(None);
+    }
     let image = shard.image();
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let left = limit.min(shard.options().broker.describe_partitions_max).max(1);
@@ -72,11 +77,11 @@ pub async fn describe_topic_partitions<E: NetEnv>(
         partition_index,
     });
     let topics = topics.into();
-    Ok(context.encode(&DescribeTopicPartitionsResponse {
+    Ok(Some(context.encode(&DescribeTopicPartitionsResponse {
         topics,
         next_cursor,
         ..Default::default()
-    }))
+    })))
 }
 
 fn refused<'a>(
@@ -187,7 +192,7 @@ mod tests {
         let topic = Topic {
             id: TopicId::random(1, 2),
             name: "t".into(),
-            partitions: vec![small, lost],
+            partitions: vec![small, lost].into(),
             overrides: BTreeMap::new(),
         };
         let context = RequestContext::of_test(0);

@@ -14,15 +14,16 @@ use crate::env::NetEnv;
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, Reader};
 
 /// Handles a request. Bytes behind the body are ignored, as in Kafka. `left` rises when the client hangs up.
+/// `None`: it did so while the request waited in a queue.
 pub async fn dispatch<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     body: Reader<'_>,
     left: &Watch,
-) -> Result<Encoded, DecodeError> {
-    match context.api.key {
+) -> Result<Option<Encoded>, DecodeError> {
+    let response = match context.api.key {
         2 => offsets::list_offsets(shard, context, body).await,
-        3 => metadata::metadata(shard, context, body).await,
+        3 => return metadata::metadata(shard, context, body, left).await,
         8 => group_offsets::commit(shard, context, body).await,
         9 => group_offsets::fetch(shard, context, body).await,
         10 => find_coordinator::find_coordinator(shard, context, body).await,
@@ -75,7 +76,8 @@ pub async fn dispatch<E: NetEnv>(
         68 => consumer_groups::heartbeat(shard, context, body).await,
         69 => consumer_groups::describe(shard, context, body).await,
         74 => cluster::list_config_resources(shard, context, body),
-        75 => describe_topics::describe_topic_partitions(shard, context, body).await,
+        75 => return describe_topics::describe_topic_partitions(shard, context, body, left).await,
         _ => Err(body.error(DecodeErrorKind::UnsupportedVersion)),
-    }
+    };
+    response.map(Some)
 }

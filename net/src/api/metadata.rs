@@ -13,12 +13,13 @@ use coordinator::cluster::{Partition, Topic};
 use coordinator::controller::{NewTopic, Reply, Request, check_topic_name};
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicId};
+use engine::wait::Watch;
 
 use super::admin;
 use super::context::RequestContext;
 use crate::broker::deadline;
 use crate::broker::errors;
-use crate::broker::queues::Work;
+use crate::broker::queues::{Work, unless_left};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::metadata::{
@@ -53,15 +54,16 @@ impl Wanted<'_> {
 /// Why topics could not be created, by name.
 type Refused<'a> = BTreeMap<&'a str, ErrorCode>;
 
-/// Answers Metadata.
+/// Answers Metadata. `None`: the client has `left` its queue.
 pub async fn metadata<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
-) -> Result<Encoded, DecodeError> {
+    left: &Watch,
+) -> Result<Option<Encoded>, DecodeError> {
     let request = MetadataRequest::decode(&mut body, context.version)?;
     let Some(wanted) = wanted(&request, context.version) else {
-        return Ok(context.encode(&refused(&request)));
+        return Ok(Some(context.encode(&refused(&request))));
     };
     let mut failures = Refused::new();
     if let Wanted::Names(names) = &wanted
@@ -71,10 +73,13 @@ pub async fn metadata<E: NetEnv>(
         failures = create_missing(shard, context, names).await;
     }
     let is_long = wanted.partitions(&shard.image()) > PARTITIONS_BESIDE_MAX;
-    let _turn = match is_long {
-        true => Some(shard.describing(context.tenant()).await),
+    let turn = match is_long {
+        true => unless_left(left, shard.describing(context.tenant())).await,
         false => None,
     };
+    if is_long && turn.is_none() {
+        return Ok(None);
+    }
     let image = shard.image();
     let describe = Describe {
         image: &image,
@@ -113,7 +118,7 @@ pub async fn metadata<E: NetEnv>(
             .operations_if(request.include_cluster_authorized_operations, Resource::Cluster),
         ..Default::default()
     };
-    Ok(context.encode(&response))
+    Ok(Some(context.encode(&response)))
 }
 
 /// The requested topics; `None` if the request is invalid for its version.

@@ -180,7 +180,7 @@ mod tests {
         let topic = Topic {
             id: TopicId::random(1, 2),
             name: "t".into(),
-            partitions: vec![still.clone(), moves, shrinks],
+            partitions: vec![still.clone(), moves, shrinks].into(),
             overrides: BTreeMap::new(),
         };
         let all = moving(&topic, |_| true).expect("two move");
@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(told.collect::<Vec<_>>(), expected);
         assert_eq!(moving(&topic, |at| at == 2).map(|topic| topic.partitions.len()), Some(1));
         assert!(moving(&topic, |at| at == 0).is_none());
-        let idle = Topic { partitions: vec![still], ..topic };
+        let idle = Topic { partitions: vec![still].into(), ..topic };
         assert!(moving(&idle, |_| true).is_none());
     }
 }

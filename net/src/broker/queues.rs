@@ -20,8 +20,8 @@ use engine::env::Env;
 use engine::ids::BrokerId;
 use engine::log::Aside;
 use engine::time::Instant;
-use engine::wait::{Turn, Turns};
-use futures_lite::future::{poll_once, yield_now};
+use engine::wait::{Turn, Turns, Watch};
+use futures_lite::future::{or, poll_once, yield_now};
 
 use crate::broker::shares::Tenant;
 
@@ -263,6 +263,15 @@ impl Queues {
             .await;
         }
     }
+}
+
+/// Waits for a place. `None`: there is none yet, and the client has `left`.
+pub async fn unless_left<T>(left: &Watch, place: impl Future<Output = T>) -> Option<T> {
+    let left = async {
+        let _ = left.reach(1).await;
+        None
+    };
+    or(async { Some(place.await) }, left).await
 }
 
 impl Drop for Place {

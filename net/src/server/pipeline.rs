@@ -38,7 +38,7 @@ use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
 use crate::api::quotas::Quotas;
 use crate::broker::deadline::in_time;
-use crate::broker::queues::{Place, Work};
+use crate::broker::queues::{Place, Work, unless_left};
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
@@ -490,7 +490,7 @@ impl<E: NetEnv> Connection<E> {
         let policy = Policy::of(&self.shard);
         let context = RequestContext::new(&header, client, &policy, env.now());
         let handler = pin!(dispatch(&self.shard, context, body, &self.left));
-        let handled = async { Some(queues.timed(env, tenant, handler).await) };
+        let handled = async { queues.timed(env, tenant, handler).await.transpose() };
         let left = async {
             if handling != Handling::Waits {
                 future::pending::<()>().await;
@@ -507,13 +507,9 @@ impl<E: NetEnv> Connection<E> {
     /// may have sent a newer change elsewhere.
     async fn enter(&self, client: &Client, work: Work) -> Result<Place, End> {
         let tenant = Tenant::of(&client.principal, client.peer.ip());
-        let entered = async { Ok(self.shard.0.queues.enter(tenant, work).await) };
-        let left = async {
-            let _ = self.left.reach(1).await;
-            Err(End::Closed)
-        };
+        let entered = unless_left(&self.left, self.shard.0.queues.enter(tenant, work));
         let until = Some(self.shard.env().now().after(QUEUED_MAX));
-        in_time(&self.shard, until, future::or(entered, left)).await.ok_or(End::Queued)?
+        in_time(&self.shard, until, entered).await.ok_or(End::Queued)?.ok_or(End::Closed)
     }
 
     /// The same for a request to the controller. Those ahead in the queue may have used up its quota of mutations.

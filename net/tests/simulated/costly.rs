@@ -22,6 +22,7 @@ use net::wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, RESOURCE_TOPIC, RequestResource,
 };
 use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use net::wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
 use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
@@ -578,5 +579,35 @@ fn a_join_that_waits_on_another_shard_ends_when_its_client_leaves() {
         }
         let answer = on.call(&ListGroupsRequest::default(), 5).await;
         assert_eq!(answer.read::<ListGroupsResponse<'_>>().groups.len(), 1, "a join went on");
+    });
+}
+
+#[test]
+fn a_description_that_waits_ends_when_its_client_leaves() {
+    Broker::start(1, 1, &[("max.connections.per.ip", "4")]).client(async |client| {
+        let on = client.connect().await;
+        create(&on, 201, &[]).await;
+        // This takes the client's queue for 70 ms.
+        let slow = describing(std::iter::repeat_n("t", 65_000));
+        for is_paged in [false, true] {
+            on.send(&slow, 4).await;
+            client.sleep(Duration::from_millis(10)).await;
+            for _ in 0..3 {
+                let leaving = client.connect().await;
+                match is_paged {
+                    true => leaving.send(&DescribeTopicPartitionsRequest::default(), 0).await,
+                    false => {
+                        leaving
+                            .send(&MetadataRequest { topics: None, ..Default::default() }, 9)
+                            .await
+                    }
+                }
+            }
+            client.sleep(Duration::from_millis(10)).await;
+            let next = client.connect().await;
+            next.send(&ListGroupsRequest::default(), 5).await;
+            assert!(next.receive(5).await.is_some(), "their connections still count");
+            on.receive(4).await;
+        }
     });
 }

@@ -326,7 +326,7 @@ impl Any {
         Topic {
             id: self.topic_id(),
             name: self.text().into(),
-            partitions: self.list(Any::state),
+            partitions: self.list(Any::state).into(),
             overrides: self.list(|any| (any.text(), any.text())).into_iter().collect(),
         }
     }

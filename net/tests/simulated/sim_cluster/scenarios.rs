@@ -184,7 +184,7 @@ fn a_topic_is_made_and_described_while_a_broker_is_down() {
 
         world.begin_broker(3);
         let in_sync = |image: &Image| {
-            let partition = image.topic("t").and_then(|topic| topic.partitions.first());
+            let partition = image.topic("t").and_then(|topic| topic.partitions.get(0));
             partition.is_some_and(|partition| partition.isr.len() == 3)
         };
         world.until("all in sync", in_sync).await;
