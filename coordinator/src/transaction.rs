@@ -107,7 +107,7 @@ impl Machine for Transactions {
         match request {
             Request::InitProducerId(_) | Request::EndTxn(_) | Request::MarkersWritten(_) => true,
             Request::AddPartitions(all) => all.iter().any(|one| !one.verify_only),
-            Request::Describe(_) | Request::List(_) => false,
+            Request::AbortBlocking(_) | Request::Describe(_) | Request::List(_) => false,
         }
     }
 
@@ -138,6 +138,10 @@ impl Machine for Transactions {
             Request::MarkersWritten(decision) => {
                 end::complete(seen, &decision, out);
                 Reply::Completed
+            }
+            Request::AbortBlocking(producers) => {
+                end::abort_blocking(seen, soft, &producers);
+                return out.reply_now(from, Reply::Completed);
             }
             Request::Describe(ids) => Reply::Described(describe::describe(seen.hard, ids)),
             Request::List(list) => Reply::Listed(describe::list(seen, &list)),

@@ -29,6 +29,7 @@ use crate::config::internal::InternalTopic;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
+pub(crate) mod blockers;
 pub mod groups;
 pub mod markers;
 mod memory;

@@ -27,7 +27,7 @@ use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::hosted::groups::OFFSETS_TOPIC;
 use crate::hosted::transactions::{TRANSACTIONS_TOPIC, is_same_topic};
-use crate::hosted::{self, ask, ask_partition, markers, patterns};
+use crate::hosted::{self, ask, ask_partition, blockers, markers, patterns};
 use crate::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use crate::wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -86,8 +86,13 @@ pub async fn add_partitions<E: NetEnv>(
     let count = |one: AddPartitionsToTxnTransaction<'_>| {
         1 + one.topics.iter().map(|topic| 1 + topic.partitions.len()).sum::<usize>()
     };
-    if transactions.iter().map(count).sum::<usize>() > ENTRIES_MAX {
+    if transactions.iter().map(count).sum::<usize>() > ENTRIES_MAX
+        || request.blocking_producers.len() > blockers::PRODUCERS_MAX
+    {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
+    }
+    if !request.blocking_producers.is_empty() && context.listener.role == Role::Replica {
+        blockers::abort_here(shard, request.blocking_producers.iter()).await;
     }
     let mut results = Vec::with_capacity(transactions.len());
     for transaction in transactions.iter() {

@@ -40,7 +40,7 @@ pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
 
 /// The version in which brokers ask each other.
-const VERSION: i16 = 5;
+pub(super) const VERSION: i16 = 5;
 
 impl<E: NetEnv> Hosted<E> for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;

@@ -3,14 +3,14 @@
 //! Only compaction makes room there, and a client can hold it back: it stops at an open transaction, and keeps
 //! tombstones for minutes, or for as long as a replica is away. So each write counts for its client until compaction
 //! is free to remove it. Writes behind another client's transaction have a far higher limit: that one could
-//! lock the writer out. Kafka has no such limits.
+//! lock the writer out. Long before that, the transaction is [aborted](super::blockers). Kafka has no such limits.
 //!
 //! A write counts as its part of the space that was free at its time, so it does not grow when others fill the disk.
 //! The fullest disk in the ISR counts: a follower without room never gets the marker that lets it compact.
 //! A restart forgets the counts, and a client may then take its part of the rest.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use engine::ids::{Offset, ProducerId, TopicPartition};
 use engine::time::Instant;
 use replication::Partition;
 
+use super::blockers;
 use super::writes::Writer;
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
@@ -33,6 +34,8 @@ const WHOLE: u64 = 1 << 40;
 const HELD_MAX: u64 = WHOLE / 16;
 /// The same for [`Kind::Delayed`]. The free space shrinks meanwhile, so this is 39% of it.
 const DELAYED_MAX: u64 = WHOLE / 2;
+/// Once all clients together have so much delayed on a broker, the transactions that they wait for are aborted.
+const TOLERATED_MAX: u64 = WHOLE / 16;
 /// A fuller disk counts as if it had so many bytes free.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 /// How long records wait for a round of compaction. It may fail for reasons that are not the client's.
@@ -71,6 +74,7 @@ struct OfPartition {
     held: BTreeMap<(Tenant, Kind), Held>,
     /// The client of each open transaction.
     open: BTreeMap<ProducerId, Tenant>,
+    ends: blockers::Ends,
 }
 
 /// The writes of a shard. A task releases them for as long as there are any.
@@ -125,6 +129,7 @@ pub(super) fn charge<E: NetEnv>(
 
 async fn release_all<E: NetEnv>(shard: Shard<E>) {
     let (env, ledger) = (shard.env(), &shard.state::<Ledger>().0);
+    let mut looked = env.now();
     while !ledger.borrow().is_empty() {
         env.sleep_until(env.now().after(RELEASE_EVERY)).await;
         ledger.borrow_mut().retain(|&id, own| {
@@ -135,6 +140,36 @@ async fn release_all<E: NetEnv>(shard: Shard<E>) {
             own.release(&shard, &partition);
             !own.held.is_empty() || !own.open.is_empty()
         });
+        if env.now().since(looked) >= blockers::LOOK_EVERY {
+            looked = env.now();
+            abort_blockers(&shard, &mut ledger.borrow_mut());
+        }
+    }
+}
+
+/// Spares the partitions that have less than an even part of [`TOLERATED_MAX`].
+fn abort_blockers<E: NetEnv>(shard: &Shard<E>, all: &mut BTreeMap<TopicPartition, OfPartition>) {
+    let of_broker: u64 = sums(shard).values().map(|it| it[Kind::Delayed as usize]).sum();
+    let (image, mut producers) = (shard.image(), BTreeSet::new());
+    for (&id, own) in all {
+        let Some(partition) = shard.0.partitions.opened(id).filter(Partition::is_leader) else {
+            // A follower's log may be truncated.
+            own.ends = blockers::Ends::default();
+            continue;
+        };
+        let Some(old) = own.ends.old(shard.env().now(), partition.log().end()) else { continue };
+        let delayed = own.held.iter().filter(|((_, kind), _)| *kind == Kind::Delayed);
+        let delayed: u64 = delayed.map(|(_, it)| it.older + it.newer).sum();
+        let count = image.topic_by_id(id.topic).map_or(1, |topic| topic.partitions.len());
+        if of_broker >= TOLERATED_MAX && delayed >= TOLERATED_MAX / count as u64 {
+            partition.log().with_producers(|all| {
+                let blocking = all.open_transactions().take_while(|open| open.first < old);
+                producers.extend(blocking.map(|open| open.producer));
+            });
+        }
+    }
+    if !producers.is_empty() {
+        blockers::abort(shard, &producers);
     }
 }
 

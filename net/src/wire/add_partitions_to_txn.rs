@@ -26,6 +26,8 @@ message! {
         v3_and_below_producer_epoch: i16 [..=3],
         /// The partitions, by topic.
         v3_and_below_topics: Array<'a, AddPartitionsToTxnTopic<'a>> [..=3],
+        /// Ringbolt's own: the producers whose offsets have held compaction back for too long.
+        blocking_producers: Array<'a, i64> [4.., tag 10_000],
     }
 
     /// Which partitions to add to one transaction.

@@ -67,10 +67,19 @@ impl Writer {
         user: &str,
         transactional_id: Option<&'static str>,
     ) -> Writer {
+        Writer::with_timeout(client, user, transactional_id, 60_000).await
+    }
+
+    pub async fn with_timeout(
+        client: &Client,
+        user: &str,
+        transactional_id: Option<&'static str>,
+        transaction_timeout_ms: i32,
+    ) -> Writer {
         let on = log_in(client, user).await;
         let request = InitProducerIdRequest {
             transactional_id,
-            transaction_timeout_ms: 60_000,
+            transaction_timeout_ms,
             ..Default::default()
         };
         let answer = on.call(&request, 4).await;
@@ -80,7 +89,7 @@ impl Writer {
     }
 
     /// Writes one record, and returns its offset.
-    async fn write(&self, sequence: i32) -> Result<i64, ErrorCode> {
+    pub async fn write(&self, sequence: i32) -> Result<i64, ErrorCode> {
         let (id, epoch) = (ProducerId(self.id), ProducerEpoch(self.epoch));
         let producer = Producer { id, epoch, base_sequence: Sequence::from_wire(sequence) };
         let mut builder = BatchBuilder::new(1 << 10).producer(producer);

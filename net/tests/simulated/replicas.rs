@@ -20,6 +20,8 @@ use net::wire::fetch::{FetchRequest, FetchResponse, ReplicaState, RequestPartiti
 use net::wire::produce::{LeaderIdAndEpoch, NodeEndpoint, ProduceResponse};
 use replication::Partition;
 
+#[path = "replicas/blockers.rs"]
+mod blockers;
 #[path = "replicas/log_dirs.rs"]
 mod log_dirs;
 #[path = "replicas/responses.rs"]

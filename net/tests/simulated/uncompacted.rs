@@ -93,6 +93,44 @@ fn a_client_gets_a_sixteenth_behind_its_own_open_transaction() {
     });
 }
 
+async fn patient(client: &Client, id: &'static str) -> Writer {
+    Writer::with_timeout(client, INTRUDER, Some(id), 900_000).await
+}
+
+#[test]
+fn long_transactions_stop_no_other_client_s_commits() {
+    let broker = with_free(32 * MIB);
+    let open = async |client: Client, id| {
+        assert_eq!(patient(&client, id).await.commit_offset("g").await, ErrorCode::None);
+    };
+    broker.client(async |client| open(client, "loaded").await);
+    broker.restart(End::Kill);
+    for id in ["a", "b", "c", "d", "e", "f"] {
+        broker.client(async |client| {
+            client.sleep(SECOND).await;
+            assert_eq!(repeat(&client, "sure", 200, SECOND).await, 200, "before {id}");
+            open(client, id).await;
+        });
+    }
+}
+
+#[test]
+fn a_transaction_is_aborted_only_for_old_offsets_and_a_filling_disk() {
+    with_free(32 * MIB).client(async |client| {
+        let (old, late) = (patient(&client, "old").await, patient(&client, "late").await);
+        assert_eq!(late.write(0).await, Ok(0));
+        assert_eq!(old.commit_offset("g").await, ErrorCode::None);
+        repeat(&client, "sure", 55, 5 * SECOND).await;
+        assert_eq!(old.commit_offset("g").await, ErrorCode::None, "below a 16th");
+        assert_eq!(late.commit_offset("g").await, ErrorCode::None);
+        repeat(&client, "sure", 110, SECOND / 2).await;
+        assert_eq!(old.commit_offset("g").await, ErrorCode::InvalidProducerEpoch);
+        assert_eq!(late.commit_offset("g").await, ErrorCode::None, "its offsets are 55 s old");
+        client.sleep(20 * SECOND).await;
+        assert_eq!(late.commit_offset("g").await, ErrorCode::InvalidProducerEpoch);
+    });
+}
+
 #[test]
 fn transactions_that_end_one_by_one_lock_nobody_else_out() {
     with_free(32 * MIB).client(async |client| {

@@ -331,9 +331,12 @@ impl World {
     }
 
     pub async fn connect(&self, broker: BrokerId, port: u16) -> Link<SimEnv> {
+        self.connect_from(&self.env, broker, port).await
+    }
+
+    pub async fn connect_from(&self, host: &SimEnv, broker: BrokerId, port: u16) -> Link<SimEnv> {
         let address = SocketAddr::new(SimNet::address(self.machine(broker)), port);
-        let link =
-            Link::connect(&self.env, &Default::default(), &address.to_string(), PATIENCE).await;
+        let link = Link::connect(host, &Default::default(), &address.to_string(), PATIENCE).await;
         link.expect("the broker listens")
     }
 
