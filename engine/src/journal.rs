@@ -20,7 +20,7 @@
 //! Source: the journal of Apache BookKeeper, and the write-ahead logs of databases.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
@@ -33,7 +33,7 @@ use crate::env::{BLOCK_ALIGN, Env, File, Open, Queue, patiently};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::log::{self, Disk, Mark, Mutant};
-use crate::wait::Watch;
+use crate::wait::{Turns, Watch};
 
 mod frame;
 mod recovery;
@@ -64,7 +64,7 @@ pub struct Limits {
     pub part_bytes: u64,
     /// Larger batches bypass the journal: their segment is flushed instead.
     pub batch_bytes_max: usize,
-    /// Bytes that may wait for the device before connections are left unread ([`Journal::room`]).
+    /// Bytes that may wait for the device before writers wait ([`Journal::room`]).
     pub waiting_bytes_max: usize,
     /// Longest time that batches wait for others to share their write, if no request waits for
     /// them. A device write costs as much processor time as the request that brought the batch.
@@ -111,6 +111,8 @@ struct Inner<E: Env> {
     waiting: Cell<usize>,
     /// Rises when the waiting bytes decrease.
     drained: Watch,
+    /// The writers that wait for that.
+    writers: Turns,
     /// How long its device writes take.
     writes: Arc<Histogram>,
 }
@@ -127,6 +129,8 @@ struct State<E: Env> {
     /// The part being written, and the position in it.
     part: usize,
     at: u64,
+    /// Until a part's first frame is durable: the logs of that frame, and those of the frames that it replaces.
+    turning: BTreeSet<Rc<str>>,
     spare: Vec<Block>,
 }
 
@@ -198,6 +202,7 @@ impl<E: Env> Journal<E> {
             parts: [Part::new(1, 0), Part::new(0, 1), Part::new(0, 1)],
             part: 0,
             at: 0,
+            turning: BTreeSet::new(),
             spare: Vec::new(),
         };
         let journal = Rc::new(Inner {
@@ -213,16 +218,34 @@ impl<E: Env> Journal<E> {
             durable: Watch::new(0),
             waiting: Cell::new(0),
             drained: Watch::new(0),
+            writers: Turns::default(),
             writes: Arc::default(),
         });
         env.spawn(Queue::Storage, run(journal.clone()));
         Ok(Journal(journal))
     }
 
-    /// Waits until the bytes queued for the device are within the limit. Connections call it before
-    /// they read the next request. Not reading the socket is the only back-pressure.
+    /// Whether a writer would have to wait for [`Journal::room`].
+    pub fn is_congested(&self) -> bool {
+        self.0.waiting.get() > self.0.limits.waiting_bytes_max || !self.0.writers.is_free()
+    }
+
+    /// Waits until the bytes queued for the device are within the limit, behind all earlier callers. The journal
+    /// refuses no batch, so each writer calls this after a bounded number of bytes.
     pub async fn room(&self) {
-        while self.0.waiting.get() > self.0.limits.waiting_bytes_max {
+        if self.is_congested() {
+            let _turn = self.0.writers.take().await;
+            self.drained_to(self.0.limits.waiting_bytes_max).await;
+        }
+    }
+
+    /// Waits while they are above twice the limit. Only writers that do not wait for room bring that about.
+    pub async fn spare_room(&self) {
+        self.drained_to(self.0.limits.waiting_bytes_max.saturating_mul(2)).await;
+    }
+
+    async fn drained_to(&self, bytes: usize) {
+        while self.0.waiting.get() > bytes {
             let drained = self.0.drained.value();
             if self.0.drained.reach(drained + 1).await.is_err() {
                 return;
@@ -368,6 +391,7 @@ impl<E: Env> Inner<E> {
             frame.marks.iter().any(|(place, _)| place.name == *name) || frame.named.contains(name)
         };
         state.parts.iter().any(|part| part.logs.contains_key(name))
+            || state.turning.contains(name)
             || state.sealed.iter().chain(&state.filling).any(waits)
     }
 
@@ -392,6 +416,8 @@ impl<E: Env> Inner<E> {
     async fn write(self: &Rc<Self>, frame: &mut Filling<E>) -> io::Result<()> {
         let len = frame.used.next_multiple_of(BLOCK_ALIGN);
         if self.state.borrow().at + len as u64 > self.limits.part_bytes {
+            self.state.borrow_mut().turning =
+                frame.marks.iter().map(|it| it.0.name.clone()).collect();
             self.turn_over().await?;
         }
         let (pos, head) = {
@@ -436,12 +462,15 @@ impl<E: Env> Inner<E> {
         self.env.spawn(Queue::Storage, settle(self.clone(), old));
         free.reach(1).await.map_err(|_| io::Error::other("a segment was not flushed"))?;
         let mut state = self.state.borrow_mut();
-        state.parts[next] = Part::new(state.number, 0);
+        let new = Part::new(state.number, 0);
+        let replaced = std::mem::replace(&mut state.parts[next], new);
+        state.turning.extend(replaced.logs.into_keys());
         (state.part, state.at) = (next, 0);
         Ok(())
     }
 
     fn on_durable(&self, frame: &Filling<E>) {
+        self.state.borrow_mut().turning.clear();
         for (place, mark) in &frame.marks {
             if let Some(log) = place.log.upgrade() {
                 log.on_journaled(*mark);

@@ -482,7 +482,8 @@ impl<E: Env> Log<E> {
         };
         // If `flush.messages` was lowered, unsynced batches must be synced.
         self.0.maybe_sync();
-        if self.required() != was {
+        // A log that never had a record has nothing to recover, and the disk keeps no room for its checkpoints.
+        if self.required() != was && self.end() > Offset::ZERO {
             // Journaled batches may stand between loose ones, and no later batch will ask for a flush.
             if self.0.state.borrow().reached.is_loose() {
                 self.0.start_sync();
@@ -490,6 +491,14 @@ impl<E: Env> Log<E> {
             // After a crash, recovery then scans only batches of the new class.
             self.0.checkpoint_soon();
         }
+    }
+
+    /// Its journal, if a writer of this log has to wait for [`Journal::room`].
+    pub fn congested_journal(&self) -> Option<&Journal<E>> {
+        self.0
+            .shared
+            .journal()
+            .filter(|it| it.is_congested() && self.required() == Durability::Synced)
     }
 
     /// Whether it still takes batches.

@@ -500,6 +500,28 @@ fn a_follower_has_room_for_the_decisions_of_its_leader() {
 }
 
 #[test]
+fn a_log_that_never_had_a_record_takes_no_more_of_its_disk() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let before = (node.disk().used(), node.disk().files());
+        for flush_messages in [2, 1] {
+            log.configure(LogConfig { flush_messages, ..eagerly_compacted() }.into());
+            log.delete_before(log.end(), log.end()).await.expect("it works");
+            log.truncate_to(log.end()).await.expect("it works");
+            log.compact(&mut Cleaner::new(1_000), log.end()).await.expect("it works");
+            log.maintain().await.expect("it works");
+            env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        }
+        log.close().await.expect("it works");
+        assert_eq!((node.disk().used(), node.disk().files()), before);
+    })
+    .expect("it runs");
+}
+
+#[test]
 fn a_round_ends_where_its_room_for_aborted_transactions_does() {
     with_log(eagerly_compacted(), async |env, log| {
         let settle = async || env.sleep_until(env.now().after(Duration::from_secs(100))).await;
@@ -535,4 +557,65 @@ fn a_round_ends_where_its_room_for_aborted_transactions_does() {
         }
         assert_eq!(kept, [Offset::ZERO]);
     });
+}
+
+/// The journal must not replay a truncated batch over its successor. While it goes on to its next part, only the
+/// frame that waits may name the log, or only the frames that this one replaces.
+fn truncate_while_the_journal_turns_over(seed: u64, is_replaced: bool) {
+    let (sim, data) = (Sim::new(seed), Path::new("/"));
+    let node = sim.node();
+    let env = node.env();
+    let sleep =
+        async |seconds| env.sleep_until(env.now().after(Duration::from_secs(seconds))).await;
+    let write = async |log: &Log<SimEnv>, records, slow| {
+        node.disk().set_slow(slow);
+        append(log, Timestamp(1), 0..records);
+        sleep(1).await;
+        node.disk().set_slow(1);
+    };
+    node.run(async {
+        // Each part takes one frame, and a batch of 1,000 records bypasses the journal.
+        let (shared, limits) =
+            (Shared::new(Bounds::default()), Limits { part_bytes: 4_096, ..Limits::default() });
+        shared.set_journal(Journal::open(&env, data, 0, &shared.disk, limits).await.unwrap());
+        let busy = open(&env, 0, LogConfig::default(), &shared).await;
+        let log = open(&env, 1, LogConfig::default(), &shared).await;
+        // No part is free again before this flush has ended.
+        write(&busy, 1_000, 1_000_000).await;
+        if is_replaced {
+            append(&log, Timestamp(1), 0..1);
+        }
+        for _ in 0..3 {
+            write(&busy, 1, 1).await;
+        }
+        if is_replaced {
+            sleep(1_000_000).await;
+            write(&busy, 1, 1_000_000).await;
+        } else {
+            write(&log, 1, 1).await;
+        }
+        log.truncate_to(Offset::ZERO).await.expect("it works");
+        write(&log, 1_000, 1).await;
+        assert_eq!(log.synced().value(), 1_000);
+        sleep(if is_replaced { 0 } else { 1_000_000 }).await;
+    })
+    .expect("it runs");
+    node.end(End::Kill);
+    let env = node.env();
+    node.run(async {
+        journal::recover(&env, data, None).await.expect("it works");
+        let log = open(&env, 1, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        assert_eq!(log.end(), Offset::new(1_000), "synced records are lost");
+    })
+    .expect("it runs");
+}
+
+#[test]
+fn the_journal_forgets_a_log_whose_frame_waits_for_a_part() {
+    (0..8).for_each(|seed| truncate_while_the_journal_turns_over(seed, false));
+}
+
+#[test]
+fn the_journal_forgets_a_log_whose_frame_is_being_replaced() {
+    (0..8).for_each(|seed| truncate_while_the_journal_turns_over(seed, true));
 }
