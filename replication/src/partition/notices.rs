@@ -1,7 +1,7 @@
 //! The partitions of a shard that have something to send. The code that sends proposals and runs
 //! fetch streams waits here, and checks only these partitions.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,6 +16,8 @@ use super::uncommitted::OfShard;
 const DELETING_MAX: u64 = 8;
 /// Most that truncate their log at a time. Other logs' flushes wait behind theirs.
 const PREPARING_MAX: u64 = 16;
+/// Once those that wait have copied so many bytes of batches, the others fetch theirs again later.
+const COPIED_BYTES_MAX: usize = 32 << 20;
 
 /// The list, one per shard. Cloning shares it.
 #[derive(Clone)]
@@ -27,8 +29,18 @@ struct Inner {
     count: Watch,
     deleting: Turns,
     preparing: Turns,
+    copied_bytes: Cell<usize>,
     uncommitted: Rc<OfShard>,
     newcomers: Rc<()>,
+}
+
+/// A leader's batch that waits until its log is prepared.
+pub(super) struct Copied(Notices, pub Vec<u8>);
+
+impl Drop for Copied {
+    fn drop(&mut self) {
+        self.0.0.copied_bytes.update(|bytes| bytes - self.1.len());
+    }
 }
 
 impl Default for Notices {
@@ -47,6 +59,7 @@ impl Notices {
             count: Watch::new(0),
             deleting,
             preparing: Turns::new(PREPARING_MAX),
+            copied_bytes: Cell::new(0),
             uncommitted,
             newcomers: Rc::default(),
         }))
@@ -76,6 +89,14 @@ impl Notices {
         self.0.preparing.take().await
     }
 
+    /// Copies a batch, unless the shard has too many copies.
+    pub(super) fn copy(&self, batch: &[u8]) -> Option<Copied> {
+        (self.0.copied_bytes.get() < COPIED_BYTES_MAX).then(|| {
+            self.0.copied_bytes.update(|bytes| bytes + batch.len());
+            Copied(self.clone(), batch.to_vec())
+        })
+    }
+
     /// Rises with each notice; take its value, then the list, then wait for one more.
     pub fn count(&self) -> Watch {
         self.0.count.clone()
@@ -86,4 +107,13 @@ impl Notices {
     pub fn take(&self) -> BTreeSet<TopicPartition> {
         std::mem::take(&mut *self.0.noted.borrow_mut())
     }
+}
+
+#[test]
+fn copies_count_until_they_are_dropped() {
+    let notices = Notices::default();
+    let (_most, last) = (notices.copy(&vec![0; COPIED_BYTES_MAX - 1]), notices.copy(&[0]));
+    assert!(last.is_some() && notices.copy(&[0]).is_none());
+    drop(last);
+    assert!(notices.copy(&[0]).is_some());
 }

@@ -9,6 +9,7 @@ use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError};
 
+use super::notices::Copied;
 use super::{Inner, Partition};
 use crate::fetcher::Delivery;
 use crate::follower::Step;
@@ -56,7 +57,11 @@ enum Preparation {
     Truncate(Offset),
     Restart(Offset),
     AdmitHoles,
+    /// The empty log takes the batch in which it starts. The offset is the leader's high watermark.
+    BeginWith(Copied, Offset),
 }
+
+type Prepared = Result<(), Box<dyn std::error::Error>>;
 
 /// How appending a response's batches went.
 enum Appending {
@@ -65,8 +70,8 @@ enum Appending {
     Elsewhere,
     /// The leader's log was compacted, and this one does not expect holes yet.
     WithHoles,
-    /// The empty log starts in the middle of a batch, which begins at this offset.
-    Straddling(Offset),
+    /// The empty log starts in the middle of this batch.
+    Straddling(Copied),
     /// The log does not take them now.
     Refused,
 }
@@ -232,13 +237,7 @@ impl<E: Env> Partition<E> {
             self.delete_with_leader(answer);
         }
         self.log().claim_file().await;
-        let mut appending = self.0.append_replicated(bytes, answer.high_watermark);
-        if let Appending::Straddling(base) = appending {
-            // Nothing is lost: the log is empty. No task does it, because the leader sends nothing from `base`.
-            if self.log().restart_at(base).await.is_ok() {
-                appending = self.0.append_replicated(bytes, answer.high_watermark);
-            }
-        }
+        let appending = self.0.append_replicated(bytes, answer.high_watermark);
         let end = self.log().end();
         match appending {
             Appending::Done => {
@@ -251,7 +250,10 @@ impl<E: Env> Partition<E> {
             }
             Appending::Elsewhere => self.placed(),
             Appending::WithHoles => self.pause_for(Preparation::AdmitHoles),
-            Appending::Straddling(_) | Appending::Refused => {
+            Appending::Straddling(batch) => {
+                self.pause_for(Preparation::BeginWith(batch, answer.high_watermark))
+            }
+            Appending::Refused => {
                 let pause = self.0.follow_with(|follower| follower.on_not_appended());
                 self.after(pause)
             }
@@ -286,10 +288,15 @@ impl<E: Env> Partition<E> {
         Accepted::Paused
     }
 
-    async fn prepare(&self, preparation: Preparation) -> Result<(), Box<dyn std::error::Error>> {
+    async fn prepare(&self, preparation: Preparation) -> Prepared {
         let cut = match preparation {
-            Preparation::Truncate(to) => self.log().truncate_to(to).await.map(drop),
-            Preparation::Restart(at) => self.log().restart_at(at).await,
+            Preparation::Truncate(to) => {
+                self.log().truncate_to(to).await.map(drop).map_err(Box::from)
+            }
+            Preparation::Restart(at) => self.log().restart_at(at).await.map_err(Box::from),
+            Preparation::BeginWith(batch, high_watermark) => {
+                self.begin_with(&batch.1, high_watermark).await
+            }
             Preparation::AdmitHoles => return Ok(self.log().admit_holes().await?),
         };
         // Other records may come to those offsets now.
@@ -300,7 +307,25 @@ impl<E: Env> Partition<E> {
             Duration::ZERO
         });
         self.0.tell();
-        Ok(cut?)
+        cut
+    }
+
+    /// No fetch may come between these steps: the leader sends nothing from below its start, and the log
+    /// would begin anew for ever. Nothing is lost, because the log is empty.
+    async fn begin_with(&self, batch: &[u8], high_watermark: Offset) -> Prepared {
+        let (log, start) = (self.log(), self.log().start());
+        log.restart_at(check_trusted(batch)?.base_offset()).await?;
+        loop {
+            log.claim_file().await;
+            match self.0.append_replicated(batch, high_watermark) {
+                Appending::Done => break,
+                Appending::WithHoles if !log.may_have_holes() => log.admit_holes().await?,
+                _ => return Err("the log refuses the batch in which it starts".into()),
+            }
+        }
+        self.0.start_following();
+        log.delete_before(start, start).await?;
+        Ok(())
     }
 
     fn standing(&self) -> Option<FetchPart> {
@@ -358,7 +383,10 @@ impl<E: Env> Inner<E> {
             && first.base_offset() < end
             && first.next_offset() > end
         {
-            return Appending::Straddling(first.base_offset());
+            return self
+                .notices
+                .copy(first.bytes())
+                .map_or(Appending::Refused, Appending::Straddling);
         }
         let records: u64 = checked.iter().map(|batch| u64::from(batch.record_count())).sum();
         if checked.last().is_some_and(|last| last.next_offset() > end.plus(records)) {
