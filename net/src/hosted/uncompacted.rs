@@ -74,6 +74,8 @@ struct OfPartition {
     held: BTreeMap<(Tenant, Kind), Held>,
     /// The client of each open transaction.
     open: BTreeMap<ProducerId, Tenant>,
+    /// The log's end at the last release.
+    seen: Offset,
     ends: blockers::Ends,
 }
 
@@ -218,12 +220,17 @@ impl OfPartition {
             }
         });
         let (oldest_of_all, mut delayed) = (oldest.values().min(), Vec::new());
+        let seen = std::mem::replace(&mut self.seen, end);
+        let one_lasts = oldest_of_all.is_some_and(|first| *first < seen);
         self.held.retain(|&(tenant, kind), held| {
             // The log may have been truncated.
             held.end = held.end.min(end);
             let blocks = |first: Option<&Offset>| first.is_some_and(|first| *first < held.end);
+            // A round takes whole segments, so a transaction also holds back the records just before it.
+            let is_before =
+                one_lasts && held.end > compacted && oldest.get(&Some(tenant)) != oldest_of_all;
             let is_excused = kind != Kind::Delayed
-                && blocks(oldest_of_all)
+                && (blocks(oldest_of_all) || is_before)
                 && !blocks(oldest.get(&Some(tenant)));
             if held.end > stable && !is_excused {
                 held.since = now;
