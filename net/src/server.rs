@@ -332,7 +332,10 @@ impl<E: NetEnv> Connection<E> {
             }
             self.answered.reach(answered + 1).await.map_err(|_| End::Closed)?;
         }
-        self.shard.0.stores.room().await;
+        // Batches wait on their partition's shard. This is for the coordinators' records and for markers.
+        for journal in self.shard.0.stores.journals() {
+            journal.spare_room().await;
+        }
         Ok(())
     }
 

@@ -229,6 +229,7 @@ pub async fn start<E: NetEnv>(
         account: account.clone(),
         tenant,
         quota,
+        time: shard.0.meter.get(),
         frame: frame.clone(),
         version,
         acks,

@@ -47,16 +47,16 @@ pub struct Quotas {
     own: Option<(Kind, Meter)>,
     /// Whether the handler refuses the request over that quota, so that no delay is needed.
     refuses: bool,
-    /// Time on the connection's shard, in hundredths of a second.
+    /// Time on the shards, in hundredths of a second.
     time: Option<Meter>,
     /// Whether the API is one of [`TO_RAISE`].
     raises: bool,
 }
 
 impl Quotas {
-    /// Whether the time of the request counts.
-    pub fn limits_time(&self) -> bool {
-        self.time.is_some()
+    /// The meter of the request's time, if that counts.
+    pub fn time(&self) -> Option<Meter> {
+        self.time
     }
 
     /// Only the API's own quota.
@@ -91,13 +91,6 @@ impl Quotas {
     pub fn charge(&self, usage: &Usage, kind: Kind, units: usize, now: Instant) {
         if let Some((_, meter)) = self.own.filter(|own| own.0 == kind) {
             usage.charge(meter, units as f64, now);
-        }
-    }
-
-    /// Charges time that the shard has worked for the request.
-    pub fn charge_time(&self, usage: &Usage, time: Duration, now: Instant) {
-        if let Some(meter) = self.time {
-            usage.charge(meter, time.as_secs_f64() * 100.0, now);
         }
     }
 }
@@ -155,7 +148,7 @@ impl RequestContext<'_> {
 fn a_pause_for_request_time_is_bounded_only_on_the_way_to_a_higher_quota() {
     let (usage, now) = (Usage::default(), Instant::ZERO);
     let quotas = Quotas { time: Some(Meter::new((), 1.0, BURST)), ..Quotas::default() };
-    quotas.charge_time(&usage, Duration::from_secs(5), now);
+    usage.charge_time(quotas.time().unwrap(), Duration::from_secs(5), now);
     assert_eq!(quotas.delay(&usage, now), Duration::from_secs(499));
     assert_eq!(Quotas { raises: true, ..quotas }.delay(&usage, now), TIME_PAUSE_MAX);
 }

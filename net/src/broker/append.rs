@@ -9,6 +9,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, Range};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use engine::batch::{
 };
 use engine::env::Queue;
 use engine::ids::TopicPartition;
+use engine::journal::Journal;
 use engine::log::{AppendError, Aside};
 use engine::time::Instant;
 use futures_lite::future;
@@ -112,6 +114,8 @@ pub struct ProduceCall {
     pub tenant: Tenant,
     /// The client's `producer_byte_rate`, which has paid for the frame.
     pub quota: Option<Meter>,
+    /// Its `request_percentage`.
+    pub time: Option<Meter>,
     /// The request that contains the batches.
     pub frame: Frame,
     /// Version of that request.
@@ -292,6 +296,7 @@ fn in_turn<E: NetEnv>(
     let (queues, begun) = (&shard.0.queues, shard.env().now());
     if Header::peek(bytes).is_ok_and(|header| !header.may_fit_a_turn())
         || has_to_wait(&partition)
+        || full_journal(shard, call.tenant, &partition).is_some()
         || !partition.log().may_keep_file()
         || !queues.may_check(call.tenant, begun)
     {
@@ -335,6 +340,11 @@ async fn aside<E: NetEnv>(
     inflatable: &mut u64,
     until: Instant,
 ) -> Result<Ticket, Failure> {
+    if wait_for_journal(shard, call.tenant, &target(shard, call, part)?.partition).await
+        && let Some(done) = in_turn(shard, call, part, inflatable)
+    {
+        return done;
+    }
     let Target { partition, rules, how } = target(shard, call, part)?;
     let sent = || Sent(call.frame.clone(), part.range.clone());
     let mut scan = Header::peek(&sent()).map_or(Aside::Look, Aside::to_scan);
@@ -362,6 +372,7 @@ async fn aside<E: NetEnv>(
     }
     charge_growth(shard, (call, part), &rules, &kept.batch(), inflated);
     wait_for_followers(shard.env(), &partition, until).await;
+    wait_for_journal(shard, call.tenant, &partition).await;
     claim_file(shard, call.tenant, &partition).await;
     append(shard, &partition, &kept.batch(), call, part.guard)
 }
@@ -395,6 +406,33 @@ pub(crate) async fn claim_file<E: NetEnv>(
         let _place = shard.0.queues.enter(tenant, Work::Claim).await;
         partition.log().claim_file().await;
     }
+}
+
+/// The journal that the client's next batch has to wait for. It belongs to the partition's shard, so the shard
+/// of the connection cannot tell.
+fn full_journal<'p, E: NetEnv>(
+    shard: &Shard<E>,
+    tenant: Tenant,
+    partition: &'p Partition<E>,
+) -> Option<&'p Journal<E>> {
+    partition.log().congested_journal().filter(|_| !shard.0.queues.credits.has(tenant))
+}
+
+/// Waits for that journal behind at most one batch of each other client. False: there is none.
+async fn wait_for_journal<E: NetEnv>(
+    shard: &Shard<E>,
+    tenant: Tenant,
+    partition: &Partition<E>,
+) -> bool {
+    if full_journal(shard, tenant, partition).is_none() {
+        return false;
+    }
+    let _place = shard.0.queues.enter(tenant, Work::Journal).await;
+    if let Some(journal) = full_journal(shard, tenant, partition) {
+        journal.room().await;
+        shard.0.queues.credits.grant(tenant);
+    }
+    true
 }
 
 async fn wait_for_followers<E: NetEnv>(env: &E, partition: &Partition<E>, until: Instant) {
@@ -451,6 +489,7 @@ fn append<E: NetEnv>(
     }
     let ticket = ticket?;
     if !ticket.appended.duplicate {
+        shard.0.queues.credits.charge(call.tenant, batch.bytes().len());
         partition.set_writer(call.tenant.to_wire().cast_unsigned());
         let mut topics = shard.0.traffic.borrow_mut();
         let traffic = topics.entry(partition.log().identity().topic).or_default();
@@ -512,7 +551,7 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
     let (allowance, tenant, begun) = (&shard.0.queues.in_lanes, call.tenant, shard.env().now());
     let mut appending = Appending::new(shard, call);
     if is_short && allowance.has_time(tenant, begun) {
-        let is_done = appending.begin(shard).await;
+        let is_done = shard.metered(appending.call.time, pin!(appending.begin(shard))).await;
         allowance.charge(tenant, shard.env().now().since(begun));
         if is_done {
             return answer(shard, Appended(appending.appended), appending.call.timeout, reply);
@@ -526,7 +565,8 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
         while let Some((appending, reply)) = next {
             open_all(&of, appending.call.parts.iter().map(|part| part.id)).await;
             let timeout = appending.call.timeout;
-            answer(&of, appending.finish(&of).await, timeout, reply);
+            let appended = of.metered(appending.call.time, pin!(appending.finish(&of))).await;
+            answer(&of, appended, timeout, reply);
             let mut lines = of.0.lines.0.borrow_mut();
             let called = lines.get_mut(&connection).and_then(VecDeque::pop_front);
             if called.is_none() {

@@ -10,6 +10,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::pin::{Pin, pin};
 use std::task::Context;
 
 use engine::env::Queue;
@@ -19,6 +20,7 @@ use futures_lite::future::{self, BoxedLocal};
 use crate::broker::mesh::{self, Answering, Ends, Mesh};
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
+use crate::broker::usage::Meter;
 use crate::env::NetEnv;
 
 /// A call on its lane.
@@ -76,6 +78,24 @@ impl<E: NetEnv> Shard<E> {
         (0..self.0.count).filter(|&other| other != self.0.index)
     }
 
+    /// Charges the time in which `work` runs to a client's `request_percentage`, and that of its calls on other
+    /// shards. Waiting is free.
+    pub(crate) async fn metered<T>(
+        &self,
+        meter: Option<Meter>,
+        mut work: Pin<&mut (dyn Future<Output = T> + '_)>,
+    ) -> T {
+        let Some(meter) = meter else { return work.await };
+        future::poll_fn(|cx| {
+            let (begun, outer) = (self.env().now(), self.0.meter.replace(Some(meter)));
+            let polled = work.as_mut().poll(cx);
+            self.0.meter.set(outer);
+            self.options().usage.charge_time(meter, self.env().now().since(begun), begun);
+            polled
+        })
+        .await
+    }
+
     /// Runs `begin` on another shard. Later calls from this shard wait there until it has returned.
     pub fn call_in_order<T: Send + 'static>(
         &self,
@@ -111,11 +131,11 @@ impl<E: NetEnv> Shard<E> {
         to: usize,
         work: impl AsyncFnOnce(&Shard<E>) -> T + Send + 'static,
     ) -> Awaited<E, T> {
-        let tenant = Tenant::of_task(self.env());
+        let (tenant, meter) = (Tenant::of_task(self.env()), self.0.meter.get());
         self.call_in_order(to, async move |shard, reply| {
             shard.env().clone().spawn(Queue::Request, async move {
                 tenant.adopt_task(shard.env());
-                reply.send(work(&shard).await);
+                reply.send(shard.metered(meter, pin!(work(&shard))).await);
             });
         })
     }
@@ -126,12 +146,12 @@ impl<E: NetEnv> Shard<E> {
         to: usize,
         wait: impl AsyncFnOnce(&Shard<E>) -> T + Send + 'static,
     ) -> Awaited<E, T> {
-        let tenant = Tenant::of_task(self.env());
+        let (tenant, meter) = (Tenant::of_task(self.env()), self.0.meter.get());
         self.call_in_order(to, async move |shard, reply| {
             let forgotten = reply.0.forgotten();
             shard.env().clone().spawn(Queue::Request, async move {
                 tenant.adopt_task(shard.env());
-                let answered = async { reply.send(wait(&shard).await) };
+                let answered = async { reply.send(shard.metered(meter, pin!(wait(&shard))).await) };
                 future::or(answered, async { _ = forgotten.reach(1).await }).await;
             });
         })

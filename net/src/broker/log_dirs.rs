@@ -139,13 +139,6 @@ impl<E: Env> Stores<E> {
         all.map(|(dir, shared)| (&*dir.path, shared))
     }
 
-    /// Waits until no journal has too large a backlog.
-    pub async fn room(&self) {
-        for journal in self.shared.iter().filter_map(Shared::journal) {
-            journal.room().await;
-        }
-    }
-
     /// The journals that work.
     pub fn journals(&self) -> impl Iterator<Item = &Journal<E>> {
         self.usable().filter_map(|(_, shared)| shared.journal())

@@ -66,6 +66,8 @@ pub enum Work {
     Copy(Aside),
     /// Waiting for another log to give up its open file.
     Claim,
+    /// Waiting for room in a journal.
+    Journal,
     /// Writing the markers of a transaction to a few partitions of this leader.
     Mark(BrokerId),
     /// The same for many partitions.
@@ -90,7 +92,7 @@ impl Work {
     /// How many requests of one client do it at once on a shard.
     fn at_once_max(self) -> u64 {
         match self {
-            Work::Decide | Work::Forward => 1,
+            Work::Decide | Work::Forward | Work::Journal => 1,
             Work::Describe | Work::Search | Work::Lookup | Work::Aside(_) => 1,
             Work::Pace | Work::Handshake | Work::Login | Work::Rewrite | Work::Oversized => 1,
             // A member's second request ends its first one.
@@ -117,6 +119,44 @@ pub struct Queues {
     checks: Allowance,
     /// For appending batches from other shards while the calls of all other clients wait behind them.
     pub in_lanes: Allowance,
+    /// For appending batches while a journal is congested.
+    pub credits: Credits,
+}
+
+/// The bytes that each client may still append after its last wait for a journal. So clients share a slow
+/// device by bytes, however many connections they have and however short their batches are.
+#[derive(Default)]
+pub struct Credits(RefCell<BTreeMap<Tenant, usize>>);
+
+impl Credits {
+    /// The bytes that one wait is good for.
+    const BYTES_MAX: usize = 512 << 10;
+    /// Most clients that have a credit. They may all use it at once.
+    const CLIENTS_MAX: usize = 64;
+
+    /// Whether the client may append without a wait.
+    pub fn has(&self, tenant: Tenant) -> bool {
+        self.0.borrow().contains_key(&tenant)
+    }
+
+    /// The client has waited.
+    pub fn grant(&self, tenant: Tenant) {
+        let mut all = self.0.borrow_mut();
+        if all.len() >= Credits::CLIENTS_MAX {
+            all.pop_first();
+        }
+        all.insert(tenant, Credits::BYTES_MAX);
+    }
+
+    /// The client has appended a batch.
+    pub fn charge(&self, tenant: Tenant, bytes: usize) {
+        let mut all = self.0.borrow_mut();
+        match all.get_mut(&tenant) {
+            Some(left) if *left > bytes => *left -= bytes,
+            Some(_) => _ = all.remove(&tenant),
+            None => {}
+        }
+    }
 }
 
 /// Lets one kind of a client's work take half of the shard's time.

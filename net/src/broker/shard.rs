@@ -5,7 +5,7 @@
 //! there and one back, grouped by shard; its own partitions are function calls.
 
 use std::any::Any;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::PathBuf;
@@ -46,7 +46,7 @@ use crate::broker::read::Oversized;
 use crate::broker::roles;
 use crate::broker::shares::{Account, Shares, Tenant};
 use crate::broker::throttle::{Throttle, Throttled};
-use crate::broker::usage::Usage;
+use crate::broker::usage::{Meter, Usage};
 use crate::config::dynamic::Dynamic;
 use crate::config::topic as topic_config;
 use crate::config::{BrokerConfig, Resolved, Shown};
@@ -266,6 +266,8 @@ pub(crate) struct Inner<E: NetEnv> {
     pub sessions: RefCell<Sessions>,
     /// Costly work, by client.
     pub queues: Queues,
+    /// The `request_percentage` that pays for the present poll: see [`Shard::metered`].
+    pub(crate) meter: Cell<Option<Meter>>,
     /// Long descriptions are built two at a time: each takes much memory until it is encoded. A client has
     /// at most one of the turns, so its slow request delays no other client.
     describing: Turns,
@@ -337,6 +339,7 @@ impl<E: NetEnv> Shard<E> {
             stores,
             sessions: sessions.into(),
             queues: Queues::default(),
+            meter: Cell::default(),
             describing: Turns::new(2),
             deciding: Turns::new(DECIDING_MAX),
             lines: Lines::default(),

@@ -182,6 +182,11 @@ impl Usage {
         time.min(counter.paid_at.since(counter.seen_at)).saturating_sub(meter.burst)
     }
 
+    /// Charges a shard's time to a `request_percentage`, whose unit is a hundredth of a second.
+    pub fn charge_time(&self, meter: Meter, time: Duration, now: Instant) {
+        self.charge(meter, time.as_secs_f64() * 100.0, now);
+    }
+
     /// Tells which hosts may open another connection, under a `max.connections` of `max`.
     ///
     /// A host that has taken all places would lock the others out. So beyond `max`, a host counts for at most a

@@ -188,7 +188,7 @@ impl<E: NetEnv> Upstream<E> {
             Ok(())
         };
         let ended = future::or(over, future::or(self.say(sending, me), hearing.as_mut())).await;
-        // Finish applying the response: a log that begins anew for a batch must get that batch.
+        // Finish applying the response: the fetcher has counted it already.
         std::future::poll_fn(|cx| match self.carrying.get() {
             true if hearing.as_mut().poll(cx).is_pending() && self.carrying.get() => Poll::Pending,
             _ => Poll::Ready(()),
@@ -262,6 +262,10 @@ impl<E: NetEnv> Upstream<E> {
             self.carry_all_out(&deliveries).await;
             self.carrying.set(false);
             self.woken();
+            // The network may be faster than the device, and the journal has a copy of each batch that waits.
+            for journal in self.shard.0.stores.journals() {
+                journal.room().await;
+            }
         }
     }
 

@@ -17,7 +17,6 @@
 //! and so is a request that still waits in its queue. DeleteRecords stops waiting for followers.
 
 use std::cell::Cell;
-use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -220,7 +219,7 @@ impl<E: NetEnv> Connection<E> {
                 }
             })
         });
-        let pending = self.timed(&quotas, handle).await?;
+        let pending = self.shard.metered(quotas.time(), handle).await?;
         shard.metrics().received(frame.len());
         let since = match pending {
             Pending::Other(..) => received_at,
@@ -311,24 +310,6 @@ impl<E: NetEnv> Connection<E> {
         Ok(quotas)
     }
 
-    /// Charges the time in which `work` runs to the client's `request_percentage`. Waiting is free.
-    async fn timed<T>(
-        &self,
-        quotas: &Quotas,
-        mut work: Pin<&mut (dyn Future<Output = T> + '_)>,
-    ) -> T {
-        let (env, usage) = (self.shard.env(), &self.shard.options().usage);
-        poll_fn(|cx| {
-            let begun = quotas.limits_time().then(|| env.now());
-            let polled = work.as_mut().poll(cx);
-            if let Some(begun) = begun {
-                quotas.charge_time(usage, env.now().since(begun), begun);
-            }
-            polled
-        })
-        .await
-    }
-
     async fn start_fetch(
         &self,
         context: RequestContext<'_>,
@@ -390,7 +371,7 @@ impl<E: NetEnv> Connection<E> {
                         fetch.limit_wait(at.after(EXPIRED_WAIT_MAX).since(shard.env().now()));
                     }
                     let finish = pin!(fetch.finish(shard, &client, (&self.account, &self.left)));
-                    let finish = pin!(self.timed(&quotas, finish));
+                    let finish = pin!(self.shard.metered(quotas.time(), finish));
                     Some(self.paced_in_steps(wide, finish).await)
                 }
                 Pending::Replica(request) => Some(request.finish(shard).await),
@@ -398,7 +379,7 @@ impl<E: NetEnv> Connection<E> {
                     // Boxed, or the state of all other APIs would be part of every connection.
                     let mut handle = self.handle(&client, frame, since, expires_at).boxed_local();
                     since = shard.took(key, Stage::Local, since);
-                    self.timed(&quotas, handle.as_mut()).await?
+                    self.shard.metered(quotas.time(), handle.as_mut()).await?
                 }
             };
             if let Some(response) = response.as_ref().filter(|response| !self.takes(response.len()))

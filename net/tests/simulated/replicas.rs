@@ -22,10 +22,14 @@ use replication::Partition;
 
 #[path = "replicas/blockers.rs"]
 mod blockers;
+#[path = "replicas/journals.rs"]
+mod journals;
 #[path = "replicas/log_dirs.rs"]
 mod log_dirs;
 #[path = "replicas/responses.rs"]
 mod responses;
+#[path = "replicas/thinned.rs"]
+mod thinned;
 #[path = "replicas/uncommitted.rs"]
 mod uncommitted;
 #[path = "replicas/waits.rs"]

@@ -1,0 +1,138 @@
+//! Replicas of a log that is compacted and also deleted from, at any offset, while brokers come and go.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use engine::batch::Batch;
+use engine::config::LogConfig;
+use engine::env::sim::SimEnv;
+use engine::log::Cleaner;
+
+use super::*;
+
+/// The offset of each key's newest record, unless that is a tombstone.
+type Table = BTreeMap<u8, u64>;
+
+struct Walk<'w> {
+    world: &'w World,
+    id: TopicPartition,
+    table: Table,
+    away: Option<BrokerId>,
+}
+
+impl Walk<'_> {
+    fn below(&self, bound: u64) -> u64 {
+        self.world.env.random() % bound
+    }
+
+    fn replicas(&self) -> impl Iterator<Item = Partition<SimEnv>> {
+        BROKERS.into_iter().filter_map(|broker| self.world.partition(broker, self.id))
+    }
+
+    async fn leader(&self) -> (BrokerId, Partition<SimEnv>) {
+        let leader = || {
+            let broker = self.world.leader(self.id)?;
+            Some((broker, self.world.partition(broker, self.id).filter(Partition::is_leader)?))
+        };
+        self.world.until("there is a leader", || leader().is_some()).await;
+        leader().expect("just seen")
+    }
+
+    async fn produce(&mut self) {
+        for replica in self.replicas() {
+            let config = *replica.log().config();
+            replica.configure(Rc::new(LogConfig { segment_bytes: 300, ..config }));
+        }
+        let (leader, partition) = self.leader().await;
+        let (mut builder, base) = (BatchBuilder::new(1_000), partition.log().end());
+        let end = base.plus(1 + self.below(6));
+        for offset in base.value()..end.value() {
+            let (key, value) = (self.below(12) as u8, (self.below(4) > 0).then_some(&b"v"[..]));
+            let timestamp = self.world.env.wall();
+            builder.push(&NewRecord { timestamp, key: Some(&[key]), value, headers: &[] }).unwrap();
+            self.table.remove(&key);
+            self.table.extend(value.map(|_| (key, offset)));
+        }
+        let mut link = self.world.connect(leader, CLIENTS).await;
+        self.world.offer_batch(&mut link, self.id, 1, &builder.build().unwrap()).await;
+        self.world.until("it is committed", || partition.high_watermark() == end).await;
+    }
+
+    async fn step(&mut self) {
+        let (world, (leader, partition)) = (self.world, self.leader().await);
+        let (any, log) = (BROKERS[self.below(3) as usize], partition.log());
+        match self.below(12) {
+            0..5 => self.produce().await,
+            5..8 => {
+                let Some(replica) = world.partition(any, self.id) else { return };
+                let _ = replica.compact(&mut Cleaner::new(200 << self.below(3))).await;
+            }
+            8 => {
+                let to = log.start().plus(self.below(log.end().since(log.start()) + 1));
+                let _ = log.delete_before(to, partition.high_watermark()).await;
+            }
+            9 if self.away.is_none() => {
+                let epoch = world.decider.image().broker(leader).expect("registered").epoch;
+                let partitions = vec![(self.id, partition.epoch())];
+                world.decide(Request::NewTerms { broker: leader, epoch, partitions });
+                world.sleep(100).await;
+            }
+            10 => self.away.take().into_iter().for_each(|away| world.begin(away)),
+            11 if self.away.is_none() && any != leader => {
+                world.end(any, [End::Kill, End::PowerCut][self.below(2) as usize]);
+                self.away = Some(any);
+            }
+            _ => {}
+        }
+        world.sleep(self.below(40)).await;
+    }
+
+    async fn check(mut self) {
+        let (world, id) = (self.world, self.id);
+        self.away.take().into_iter().for_each(|away| world.begin(away));
+        world.sleep(1_000).await;
+        self.produce().await;
+        let (_, leader) = self.leader().await;
+        let (start, end) = (leader.log().start(), leader.log().end());
+        let follows = |it: &Partition<_>| it.log().start() >= start && it.high_watermark() == end;
+        let all_follow =
+            || self.replicas().filter(follows).count() == 3 && world.isr(id).len() == 3;
+        world.until("all replicas are in sync", all_follow).await;
+        for (broker, replica) in BROKERS.into_iter().zip(self.replicas()) {
+            let (bytes, mut table) = (world.bytes(broker, id).await, Table::new());
+            let mut rest = &bytes[..];
+            while let Ok(batch) = Batch::first(rest) {
+                for record in batch.records(&mut Vec::new(), 1_000).unwrap().map(Result::unwrap) {
+                    let key = record.key.expect("all have one")[0];
+                    table.remove(&key);
+                    table.extend(record.value.map(|_| (key, record.offset.value())));
+                }
+                rest = &rest[batch.bytes().len()..];
+            }
+            let kept = |mut table: Table| {
+                table.retain(|_, offset| *offset >= replica.log().start().value());
+                table
+            };
+            assert_eq!(kept(table), kept(self.table.clone()), "broker {broker}");
+        }
+    }
+}
+
+#[test]
+fn every_replica_comes_back_and_has_the_newest_record_of_each_key() {
+    each_seed(SEEDS, |seed| {
+        let world = World::new(seed, |_| ());
+        world.sim.run_until(async {
+            let ids = world.create(1).await;
+            set_of_topic(&world, "cleanup.policy", "compact,delete");
+            set_of_topic(&world, "delete.retention.ms", "0");
+            set_of_topic(&world, "min.cleanable.dirty.ratio", "0");
+            world.sleep(100).await;
+            let mut walk = Walk { world: &world, id: ids[0], table: Table::new(), away: None };
+            for _ in 0..20 + walk.below(150) {
+                walk.step().await;
+            }
+            walk.check().await;
+        });
+    });
+}
