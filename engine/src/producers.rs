@@ -508,6 +508,7 @@ impl Producers {
             };
             entry.last_timestamp = last.timestamp;
         }
+        self.transactions.since.take_if(|since| *since >= end);
         self.end = end;
         Truncated::Exact
     }

@@ -69,7 +69,8 @@ impl<E: Env> Log<E> {
         high_watermark: Offset,
     ) -> Result<Option<Vec<Aborted>>, ReadError> {
         let since = self.with_producers(|producers| producers.transactions_since());
-        if since.is_none_or(|since| since >= chunk.next) && !self.may_lack_markers(chunk) {
+        // The offset itself may be too high in the checkpoint of an older release.
+        if since.is_none() && !self.may_lack_markers(chunk) {
             return Ok(Some(Vec::new()));
         }
         let (mut aborted, open) = decide(chunk);

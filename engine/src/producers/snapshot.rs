@@ -117,7 +117,9 @@ impl Producers {
             transactions.ended.insert(below(last)?, below(first.min(last))?);
         }
         transactions.last_marker = snapshot.last_marker.map(below).transpose()?;
-        transactions.since = snapshot.transactions_since.map(below).transpose()?;
+        // Older releases kept this offset when they truncated its batch.
+        transactions.since =
+            snapshot.transactions_since.map(|at| below(at).unwrap_or(Offset::ZERO));
         producers.set_limits(limits);
         Ok(producers)
     }

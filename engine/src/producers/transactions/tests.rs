@@ -229,3 +229,34 @@ fn a_marker_adds_no_producer_while_the_owner_is_crowded() {
     (1..3).for_each(|id| table.end(id, 0, 0));
     assert_eq!((table.0.len(), table.stable(3)), (1, 3));
 }
+
+#[test]
+fn a_truncated_table_is_that_of_the_shorter_log() {
+    // Every history of five batches and markers of two producers.
+    for history in 0..6_i64.pow(5) {
+        let (mut table, mut earlier) = (Table::new(), Vec::new());
+        for at in 0..5 {
+            earlier.push(table.0.clone());
+            match history / 6_i64.pow(at) % 6 {
+                kind @ 0..4 => table.write(writer(kind % 2, 0, at as i32), kind > 1),
+                kind => table.end(kind % 2, 0, 0),
+            }
+        }
+        for then in earlier {
+            let mut cut = table.0.clone();
+            if cut.truncate_to(then.end()) == Truncated::Exact {
+                assert_eq!(cut.transactions, then.transactions, "{history}");
+                assert!(Producers::restore(&cut.snapshot(), LIMITS).is_ok(), "{history}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_whose_first_transaction_was_truncated_keeps_its_producers() {
+    let mut table = Table::new();
+    table.write(writer(1, 0, 0), true);
+    let mut snapshot = table.0.snapshot();
+    snapshot.transactions_since = Some(7);
+    assert!(Producers::restore(&snapshot, LIMITS).unwrap().has_transaction(ProducerId(1)));
+}
