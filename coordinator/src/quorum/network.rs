@@ -1,6 +1,7 @@
 //! openraft's view of the other controllers: each request becomes a message in the outbox, and
 //! waits for its response until it times out.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use openraft::raft::{
 };
 
 use super::layout::{EntryV1, LogIdV1, SnapshotMetaV1, VoteV1, after_seal};
-use super::outbox::Outbox;
+use super::outbox::{Outbox, transfer_time};
 use super::peers::Peers;
 use super::types::{LogId, Payload, Types, Vote, Voter};
 use super::wire::{AskBodyV1, Refusal, ReplyBodyV1, ReplyV1, SHORT_OF_SPACE, VoteAskV1};
@@ -76,15 +77,20 @@ impl<E: Env> Line<E> {
         body: AskBodyV1,
         within: Duration,
     ) -> Result<ReplyBodyV1, Trouble> {
+        let transfer = Cell::new(Duration::ZERO);
         let answer = async {
             self.peers.welcome(self.to).await;
             let message = self.peers.ask(self.to, body).encode();
+            transfer.set(transfer_time(message.len()));
             let endpoint = self.peers.endpoint(self.to);
             let endpoint = endpoint.as_deref().unwrap_or(&self.endpoint);
             self.outbox.put(self.to, endpoint, message).await
         };
         let late = async {
             self.env.sleep_until(self.env.now().after(within)).await;
+            if !transfer.get().is_zero() {
+                self.env.sleep_until(self.env.now().after(transfer.get())).await;
+            }
             None
         };
         let Some(answer) = future::or(async { Some(answer.await) }, late).await else {

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::Duration;
 
 use engine::ids::BrokerId;
 use engine::wait::Watch;
@@ -13,6 +14,12 @@ use super::runtime::oneshot;
 
 /// Most queued messages. Older ones, whose senders no longer wait, are dropped first.
 const MESSAGES_MAX: usize = 1_000;
+
+/// The time that a message gets for its length, at 1 MiB a second. A long entry that timed out on its way would
+/// be sent again and again, and nothing after it would be committed.
+pub(super) fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_millis(125) * (bytes >> 17) as u32
+}
 
 /// A message for another controller.
 pub struct Outbound {
@@ -24,6 +31,13 @@ pub struct Outbound {
     pub message: Vec<u8>,
     /// Where the answer goes.
     pub reply: Answering,
+}
+
+impl Outbound {
+    /// How much longer than for a short message its transport has to wait.
+    pub fn transfer_time(&self) -> Duration {
+        transfer_time(self.message.len())
+    }
 }
 
 /// Where an answer goes. Dropped without one: the message could not be delivered.

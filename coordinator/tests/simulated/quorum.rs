@@ -10,8 +10,9 @@ mod upkeep;
 use std::time::Duration;
 
 use cluster::Cluster;
-use coordinator::quorum::types::Voter;
+use coordinator::quorum::types::{Decided, Voter};
 use coordinator::quorum::{ChangeError, Mutant, Refusal, Status};
+use engine::env::Env;
 use engine::env::sim::{End, Fault, OpKind, seeds};
 
 use crate::kit;
@@ -208,6 +209,26 @@ fn a_leader_knows_when_no_majority_has_room() {
         cluster.ask(at, async move { leader.room().await == coordinator::quorum::Room::Short })
     };
     assert_eq!([0, 1, 2, 0].map(is_short), [false, false, true, false]);
+}
+
+#[test]
+fn an_entry_that_takes_seconds_to_send_is_committed() {
+    let cluster = Cluster::new(1, 3, None);
+    cluster.heal();
+    cluster.settle();
+    let at = cluster.leader().expect("one leads");
+    let (leader, env) = (cluster.voter(at).expect("it runs"), cluster.places[at].node.env());
+    let is_committed = cluster.ask(at, async move {
+        let (turn, term) = (leader.turn().await, leader.leading().unwrap().expect("it leads"));
+        let records = vec![u64::MAX.to_be_bytes().to_vec(), vec![0; 4 << 20]].into();
+        let proposed = leader.propose(&turn, term, Decided { wall: env.wall(), records });
+        let late = async {
+            env.sleep_until(env.now().after(Duration::from_secs(4))).await;
+            false
+        };
+        futures_lite::future::or(async { proposed.await.is_ok() }, late).await
+    });
+    assert!(is_committed);
 }
 
 #[test]

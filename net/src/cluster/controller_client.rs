@@ -239,7 +239,7 @@ impl<E: NetEnv> Controllers<E> {
             max_wait_ms: NEWS_WAIT.as_millis() as i32,
             max_bytes: NEWS_BYTES_MAX,
         };
-        let answer = open.call(&request, 0, NEWS_WAIT + DECIDE_MAX).await?;
+        let answer = open.download(&request, 0, NEWS_WAIT + DECIDE_MAX).await?;
         let response: MetadataFetchResponse<'_> = answer.decode(0)?;
         if response.error_code != ErrorCode::None {
             let why = format!("{:?}", response.error_code);

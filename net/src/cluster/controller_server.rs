@@ -456,6 +456,7 @@ async fn deliver<E: NetEnv>(
     idle: &Idle<E>,
     outbound: Outbound,
 ) -> Result<(), LinkError> {
+    let within = DELIVERY_MAX + outbound.transfer_time();
     let Outbound { endpoint, message, reply, .. } = outbound;
     let known = idle.borrow_mut().get_mut(&endpoint).and_then(Vec::pop);
     let mut link = match known {
@@ -463,7 +464,7 @@ async fn deliver<E: NetEnv>(
         _ => Link::connect(env, connector, &endpoint, DELIVERY_MAX).await?,
     };
     let request = QuorumRequest { message: &message };
-    let answer = match link.call(&request, 0, DELIVERY_MAX).await {
+    let answer = match link.call(&request, 0, within).await {
         Ok(answer) => answer,
         Err(error) => {
             // The other idle connections are most likely dead too.

@@ -136,6 +136,20 @@ impl<E: NetEnv> Link<E> {
         }
     }
 
+    /// Like [`Link::call`] for a response of any length: it gives up only after a silence of `within`.
+    pub async fn download<'q, R: Request<'q>>(
+        &mut self,
+        request: &R,
+        version: i16,
+        within: Duration,
+    ) -> Result<ResponseFrame, LinkError> {
+        let env = self.env.clone();
+        let number = in_time(&env, within, self.send(request, version)).await?;
+        let frame = read_unless_silent(&env, &self.stream, &mut self.inbox, within).await?;
+        frame.expect(number)?;
+        Ok(frame)
+    }
+
     /// Sends a request and waits for its response.
     pub async fn call<'q, R: Request<'q>>(
         &mut self,
@@ -225,17 +239,26 @@ impl<E: NetEnv> Receiving<E> {
     /// Receives the next response, however long it takes. Gives up after a silence of `within`, and
     /// may then be called again. A large response over a slow line does not count as silence.
     pub async fn next(&mut self, within: Duration) -> Result<ResponseFrame, LinkError> {
-        loop {
-            if let Some(frame) = self.inbox.take()? {
-                return Ok(ResponseFrame(frame));
-            }
-            let (env, stream, room) = (&self.env, &self.stream, self.inbox.room());
-            let read = in_time(env, within, async { Ok(stream.read(room).await?) }).await?;
-            if read == 0 {
-                return Err(LinkError::Closed);
-            }
-            self.inbox.filled(read);
+        read_unless_silent(&self.env, &self.stream, &mut self.inbox, within).await
+    }
+}
+
+async fn read_unless_silent<E: NetEnv>(
+    env: &E,
+    stream: &Channel<E>,
+    inbox: &mut Inbox,
+    within: Duration,
+) -> Result<ResponseFrame, LinkError> {
+    loop {
+        if let Some(frame) = inbox.take()? {
+            return Ok(ResponseFrame(frame));
         }
+        let room = inbox.room();
+        let read = in_time(env, within, async { Ok(stream.read(room).await?) }).await?;
+        if read == 0 {
+            return Err(LinkError::Closed);
+        }
+        inbox.filled(read);
     }
 }
 

@@ -132,6 +132,7 @@ const RENAMED: &[(&str, &str, &str)] = &[
 
 /// Fields of ours that are newer than the other codec, or private (which it passes on unread).
 const NEWER: &[(&str, &str)] = &[
+    ("AddPartitionsToTxnRequest", "blocking_producers"),
     ("AddPartitionsToTxnRequest", "coordinator_epoch_min"),
     ("AddPartitionsToTxnRequest", "topic_id"),
     ("ApiVersionsRequest", "cluster_id"),

@@ -491,7 +491,9 @@ async fn deliver(
     from: BrokerId,
     message: Outbound,
 ) {
-    env.sleep_until(env.now().after(net.delay())).await;
+    // A long message takes 0.5 s for each MiB.
+    let transfer = Duration::from_millis(500) * (message.message.len() >> 20) as u32;
+    env.sleep_until(env.now().after(net.delay() + transfer)).await;
     let Some(place) = places.iter().find(|place| place.id == message.to) else { return };
     assert!(message.endpoint == format!("host-{}", message.to.0), "{}", message.endpoint);
     if !net.passes(from, message.to) {
