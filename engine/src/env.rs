@@ -122,6 +122,10 @@ pub struct Space {
     pub total_bytes: u64,
     /// Bytes that this process may still write. Fewer than the reserve if the volume is short of inodes.
     pub usable_bytes: u64,
+    /// All inodes. Some file systems report none.
+    pub total_files: u64,
+    /// The inodes that this process may still take.
+    pub usable_files: u64,
 }
 
 impl Space {
@@ -129,6 +133,17 @@ impl Space {
     /// committed offsets and checkpoints go on in them, so an operator can still repair a full disk.
     pub fn reserved_bytes(&self) -> u64 {
         (self.total_bytes / 32).min(1 << 30)
+    }
+
+    /// The space once so many more inodes are taken. Their last 32nd is a reserve, too.
+    pub fn after_files(mut self, count: u64) -> Space {
+        self.usable_files = self.usable_files.saturating_sub(count);
+        let (left, reserved) = (u128::from(self.usable_files), u128::from(self.total_files / 32));
+        if left < reserved {
+            let usable = u128::from(self.reserved_bytes()) * left / reserved;
+            self.usable_bytes = self.usable_bytes.min(usable as u64);
+        }
+        self
     }
 }
 

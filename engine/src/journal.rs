@@ -225,6 +225,11 @@ impl<E: Env> Journal<E> {
         Ok(Journal(journal))
     }
 
+    /// Whether both are one journal.
+    pub fn is_same(&self, other: &Journal<E>) -> bool {
+        Rc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Whether a writer would have to wait for [`Journal::room`].
     pub fn is_congested(&self) -> bool {
         self.0.waiting.get() > self.0.limits.waiting_bytes_max || !self.0.writers.is_free()

@@ -61,7 +61,7 @@ mod writer;
 
 pub use aside::Aside;
 pub use compact::{Cleaner, CompactError, Compacted};
-pub use disk::Disk;
+pub use disk::{Disk, Volume};
 pub use mutant::Mutant;
 pub use read::{Chunk, Limit, ReadError};
 pub use recovery::{OpenError, Recovered};

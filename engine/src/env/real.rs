@@ -319,14 +319,10 @@ fn space_of(volume: &Statvfs) -> Space {
     let space = Space {
         total_bytes: bytes(volume.blocks()),
         usable_bytes: bytes(volume.blocks_available()),
+        total_files: volume.files(),
+        usable_files: volume.files_available(),
     };
-    // The last 32nd of the inodes is a reserve, too. Some file systems report none.
-    let (left, reserved) = (volume.files_available(), volume.files() / 32);
-    if left >= reserved {
-        return space;
-    }
-    let usable = u128::from(space.reserved_bytes()) * u128::from(left) / u128::from(reserved);
-    Space { usable_bytes: space.usable_bytes.min(usable as u64), ..space }
+    space.after_files(0)
 }
 
 fn entries(path: PathBuf) -> io::Result<Vec<Entry>> {

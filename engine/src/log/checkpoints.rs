@@ -36,7 +36,19 @@ impl<E: Env> Inner<E> {
         let blocks = |bytes: u64| bytes.next_multiple_of(BLOCK_BYTES);
         let lacking =
             self.checkpoint.get().slot_bytes.map(|has| blocks(needed).saturating_sub(blocks(has)));
-        self.promise.set(if state.end > Offset::ZERO { lacking.iter().sum() } else { 0 });
+        let files = self.checkpoint.get().slot_bytes.iter().filter(|has| **has == 0).count();
+        let all = (lacking.iter().sum(), files as u64);
+        self.promise.set(if state.end > Offset::ZERO { all } else { (0, 0) });
+    }
+
+    /// A log that never had a record keeps no room. Its first checkpoints leave the reserve alone, like records.
+    pub(super) async fn ensure_room_for_checkpoints(&self) -> io::Result<()> {
+        if self.state.borrow().end > Offset::ZERO || !self.checkpoint.get().slot_bytes.contains(&0)
+        {
+            return Ok(());
+        }
+        let percent = self.state.borrow().config.reserve_percent;
+        self.shared.disk.ensure_room_for_files(&self.env, &self.dir, percent).await
     }
 
     /// Has a checkpoint written in the background. A failure is only logged. One that waits for its turn

@@ -2,13 +2,14 @@
 //! can report success although the data is gone, so nothing more is acknowledged.
 
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::writer::MARKER_PERCENT;
-use crate::env::File;
+use crate::env::{Env, File, Space};
 use crate::wait::Watch;
 
 /// Most bytes that are written between two looks at the free space.
@@ -31,53 +32,86 @@ struct DiskState {
     /// The free bytes at the last look, and the reserve.
     space: Cell<Option<(u64, u64)>>,
     is_full: Cell<bool>,
-    /// The sum of all [`Promise`]s on the volume.
-    promised: Arc<AtomicU64>,
+    volume: Arc<Volume>,
 }
 
-/// Free bytes that a log keeps from all appends, because it will need them itself.
-pub(crate) struct Promise(Disk, Cell<u64>);
+/// The facts about a log directory's volume that all shards share.
+#[derive(Default, Debug)]
+pub struct Volume {
+    /// The sums of all [`Promise`]s.
+    promised_bytes: AtomicU64,
+    promised_files: AtomicU64,
+    /// The last look of any shard found only the reserve. No shard may go by an earlier one.
+    is_full: AtomicBool,
+}
+
+/// Free bytes and inodes that a log keeps from all appends, because it will need them itself.
+pub(crate) struct Promise(Disk, Cell<(u64, u64)>);
 
 impl Promise {
     pub fn new(disk: &Disk) -> Promise {
-        Promise(disk.clone(), Cell::new(0))
+        Promise(disk.clone(), Cell::default())
     }
 
-    pub fn set(&self, bytes: u64) {
-        let (disk, before) = (&self.0.0, self.1.replace(bytes));
+    pub fn set(&self, (bytes, files): (u64, u64)) {
+        let (disk, (before, files_before)) = (&self.0.0, self.1.replace((bytes, files)));
         if bytes != before {
-            disk.promised.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+            disk.volume.promised_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
             disk.unchecked.update(|left| left.saturating_sub(bytes.saturating_sub(before)));
+        }
+        if files != files_before {
+            disk.volume
+                .promised_files
+                .fetch_add(files.wrapping_sub(files_before), Ordering::Relaxed);
+            self.0.look_again();
         }
     }
 }
 
 impl Drop for Promise {
     fn drop(&mut self) {
-        self.set(0);
+        self.set((0, 0));
     }
 }
 
 impl Disk {
-    /// One shard's view of a volume. `promised` counts the bytes that the logs of all shards keep free there.
-    pub fn sharing(promised: Arc<AtomicU64>) -> Disk {
-        Disk(Rc::new(DiskState { promised, ..DiskState::default() }))
+    /// One shard's view of a volume.
+    pub fn sharing(volume: Arc<Volume>) -> Disk {
+        Disk(Rc::new(DiskState { volume, ..DiskState::default() }))
+    }
+
+    /// Fails with [`io::ErrorKind::StorageFull`] unless two small files leave `percent` of the reserve of `dir` free.
+    pub(super) async fn ensure_room_for_files(
+        &self,
+        env: &impl Env,
+        dir: &Path,
+        percent: u8,
+    ) -> io::Result<()> {
+        if percent > 0 && self.look(env.space(dir).await, dir, 2 * BLOCK_BYTES, percent).is_none() {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
     }
 
     /// Whether `len` more bytes in a file of `dir` leave `percent` of the volume's reserve free.
     pub(super) fn has_room(&self, file: &impl File, dir: &Path, len: u64, percent: u8) -> bool {
         let left = self.0.unchecked.get().checked_sub(len);
-        let left = left.or_else(|| self.look(file, dir, len, percent));
+        let left = left.filter(|_| !self.0.volume.is_full.load(Ordering::Relaxed));
+        let left = left.or_else(|| self.look(file.space(), dir, len, percent));
         self.0.unchecked.set(left.unwrap_or(0));
         left.is_some()
     }
 
-    /// Asks the volume. If the bytes fit, returns how many may follow without a look.
-    fn look(&self, file: &impl File, dir: &Path, len: u64, percent: u8) -> Option<u64> {
-        let space = file.space().ok().filter(|space| space.total_bytes > 0);
+    /// Goes by the volume's answer. If the bytes fit, returns how many may follow without a look.
+    fn look(&self, space: io::Result<Space>, dir: &Path, len: u64, percent: u8) -> Option<u64> {
+        let space = space.ok().filter(|space| space.total_bytes > 0);
         let Some(space) = space else { return Some(UNCHECKED_BYTES_MAX) };
-        let usable = space.usable_bytes.saturating_sub(self.0.promised.load(Ordering::Relaxed));
+        let Volume { promised_bytes, promised_files, is_full } = &*self.0.volume;
+        let usable = space.usable_bytes.saturating_sub(promised_bytes.load(Ordering::Relaxed));
+        let usable =
+            usable.min(space.after_files(promised_files.load(Ordering::Relaxed)).usable_bytes);
         let free = usable.checked_sub(space.reserved_bytes() + len);
+        is_full.store(free.is_none(), Ordering::Relaxed);
         match free {
             None if !self.0.is_full.replace(true) => tracing::warn!(dir = %dir.display(),
                 "the disk is full, and records are refused; see `ringbolt help incidents disk-full`"),

@@ -56,13 +56,13 @@ impl<E: Env> Inner<E> {
     /// before this call.
     pub(super) async fn admit_holes_below(&self, below: Offset) -> std::io::Result<()> {
         let turn = self.checkpoint_turns.take().await;
-        {
-            let mut state = self.state.borrow_mut();
-            if !self.shared.bounds.has(Mutant::ForgetHoles) {
-                state.holes.below = state.holes.below.max(below);
-            }
+        self.ensure_room_for_checkpoints().await?;
+        let before = self.state.borrow().holes;
+        if !self.shared.bounds.has(Mutant::ForgetHoles) {
+            self.state.borrow_mut().holes.below = before.below.max(below);
         }
-        self.write_both(&turn).await
+        // Recovery takes a hole that no checkpoint allows for damage.
+        self.write_both(&turn).await.inspect_err(|_| self.state.borrow_mut().holes = before)
     }
 }
 

@@ -44,12 +44,18 @@ impl<E: Env> Inner<E> {
         };
         let Some(bytes) = index else { return Ok(()) };
         let (disk, len) = (&self.shared.disk, (bytes.len() as u64).next_multiple_of(BLOCK_BYTES));
-        if disk.free_bytes(100).is_some_and(|free| free < len) {
+        let is_full = || disk.free_bytes(100).is_some_and(|free| free < len);
+        if is_full() {
             return Ok(());
         }
         let path = index_path(&self.dir, segment.base);
         self.env.remove_if_there(&path).await?;
+        // Thousands of logs may be here at once, and each takes an inode.
+        if is_full() {
+            return Ok(());
+        }
         let file = self.env.open(&path, Open::Create)?;
+        disk.look_again();
         if disk.has_room(&file, &self.dir, len, 100) { file.put(&bytes, 0) } else { Ok(()) }
     }
 

@@ -133,9 +133,19 @@ impl<E: Env> Log<E> {
         let slot_bytes =
             SLOTS.map(|name| entries.iter().find(|it| it.name == name).map_or(0, |it| it.len));
         let checkpoint = slots.newest;
+        if let Some(data) = dir.ancestors().nth(2).filter(|_| entries.is_empty()) {
+            // A few empty logs fit on a full disk. The coordinators' part of the reserve stays.
+            shared.disk.ensure_room_for_files(env, data, config.reserve_percent / 4 * 3).await?;
+        }
         if checkpoint.is_none() {
             // Also when it exists: the crash may have come before its entry was durable.
             make_dir(env, dir, shared.bounds).await?;
+        }
+        let name = shared.journal().and_then(|journal| journal.name_of(dir));
+        let is_new = entries.iter().all(|entry| parse_log_name(&entry.name).is_none());
+        if let (true, Some(journal), Some(name)) = (is_new, shared.journal(), &name) {
+            // Another log may have used this directory. Once there is a segment, a replay would write to it.
+            journal.forget(name, Offset::MAX).await?;
         }
         // If no checkpoint decodes, another version wrote them, or they are damaged.
         let facts = slots.facts.as_ref().filter(|_| checkpoint.is_none());
@@ -162,11 +172,6 @@ impl<E: Env> Log<E> {
             scan.remember_epochs(&facts.epochs);
         }
         scan.sync_names(checkpoint.as_ref(), slots.suspect).await?;
-        let name = shared.journal().and_then(|journal| journal.name_of(dir));
-        if let (true, Some(journal), Some(name)) = (scan.begun, shared.journal(), &name) {
-            // Another log may have used this directory.
-            journal.forget(name, Offset::MAX).await?;
-        }
         let (recovered, start, end) = (scan.recovered, scan.start, scan.end);
         let committed = Offset::new(checkpoint.as_ref().map_or(0, |c| c.committed)).min(end);
         let checkpoint = CheckpointState {
@@ -388,10 +393,11 @@ impl<'a, E: Env> Scan<'a, E> {
         self.end = Offset::new(c.offset);
         // Both were valid when they were written, and the checkpoint has a checksum.
         self.epochs = Epochs::restore(&c.epochs).unwrap_or_default();
-        if !self.bounds.has(Mutant::ForgetProducers)
-            && let Ok(producers) = Producers::restore(&c.producers, self.config.producer_limits())
-        {
-            self.producers = producers;
+        match Producers::restore(&c.producers, self.config.producer_limits()) {
+            Ok(_) if self.bounds.has(Mutant::ForgetProducers) => {}
+            Ok(producers) => self.producers = producers,
+            Err(error) => tracing::error!(dir = %self.dir.display(), %error,
+                "a checkpoint's producers and open transactions are lost"),
         }
     }
 

@@ -62,6 +62,10 @@ impl<E: Env> Inner<E> {
         end: Offset,
     ) -> io::Result<bool> {
         let _turn = self.checkpoint_turns.take().await;
+        // After a truncation, the journal has the only durable copy of other batches at these offsets.
+        if !self.holds(old) {
+            return Ok(false);
+        }
         // The old segments are on the device, and the journal would restore their old content.
         self.forget(end).await?;
         if !self.holds(old) {
@@ -130,10 +134,13 @@ impl<E: Env> Inner<E> {
         self.sync_names().await?;
         if files.len() > 1 {
             for &file in &files[1..] {
-                self.rename(Anew { end: first.end, stage: Stage::Cleaned, ..file }, file).await?;
+                self.insist(async || {
+                    self.rename(Anew { end: first.end, stage: Stage::Cleaned, ..file }, file).await
+                })
+                .await?;
             }
             self.sync_names().await?;
-            self.rename(first, files[0]).await?;
+            self.insist(async || self.rename(first, files[0]).await).await?;
             self.sync_names().await?;
         } else if self.shared.bounds.has(Mutant::SwapForwards) {
             return self.take_place_forwards(old, first).await;

@@ -207,6 +207,7 @@ impl<E: Env> Inner<E> {
     async fn restart_at(&self, offset: Offset) -> Result<(), TruncateError> {
         self.come_to_rest().await?;
         let turn = self.checkpoint_turns.take().await;
+        self.ensure_room_for_checkpoints().await?;
         self.empty(&turn, offset).await
     }
 
@@ -363,8 +364,8 @@ impl<E: Env> Inner<E> {
         let made = async {
             self.remove_indexes(&gone).await?;
             self.remove_from_the_end(&gone).await?;
-            self.store_both(turn, anew).await?;
-            self.patiently(async || segment.create(&self.env, &self.dir)).await?;
+            self.insist(async || self.store_both(turn, anew.clone()).await).await?;
+            self.insist(async || segment.create(&self.env, &self.dir)).await?;
             *segment.index.borrow_mut() = Some(Index::new(self.interval()));
             self.sync_names().await
         };

@@ -9,9 +9,11 @@
 
 use std::io::{self, IoSlice};
 use std::rc::Rc;
+use std::time::Duration;
 
 use zerocopy::IntoBytes;
 
+use super::disk::BLOCK_BYTES;
 use super::{AppendError, Durability, Inner, Mutant, State, Status};
 use crate::batch::{Checked, Header, Stamp};
 use crate::env::{Env, File, Queue, Trouble, patiently};
@@ -40,6 +42,9 @@ pub(super) const MARKER_PERCENT: u16 = 40;
 const EMPTY_MARKER_PERCENT: u16 = 60;
 /// The same for a coordinator's decision. That is 45% of the reserve, so its markers have room too.
 const DECISION_PERCENT: u16 = 90;
+
+/// The pause before a step that cannot be given up is tried again on a full volume.
+const FULL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why batches were not put into their segment.
 pub(super) enum PutError {
@@ -85,6 +90,9 @@ impl<E: Env> Inner<E> {
         let mut rest = batches;
         while let [(first, at), ..] = rest {
             if state.must_roll(state.active().size.get(), first, at.base_offset, (now, ages)) {
+                // A new segment takes an inode, even if its batch is refused.
+                let kept = state.reserve_percent([*first].into_iter());
+                self.ensure_room(&*self.file_to_write(state.active())?, (0, first.size()), kept)?;
                 self.roll(state)?;
             }
             let segment = state.active().clone();
@@ -126,10 +134,8 @@ impl<E: Env> Inner<E> {
         let end = at.base_offset.plus(u64::from(last.last_offset_delta()) + 1);
         let file = self.file_to_write(segment)?;
         let kept = state.reserve_percent(run.iter().map(|(batch, _)| *batch));
-        if kept > 0 && !self.shared.disk.has_room(&*file, &self.dir, len as u64, kept) {
-            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
-        }
         let pos = segment.size.get();
+        self.ensure_room(&*file, (pos, len), kept)?;
         // The records go from the request to the page cache. Only their headers are made anew.
         let headers: Vec<Header> = run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
         let stamped = || headers.iter().zip(run.iter().map(|(batch, _)| *batch));
@@ -168,6 +174,14 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
+    /// Fails unless `len` bytes at `pos` leave `kept` percent of the reserve. One byte may begin a block.
+    fn ensure_room(&self, file: &E::File, (pos, len): (u64, usize), kept: u8) -> io::Result<()> {
+        let (blocks, len) = (|end: u64| end.next_multiple_of(BLOCK_BYTES), len as u64);
+        let takes = len.max(blocks(pos + len) - blocks(pos));
+        let fits = kept == 0 || self.shared.disk.has_room(file, &self.dir, takes, kept);
+        if fits { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
+    }
+
     /// Begins a new segment at the end of the log, unless another task has just done that.
     pub(super) fn roll(&self, state: &mut State<E>) -> io::Result<()> {
         if state.active().base == state.end {
@@ -198,7 +212,9 @@ impl<E: Env> Inner<E> {
                 self.checkpoint_soon();
             }
         }
-        if self.state.borrow().stale_until > self.flushed.value() {
+        // A segment that was rolled for a refused batch keeps its descriptor until it is flushed.
+        let has_rolled = put.is_err() && self.state.borrow().has_rolled();
+        if has_rolled || self.state.borrow().stale_until > self.flushed.value() {
             self.start_sync();
         }
         let error = match put {
@@ -251,6 +267,18 @@ impl<E: Env> Inner<E> {
             done => done,
         };
         patiently(&self.env, once).await
+    }
+
+    /// The same for a step after a point of no return. It also waits for space: a full volume is no failed device.
+    pub(super) async fn insist<T>(&self, what: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
+        loop {
+            match self.patiently(&what).await {
+                Err(error) if Trouble::of(&error) == Trouble::Full => {}
+                done => return done,
+            }
+            self.env.sleep_until(self.env.now().after(FULL_PAUSE)).await;
+            self.ensure_works()?;
+        }
     }
 
     /// Builds the missing index of a segment that is being written to, after a restart or an idle

@@ -6,3 +6,5 @@ mod kafka_bytes;
 mod lookups;
 mod model;
 mod races;
+mod reserve;
+mod setbacks;

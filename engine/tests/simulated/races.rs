@@ -23,7 +23,7 @@ use super::descriptors::open;
 const STEPS: usize = 30;
 
 /// Appends so many tombstones with keys of their own, unless the log refuses them.
-fn append(log: &Log<SimEnv>, timestamp: Timestamp, keys: std::ops::Range<u64>) {
+pub fn append(log: &Log<SimEnv>, timestamp: Timestamp, keys: std::ops::Range<u64>) {
     let mut builder = BatchBuilder::new(1 << 20);
     for key in keys.map(|key| (key as u16).to_be_bytes()) {
         let record = NewRecord { timestamp, key: Some(&key), ..NewRecord::default() };
@@ -97,7 +97,7 @@ async fn work(env: &SimEnv, log: &Log<SimEnv>, random: Random) {
     }
 }
 
-async fn begin(env: &SimEnv, config: &LogConfig) -> (Log<SimEnv>, Shared<SimEnv>) {
+pub async fn begin(env: &SimEnv, config: &LogConfig) -> (Log<SimEnv>, Shared<SimEnv>) {
     // Compaction splits the longer segments.
     let bounds = Bounds { rewritten_bytes_max: 500, ..Bounds::default() };
     let (data, shared) = (Path::new("/data"), Shared::new(bounds));
@@ -296,7 +296,7 @@ fn a_segment_that_grows_when_it_is_rewritten_is_split_at_the_limit() {
 }
 
 /// Small segments, of which every round removes all that it may.
-fn eagerly_compacted() -> LogConfig {
+pub fn eagerly_compacted() -> LogConfig {
     LogConfig {
         compacts: true,
         segment_bytes: 1_000,
@@ -557,65 +557,4 @@ fn a_round_ends_where_its_room_for_aborted_transactions_does() {
         }
         assert_eq!(kept, [Offset::ZERO]);
     });
-}
-
-/// The journal must not replay a truncated batch over its successor. While it goes on to its next part, only the
-/// frame that waits may name the log, or only the frames that this one replaces.
-fn truncate_while_the_journal_turns_over(seed: u64, is_replaced: bool) {
-    let (sim, data) = (Sim::new(seed), Path::new("/"));
-    let node = sim.node();
-    let env = node.env();
-    let sleep =
-        async |seconds| env.sleep_until(env.now().after(Duration::from_secs(seconds))).await;
-    let write = async |log: &Log<SimEnv>, records, slow| {
-        node.disk().set_slow(slow);
-        append(log, Timestamp(1), 0..records);
-        sleep(1).await;
-        node.disk().set_slow(1);
-    };
-    node.run(async {
-        // Each part takes one frame, and a batch of 1,000 records bypasses the journal.
-        let (shared, limits) =
-            (Shared::new(Bounds::default()), Limits { part_bytes: 4_096, ..Limits::default() });
-        shared.set_journal(Journal::open(&env, data, 0, &shared.disk, limits).await.unwrap());
-        let busy = open(&env, 0, LogConfig::default(), &shared).await;
-        let log = open(&env, 1, LogConfig::default(), &shared).await;
-        // No part is free again before this flush has ended.
-        write(&busy, 1_000, 1_000_000).await;
-        if is_replaced {
-            append(&log, Timestamp(1), 0..1);
-        }
-        for _ in 0..3 {
-            write(&busy, 1, 1).await;
-        }
-        if is_replaced {
-            sleep(1_000_000).await;
-            write(&busy, 1, 1_000_000).await;
-        } else {
-            write(&log, 1, 1).await;
-        }
-        log.truncate_to(Offset::ZERO).await.expect("it works");
-        write(&log, 1_000, 1).await;
-        assert_eq!(log.synced().value(), 1_000);
-        sleep(if is_replaced { 0 } else { 1_000_000 }).await;
-    })
-    .expect("it runs");
-    node.end(End::Kill);
-    let env = node.env();
-    node.run(async {
-        journal::recover(&env, data, None).await.expect("it works");
-        let log = open(&env, 1, LogConfig::default(), &Shared::new(Bounds::default())).await;
-        assert_eq!(log.end(), Offset::new(1_000), "synced records are lost");
-    })
-    .expect("it runs");
-}
-
-#[test]
-fn the_journal_forgets_a_log_whose_frame_waits_for_a_part() {
-    (0..8).for_each(|seed| truncate_while_the_journal_turns_over(seed, false));
-}
-
-#[test]
-fn the_journal_forgets_a_log_whose_frame_is_being_replaced() {
-    (0..8).for_each(|seed| truncate_while_the_journal_turns_over(seed, true));
 }

@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use coordinator::image::Image;
 use engine::env::Env;
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use engine::journal::Journal;
 use engine::log::moving::{has_mark, unfinished};
-use engine::log::{Bounds, Disk, Shared};
+use engine::log::{Bounds, Disk, Shared, Volume};
 
 use crate::broker::files::{discarded, remove_files};
 
@@ -34,7 +34,7 @@ pub struct LogDir {
     partitions: AtomicUsize,
     failed: AtomicBool,
     /// See [`Disk::sharing`].
-    promised: Arc<AtomicU64>,
+    volume: Arc<Volume>,
 }
 
 impl LogDir {
@@ -46,7 +46,7 @@ impl LogDir {
             returns: false,
             partitions,
             failed: AtomicBool::new(has_failed),
-            promised: Arc::default(),
+            volume: Arc::default(),
         }
     }
 
@@ -115,7 +115,7 @@ impl<E: Env> Stores<E> {
         let (old_files_max, written_files_max) =
             (part(bounds.old_files_max), part(bounds.written_files_max));
         let bounds = Bounds { old_files_max, written_files_max, ..bounds };
-        let on = |dir: &LogDir| Shared::on(Disk::sharing(dir.promised.clone()), bounds);
+        let on = |dir: &LogDir| Shared::on(Disk::sharing(dir.volume.clone()), bounds);
         let shared = dirs.all.iter().map(on).collect();
         Stores {
             dirs,

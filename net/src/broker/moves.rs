@@ -17,6 +17,7 @@ use engine::log::moving::{Progress, remove_mark, unfinished};
 
 use crate::broker::files::{discard, remove_files};
 use crate::broker::log_dirs::partition_dir;
+use crate::broker::opening::open_later;
 use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
 use crate::broker::usage::Meter;
@@ -104,6 +105,8 @@ async fn work<E: NetEnv>(shard: Shard<E>) {
                 tracing::warn!(%id, %path, %error, "a partition did not move, and stays where it is");
             }
         }
+        // A move that failed may have left it closed.
+        open_later(&shard, id);
         let copy = unfinished(&partition_dir(&dirs[begun.to].path, id));
         if let Err(error) = remove_files(shard.env(), &copy).await {
             tracing::warn!(copy = %copy.display(), %error, "cannot remove a partial copy of a log");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use engine::env::Queue;
 use engine::ids::TopicPartition;
+use engine::wait::Watch;
 use futures_lite::future;
 
 use crate::broker::concurrency::bounded;
@@ -26,6 +27,8 @@ pub(crate) struct Unopened {
     /// Those that the present pass has not tried. No set is empty.
     lines: BTreeMap<Account, BTreeSet<TopicPartition>>,
     last: Option<Account>,
+    /// Rises when one comes without a new image.
+    returned: Watch,
 }
 
 impl Unopened {
@@ -63,10 +66,21 @@ impl Unopened {
     }
 }
 
+/// Has a partition opened that is closed again. No request may ever name that of a follower.
+pub(super) fn open_later<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) {
+    let (image, mut unopened) = (shard.image(), shard.0.unopened.borrow_mut());
+    let known = image.partition(id.topic, id.partition);
+    if known.is_some_and(|it| it.replicas.contains(&shard.options().me)) {
+        unopened.all.entry(id).or_insert(Account::of(&image, id.topic));
+        unopened.returned.raise(unopened.returned.value() + 1);
+    }
+}
+
 /// Opens the shard's partitions in the background. A request for an unopened partition opens it at
 /// once. New topics follow as the image changes.
 pub async fn open_own<E: NetEnv>(shard: Shard<E>) {
     let unopened = &shard.0.unopened;
+    let returned = unopened.borrow().returned.clone();
     loop {
         let seen = shard.0.metadata.image_offset.value();
         let (count, opening) = (unopened.borrow_mut().begin_pass(), shard.clone());
@@ -83,7 +97,7 @@ pub async fn open_own<E: NetEnv>(shard: Shard<E>) {
         let later = async {
             match again {
                 true => shard.env().sleep_until(shard.env().now().after(OPEN_AGAIN)).await,
-                false => std::future::pending().await,
+                false => _ = returned.reach(returned.value() + 1).await,
             }
             Ok(())
         };
@@ -96,7 +110,10 @@ pub async fn open_own<E: NetEnv>(shard: Shard<E>) {
 
 /// Opens one partition. A failure is logged where it occurs, and returned to later requests.
 async fn open_one<E: NetEnv>(shard: Shard<E>, id: TopicPartition) {
-    let _ = shard.0.partitions.get(&shard, id).await;
+    if shard.0.partitions.open(&shard, id).await.is_ok() {
+        // A request may be opening it.
+        let _ = shard.0.partitions.get(&shard, id).await;
+    }
     // Not if it found the device full.
     if shard.0.partitions.is_settled(id) {
         shard.0.unopened.borrow_mut().remove(id);

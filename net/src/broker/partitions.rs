@@ -21,6 +21,7 @@ use replication::role::PartitionEpoch;
 use crate::broker::concurrency::bounded;
 use crate::broker::files::{discard, discarded, remove_files};
 use crate::broker::log_dirs::{Twice, range_of};
+use crate::broker::opening::open_later;
 use crate::broker::roles;
 use crate::broker::shard::Shard;
 use crate::broker::strays::{Stale, is_spare};
@@ -65,8 +66,8 @@ enum Place<E: NetEnv> {
     Short(Arc<str>),
 }
 
-/// An opening or removal in progress. Its task may be dropped midway, when its connection ends. The
-/// place is then free again, and a waiting task opens the partition instead.
+/// An opening or removal in progress. If it is given up, the
+/// place is free again, and a waiting task opens the partition instead.
 pub(crate) struct Opening<'p, E: NetEnv> {
     places: &'p RefCell<BTreeMap<TopicPartition, Place<E>>>,
     id: TopicPartition,
@@ -208,12 +209,26 @@ impl<E: NetEnv> Partitions<E> {
                     let _ = opening.reach(1).await;
                 }
                 // Boxed: every read and append would carry its memory otherwise.
-                None => Box::pin(self.open(shard, id)).await?,
+                None => {
+                    let open =
+                        async move |shard: &Shard<E>| shard.0.partitions.open(shard, id).await;
+                    Box::pin(shard.detached(open)).await?;
+                }
             }
         }
     }
 
-    async fn open(&self, shard: &Shard<E>, id: TopicPartition) -> Result<(), Unavailable> {
+    /// Opens the partition, unless another task does. It must run to its end: the device would go on with its
+    /// removals and renames, under the eyes of the next opening.
+    pub(super) async fn open(
+        &self,
+        shard: &Shard<E>,
+        id: TopicPartition,
+    ) -> Result<(), Unavailable> {
+        let was_short = matches!(self.places.borrow().get(&id), Some(Place::Short(_)));
+        if !was_short && self.places.borrow().contains_key(&id) || shard.0.phase.gate.is_closed() {
+            return Ok(());
+        }
         let topic = shard.image().topic_by_id(id.topic).ok_or(Unavailable::Unknown)?.clone();
         let partition = topic.partition(id.partition).ok_or(Unavailable::Unknown)?.clone();
         let me = shard.options().me;
@@ -250,8 +265,11 @@ impl<E: NetEnv> Partitions<E> {
         let is_damaged = matches!(&found, Err(OpenError::Damaged { .. } | OpenError::Gap { .. }));
         let opened: Result<_, Arc<str>> = match found {
             Err(OpenError::Device(error)) if is_short(&error) => {
-                tracing::warn!(topic = %name, partition = %id.partition, %error,
-                    "a partition could not be opened yet");
+                if !was_short {
+                    tracing::warn!(topic = %name, partition = %id.partition, %error,
+                        "a partition could not be opened yet");
+                }
+                open_later(shard, id);
                 let why: Arc<str> = error.to_string().into();
                 opening.end(Place::Short(why.clone()));
                 return Err(Unavailable::Full(why));

@@ -262,8 +262,16 @@ impl<E: NetEnv> Upstream<E> {
             self.carry_all_out(&deliveries).await;
             self.carrying.set(false);
             self.woken();
-            // The network may be faster than the device, and the journal has a copy of each batch that waits.
-            for journal in self.shard.0.stores.journals() {
+            self.wait_for_journals(&deliveries).await;
+        }
+    }
+
+    /// The network may be faster than the devices of these partitions, and a journal has a copy of each batch that waits.
+    async fn wait_for_journals(&self, deliveries: &[Delivery<&[u8]>]) {
+        for journal in self.shard.0.stores.journals().filter(|it| it.is_congested()) {
+            let mut all =
+                deliveries.iter().filter_map(|it| self.shard.0.partitions.opened(it.answer.id));
+            if all.any(|it| it.log().congested_journal().is_some_and(|its| its.is_same(journal))) {
                 journal.room().await;
             }
         }

@@ -268,7 +268,19 @@ impl SimDisk {
     /// How large the device is; one without a limit says 1 PiB.
     pub fn space(&self) -> Space {
         let total_bytes = self.with(|disk| disk.faults.capacity).map_or(1 << 50, |n| n * 4096);
-        Space { total_bytes, usable_bytes: total_bytes.saturating_sub(self.used()) }
+        let usable_bytes = total_bytes.saturating_sub(self.used());
+        let total_files = self.with(|disk| disk.faults.inodes);
+        let usable_files = if total_files == 0 {
+            0
+        } else {
+            total_files.saturating_sub(self.files().len() as u64)
+        };
+        Space { total_bytes, usable_bytes, total_files, usable_files }.after_files(0)
+    }
+
+    /// Makes [`SimDisk::space`] report so many inodes, of which each file takes one. No operation fails for them.
+    pub fn set_inodes(&self, inodes: u64) {
+        self.with(|disk| disk.faults.inodes = inodes);
     }
 
     /// How many files may be open at once (then: EMFILE); listing and syncing a directory opens it.

@@ -148,6 +148,8 @@ pub(in super::super) struct Faults {
     pub open_files_max: usize,
     /// Factor on every latency.
     pub slow: u32,
+    /// The inodes that the disk reports.
+    pub inodes: u64,
     /// Nothing completes.
     pub hang: bool,
 }
@@ -159,6 +161,7 @@ impl Default for Faults {
             capacity: None,
             open_files_max: usize::MAX,
             slow: 1,
+            inodes: 0,
             hang: false,
         }
     }

@@ -1,0 +1,179 @@
+//! One operation of the device is very slow, or fails for a while, and other work overtakes it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use engine::config::LogConfig;
+use engine::env::Env;
+use engine::env::sim::{End, Fault, Node, OpKind, Sim, SimEnv};
+use engine::ids::Offset;
+use engine::journal::{self, Journal, Limits};
+use engine::log::{Bounds, Cleaner, Log, Shared};
+use engine::time::Timestamp;
+use futures_lite::future::zip;
+
+use super::descriptors::open;
+use super::races::{append, begin, eagerly_compacted};
+
+async fn sleep(env: &SimEnv, millis: u64) {
+    env.sleep_until(env.now().after(Duration::from_millis(millis))).await;
+}
+
+/// Works on a log and ends the process. The log must then open with all that was synced.
+fn survives(
+    seed: u64,
+    end: End,
+    work: impl AsyncFnOnce(&Node, Log<SimEnv>, &Shared<SimEnv>) -> Log<SimEnv>,
+) {
+    let (sim, config) = (Sim::new(seed), eagerly_compacted());
+    let node = sim.node();
+    let env = node.env();
+    let worked = node.run(async {
+        let (log, shared) = begin(&env, &config).await;
+        let log = work(&node, log, &shared).await;
+        sleep(&node.env(), 1_000).await;
+        assert_eq!(shared.disk.failed(), None);
+        log.synced().value()
+    });
+    node.end(end);
+    let env = node.env();
+    assert_eq!(node.run(async { begin(&env, &config).await.0.end().value() }), worked);
+}
+
+#[test]
+fn a_round_that_a_truncation_has_overtaken_leaves_the_journal_alone() {
+    // Each seed makes another step of the round slow.
+    for seed in 0..200 {
+        survives(seed, End::PowerCut, async |node, log, _| {
+            let env = node.env();
+            (0..2).for_each(|_| append(&log, env.wall(), 0..1_000));
+            sleep(&env, 1_000).await;
+            let overtake = async {
+                env.sleep_until(env.now().after(Duration::from_micros(50 * seed))).await;
+                node.disk().set_slow(1_000_000);
+                sleep(&env, 100).await;
+                node.disk().set_slow(1);
+                log.truncate_to(Offset::ZERO).await.expect("it works");
+                append(&log, env.wall(), 0..3);
+            };
+            let _ = zip(log.compact(&mut Cleaner::new(1 << 20), log.end()), overtake).await;
+            log
+        });
+    }
+}
+
+#[test]
+fn a_new_log_gets_nothing_of_the_one_before_though_its_first_opening_failed() {
+    for skip in 0..4 {
+        survives(1, End::Kill, async |node, old, shared| {
+            let env = node.env();
+            append(&old, env.wall(), 0..1);
+            old.close().await.expect("it works");
+            env.rename(old.dir(), Path::new("/data/discarded")).await.expect("it works");
+            node.disk().fail(Fault::emfile(OpKind::SyncDir).skip(skip).times(1));
+            let _ = Log::open(&env, old.dir(), old.identity(), old.config(), shared).await;
+            node.disk().heal();
+            let new = open(&env, 0, *old.config(), shared).await;
+            // This bypasses the journal.
+            append(&new, env.wall(), 0..10_000);
+            new
+        });
+    }
+}
+
+#[test]
+fn a_log_that_begins_anew_waits_for_an_inode() {
+    survives(1, End::PowerCut, async |node, log, _| {
+        log.restart_at(Offset::new(5)).await.expect("it works");
+        node.disk().fail(Fault::enospc(OpKind::Create).times(3));
+        log.restart_at(Offset::new(9)).await.expect("it waits");
+        log
+    });
+}
+
+#[test]
+fn no_holes_are_admitted_without_a_checkpoint() {
+    survives(1, End::Kill, async |node, log, _| {
+        node.disk().fail(Fault::emfile(OpKind::Create).times(1));
+        assert!(log.admit_holes().await.is_err() && !log.may_have_holes());
+        log
+    });
+}
+
+#[test]
+fn a_segment_that_was_rolled_for_a_refused_batch_gives_its_descriptor_back() {
+    survives(1, End::Kill, async |node, log, _| {
+        let env = node.env();
+        append(&log, env.wall(), 0..1_000);
+        node.disk().fail(Fault::emfile(OpKind::Open).times(1));
+        append(&log, env.wall(), 0..1_000);
+        sleep(&env, 1_000).await;
+        (0..2).for_each(|_| log.rest());
+        // The journal has the other one.
+        node.disk().set_open_files_max(2);
+        assert!(env.list(log.dir()).await.is_ok());
+        node.disk().set_open_files_max(100);
+        log
+    });
+}
+
+/// The journal must not replay a truncated batch over its successor. While it goes on to its next part, only the
+/// frame that waits may name the log, or only the frames that this one replaces.
+fn truncate_while_the_journal_turns_over(seed: u64, is_replaced: bool) {
+    let (sim, data) = (Sim::new(seed), Path::new("/"));
+    let node = sim.node();
+    let env = node.env();
+    let sleep =
+        async |seconds| env.sleep_until(env.now().after(Duration::from_secs(seconds))).await;
+    let write = async |log: &Log<SimEnv>, records, slow| {
+        node.disk().set_slow(slow);
+        append(log, Timestamp(1), 0..records);
+        sleep(1).await;
+        node.disk().set_slow(1);
+    };
+    node.run(async {
+        // Each part takes one frame, and a batch of 1,000 records bypasses the journal.
+        let (shared, limits) =
+            (Shared::new(Bounds::default()), Limits { part_bytes: 4_096, ..Limits::default() });
+        shared.set_journal(Journal::open(&env, data, 0, &shared.disk, limits).await.unwrap());
+        let busy = open(&env, 0, LogConfig::default(), &shared).await;
+        let log = open(&env, 1, LogConfig::default(), &shared).await;
+        // No part is free again before this flush has ended.
+        write(&busy, 1_000, 1_000_000).await;
+        if is_replaced {
+            append(&log, Timestamp(1), 0..1);
+        }
+        for _ in 0..3 {
+            write(&busy, 1, 1).await;
+        }
+        if is_replaced {
+            sleep(1_000_000).await;
+            write(&busy, 1, 1_000_000).await;
+        } else {
+            write(&log, 1, 1).await;
+        }
+        log.truncate_to(Offset::ZERO).await.expect("it works");
+        write(&log, 1_000, 1).await;
+        assert_eq!(log.synced().value(), 1_000);
+        sleep(if is_replaced { 0 } else { 1_000_000 }).await;
+    })
+    .expect("it runs");
+    node.end(End::Kill);
+    let env = node.env();
+    node.run(async {
+        journal::recover(&env, data, None).await.expect("it works");
+        let log = open(&env, 1, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        assert_eq!(log.end(), Offset::new(1_000), "synced records are lost");
+    })
+    .expect("it runs");
+}
+
+#[test]
+fn the_journal_forgets_a_log_whose_frame_waits_for_a_part() {
+    (0..8).for_each(|seed| truncate_while_the_journal_turns_over(seed, false));
+}
+
+#[test]
+fn the_journal_forgets_a_log_whose_frame_is_being_replaced() {
+    (0..8).for_each(|seed| truncate_while_the_journal_turns_over(seed, true));
+}
