@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::writer::MARKER_PERCENT;
+use super::writer::DECISION_PERCENT;
 use crate::env::{Env, File, Space};
 use crate::wait::Watch;
 
@@ -122,9 +122,9 @@ impl Disk {
         }
         self.0.space.set(Some((usable.saturating_sub(len), space.reserved_bytes())));
         let kept = space.reserved_bytes() * u64::from(percent) / 100;
-        // No promise keeps a transaction open.
-        let is_marker = u16::from(percent) <= MARKER_PERCENT;
-        let fits = kept + len <= if is_marker { space.usable_bytes } else { usable };
+        // No promise keeps a transaction open. A coordinator's log leaves half of the reserve.
+        let is_ending = u16::from(percent) <= DECISION_PERCENT / 2;
+        let fits = kept + len <= if is_ending { space.usable_bytes } else { usable };
         // Other shards write to it, too.
         fits.then(|| (free.unwrap_or(0) / 64).min(UNCHECKED_BYTES_MAX))
     }

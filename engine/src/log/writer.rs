@@ -37,11 +37,11 @@ pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
 
 /// Markers of open transactions leave this percentage of what their log's records leave of a volume's reserve.
 /// It is below the coordinators' half, so that offset commits cannot keep a transaction from ending.
-pub(super) const MARKER_PERCENT: u16 = 40;
+const MARKER_PERCENT: u16 = 40;
 /// The same for other markers. It is above the coordinators' half, because a client can cause any number.
 const EMPTY_MARKER_PERCENT: u16 = 60;
 /// The same for a coordinator's decision. That is 45% of the reserve, so its markers have room too.
-const DECISION_PERCENT: u16 = 90;
+pub(super) const DECISION_PERCENT: u16 = 90;
 
 /// The pause before a step that cannot be given up is tried again on a full volume.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
@@ -277,6 +277,10 @@ impl<E: Env> Inner<E> {
                 done => return done,
             }
             self.env.sleep_until(self.env.now().after(FULL_PAUSE)).await;
+            if self.state.borrow().status == Status::Closing {
+                // The next opening finishes the step, as after a crash.
+                self.stop(Status::Failed);
+            }
             self.ensure_works()?;
         }
     }

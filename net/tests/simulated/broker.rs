@@ -10,8 +10,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use coordinator::cluster::ClusterId;
-use engine::env::Env;
 use engine::env::sim::{End, Fault, Node, Sim, SimEnv};
+use engine::env::{Env, File, Open};
 use engine::wait::Watch;
 use net::broker::log_dirs::{LogDir, LogDirs};
 use net::broker::shard::Options;
@@ -97,6 +97,12 @@ impl Broker {
     pub fn fail_disk(&self, fault: Fault) {
         self.may_fail.set(true);
         self.machine.disk().fail(fault);
+    }
+
+    /// Puts a foreign file on the disk.
+    pub fn add_ballast(&self, bytes: usize) {
+        let file = self.machine.env().open("/ballast".as_ref(), Open::Create).expect("room");
+        file.put(&vec![1; bytes], 0).expect("room");
     }
 
     /// Makes the disk so large that it has this many 1,024ths free.

@@ -271,26 +271,31 @@ fn a_follower_whose_deletion_fails_tries_again_unasked() {
 
 #[test]
 fn a_follower_that_deletes_keeps_no_other_partition_waiting() {
-    let world = World::new(1, |_| ());
-    world.sim.run_until(async {
-        let ids = world.create(12).await;
-        set_of_topic(&world, "flush.messages", "1000");
-        produce_to_all(&world, &ids, -1, b"first").await;
-        world.settle(&ids).await;
-        world.sleep(1_000).await;
-        let leader = world.leader(ids[0]).expect("there is one");
-        let follower = BROKERS.into_iter().find(|id| *id != leader).expect("there are two");
-        // Appends go to the page cache, but a deletion waits for the device.
-        world.machine(follower).disk().set_hang(true);
-        let partition = world.partition(leader, ids[0]).expect("open");
-        partition.delete_before(None).await.expect("a healthy device");
-        world.sleep(200).await;
-        produce_to_all(&world, &ids[..1], 1, b"second").await;
-        let begun = world.env.now();
-        produce_to_all(&world, &ids[1..], -1, b"second").await;
-        assert!(world.env.now().since(begun) < Duration::from_secs(1));
-        world.machine(follower).disk().set_hang(false);
-        world.settle(&ids).await;
+    each_seed(8, |seed| {
+        let world = World::new(seed, |_| ());
+        world.sim.run_until(async {
+            let ids = world.create(12).await;
+            set_of_topic(&world, "flush.messages", "1000");
+            produce_to_all(&world, &ids, -1, b"first").await;
+            world.settle(&ids).await;
+            world.sleep(1_000).await;
+            let leader = world.leader(ids[0]).expect("there is one");
+            let follower = BROKERS.into_iter().find(|id| *id != leader).expect("there are two");
+            // Appends go to the page cache, but a deletion waits for the device.
+            world.machine(follower).disk().set_hang(true);
+            let partition = world.partition(leader, ids[0]).expect("open");
+            partition.delete_before(None).await.expect("a healthy device");
+            world.sleep(200).await;
+            produce_to_all(&world, &ids[..1], 1, b"second").await;
+            let begun = world.env.now();
+            // As a leader it has to read, which may need the device.
+            let followed =
+                ids[1..].iter().copied().filter(|id| world.leader(*id) != Some(follower));
+            produce_to_all(&world, &Vec::from_iter(followed), -1, b"second").await;
+            assert!(world.env.now().since(begun) < Duration::from_secs(1));
+            world.machine(follower).disk().set_hang(false);
+            world.settle(&ids).await;
+        });
     });
 }
 

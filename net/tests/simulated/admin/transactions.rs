@@ -283,7 +283,8 @@ fn a_full_disk_lets_an_open_transaction_end_and_no_other_begin() {
         assert_eq!(write(&on, by, "t").await, ErrorCode::None);
         by
     });
-    // The reserve is 32 parts, and coordinators leave 16.
+    // The reserve is 32 parts, and coordinators leave 16. The room for checkpoints is more than one part.
+    broker.add_ballast(12 << 20);
     broker.leave_free(15);
     let topics = [describe_producers::RequestTopic { name: "t", partition_indexes: (&[0]).into() }];
     broker.client(async |client| {
