@@ -398,7 +398,8 @@ impl Producers {
         }
         entry.last_active = now;
         entry.last_timestamp = batch.max_timestamp();
-        if entry.epoch != producer.epoch {
+        let is_new_epoch = entry.epoch != producer.epoch;
+        if is_new_epoch {
             entry.epoch = producer.epoch;
             entry.window = Window::default();
             entry.any_sequence = false;
@@ -419,6 +420,10 @@ impl Producers {
         // A batch that compaction emptied was decided, and its marker may be gone.
         if attributes.is_transactional() && batch.record_count() > 0 {
             self.on_transactional(producer.id, batch.base_offset());
+        } else if is_new_epoch && !attributes.is_transactional() {
+            // A leader takes this batch beside an open transaction only if its log began after that one's
+            // records. It now refuses the marker for its old epoch, so none will come.
+            self.end_transaction(producer.id, batch.base_offset());
         }
         evicted
     }
@@ -511,6 +516,23 @@ impl Producers {
         self.transactions.since.take_if(|since| *since >= end);
         self.end = end;
         Truncated::Exact
+    }
+
+    /// Completes a replay up to `end` with the producers of the `longer` log whose batches have been deleted.
+    /// Their retries would be duplicates otherwise.
+    pub(crate) fn adopt(&mut self, longer: &Producers, end: Offset) {
+        self.end = self.end.max(end);
+        for (&id, entry) in &longer.entries {
+            // Its last marker may have been truncated, and must not count as written.
+            let mut entry = Entry { transaction: None, coordinator_epoch: None, ..entry.clone() };
+            entry.window.truncate_to(end);
+            if let Some(last) = entry.window.last().filter(|_| !self.knows(id)) {
+                entry.last_timestamp = last.timestamp;
+                self.idle.insert((entry.last_active, id));
+                self.entries.insert(id, entry);
+            }
+        }
+        self.set_limits(self.limits);
     }
 
     /// The log now starts at `start`. Producers whose records are gone stay known, as in Kafka:

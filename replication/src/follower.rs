@@ -178,11 +178,11 @@ impl Follower {
         }
     }
 
-    /// Gives up the whole log, to copy it anew.
+    /// Gives up the whole log and its producers, to copy it anew.
     pub(crate) fn empty(&mut self, view: &View<'_>) -> Step {
         tracing::info!(epoch = %self.epoch, end = %view.end, "an added replica is copied anew");
         (self.truncating, self.high_watermark) = (true, view.start);
-        Step::Truncate(view.start)
+        Step::Restart(view.start)
     }
 
     fn cut(&mut self, to: Offset) {

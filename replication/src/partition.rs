@@ -518,7 +518,8 @@ impl<E: Env> Partition<E> {
 
     /// A reassignment adds this replica: see [`Replica::distrust`].
     pub fn on_added(&self) {
-        if self.0.log.start() < self.0.log.end() {
+        // Even an empty log may know of an open transaction.
+        if self.0.log.end() > Offset::ZERO {
             self.0.replica.borrow_mut().distrust();
         }
     }

@@ -120,6 +120,11 @@ impl Replica {
         self.is_distrusted = self.leader().is_none();
     }
 
+    /// The log has begun anew, so nothing in it is from an earlier assignment.
+    pub fn on_restarted(&mut self) {
+        self.is_distrusted = false;
+    }
+
     /// The settings.
     pub fn config(&self) -> &ReplicationConfig {
         &self.config
@@ -207,9 +212,7 @@ impl Replica {
                 if self.is_distrusted && epoch == follower.epoch() && !follower.is_truncating() =>
             {
                 // A replica that lacks committed records is not in the ISR, and is not about to join it.
-                self.is_distrusted = !answer.is_uncompacted
-                    && view.start < view.end
-                    && view.end < answer.high_watermark;
+                self.is_distrusted = !answer.is_uncompacted && view.end < answer.high_watermark;
                 match self.is_distrusted {
                     true => follower.empty(view),
                     false => follower.on_answer(epoch, answer, view),

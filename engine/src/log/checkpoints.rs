@@ -229,10 +229,12 @@ impl<E: Env> Inner<E> {
                 let batch = found.batch();
                 if batch.base_offset() >= producers.end() {
                     producers.update(&batch, self.env.wall());
+                    producers.on_committed(self.committed.get());
                 }
                 self.env.turn().await;
             }
         }
+        producers.adopt(&self.state.borrow().producers, end);
         Ok(producers)
     }
 }

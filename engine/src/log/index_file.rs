@@ -51,12 +51,19 @@ impl<E: Env> Inner<E> {
         let path = index_path(&self.dir, segment.base);
         self.env.remove_if_there(&path).await?;
         // Thousands of logs may be here at once, and each takes an inode.
-        if is_full() {
+        if is_full() || !self.has_segment(segment) {
             return Ok(());
         }
         let file = self.env.open(&path, Open::Create)?;
         disk.look_again();
         if disk.has_room(&file, &self.dir, len, 100) { file.put(&bytes, 0) } else { Ok(()) }
+    }
+
+    /// Whether the file of the segment's name is still this segment.
+    fn has_segment(&self, segment: &Segment<E>) -> bool {
+        let all = &self.state.borrow().segments;
+        let found = all.binary_search_by_key(&segment.base, |it| it.base);
+        found.is_ok_and(|at| std::ptr::eq(&*all[at], segment)) && !segment.replaced.get()
     }
 
     async fn load_index(&self, segment: &Segment<E>) -> Option<Index> {

@@ -70,14 +70,7 @@ impl<E: Env> Log<E> {
         }
         let closed = io::Error::other("the log is closed");
         let _pass = self.0.gate.enter().ok_or(closed)?;
-        // A concurrent deletion is not durable yet.
-        if to > self.0.checkpoint.get().start {
-            if self.0.state.borrow().active().base < to {
-                // If all records go, so does the active segment: the operator may need its space now.
-                self.0.roll_if_quiet(to);
-            }
-            self.0.move_start(to).await?;
-        }
+        self.0.delete_before(to).await?;
         Ok(self.0.checkpoint.get().start)
     }
 
@@ -114,13 +107,14 @@ impl<E: Env> Log<E> {
         }
         self.0.state.borrow_mut().producers.expire(now, EXPIRED_PER_ROUND_MAX);
         self.0.keep_room(&self.0.state.borrow());
+        let deleted = self.0.delete_before(Offset::ZERO).await;
         let is_idle = self.0.checkpoint.get().end >= self.end();
         let stored = if is_idle { Ok(()) } else { self.0.write_checkpoint_next().await };
         if (is_idle || stored.is_err()) && self.0.state.borrow().active().dirty.get() {
             // A flush that fails has failed the log already.
             let _ = self.0.flush_files().await;
         }
-        Ok(stored?)
+        Ok(stored.and(deleted)?)
     }
 
     /// Forgets the producers that cannot retry a batch any more, because memory is short. Returns how many.
@@ -238,6 +232,21 @@ impl<E: Env> Inner<E> {
             Err(_) => {}
         }
         done
+    }
+
+    /// Moves the start, or finishes a deletion that has failed halfway.
+    async fn delete_before(&self, to: Offset) -> io::Result<()> {
+        let start = to.max(self.state.borrow().start);
+        if self.state.borrow().active().base < start {
+            // If all records go, so does the active segment: the operator may need its space now.
+            self.roll_if_quiet(start);
+        }
+        let is_left = self.state.borrow().segments.get(1).is_some_and(|next| next.base <= start);
+        // A concurrent deletion is not durable yet.
+        if is_left || start > self.checkpoint.get().start {
+            self.move_start(to).await?;
+        }
+        Ok(())
     }
 
     /// Moves the start, durably, and removes what lies wholly below it.

@@ -146,7 +146,9 @@ impl<E: Env> Inner<E> {
             return self.take_place_forwards(old, first).await;
         }
         for &file in files {
-            take_place(&self.env, &self.dir, file, old.iter().map(|it| it.base)).await?;
+            make_place(&self.env, &self.dir, file, old.iter().map(|it| it.base)).await?;
+            self.insist(async || take_place(&self.env, &self.dir, file).await).await?;
+            patiently(&self.env, async || self.env.sync_dir(&self.dir).await).await?;
         }
         Ok(())
     }
@@ -176,9 +178,8 @@ impl<E: Env> Inner<E> {
     }
 }
 
-/// Removes those of the segments `old` that begin inside `file`, then names it as a segment. The names
-/// are durable when this returns.
-async fn take_place<E: Env>(
+/// Removes those of the segments `old` that begin inside `file`, durably.
+async fn make_place<E: Env>(
     env: &E,
     dir: &Path,
     file: Anew,
@@ -194,9 +195,12 @@ async fn take_place<E: Env>(
     if some {
         patiently(env, async || env.sync_dir(dir).await).await?;
     }
-    env.remove_if_there(&index_path(dir, file.base)).await?;
-    env.rename(&file.path(dir), &log_path(dir, file.base)).await?;
-    patiently(env, async || env.sync_dir(dir).await).await
+    env.remove_if_there(&index_path(dir, file.base)).await
+}
+
+/// Names `file` as a segment.
+async fn take_place<E: Env>(env: &E, dir: &Path, file: Anew) -> io::Result<()> {
+    env.rename(&file.path(dir), &log_path(dir, file.base)).await
 }
 
 /// Finishes or discards the swaps that were running when the process ended. Takes the directory's
@@ -225,7 +229,9 @@ pub(super) async fn finish_swaps<E: Env>(
             tracing::info!(dir = %dir.display(), base = %file.base, end = %file.end,
                 "finishing an interrupted swap of compacted segments");
             let old = entries.iter().filter_map(|entry| parse_log_name(&entry.name));
-            take_place(env, dir, file, old).await?;
+            make_place(env, dir, file, old).await?;
+            take_place(env, dir, file).await?;
+            patiently(env, async || env.sync_dir(dir).await).await?;
         }
     }
     for file in at(Stage::Cleaned) {

@@ -161,7 +161,15 @@ impl Producers {
         let Some(EndMarker { coordinator_epoch, .. }) = marker else { return };
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.coordinator_epoch = Some(coordinator_epoch);
-        if let Some(first) = entry.transaction.take() {
+        self.end_transaction(id, at);
+    }
+
+    /// The batch at this offset ends the producer's transaction, if it has one.
+    pub(super) fn end_transaction(&mut self, id: ProducerId, at: Offset) {
+        if let Some(entry) = self.entries.get_mut(&id)
+            && let Some(first) = entry.transaction.take()
+        {
+            self.transactions.last_marker = Some(at);
             self.transactions.open.remove(&(first, id));
             self.transactions.ended.insert(at, first);
             self.idle.insert((entry.last_active, id));

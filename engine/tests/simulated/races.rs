@@ -34,7 +34,7 @@ pub fn append(log: &Log<SimEnv>, timestamp: Timestamp, keys: std::ops::Range<u64
 }
 
 /// Appends a transaction of one record and aborts it, unless the log refuses that.
-fn abort(log: &Log<SimEnv>, id: ProducerId) {
+pub fn abort(log: &Log<SimEnv>, id: ProducerId) {
     let (epoch, leader) = (ProducerEpoch(0), LeaderEpoch(0));
     let producer = Producer { id, epoch, base_sequence: Sequence::from_wire(0) };
     let mut builder = BatchBuilder::new(1 << 20).producer(producer).transactional();

@@ -6,14 +6,14 @@ use std::time::Duration;
 use engine::config::LogConfig;
 use engine::env::Env;
 use engine::env::sim::{End, Fault, Node, OpKind, Sim, SimEnv};
-use engine::ids::Offset;
+use engine::ids::{Offset, ProducerId};
 use engine::journal::{self, Journal, Limits};
 use engine::log::{Bounds, Cleaner, Log, Shared};
 use engine::time::Timestamp;
 use futures_lite::future::zip;
 
 use super::descriptors::open;
-use super::races::{append, begin, eagerly_compacted};
+use super::races::{abort, append, begin, eagerly_compacted};
 
 async fn sleep(env: &SimEnv, millis: u64) {
     env.sleep_until(env.now().after(Duration::from_millis(millis))).await;
@@ -113,6 +113,96 @@ fn a_segment_that_was_rolled_for_a_refused_batch_gives_its_descriptor_back() {
         node.disk().set_open_files_max(2);
         assert!(env.list(log.dir()).await.is_ok());
         node.disk().set_open_files_max(100);
+        log
+    });
+}
+
+#[test]
+fn a_deletion_that_failed_halfway_frees_its_segments_later() {
+    for (skip, is_repeated) in (0..4).flat_map(|skip| [(skip, true), (skip, false)]) {
+        survives(1, End::Kill, async |node, log, _| {
+            append(&log, Timestamp(1), 0..3);
+            node.disk().fail(Fault::enospc(OpKind::Create).skip(skip));
+            let _ = log.delete_before(log.end(), log.end()).await;
+            node.disk().heal();
+            if is_repeated {
+                log.delete_before(log.end(), log.end()).await.expect("it works");
+            } else {
+                log.maintain().await.expect("it works");
+            }
+            assert!(!node.disk().files().iter().any(|it| it.ends_with("000.log")), "{skip}");
+            log
+        });
+    }
+}
+
+#[test]
+fn no_index_is_saved_for_a_segment_that_was_deleted_meanwhile() {
+    for seed in 0..400 {
+        survives(seed, End::Kill, async |node, log, _| {
+            let env = node.env();
+            log.configure(
+                LogConfig { segment_bytes: 15_000, index_interval_bytes: 100, ..*log.config() }
+                    .into(),
+            );
+            (0..10).for_each(|_| append(&log, env.wall(), 0..100));
+            sleep(&env, 1_000).await;
+            append(&log, env.wall(), 0..1_000);
+            env.sleep_until(env.now().after(Duration::from_micros(10 * seed))).await;
+            node.disk().set_slow(1_000_000);
+            sleep(&env, 100).await;
+            node.disk().set_slow(1);
+            log.delete_before(Offset::new(1_000), log.end()).await.expect("it works");
+            sleep(&env, 1_000_000).await;
+            assert_eq!(node.disk().files().iter().find(|it| it.contains("00000.")), None);
+            log
+        });
+    }
+}
+
+#[test]
+fn a_swap_waits_for_room_in_its_directory() {
+    for skip in 0..12 {
+        survives(1, End::PowerCut, async |node, log, _| {
+            (0..30).for_each(|key| append(&log, Timestamp(1), key..key + 2));
+            sleep(&node.env(), 1_000).await;
+            node.disk().fail(Fault::enospc(OpKind::Rename).skip(skip).times(2));
+            let _ = log.compact(&mut Cleaner::new(1 << 20), log.end()).await;
+            node.disk().heal();
+            log
+        });
+    }
+}
+
+#[test]
+fn a_log_closes_while_it_waits_for_room() {
+    survives(1, End::Kill, async |node, log, _| {
+        let env = node.env();
+        (0..30).for_each(|key| append(&log, Timestamp(1), key..key + 2));
+        sleep(&env, 1_000).await;
+        node.disk().fail(Fault::enospc(OpKind::Rename).skip(1).times(1_000));
+        let close = async {
+            sleep(&env, 1_000).await;
+            append(&log, Timestamp(1), 0..1);
+            let (begun, closed) = (env.now(), log.close().await);
+            assert!(closed.is_err() && env.now().since(begun) < Duration::from_secs(1));
+        };
+        let _ = zip(log.compact(&mut Cleaner::new(1 << 20), log.end()), close).await;
+        node.disk().heal();
+        log
+    });
+}
+
+#[test]
+fn a_truncation_below_both_checkpoints_keeps_old_producers_and_no_committed_transaction() {
+    survives(1, End::Kill, async |_, log, _| {
+        (0..100).for_each(|id| abort(&log, ProducerId(id)));
+        let end = Offset::new(190);
+        log.set_committed(end);
+        log.delete_before(Offset::new(100), end).await.expect("it works");
+        log.truncate_to(end).await.expect("it works");
+        let kept = log.with_producers(|all| all.snapshot());
+        assert_eq!((kept.producers.len(), kept.ended.len()), (95, 0));
         log
     });
 }

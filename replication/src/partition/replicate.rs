@@ -293,7 +293,10 @@ impl<E: Env> Partition<E> {
             Preparation::Truncate(to) => {
                 self.log().truncate_to(to).await.map(drop).map_err(Box::from)
             }
-            Preparation::Restart(at) => self.log().restart_at(at).await.map_err(Box::from),
+            Preparation::Restart(at) => {
+                let restarted = self.log().restart_at(at).await;
+                restarted.map(|()| self.0.replica.borrow_mut().on_restarted()).map_err(Box::from)
+            }
             Preparation::BeginWith(batch, high_watermark) => {
                 self.begin_with(&batch.1, high_watermark).await
             }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use engine::batch::Batch;
+use engine::batch::{Batch, Producer, Sequence, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::SimEnv;
+use engine::ids::{ProducerEpoch, ProducerId};
 use engine::log::Cleaner;
+use replication::Marker;
 
 use super::*;
 
@@ -21,6 +23,15 @@ struct Walk<'w> {
 }
 
 impl Walk<'_> {
+    async fn begin(world: &World) -> Walk<'_> {
+        let ids = world.create(1).await;
+        set_of_topic(world, "cleanup.policy", "compact,delete");
+        set_of_topic(world, "delete.retention.ms", "0");
+        set_of_topic(world, "min.cleanable.dirty.ratio", "0");
+        world.sleep(100).await;
+        Walk { world, id: ids[0], table: Table::new(), away: None }
+    }
+
     fn below(&self, bound: u64) -> u64 {
         self.world.env.random() % bound
     }
@@ -123,16 +134,92 @@ fn every_replica_comes_back_and_has_the_newest_record_of_each_key() {
     each_seed(SEEDS, |seed| {
         let world = World::new(seed, |_| ());
         world.sim.run_until(async {
-            let ids = world.create(1).await;
-            set_of_topic(&world, "cleanup.policy", "compact,delete");
-            set_of_topic(&world, "delete.retention.ms", "0");
-            set_of_topic(&world, "min.cleanable.dirty.ratio", "0");
-            world.sleep(100).await;
-            let mut walk = Walk { world: &world, id: ids[0], table: Table::new(), away: None };
+            let mut walk = Walk::begin(&world).await;
             for _ in 0..20 + walk.below(150) {
                 walk.step().await;
             }
             walk.check().await;
         });
     });
+}
+
+const PRODUCER: ProducerId = ProducerId(7);
+
+impl Walk<'_> {
+    /// Writes a batch of [`PRODUCER`], and commits it.
+    async fn write(&mut self, builder: BatchBuilder, epoch: i16, sequence: i32) {
+        let (epoch, base_sequence) = (ProducerEpoch(epoch), Sequence::from_wire(sequence));
+        let mut builder = builder.producer(Producer { id: PRODUCER, epoch, base_sequence });
+        builder.push(&NewRecord { key: Some(b"p"), ..NewRecord::default() }).unwrap();
+        let (batch, (_, leader)) = (builder.build().unwrap(), self.leader().await);
+        leader.log().append(&check_trusted(&batch).unwrap(), leader.epoch()).expect("it follows");
+        self.produce().await;
+    }
+
+    /// Opens a transaction on all replicas, and deletes all records.
+    async fn delete_open_transaction(&mut self) {
+        self.write(BatchBuilder::new(1_000).transactional(), 0, 0).await;
+        self.leader().await.1.delete_before(None).await.expect("a healthy device");
+        self.world.sleep(1_000).await;
+        assert_eq!(self.with_open_transaction(), 3);
+    }
+
+    fn with_open_transaction(&self) -> usize {
+        self.replicas()
+            .filter(|it| it.log().with_producers(|all| all.has_transaction(PRODUCER)))
+            .count()
+    }
+
+    async fn reassign(&self, replicas: &[BrokerId]) {
+        reassign(self.world, self.id, replicas.to_vec());
+        self.world.sleep(5_000).await;
+    }
+}
+
+/// That leader refuses the marker for its old epoch, and the coordinator then takes it for written.
+#[test]
+fn a_transaction_ends_when_a_leader_that_never_saw_it_takes_a_newer_epoch() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let mut walk = Walk::begin(&world).await;
+        walk.delete_open_transaction().await;
+        for replicas in [&BROKERS[..2], &BROKERS, &[BROKERS[2], BROKERS[1]]] {
+            walk.reassign(replicas).await;
+        }
+        assert_eq!((walk.leader().await.0, walk.with_open_transaction()), (BROKERS[2], 1));
+        walk.write(BatchBuilder::new(1_000), 1, 0).await;
+        assert_eq!(walk.with_open_transaction(), 0);
+    });
+}
+
+#[test]
+fn a_replica_that_is_added_again_forgets_a_transaction_whose_marker_is_gone() {
+    for is_empty in [true, false] {
+        let world = World::new(1, |_| ());
+        world.sim.run_until(async {
+            let mut walk = Walk::begin(&world).await;
+            walk.delete_open_transaction().await;
+            if !is_empty {
+                walk.produce().await;
+            }
+            world.end(BROKERS[2], End::Kill);
+            walk.reassign(&BROKERS[..2]).await;
+            let (producer, epoch) = (PRODUCER, ProducerEpoch(0));
+            let marker =
+                Marker { producer, epoch, coordinator_epoch: 0, commit: true, bumped: false };
+            let _ = walk.leader().await.1.append_marker(&marker).expect("it is open");
+            walk.write(BatchBuilder::new(1_000), 0, 1).await;
+            for _ in 0..30 {
+                walk.produce().await;
+                for replica in walk.replicas() {
+                    let _ = replica.compact(&mut Cleaner::new(1_000)).await;
+                }
+                world.sleep(60_000).await;
+            }
+            reassign(&world, walk.id, BROKERS.to_vec());
+            world.begin(BROKERS[2]);
+            world.until("it is in sync", || world.isr(walk.id).len() == 3).await;
+            assert_eq!(walk.with_open_transaction(), 0);
+        });
+    }
 }
