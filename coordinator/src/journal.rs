@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use engine::batch::{
     self, Batch, BatchBuilder, BatchError, NewRecord, Producer, RecordFault, batches, check_trusted,
@@ -24,6 +25,8 @@ use crate::machine::Stored;
 
 /// Bytes that one step of a replay reads.
 const READ_BYTES: usize = 1 << 20;
+/// The pause after a read that failed.
+const READ_AGAIN: Duration = Duration::from_secs(1);
 
 /// The record header that names an owner, in 8 bytes. Kafka's readers ignore headers.
 const OWNER_HEADER: &str = "owner";
@@ -372,7 +375,19 @@ impl<E: Env> Journal<E> {
             if !self.is_led() {
                 return Err(ReplayError::Ended);
             }
-            let chunk = self.partition.read(at, READ_BYTES, true, Isolation::Uncommitted).await?;
+            let chunk = match self
+                .partition
+                .read(at, READ_BYTES, true, Isolation::Uncommitted)
+                .await
+            {
+                // Descriptors may have run out. No client could use the machine until the next election.
+                Err(ReadError::Device(error)) if self.is_open() => {
+                    tracing::warn!(%error, %at, "a coordinator cannot read its log, and tries again");
+                    env.sleep_until(env.now().after(READ_AGAIN)).await;
+                    continue;
+                }
+                read => read?,
+            };
             for batch in chunk.slices.iter().flat_map(|slice| batches(slice)) {
                 let batch = batch.expect("a log reads whole batches");
                 replay_batch(&batch, from, self.owners.as_deref(), &mut each)?;

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
+use engine::log::ReadError;
 use engine::time::Timestamp;
 use engine::wait::Watch;
 use futures_lite::future;
@@ -53,6 +54,8 @@ struct Inner<E: Env, M: Machine> {
     /// `hard` reflects the log below this offset.
     applied: Cell<Offset>,
     replaying: Cell<bool>,
+    /// A replay has found other bytes than were written.
+    is_damaged: Cell<bool>,
     /// Rises with each replay that has ended.
     replays: Watch,
 }
@@ -129,6 +132,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
             applied: Cell::new(journal.start()),
             journal,
             replaying: Cell::new(true),
+            is_damaged: Cell::new(false),
             replays: Watch::new(0),
         }));
         env.spawn(Queue::Request, load(runtime.0.clone()));
@@ -155,6 +159,12 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     /// See [`Journal::unstable_records`].
     pub fn unstable_records(&self) -> u64 {
         self.0.journal.unstable_records()
+    }
+
+    /// Waits until it has ended. Returns whether that was for damage to this copy of its log.
+    pub async fn ends_damaged(&self) -> bool {
+        self.0.driver.ended().await;
+        self.0.is_damaged.get()
     }
 
     /// Waits until it serves, or has ended.
@@ -360,6 +370,10 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
             // and answers NOT_COORDINATOR until the next leader epoch): a retry would read the same
             // bytes. The next leader reads another replica.
             tracing::error!(%error, "a coordinator cannot load a partition");
+            inner.is_damaged.set(matches!(
+                error,
+                ReplayError::Read(ReadError::Damaged { .. }) | ReplayError::Batch { .. }
+            ));
             inner.end(RequestError::Ended(error.to_string()));
         }
         Ok(bytes) => {

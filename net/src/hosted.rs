@@ -18,6 +18,7 @@ use coordinator::journal::Journal;
 use coordinator::machine::{Footprint, Machine};
 use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
+use engine::env::Queue;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use replication::Partition;
 
@@ -170,7 +171,14 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
         let owners = memory::OfMachine { env: shard.env().clone(), all: self.owners.clone(), id };
         let journal = Journal::new(partition.clone()).with_owners(Rc::new(owners));
         let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone());
-        self.machines.borrow_mut().insert(id, Running { journal, runtime });
+        self.machines.borrow_mut().insert(id, Running { journal, runtime: runtime.clone() });
+        let its = shard.clone();
+        shard.env().spawn(Queue::Background, async move {
+            // No consumer reads this log, so nothing else would make another replica lead.
+            if runtime.ends_damaged().await {
+                its.0.partitions.renew_soon(&its, id);
+            }
+        });
     }
 }
 

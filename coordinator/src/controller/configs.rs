@@ -132,7 +132,8 @@ pub(super) fn alter_groups(
     let (mut room, mut bytes) = (most.saturating_sub(there), SettingsRoom::of_groups(seen));
     each(changes, |change| {
         let stored = seen.hard.group_overrides(&change.name).into_iter().flat_map(|it| it.values());
-        bytes.check(stored.chain(change.change.values()))?;
+        // Its record has the name, and no failover passes a long entry on its way to the quorum.
+        bytes.check(stored.chain(change.change.values()).chain([&change.name]))?;
         let record = alter_group(seen, change, &mut room, &mut bytes, share)?;
         if !validate_only && let Some(record) = record {
             follow_brokers(seen, &record, records);

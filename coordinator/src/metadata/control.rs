@@ -331,12 +331,15 @@ impl<E: Env> Inner<E> {
         self.driver.deadline().is_some_and(|due| due <= self.env.now())
     }
 
-    /// Runs the timers, then decides queued requests. Returns the records of the entry at `at`.
+    /// Decides heartbeats, timers, then other requests. Returns the records of the entry at `at`.
     fn decide(&self, at: Offset) -> Vec<Vec<u8>> {
         let (cluster, commit) = (self.published.committed().0, EntryCommit::default());
         self.in_flight.replace(commit.clone());
         let mut entry = Entry { at, cluster, records: Vec::new(), bytes: 0, commit };
+        // These may have waited for the last entry, and their brokers were not silent.
+        self.decide_some(&mut entry, |request| matches!(request, Request::Heartbeat(_)));
         if self.is_due()
+            && entry.bytes < ENTRY_BYTES
             && let Err(error) = self.driver.expire(&mut entry)
         {
             // A reset would renew the sessions of all brokers.

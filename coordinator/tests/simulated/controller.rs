@@ -597,3 +597,17 @@ fn one_request_checks_two_mebibytes_of_long_settings() {
         assert_eq!(reply.matches("LimitReached").count(), 1);
     }
 }
+
+#[test]
+fn long_names_of_groups_count_as_long_settings() {
+    let of = |number| ConfigChange {
+        name: format!("{number:16384}"),
+        change: Change::Replace(Vec::new()),
+    };
+    let groups = (0..129).map(of).collect();
+    let request = Request::AlterGroupConfigs { groups, validate_only: false, by: None };
+    assert_eq!(
+        format!("{:?}", Alone::with_brokers(1).ask(request)).matches("LimitReached").count(),
+        1
+    );
+}

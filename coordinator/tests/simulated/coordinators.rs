@@ -257,3 +257,36 @@ fn an_answer_to_another_question_is_not_taken_in() {
         assert!(Since::decode(&bytes[..cut]).is_err());
     }
 }
+
+#[test]
+fn a_heartbeat_that_waited_for_a_slow_entry_counts() {
+    let (sim, broker) = (Sim::new(1), BrokerId(1));
+    let node = sim.node();
+    let env = node.env();
+    let sleep =
+        async |millis| env.sleep_until(env.now().after(Duration::from_millis(millis))).await;
+    let case = async {
+        let options = Options::alone(BrokerId(0));
+        let joined = Metadata::join(&env, Path::new("/data/metadata"), options, Config::default());
+        let (metadata, _) = joined.await.unwrap();
+        sleep(1_000).await;
+        let reply = metadata.request(register(1)).await.unwrap().reply;
+        let Reply::Registered(Ok(registered)) = reply else { panic!("{reply:?}") };
+        let heartbeat = async |after| {
+            sleep(after).await;
+            let (epoch, reached) = (registered.epoch, metadata.image().offset());
+            let it = Heartbeat { broker, epoch, reached, want_shutdown: false, clock: None };
+            metadata.request(Request::Heartbeat(it)).await.unwrap().at
+        };
+        heartbeat(0).await;
+        node.disk().set_hang(true);
+        let heal = async {
+            sleep(1_600).await;
+            node.disk().set_hang(false);
+        };
+        let (created, (heard, ())) =
+            zip(metadata.request(create("t")), zip(heartbeat(300), heal)).await;
+        assert_eq!(created.unwrap().at, heard, "no entry has fenced the broker");
+    };
+    node.run(case).unwrap();
+}

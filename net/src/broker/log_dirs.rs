@@ -11,15 +11,17 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use coordinator::image::Image;
-use engine::env::Env;
+use engine::config::LogConfig;
+use engine::env::{Env, Trouble};
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use engine::journal::Journal;
 use engine::log::moving::{has_mark, unfinished};
-use engine::log::{Bounds, Disk, Shared, Volume};
+use engine::log::{Bounds, Disk, Log, OpenError, Recovered, Shared, Volume};
 
 use crate::broker::files::{discarded, remove_files};
 
@@ -232,6 +234,31 @@ impl<E: Env> Stores<E> {
             at
         });
         (partition_dir(&self.dirs.all[at].path, id), &self.shared[at])
+    }
+
+    /// Opens a partition's log. A new one that finds no room tries the other directories.
+    pub async fn open(
+        &self,
+        env: &E,
+        id: TopicPartition,
+        config: Rc<LogConfig>,
+    ) -> Result<(Log<E>, Recovered), OpenError> {
+        let ((mut dir, mut shared), count) = (self.of(id), self.dirs.all.len());
+        let first = self.place(id).unwrap_or(0);
+        let mut others = (1..count).map(|step| (first + step) % count);
+        loop {
+            let opened = Log::open(env, &dir, id, config.clone(), shared).await;
+            let is_full =
+                matches!(&opened, Err(OpenError::Device(it)) if Trouble::of(it) == Trouble::Full);
+            let next = others.find(|&at| is_full && !self.dirs.all[at].has_failed());
+            let Some(next) = next else { return opened };
+            // The next start might prefer even an empty directory to the real copy.
+            if !env.list(&dir).await.is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
+                return opened;
+            }
+            self.relocate(id, next);
+            (dir, shared) = self.of(id);
+        }
     }
 
     fn put(&self, id: TopicPartition, at: usize) {

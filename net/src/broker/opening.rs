@@ -17,7 +17,7 @@ use crate::env::NetEnv;
 /// Partitions that a shard opens concurrently. They wait for the device, and their
 /// syncs share commits of the file system's journal.
 const OPENING_MAX: usize = 32;
-/// Delay before reopening a partition that found its device full.
+/// Delay before reopening a partition that found its device full, for each thousand that wait.
 const OPEN_AGAIN: Duration = Duration::from_secs(1);
 
 /// Partitions that the image assigns to a shard and that are not open yet, unless a request opened them.
@@ -94,9 +94,10 @@ pub async fn open_own<E: NetEnv>(shard: Shard<E>) {
         }
         let changed = shard.0.metadata.image_offset.reach(seen + 1);
         let stopping = shard.0.phase.stopping.reach(1);
+        let pause = OPEN_AGAIN * unopened.borrow().all.len().div_ceil(1_000) as u32;
         let later = async {
             match again {
-                true => shard.env().sleep_until(shard.env().now().after(OPEN_AGAIN)).await,
+                true => shard.env().sleep_until(shard.env().now().after(pause)).await,
                 false => _ = returned.reach(returned.value() + 1).await,
             }
             Ok(())

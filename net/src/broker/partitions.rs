@@ -12,7 +12,7 @@ use coordinator::controller::{Reply, Request};
 use engine::env::{Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
 use engine::log::moving::remove_mark;
-use engine::log::{Log, OpenError, ReadError};
+use engine::log::{OpenError, ReadError};
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
@@ -250,17 +250,17 @@ impl<E: NetEnv> Partitions<E> {
         if let Some(deleted) = deleted.filter(|_| self.deleted.borrow().len() > DELETED_MAX) {
             self.purge_one(shard, deleted).await;
         }
-        let (dir, shared) = shard.0.stores.of(id);
-        let env = shard.env();
+        let (env, (dir, _)) = (shard.env(), shard.0.stores.of(id));
         let is_stale = self.stale.has(id)
             && shard.image().partition(id.topic, id.partition).is_none_or(|it| is_spare(it, me));
         let found = match if is_stale { discard(env, &dir).await } else { Ok(()) } {
             Ok(()) => {
                 self.stale.settle(id);
-                Log::open(env, &dir, id, config, shared).await
+                shard.0.stores.open(env, id, config).await
             }
             Err(error) => Err(OpenError::Device(error)),
         };
+        let (dir, shared) = shard.0.stores.of(id);
         let replication = shard.options().broker.replication;
         let is_damaged = matches!(&found, Err(OpenError::Damaged { .. } | OpenError::Gap { .. }));
         let opened: Result<_, Arc<str>> = match found {

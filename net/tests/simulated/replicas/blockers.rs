@@ -10,7 +10,7 @@ use net::wire::txn_offset_commit::{
 
 use super::*;
 
-async fn coordinator(world: &World, key: &str, key_type: i8) -> BrokerId {
+pub async fn coordinator(world: &World, key: &str, key_type: i8) -> BrokerId {
     let request = FindCoordinatorRequest { key, key_type, ..Default::default() };
     let answer = call(&mut world.connect(BROKERS[0], CLIENTS).await, &request, 2).await;
     world.sleep(1_000).await;

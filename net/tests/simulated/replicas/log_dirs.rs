@@ -117,3 +117,22 @@ fn a_partition_whose_directory_is_missing_is_not_taken_for_an_empty_one() {
         });
     });
 }
+
+#[test]
+fn a_new_partition_passes_a_full_directory_over_unless_it_has_begun_there() {
+    for (kind, expected) in [(OpKind::CreateDir, [6, 0]), (OpKind::Create, [3, 3])] {
+        let world = World::new(1, two);
+        world.sim.run_until(async {
+            world.sleep(1_000).await;
+            let disk = world.machine(BROKERS[0]).disk();
+            disk.fail(Fault::enospc(kind).under(DIRS[1]));
+            let heal = async {
+                world.sleep(500).await;
+                disk.heal();
+            };
+            let (ids, ()) = futures_lite::future::zip(world.create(6), heal).await;
+            world.settle(&ids).await;
+            assert_eq!(places(&world, &ids), expected);
+        });
+    }
+}

@@ -1,6 +1,10 @@
 //! Replicas that do not open at the first try, and responses that take long.
 
-use engine::env::sim::{Fault, OpKind};
+use std::path::Path;
+
+use engine::env::sim::{Fault, OpKind, SimDisk};
+use engine::ids::PartitionIndex;
+use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use net::wire::metadata::{self, MetadataRequest};
 
 use super::*;
@@ -43,4 +47,53 @@ fn a_download_may_take_longer_than_its_patience() {
         assert!(link.download(&all, 9, within).await.is_ok());
         assert!(link.call(&all, 9, within).await.is_err());
     });
+}
+
+/// A coordinator loads its log again after `harm` to its disk. Its client must then go on with the next epoch.
+fn reload(harm: impl Fn(&SimDisk, &Path)) {
+    let world = World::new(1, |options| options.broker.transactions.topic.partitions = 1);
+    world.sim.run_until(async {
+        let init = async || {
+            let broker = blockers::coordinator(&world, "id", 1).await;
+            let request = InitProducerIdRequest {
+                transactional_id: Some("id"),
+                transaction_timeout_ms: 1_000,
+                ..Default::default()
+            };
+            let answer = call(&mut world.connect(broker, CLIENTS).await, &request, 4).await;
+            (broker, answer.decode::<InitProducerIdResponse>(4).expect("an answer"))
+        };
+        init().await;
+        let ((broker, before), image) = (init().await, world.decider.image());
+        let topic = image.topic("__transaction_state").expect("it was made").id;
+        let id = TopicPartition { topic, partition: PartitionIndex(0) };
+        let partition = world.partition(broker, id).expect("open");
+        partition.maintain().await.expect("a healthy device");
+        partition.maintain().await.expect("a healthy device");
+        (0..2).for_each(|_| partition.log().rest());
+        harm(&world.machine(broker).disk(), &partition.log().dir().join(format!("{:020}.log", 0)));
+        // It leads on, in a new epoch.
+        let replicas = Some(vec![broker, BROKERS[broker.0 as usize % 3]]);
+        let partitions = vec![Reassignment {
+            topic: "__transaction_state".into(),
+            partition: id.partition,
+            replicas,
+        }];
+        world.decide(Request::AlterReassignments { partitions, keep_factor: false });
+        world.sleep(10_000).await;
+        let (_, after) = init().await;
+        assert_eq!((after.error_code, after.producer_id), (ErrorCode::None, before.producer_id));
+    });
+}
+
+#[test]
+fn a_coordinator_loads_although_descriptors_ran_out() {
+    reload(|disk, file| {
+        disk.fail(Fault::emfile(OpKind::Open).under(file.to_str().unwrap()).times(3))
+    });
+}
+
+#[test]
+fn a_coordinator_whose_log_is_damaged_hands_over() {
+    reload(|disk, file| assert!(disk.rot(file, 8 * 70)));
 }
