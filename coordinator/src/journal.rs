@@ -23,6 +23,10 @@ use replication::{Guard, Isolation, Marker, Verification};
 use crate::config::BATCH_BYTES_MAX;
 use crate::machine::Stored;
 
+mod loads;
+
+pub use loads::Loads;
+
 /// Bytes that one step of a replay reads.
 const READ_BYTES: usize = 1 << 20;
 /// The pause after a read that failed.
@@ -51,6 +55,7 @@ pub struct Journal<E: Env> {
     epoch: LeaderEpoch,
     proposed_bytes: Rc<Cell<Written>>,
     owners: Option<Rc<dyn Owners>>,
+loads: Loads,
 }
 
 /// Bytes that a machine has appended to its log.
@@ -65,7 +70,8 @@ pub struct Written {
 impl<E: Env> Clone for Journal<E> {
     fn clone(&self) -> Self {
         let (proposed_bytes, owners) = (self.proposed_bytes.clone(), self.owners.clone());
-        Journal { partition: self.partition.clone(), epoch: self.epoch, proposed_bytes, owners }
+        let (partition, loads) = (self.partition.clone(), self.loads.clone());
+Journal { partition, epoch: self.epoch, proposed_bytes, owners, loads }
     }
 }
 
@@ -204,12 +210,17 @@ impl<E: Env> Journal<E> {
     /// A journal on a partition that this broker leads, for its current leader epoch.
     pub fn new(partition: Partition<E>) -> Journal<E> {
         let epoch = partition.epoch();
-        Journal { partition, epoch, proposed_bytes: Rc::default(), owners: None }
+        Journal { partition, epoch, proposed_bytes: Rc::default(), owners: None, loads: Loads::default() }
     }
 
     /// Stores these owners with the records, and restores them in a replay.
     pub fn with_owners(self, owners: Rc<dyn Owners>) -> Journal<E> {
         Journal { owners: Some(owners), ..self }
+    }
+
+    /// Its replays take turns with these.
+    pub fn with_loads(self, loads: Loads) -> Journal<E> {
+        Journal { loads, ..self }
     }
 
     /// The bytes of all batches that [`Journal::propose`] has appended.
@@ -371,7 +382,11 @@ impl<E: Env> Journal<E> {
         let from = self.start();
         self.settle().await.ok_or(ReplayError::Ended)?;
         let (mut at, end, mut bytes) = (from, self.end(), 0);
+        let mut load = None;
         while at < end {
+            if load.is_none() {
+                load = self.loads.enter(env, self.partition.log().size()).await;
+            }
             if !self.is_led() {
                 return Err(ReplayError::Ended);
             }
@@ -383,7 +398,8 @@ impl<E: Env> Journal<E> {
                 // Descriptors may have run out. No client could use the machine until the next election.
                 Err(ReadError::Device(error)) if self.is_open() => {
                     tracing::warn!(%error, %at, "a coordinator cannot read its log, and tries again");
-                    env.sleep_until(env.now().after(READ_AGAIN)).await;
+                    load = None;
+env.sleep_until(env.now().after(READ_AGAIN)).await;
                     continue;
                 }
                 read => read?,

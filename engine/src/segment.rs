@@ -285,6 +285,11 @@ pub(crate) fn parse_log_name(name: &str) -> Option<Offset> {
     parse_offset(name.strip_suffix(".log")?)
 }
 
+/// The same if it names a saved index.
+pub(crate) fn parse_index_name(name: &str) -> Option<Offset> {
+    parse_offset(name.strip_suffix(".index")?)
+}
+
 fn parse_offset(digits: &str) -> Option<Offset> {
     if digits.len() != 20 || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return None;

@@ -77,8 +77,6 @@ pub struct BrokerConfig {
     pub consumer_protocol: bool,
     /// Settings of the topic that stores groups.
     pub offsets_topic: InternalTopic,
-    /// Most memory of all groups and transactions on this broker, in bytes.
-    pub coordinator_bytes_max: usize,
     /// Transactions.
     pub transactions: TransactionOptions,
     /// Whether asking for a topic's metadata may create it.
@@ -137,7 +135,6 @@ impl Default for BrokerConfig {
             consumer_protocol: true,
             offsets_topic: InternalTopic::default(),
             transactions: TransactionOptions::default(),
-            coordinator_bytes_max: 512 << 20,
             auto_create_topics: true,
             request_bytes_max: 104_857_600,
             connections: connections::ConnectionLimits::default(),

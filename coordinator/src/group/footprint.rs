@@ -67,7 +67,7 @@ impl Footprint for Groups {
                         + consumer_group(group)
                         + group.members().len() * each
                         + group.matched_bytes()
-                        + patterns(group.patterns(), soft.patterns_of_all)
+                        + patterns(soft, group.patterns(), soft.patterns_of_all)
                 }
             };
             let (count, strings) = hard.offsets.size_of(name);
@@ -168,11 +168,12 @@ fn stored_group(value: &ClassicValue) -> usize {
     LISTED_WEIGHT * value.protocol_type.len() + members.sum::<usize>()
 }
 
-/// The upper half of a machine's regular expressions counts as half a gigabyte, which is more than
-/// one client gets by default. Returns the part of that for `some` of `all` that it has.
-fn patterns(some: Amount, all: Amount) -> usize {
+/// The upper half of a machine's regular expressions counts as all of a broker's state, which is more than
+/// one client gets. Returns the part of that for `some` of `all` that it has.
+fn patterns(soft: &Soft, some: Amount, all: Amount) -> usize {
+let price = 2 * soft.state_bytes_max.clamp(1 << 29, 1 << 40);
     let upper = |some: usize, all: usize, max: usize| {
-        all.saturating_sub(max / 2) * ((1 << 30) / max) * some / all.max(1)
+        all.saturating_sub(max / 2) * (price / max) * some / all.max(1)
     };
     some.names * NAME_BYTES
         + upper(some.patterns, all.patterns, MACHINE_MAX.patterns)
@@ -263,7 +264,7 @@ fn due(
     let before = soft.patterns_of_all;
     let after = Amount { names: before.names + matched.len(), ..before };
     let new: usize = matched.iter().map(|(name, count)| name + count * ASSIGNED_BYTES).sum();
-    new + partitions * ASSIGNED_BYTES + patterns(after, after) - patterns(before, before)
+    new + partitions * ASSIGNED_BYTES + patterns(soft, after, after) - patterns(soft, before, before)
 }
 
 fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
@@ -366,8 +367,8 @@ fn heartbeat(
         + due
         + matched.iter().map(|name| name.len()).sum::<usize>()
         + wanted.map(assigned).sum::<usize>() * ASSIGNED_BYTES
-        + patterns(after, after)
-        - patterns(before, before)
+        + patterns(soft, after, after)
+        - patterns(soft, before, before)
 }
 
 impl CommitOffsets {

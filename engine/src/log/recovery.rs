@@ -37,7 +37,7 @@ use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::Place;
 use crate::producers::Producers;
 use crate::segment::index::Index;
-use crate::segment::{Segment, index_path, log_path, parse_log_name};
+use crate::segment::{Segment, index_path, log_path, parse_index_name, parse_log_name};
 use crate::time::Timestamp;
 use crate::wait::{Gate, Turns, Watch};
 
@@ -268,7 +268,11 @@ impl<'a, E: Env> Scan<'a, E> {
         while found.len() > 1 && found[1].0 <= self.start {
             let (base, _) = found.remove(0);
             self.env.remove(&log_path(self.dir, base)).await?;
-            self.env.remove_if_there(&index_path(self.dir, base)).await?;
+        }
+        for base in entries.iter().filter_map(|entry| parse_index_name(&entry.name)) {
+            if found.binary_search_by_key(&base, |(base, _)| *base).is_err() {
+                self.env.remove_if_there(&index_path(self.dir, base)).await?;
+            }
         }
         self.segments = found.into_iter().map(|(base, len)| Segment::new(base, len)).collect();
         Ok(())

@@ -64,7 +64,7 @@ async fn read_committed(log: &Log<SimEnv>, from: Offset, meanwhile: impl Future<
 }
 
 /// Each operation may be refused because of another one.
-async fn work(env: &SimEnv, log: &Log<SimEnv>, random: Random) {
+pub async fn work(env: &SimEnv, log: &Log<SimEnv>, random: Random) {
     let mut cleaner = Cleaner::new(4 << 10);
     for _ in 0..STEPS {
         let (start, end) = (log.start(), log.end());

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use engine::config::LogConfig;
 use engine::env::Env;
-use engine::env::sim::{End, Fault, Node, OpKind, Sim, SimEnv};
+use engine::env::sim::{End, Fault, Node, OpKind, Sim, SimEnv, seeds};
 use engine::ids::{Offset, ProducerId};
 use engine::journal::{self, Journal, Limits};
-use engine::log::{Bounds, Cleaner, Log, Shared};
+use engine::log::{Bounds, Cleaner, Limit, Log, Shared};
 use engine::time::Timestamp;
 use futures_lite::future::zip;
 
 use super::descriptors::open;
-use super::races::{abort, append, begin, eagerly_compacted};
+use super::races::{abort, append, begin, eagerly_compacted, work};
 
 async fn sleep(env: &SimEnv, millis: u64) {
     env.sleep_until(env.now().after(Duration::from_millis(millis))).await;
@@ -38,6 +38,64 @@ fn survives(
     node.end(end);
     let env = node.env();
     assert_eq!(node.run(async { begin(&env, &config).await.0.end().value() }), worked);
+}
+
+async fn content(log: &Log<SimEnv>) -> (Offset, Offset, Vec<u8>) {
+    let (mut at, mut bytes) = (log.start(), Vec::new());
+    while at < log.end() {
+        let limit = Limit { bytes_max: 1 << 20, bound: log.end(), at_least_one: true };
+        let chunk = log.read(at, limit).await.expect("a healthy device");
+        chunk.slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
+        at = chunk.next;
+    }
+    (log.start(), log.end(), bytes)
+}
+
+#[test]
+fn racing_operations_survive_any_setbacks() {
+    seeds::all(seeds::chosen(500), |seed| {
+        let sim = Sim::new(seed);
+        let (node, random) = (sim.node(), sim.workload(9));
+        let config = LogConfig {
+            segment_bytes: 100 + random.below(1_500),
+            index_interval_bytes: 100,
+            compacts: random.chance(1, 2),
+            ..LogConfig::default()
+        };
+        let mut before = None;
+        for life in 0..4_u64 {
+            let env = node.env();
+            before = node.run(async {
+                let (log, shared) = begin(&env, &config).await;
+                let found = content(&log).await;
+                if let Some((start, end, bytes)) = before {
+                    assert_eq!(
+                        (found.0, found.1, found.2 == bytes),
+                        (start, end, true),
+                        "AckedIsNeverLost"
+                    );
+                }
+                node.disk().set_back(4 << random.below(5));
+                let task = |number: u64| work(&env, &log, sim.workload(10 * life + number));
+                zip(task(0), zip(task(1), task(2))).await;
+                node.disk().heal();
+                if random.chance(1, 2) {
+                    let _ = log.maintain().await;
+                }
+                sleep(&env, 60_000).await;
+                assert_eq!(shared.disk.failed(), None, "SetbackIsNoFailure");
+                // A deletion that failed is not durable.
+                log.delete_before(log.start(), log.end()).await.expect("it has room");
+                assert_eq!(log.synced().value(), log.end().value(), "EverythingIsAcknowledged");
+                let files = node.disk().files();
+                let mut indexed = files.iter().filter_map(|it| it.strip_suffix(".index"));
+                assert!(indexed.all(|it| files.contains(&format!("{it}.log"))), "NoStrayFile");
+                content(&log).await
+            });
+            node.end(if random.chance(1, 2) { End::Kill } else { End::PowerCut });
+        }
+        Ok(())
+    });
 }
 
 #[test]

@@ -16,6 +16,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::transaction::request::Producer;
@@ -70,12 +71,12 @@ impl RequestContext<'_> {
     }
 }
 
-/// The foreign ids that clients have taken over with a transactional id.
+/// The foreign ids that clients have taken over, with a hash of the transactional id: a client may lose its right to that.
 #[derive(Default)]
-struct Confirmed(RefCell<BTreeSet<(Tenant, ProducerId)>>);
+struct Confirmed(RefCell<BTreeSet<(Tenant, u64, ProducerId)>>);
 
 impl Confirmed {
-    fn insert(&self, key: (Tenant, ProducerId)) {
+    fn insert(&self, key: (Tenant, u64, ProducerId)) {
         let mut all = self.0.borrow_mut();
         if all.len() >= CONFIRMED_MAX {
             all.clear();
@@ -95,7 +96,8 @@ pub(super) async fn check_taken_over<E: NetEnv>(
     (transactional_id, producer): (&str, Producer),
     topic: &Known,
 ) -> Result<(), ErrorCode> {
-    let (confirmed, key) = (shard.state::<Confirmed>(), (context.tenant(), producer.id));
+let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(transactional_id);
+    let (confirmed, key) = (shard.state::<Confirmed>(), (context.tenant(), hash, producer.id));
     if !confirmed.0.borrow().contains(&key) {
         let ask = Confirm {
             tenant: context.tenant(),
@@ -127,7 +129,7 @@ mod tests {
     fn confirmations_have_a_limit() {
         let confirmed = Confirmed::default();
         let counts = (0..=CONFIRMED_MAX as i64).map(|id| {
-            confirmed.insert((Tenant::BROKER, ProducerId(id)));
+            confirmed.insert((Tenant::BROKER, 0, ProducerId(id)));
             confirmed.0.borrow().len()
         });
         assert_eq!(counts.max(), Some(CONFIRMED_MAX));

@@ -502,7 +502,7 @@ pub static SETTINGS: &[Setting] = &[
         "536870912",
         "bytes",
         "Most memory for groups, offsets and transactions; one user or host may fill two thirds.",
-        Apply::Number(|config, n| config.coordinator_bytes_max = n as usize),
+        Apply::Number(|config, n| config.groups.state_bytes_max = n as usize),
     ),
     row(
         "offsets.topic.num.partitions",

@@ -173,7 +173,7 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
     if wanted == 0 || machine.is_loading() {
         return Ok(0);
     }
-    let (now, max) = (shard.env().now(), shard.options().broker.coordinator_bytes_max);
+    let (now, max) = (shard.env().now(), shard.options().broker.groups.state_bytes_max);
     let lock = || shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner);
     let mut growth = wanted;
     while growth > 0
@@ -263,7 +263,7 @@ async fn count<E: NetEnv>(shard: Shard<E>) {
         }
     }
     let mut locked = shard.options().coordinators.lock().unwrap_or_else(PoisonError::into_inner);
-    locked.0.count_each(&held, shard.options().broker.coordinator_bytes_max);
+    locked.0.count_each(&held, shard.options().broker.groups.state_bytes_max);
     let now = shard.env().now();
     locked.1 = now.after(COUNT_EVERY.max(now.since(begun)));
 }

@@ -94,6 +94,8 @@ pub struct Setup {
     deletions: bool,
     /// Brokers have different numbers of shards, and another number after each start. No seed draws that.
     uneven: bool,
+    /// Disks have setbacks instead of failures. No seed draws that.
+    setbacks: bool,
     /// More settings for every node of a cluster.
     settings: &'static [(&'static str, &'static str)],
     mutant: Option<Mutant>,
@@ -162,6 +164,12 @@ fn deleted_records_stay_deleted() {
 fn shards_may_be_uneven_and_change() {
     let runs = run_seeds(Setup { uneven: true, ..Setup::default() }, 12, &[]);
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+}
+
+#[test]
+fn setbacks_end_no_node_and_break_no_promise() {
+    let setup = Setup { setbacks: true, deletions: true, ..with_groups() };
+    assert_mean(&run_seeds(setup, 6, &[]), "records acknowledged", 30.0, |run| Some(run.acked));
 }
 
 #[test]

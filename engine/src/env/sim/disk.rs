@@ -202,6 +202,8 @@ impl Disk {
         let usual = self.random.between(low * 1_000, high * 1_000);
         // One in 64 is far slower, so that whole batches of others overtake it.
         let tail = if self.random.chance(1, 64) { self.random.between(2, 40) } else { 1 };
+        let straggles = self.faults.stragglers.is_some_and(|one_in| self.random.chance(1, one_in));
+        let tail = if straggles { self.random.between(50, 5_000) } else { tail };
         self.in_flight.insert(number, op);
         (number, usual * tail * u64::from(self.faults.slow))
     }

@@ -236,8 +236,19 @@ impl SimDisk {
         self.with(|disk| disk.faults.failing.push(fault));
     }
 
-    /// Takes away every rule by which operations fail.
+    /// The setbacks of a healthy device: one in `one_in` operations finds no descriptor or no room, and as many
+    /// are so slow that all other work overtakes them.
+    pub fn set_back(&self, one_in: u64) {
+        use super::OpKind::{Create, CreateDir, List, Open, Put, Rename, SyncDir};
+        let no_descriptor = [Open, Create, List, SyncDir].map(Fault::emfile);
+        let no_room = [Create, CreateDir, Rename, Put].map(Fault::enospc);
+        no_descriptor.into_iter().chain(no_room).for_each(|it| self.fail(it.one_in(one_in)));
+        self.with(|disk| disk.faults.stragglers = Some(one_in));
+    }
+
+    /// Takes away every rule by which operations fail, and the setbacks.
     pub fn heal(&self) {
+        self.with(|disk| disk.faults.stragglers = None);
         self.with(|disk| disk.faults.failing.clear());
     }
 

@@ -1,4 +1,5 @@
-//! Replicas of a log that is compacted and also deleted from, at any offset, while brokers come and go.
+//! Replicas of a log that is compacted and also deleted from, at any offset, while brokers come and go,
+//! replicas are taken away and added again, and the disks of followers have setbacks.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -66,13 +67,20 @@ impl Walk<'_> {
         }
         let mut link = self.world.connect(leader, CLIENTS).await;
         self.world.offer_batch(&mut link, self.id, 1, &builder.build().unwrap()).await;
-        self.world.until("it is committed", || partition.high_watermark() == end).await;
+        let (world, is_committed) = (self.world, || partition.high_watermark() == end);
+        let heal = async {
+            // Setbacks may keep the only follower from ever finishing a long step.
+            world.sleep(20_000).await;
+            self.heal();
+            future::pending().await
+        };
+        future::or(world.until("it is committed", is_committed), heal).await;
     }
 
     async fn step(&mut self) {
         let (world, (leader, partition)) = (self.world, self.leader().await);
         let (any, log) = (BROKERS[self.below(3) as usize], partition.log());
-        match self.below(12) {
+        match self.below(14) {
             0..5 => self.produce().await,
             5..8 => {
                 let Some(replica) = world.partition(any, self.id) else { return };
@@ -83,6 +91,7 @@ impl Walk<'_> {
                 let _ = log.delete_before(to, partition.high_watermark()).await;
             }
             9 if self.away.is_none() => {
+                self.heal();
                 let epoch = world.decider.image().broker(leader).expect("registered").epoch;
                 let partitions = vec![(self.id, partition.epoch())];
                 world.decide(Request::NewTerms { broker: leader, epoch, partitions });
@@ -92,13 +101,38 @@ impl Walk<'_> {
             11 if self.away.is_none() && any != leader => {
                 world.end(any, [End::Kill, End::PowerCut][self.below(2) as usize]);
                 self.away = Some(any);
+                world.machine(any).disk().heal();
+            }
+            12 if any != leader && world.partition(any, self.id).is_some() => {
+                self.heal();
+                world.machine(any).disk().set_back(4 << self.below(4));
+            }
+            13 if any != leader && self.away.is_none_or(|away| away == any) => {
+                let stay = BROKERS.into_iter().filter(|it| *it != any);
+                let stay = Vec::from_iter(stay);
+                if stay.iter().all(|it| world.isr(self.id).contains(it)) {
+                    reassign(world, self.id, stay);
+                    world.sleep(100).await;
+                    for _ in 0..self.below(8) {
+                        self.produce().await;
+                        for replica in self.replicas() {
+                            let _ = replica.compact(&mut Cleaner::new(1_000)).await;
+                        }
+                    }
+                    reassign(world, self.id, BROKERS.to_vec());
+                }
             }
             _ => {}
         }
         world.sleep(self.below(40)).await;
     }
 
+    fn heal(&self) {
+        self.world.machines.iter().for_each(|it| it.disk().heal());
+    }
+
     async fn check(mut self) {
+        self.heal();
         let (world, id) = (self.world, self.id);
         self.away.take().into_iter().for_each(|away| world.begin(away));
         world.sleep(1_000).await;
@@ -124,6 +158,7 @@ impl Walk<'_> {
                 table.retain(|_, offset| *offset >= replica.log().start().value());
                 table
             };
+            assert_eq!(world.disk_failure(broker).await, None);
             assert_eq!(kept(table), kept(self.table.clone()), "broker {broker}");
         }
     }

@@ -14,6 +14,10 @@ impl World {
     pub async fn inject_faults(&self) {
         for _ in 0..self.random.between(3, 7) {
             self.pause(20, 600).await;
+            if self.has_setbacks {
+                self.set_back().await;
+                continue;
+            }
             if self.random.chance(1, 6) {
                 self.wrong_clock();
             }
@@ -160,6 +164,21 @@ impl World {
         let under = if self.is_single() { machine.data() } else { "/".to_owned() };
         machine.node.disk().fail(Fault::eio(kind).under(&under).skip(skip).times(1));
         self.pause(50, 800).await;
+        machine.node.disk().heal();
+    }
+
+    /// One disk has setbacks, often while its node takes over from another, or starts.
+    async fn set_back(&self) {
+        let (machine, one_in) = (self.some(|_| true), 2 << self.random.below(5));
+        self.event(&machine.name(), format_args!("setbacks for one operation in {one_in}"));
+        machine.node.disk().set_back(one_in);
+        match self.random.below(4) {
+            0 => self.restart(self.some(|_| true), End::Kill).await,
+            1 => self.restart(self.some(|_| true), End::PowerCut).await,
+            2 => self.isolate(true).await,
+            _ => {}
+        }
+        self.pause(100, 2_000).await;
         machine.node.disk().heal();
     }
 

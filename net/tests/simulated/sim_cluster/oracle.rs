@@ -46,6 +46,8 @@ pub enum Invariant {
     HistoryIsClean,
     /// In a cluster: a topic whose creation was acknowledged stays.
     TopicsStay,
+    /// No node that runs ends for a lack of descriptors or room.
+    SetbackIsNoFailure,
     /// In a cluster: no leader has records whose deletion was acknowledged.
     DeletedStaysDeleted,
     /// In a cluster: every broker goes by the settings that all have agreed on.

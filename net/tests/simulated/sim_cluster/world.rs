@@ -122,6 +122,7 @@ pub struct World {
     pub intruder: Option<Intruder>,
     /// The faults and restarts so far, one a line.
     faults: RefCell<String>,
+    pub has_setbacks: bool,
     pub sim: Sim,
 }
 
@@ -219,6 +220,7 @@ impl World {
             deletions: Cell::new(0),
             intruder: is_secure.then(|| Intruder::new(sim.node())),
             faults: RefCell::default(),
+            has_setbacks: setup.setbacks,
             sim,
         };
         let of_operator = world.sim.workload(OPERATOR_STREAM);
@@ -516,6 +518,10 @@ impl World {
                 let Some(why) = machine.over() else { continue };
                 let end = if why.is_empty() { End::Kill } else { End::PowerCut };
                 self.event(&machine.name(), format_args!("ended by itself: {why}"));
+                // A later life may have met them while it started.
+                if self.has_setbacks && machine.lives.get() == 1 {
+                    return broken(Invariant::SetbackIsNoFailure, why);
+                }
                 self.end(machine, end);
                 if self.is_single() {
                     self.pause(20, 300).await;

@@ -148,6 +148,8 @@ pub(in super::super) struct Faults {
     pub open_files_max: usize,
     /// Factor on every latency.
     pub slow: u32,
+    /// One in so many operations takes up to 5,000 times as long.
+    pub stragglers: Option<u64>,
     /// The inodes that the disk reports.
     pub inodes: u64,
     /// Nothing completes.
@@ -161,6 +163,7 @@ impl Default for Faults {
             capacity: None,
             open_files_max: usize::MAX,
             slow: 1,
+            stragglers: None,
             inodes: 0,
             hang: false,
         }

@@ -1,0 +1,44 @@
+//! Long logs load two at a time in a broker.
+//!
+//! A replay passes through every state that the log still shows. One client can have had its whole share in each
+//! partition in turn, and loading them side by side would add those up: 5 GB for 50 partitions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use engine::env::Env;
+
+/// Most long logs that load at once.
+const LOADS_MAX: usize = 2;
+/// A log of up to so many bytes waits for no other.
+const SHORT_BYTES_MAX: u64 = 128 << 10;
+/// How often a load looks for a place. Its predecessor may be on another shard.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// The number of long logs that all shards of a broker are loading. Cloning shares it.
+#[derive(Clone, Default, Debug)]
+pub struct Loads(Arc<AtomicUsize>);
+
+/// The place of one of them.
+pub(super) struct Load<'l>(&'l Loads);
+
+impl Loads {
+    /// Waits until a log of so many bytes may load.
+    pub(super) async fn enter(&self, env: &impl Env, bytes: u64) -> Option<Load<'_>> {
+        if bytes <= SHORT_BYTES_MAX {
+            return None;
+        }
+        let one_more = |count| (count < LOADS_MAX).then_some(count + 1);
+        while self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err() {
+            env.sleep_until(env.now().after(LOOK_EVERY)).await;
+        }
+        Some(Load(self))
+    }
+}
+
+impl Drop for Load<'_> {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
