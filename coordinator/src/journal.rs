@@ -11,7 +11,7 @@ use std::time::Duration;
 use engine::batch::{
     self, Batch, BatchBuilder, BatchError, NewRecord, Producer, RecordFault, batches, check_trusted,
 };
-use engine::env::Env;
+use engine::env::{Env, Trouble};
 use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use engine::log::{AppendError, ReadError};
 use engine::producers::ProducerError;
@@ -29,6 +29,8 @@ pub use loads::Loads;
 
 /// Bytes that one step of a replay reads.
 const READ_BYTES: usize = 1 << 20;
+/// Most errors of the device that a replay tries again after.
+const READ_FAILURES_MAX: u32 = 5;
 /// The pause after a read that failed.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
@@ -55,7 +57,7 @@ pub struct Journal<E: Env> {
     epoch: LeaderEpoch,
     proposed_bytes: Rc<Cell<Written>>,
     owners: Option<Rc<dyn Owners>>,
-loads: Loads,
+    loads: Loads,
 }
 
 /// Bytes that a machine has appended to its log.
@@ -71,7 +73,7 @@ impl<E: Env> Clone for Journal<E> {
     fn clone(&self) -> Self {
         let (proposed_bytes, owners) = (self.proposed_bytes.clone(), self.owners.clone());
         let (partition, loads) = (self.partition.clone(), self.loads.clone());
-Journal { partition, epoch: self.epoch, proposed_bytes, owners, loads }
+        Journal { partition, epoch: self.epoch, proposed_bytes, owners, loads }
     }
 }
 
@@ -210,7 +212,13 @@ impl<E: Env> Journal<E> {
     /// A journal on a partition that this broker leads, for its current leader epoch.
     pub fn new(partition: Partition<E>) -> Journal<E> {
         let epoch = partition.epoch();
-        Journal { partition, epoch, proposed_bytes: Rc::default(), owners: None, loads: Loads::default() }
+        Journal {
+            partition,
+            epoch,
+            proposed_bytes: Rc::default(),
+            owners: None,
+            loads: Loads::default(),
+        }
     }
 
     /// Stores these owners with the records, and restores them in a replay.
@@ -382,7 +390,7 @@ impl<E: Env> Journal<E> {
         let from = self.start();
         self.settle().await.ok_or(ReplayError::Ended)?;
         let (mut at, end, mut bytes) = (from, self.end(), 0);
-        let mut load = None;
+        let (mut load, mut failures) = (None, 0);
         while at < end {
             if load.is_none() {
                 load = self.loads.enter(env, self.partition.log().size()).await;
@@ -396,10 +404,11 @@ impl<E: Env> Journal<E> {
                 .await
             {
                 // Descriptors may have run out. No client could use the machine until the next election.
-                Err(ReadError::Device(error)) if self.is_open() => {
+                Err(ReadError::Device(error)) if self.is_open() && failures < READ_FAILURES_MAX => {
+                    failures += u32::from(Trouble::of(&error) == Trouble::Device);
                     tracing::warn!(%error, %at, "a coordinator cannot read its log, and tries again");
                     load = None;
-env.sleep_until(env.now().after(READ_AGAIN)).await;
+                    env.sleep_until(env.now().after(READ_AGAIN)).await;
                     continue;
                 }
                 read => read?,

@@ -54,7 +54,7 @@ struct Inner<E: Env, M: Machine> {
     /// `hard` reflects the log below this offset.
     applied: Cell<Offset>,
     replaying: Cell<bool>,
-    /// A replay has found other bytes than were written.
+    /// A replay has found other bytes than were written, or none.
     is_damaged: Cell<bool>,
     /// Rises with each replay that has ended.
     replays: Watch,
@@ -372,7 +372,8 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
             tracing::error!(%error, "a coordinator cannot load a partition");
             inner.is_damaged.set(matches!(
                 error,
-                ReplayError::Read(ReadError::Damaged { .. }) | ReplayError::Batch { .. }
+                ReplayError::Read(ReadError::Damaged { .. } | ReadError::Device(_))
+                    | ReplayError::Batch { .. }
             ));
             inner.end(RequestError::Ended(error.to_string()));
         }

@@ -215,6 +215,8 @@ pub(crate) struct Inner<E: Env> {
     pub promise: disk::Promise,
     /// One task at a time writes a checkpoint, or removes or replaces segments.
     pub checkpoint_turns: Turns,
+    /// Rises while the task that has that turn waits for room.
+    pub waits_for_room: Watch,
     /// See [`Log::committed`].
     pub committed: Cell<Offset>,
     /// Present while it may keep its active segment open for writes.

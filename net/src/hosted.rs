@@ -170,7 +170,7 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
         }
         let owners = memory::OfMachine { env: shard.env().clone(), all: self.owners.clone(), id };
         let journal = Journal::new(partition.clone()).with_owners(Rc::new(owners));
-let journal = journal.with_loads(shard.options().loads.clone());
+        let journal = journal.with_loads(shard.options().loads.clone());
         let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone());
         self.machines.borrow_mut().insert(id, Running { journal, runtime: runtime.clone() });
         let its = shard.clone();

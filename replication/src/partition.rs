@@ -75,7 +75,7 @@ struct Inner<E: Env> {
     misplaced: Cell<bool>,
     /// See [`Accepted::Paused`].
     is_paused: Cell<bool>,
-    /// Damage was found in the log when it was read for a replica.
+    /// Damage was found in the log when it was read for a replica, or truncated.
     is_damaged: Cell<bool>,
     /// A task is following the log's durable end.
     following: Cell<bool>,
@@ -524,7 +524,7 @@ impl<E: Env> Partition<E> {
         }
     }
 
-    /// Whether damage was found in the log when it was read for a replica.
+    /// Whether damage was found in the log when it was read for a replica, or truncated.
     pub fn is_damaged(&self) -> bool {
         self.0.is_damaged.get()
     }

@@ -31,7 +31,7 @@ pub struct GroupConfig {
     /// The settings of groups of the consumer protocol.
     pub consumer: ConsumerConfig,
     /// Most bytes of all groups and transactions of a broker (`coordinator.state.bytes.max`).
-pub state_bytes_max: usize,
+    pub state_bytes_max: usize,
     /// A mutant, for tests that prove that they detect it. `None` everywhere else.
     pub mutant: Option<Mutant>,
     /// The same for the runtime that drives the machine.
@@ -50,7 +50,7 @@ impl Default for GroupConfig {
             offsets_retention_check: Duration::from_secs(600),
             records_bytes_max: RECORDS_BYTES_MAX,
             consumer: ConsumerConfig::default(),
-state_bytes_max: 512 << 20,
+            state_bytes_max: 512 << 20,
             mutant: None,
             runtime_mutant: None,
         }

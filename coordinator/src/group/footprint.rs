@@ -171,7 +171,7 @@ fn stored_group(value: &ClassicValue) -> usize {
 /// The upper half of a machine's regular expressions counts as all of a broker's state, which is more than
 /// one client gets. Returns the part of that for `some` of `all` that it has.
 fn patterns(soft: &Soft, some: Amount, all: Amount) -> usize {
-let price = 2 * soft.state_bytes_max.clamp(1 << 29, 1 << 40);
+    let price = 2 * soft.state_bytes_max.clamp(1 << 29, 1 << 40);
     let upper = |some: usize, all: usize, max: usize| {
         all.saturating_sub(max / 2) * (price / max) * some / all.max(1)
     };
@@ -264,7 +264,8 @@ fn due(
     let before = soft.patterns_of_all;
     let after = Amount { names: before.names + matched.len(), ..before };
     let new: usize = matched.iter().map(|(name, count)| name + count * ASSIGNED_BYTES).sum();
-    new + partitions * ASSIGNED_BYTES + patterns(soft, after, after) - patterns(soft, before, before)
+    new + partitions * ASSIGNED_BYTES + patterns(soft, after, after)
+        - patterns(soft, before, before)
 }
 
 fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {

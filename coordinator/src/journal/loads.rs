@@ -42,3 +42,17 @@ impl Drop for Load<'_> {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
+
+#[test]
+fn two_long_logs_load_at_once_and_any_number_of_short_ones() {
+    let (sim, loads) = (engine::env::sim::Sim::new(1), Loads::default());
+    let env = sim.node().env();
+    sim.run_until(async {
+        let enter =
+            |more| futures_lite::future::poll_once(loads.enter(&env, SHORT_BYTES_MAX + more));
+        let both = (enter(1).await.unwrap(), enter(1).await.unwrap());
+        assert!(enter(1).await.is_none() && enter(0).await.is_some());
+        drop(both.0);
+        assert!(enter(1).await.is_some());
+    });
+}

@@ -76,8 +76,16 @@ impl<E: Env> Inner<E> {
     /// Writes a checkpoint of everything appended so far, for recovery to start from. Waits for its
     /// turn, and until that data is synced.
     pub(super) async fn write_checkpoint_next(&self) -> io::Result<()> {
-        let turn = self.checkpoint_turns.take().await;
-        self.write_checkpoint(&turn).await
+        self.write_checkpoint(&self.turn_unless_full().await?).await
+    }
+
+    /// Waits for the turn, but not behind a step that waits for room: the caller may be on its way to make some.
+    pub(super) async fn turn_unless_full(&self) -> io::Result<Turn> {
+        let full = async {
+            let _ = self.waits_for_room.reach(self.waits_for_room.value() + 1).await;
+            Err(io::ErrorKind::StorageFull.into())
+        };
+        futures_lite::future::or(async { Ok(self.checkpoint_turns.take().await) }, full).await
     }
 
     /// Moves the start and stores that in both slots, so that damage to one brings nothing back.
@@ -214,6 +222,8 @@ impl<E: Env> Inner<E> {
             (state.config.producer_limits(), segments)
         };
         let mut producers = checkpoint
+            // The older slot may be from before a deletion, which has taken its transactions' markers.
+            .filter(|c| c.offset >= segments[0].base.value())
             .and_then(|c| Producers::restore(&c.producers, limits).ok())
             .unwrap_or_else(|| Producers::new(limits, Offset::ZERO));
         for (at, segment) in segments.iter().enumerate() {

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::writer::DECISION_PERCENT;
+use super::writer::{DECISION_PERCENT, MARKER_PERCENT};
 use crate::env::{Env, File, Space};
 use crate::wait::Watch;
 
@@ -43,6 +43,19 @@ pub struct Volume {
     promised_files: AtomicU64,
     /// The last look of any shard found only the reserve. No shard may go by an earlier one.
     is_full: AtomicBool,
+}
+
+impl Volume {
+    /// The bytes that no log keeps free.
+    fn usable_bytes(&self, space: Space) -> u64 {
+        let usable = space.usable_bytes.saturating_sub(self.promised_bytes.load(Ordering::Relaxed));
+        usable.min(space.after_files(self.promised_files.load(Ordering::Relaxed)).usable_bytes)
+    }
+
+    /// Whether a volume with this space takes at most a few more batches.
+    pub fn is_nearly_full(&self, space: Space) -> bool {
+        self.usable_bytes(space) < space.reserved_bytes() + UNCHECKED_BYTES_MAX
+    }
 }
 
 /// Free bytes and inodes that a log keeps from all appends, because it will need them itself.
@@ -106,12 +119,9 @@ impl Disk {
     fn look(&self, space: io::Result<Space>, dir: &Path, len: u64, percent: u8) -> Option<u64> {
         let space = space.ok().filter(|space| space.total_bytes > 0);
         let Some(space) = space else { return Some(UNCHECKED_BYTES_MAX) };
-        let Volume { promised_bytes, promised_files, is_full } = &*self.0.volume;
-        let usable = space.usable_bytes.saturating_sub(promised_bytes.load(Ordering::Relaxed));
-        let usable =
-            usable.min(space.after_files(promised_files.load(Ordering::Relaxed)).usable_bytes);
+        let usable = self.0.volume.usable_bytes(space);
         let free = usable.checked_sub(space.reserved_bytes() + len);
-        is_full.store(free.is_none(), Ordering::Relaxed);
+        self.0.volume.is_full.store(free.is_none(), Ordering::Relaxed);
         match free {
             None if !self.0.is_full.replace(true) => tracing::warn!(dir = %dir.display(),
                 "the disk is full, and records are refused; see `ringbolt help incidents disk-full`"),
@@ -122,9 +132,14 @@ impl Disk {
         }
         self.0.space.set(Some((usable.saturating_sub(len), space.reserved_bytes())));
         let kept = space.reserved_bytes() * u64::from(percent) / 100;
-        // No promise keeps a transaction open. A coordinator's log leaves half of the reserve.
-        let is_ending = u16::from(percent) <= DECISION_PERCENT / 2;
-        let fits = kept + len <= if is_ending { space.usable_bytes } else { usable };
+        // The end of a transaction may take promised bytes. A follower takes all records of a coordinator for
+        // decisions, so those get only as many as checkpoints find in the reserve.
+        let borrowed = match u16::from(percent) {
+            ..=MARKER_PERCENT => u64::MAX,
+            percent if percent <= DECISION_PERCENT / 2 => space.reserved_bytes() / 8,
+            _ => 0,
+        };
+        let fits = kept + len <= space.usable_bytes.min(usable.saturating_add(borrowed));
         // Other shards write to it, too.
         fits.then(|| (free.unwrap_or(0) / 64).min(UNCHECKED_BYTES_MAX))
     }

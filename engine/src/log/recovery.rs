@@ -205,6 +205,7 @@ impl<E: Env> Log<E> {
             committed: committed.into(),
             promise: Promise::new(&shared.disk),
             checkpoint_turns: Turns::default(),
+            waits_for_room: Watch::new(0),
             claim: None.into(),
             gate: Gate::default(),
             me: me.clone(),

@@ -252,7 +252,7 @@ impl<E: Env> Inner<E> {
     /// Moves the start, durably, and removes what lies wholly below it.
     async fn move_start(&self, to: Offset) -> io::Result<()> {
         // All of it in one turn: a truncation must not meet a file that is half gone.
-        let turn = self.checkpoint_turns.take().await;
+        let turn = self.turn_unless_full().await?;
         if self.shared.bounds.has(Mutant::RemoveEarly) {
             self.remove_below(to).await?;
         }
@@ -271,7 +271,10 @@ impl<E: Env> Inner<E> {
                 }
             };
             let Some(gone) = gone else { return Ok(()) };
-            self.env.remove(&log_path(&self.dir, gone.base)).await?;
+            if let Err(error) = self.env.remove_if_there(&log_path(&self.dir, gone.base)).await {
+                self.state.borrow_mut().segments.push_front(gone);
+                return Err(error);
+            }
             self.env.remove_if_there(&index_path(&self.dir, gone.base)).await?;
             gone.drop_removed().await;
             self.env.turn().await;

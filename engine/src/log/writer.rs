@@ -37,7 +37,7 @@ pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
 
 /// Markers of open transactions leave this percentage of what their log's records leave of a volume's reserve.
 /// It is below the coordinators' half, so that offset commits cannot keep a transaction from ending.
-const MARKER_PERCENT: u16 = 40;
+pub(super) const MARKER_PERCENT: u16 = 40;
 /// The same for other markers. It is above the coordinators' half, because a client can cause any number.
 const EMPTY_MARKER_PERCENT: u16 = 60;
 /// The same for a coordinator's decision. That is 45% of the reserve, so its markers have room too.
@@ -277,10 +277,7 @@ impl<E: Env> Inner<E> {
                 done => return done,
             }
             self.env.sleep_until(self.env.now().after(FULL_PAUSE)).await;
-            if self.state.borrow().status == Status::Closing {
-                // The next opening finishes the step, as after a crash.
-                self.stop(Status::Failed);
-            }
+            self.waits_for_room.raise(self.waits_for_room.value() + 1);
             self.ensure_works()?;
         }
     }

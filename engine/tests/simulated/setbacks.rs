@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use engine::config::LogConfig;
-use engine::env::Env;
 use engine::env::sim::{End, Fault, Node, OpKind, Sim, SimEnv, seeds};
+use engine::env::{Env, File, Open};
 use engine::ids::{Offset, ProducerId};
 use engine::journal::{self, Journal, Limits};
 use engine::log::{Bounds, Cleaner, Limit, Log, Shared};
@@ -181,6 +181,7 @@ fn a_deletion_that_failed_halfway_frees_its_segments_later() {
         survives(1, End::Kill, async |node, log, _| {
             append(&log, Timestamp(1), 0..3);
             node.disk().fail(Fault::enospc(OpKind::Create).skip(skip));
+            node.disk().fail(Fault::enospc(OpKind::Remove));
             let _ = log.delete_before(log.end(), log.end()).await;
             node.disk().heal();
             if is_repeated {
@@ -242,7 +243,12 @@ fn a_log_closes_while_it_waits_for_room() {
         let close = async {
             sleep(&env, 1_000).await;
             append(&log, Timestamp(1), 0..1);
-            let (begun, closed) = (env.now(), log.close().await);
+            let begun = env.now();
+            assert!(
+                log.delete_before(log.end(), log.end()).await.is_err(),
+                "a shard's chores go on"
+            );
+            let closed = log.close().await;
             assert!(closed.is_err() && env.now().since(begun) < Duration::from_secs(1));
         };
         let _ = zip(log.compact(&mut Cleaner::new(1 << 20), log.end()), close).await;
@@ -261,6 +267,28 @@ fn a_truncation_below_both_checkpoints_keeps_old_producers_and_no_committed_tran
         log.truncate_to(end).await.expect("it works");
         let kept = log.with_producers(|all| all.snapshot());
         assert_eq!((kept.producers.len(), kept.ended.len()), (95, 0));
+        log
+    });
+}
+
+#[test]
+fn a_truncation_does_not_go_by_a_checkpoint_from_before_a_deletion() {
+    survives(1, End::Kill, async |node, log, _| {
+        let (env, id) = (node.env(), ProducerId(1));
+        abort(&log, id);
+        log.truncate_to(Offset::new(1)).await.expect("the transaction is open again");
+        let slot = node.disk().files().into_iter().find(|it| it.contains("checkpoint")).unwrap();
+        let older = node.disk().bytes(slot.as_ref()).unwrap();
+        abort(&log, id);
+        append(&log, env.wall(), 0..1_000);
+        abort(&log, ProducerId(2));
+        log.delete_before(Offset::new(2), log.end()).await.expect("it works");
+        sleep(&env, 1_000).await;
+        // As after a crash between the two slots.
+        env.remove(slot.as_ref()).await.unwrap();
+        env.open(slot.as_ref(), Open::Create).unwrap().put(&older, 0).unwrap();
+        log.truncate_to(Offset::new(1_002)).await.expect("it works");
+        assert_eq!(log.last_stable(log.end()), log.end());
         log
     });
 }

@@ -96,7 +96,7 @@ pub(super) async fn check_taken_over<E: NetEnv>(
     (transactional_id, producer): (&str, Producer),
     topic: &Known,
 ) -> Result<(), ErrorCode> {
-let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(transactional_id);
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(transactional_id);
     let (confirmed, key) = (shard.state::<Confirmed>(), (context.tenant(), hash, producer.id));
     if !confirmed.0.borrow().contains(&key) {
         let ask = Confirm {

@@ -6,6 +6,7 @@
 //! complete replicas (Kafka leaves them offline until the next start, KIP-112).
 //!
 //! A new partition goes to the directory with the fewest, as in Kafka's `LogManager.nextLogDirs`.
+//! Full directories come last.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -223,17 +224,36 @@ impl<E: Env> Stores<E> {
 
     /// The directory of a partition, and the state its logs share. Assigns one to a new partition.
     pub fn of(&self, id: TopicPartition) -> (PathBuf, &Shared<E>) {
-        let at = self.place(id).unwrap_or_else(|| {
-            let usable = (0..self.dirs.all.len()).filter(|&at| !self.dirs.all[at].has_failed());
-            let stored = |&at: &usize| self.dirs.all[at].partitions.load(Ordering::Relaxed);
-            // Where all have failed the process is about to end.
-            let preferred = self.preferred.borrow_mut().remove(&id);
-            let preferred = preferred.filter(|&at| !self.dirs.all[at].has_failed());
-            let at = preferred.or(usable.min_by_key(stored)).unwrap_or(0);
-            self.put(id, at);
-            at
-        });
+        let at = self.place(id).unwrap_or_else(|| self.assign(id, &[]));
         (partition_dir(&self.dirs.all[at].path, id), &self.shared[at])
+    }
+
+    /// Assigns a directory to a new partition, if possible one that has room.
+    pub async fn choose(&self, env: &E, id: TopicPartition) {
+        if self.place(id).is_some() {
+            return;
+        }
+        let mut full = Vec::new();
+        for (at, dir) in self.dirs.all.iter().enumerate().filter(|(_, dir)| !dir.has_failed()) {
+            if env.space(&dir.path).await.is_ok_and(|space| dir.volume.is_nearly_full(space)) {
+                full.push(at);
+            }
+        }
+        if self.place(id).is_none() {
+            self.assign(id, &full);
+        }
+    }
+
+    fn assign(&self, id: TopicPartition, full: &[usize]) -> usize {
+        let usable = (0..self.dirs.all.len()).filter(|&at| !self.dirs.all[at].has_failed());
+        let load =
+            |at: &usize| (full.contains(at), self.dirs.all[*at].partitions.load(Ordering::Relaxed));
+        let preferred = self.preferred.borrow_mut().remove(&id);
+        let preferred = preferred.filter(|&at| !self.dirs.all[at].has_failed());
+        // Where all have failed the process is about to end.
+        let at = preferred.or(usable.min_by_key(load)).unwrap_or(0);
+        self.put(id, at);
+        at
     }
 
     /// Opens a partition's log. A new one that finds no room tries the other directories.

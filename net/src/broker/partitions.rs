@@ -250,6 +250,7 @@ impl<E: NetEnv> Partitions<E> {
         if let Some(deleted) = deleted.filter(|_| self.deleted.borrow().len() > DELETED_MAX) {
             self.purge_one(shard, deleted).await;
         }
+        shard.0.stores.choose(shard.env(), id).await;
         let (env, (dir, _)) = (shard.env(), shard.0.stores.of(id));
         let is_stale = self.stale.has(id)
             && shard.image().partition(id.topic, id.partition).is_none_or(|it| is_spare(it, me));

@@ -160,15 +160,19 @@ pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Query) -> QueryResult {
             });
             Size { bytes: log.size(), start: log.start(), end: log.end(), dir, future }
         })),
-        Query::FindOffset { tenant, point, leader_epoch, isolation, .. } => {
+        Query::FindOffset { id, tenant, point, leader_epoch, isolation } => {
             let _place = match point {
                 Point::Earliest | Point::Latest => None,
                 _ => Some(shard.0.queues.enter(tenant, Work::Lookup).await),
             };
-            QueryResult::FoundOffset(match partition {
+            let found = match partition {
                 Ok(partition) => find(&partition, point, leader_epoch, isolation).await,
                 Err(error) => Err(error.into()),
-            })
+            };
+            if let Err(Fault::Read(error)) = &found {
+                shard.0.partitions.on_error(shard, id, error);
+            }
+            QueryResult::FoundOffset(found)
         }
         Query::DeleteBefore { to, .. } => QueryResult::DeletedBefore(match partition {
             Ok(partition) => partition.delete_before(to).await.map_err(NotDeleted::from),

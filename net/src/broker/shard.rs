@@ -88,8 +88,8 @@ pub struct Options {
     /// Whether a shard is compacting an ordinary topic, a costly one, and an internal one. Shards take turns, so each
     /// gets all the memory for keys.
     pub compacting: [Arc<AtomicBool>; 3],
-/// The coordinators of all shards load their logs in turns.
-pub loads: coordinator::journal::Loads,
+    /// The coordinators of all shards load their logs in turns.
+    pub loads: coordinator::journal::Loads,
     /// The mebibytes that the broker's leaders have above their high watermarks.
     pub uncommitted_mib: Arc<AtomicU64>,
     /// The cluster that the data directory belongs to.
@@ -162,7 +162,8 @@ impl Options {
             maintain_every: Duration::from_millis(broker.engine.checkpoint_ms),
             retain_every: Duration::from_millis(broker.engine.retention_check_ms),
             compact_every: Duration::from_millis(broker.engine.compaction_check_ms),
-            compacting: Default::default(), loads: Default::default(),
+            compacting: Default::default(),
+            loads: Default::default(),
             uncommitted_mib: Arc::default(),
             cluster,
             quorum: None,

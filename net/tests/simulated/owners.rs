@@ -176,6 +176,12 @@ fn a_transactional_id_passes_to_another_user_with_its_producer() {
             let forger = Writer { on, transactional_id: Some("b"), ..next.clone() };
             assert_eq!(forger.write(1).await, Err(ANOTHERS));
         }
+        let under_another = Writer { transactional_id: Some("b"), ..next };
+        assert_eq!(
+            under_another.write(1).await,
+            Err(ANOTHERS),
+            "it may have lost its right to the first"
+        );
     });
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::batch::{Checked, check_trusted};
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
-use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError};
+use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError, TruncateError};
 
 use super::notices::Copied;
 use super::{Inner, Partition};
@@ -291,7 +291,11 @@ impl<E: Env> Partition<E> {
     async fn prepare(&self, preparation: Preparation) -> Prepared {
         let cut = match preparation {
             Preparation::Truncate(to) => {
-                self.log().truncate_to(to).await.map(drop).map_err(Box::from)
+                let cut = self.log().truncate_to(to).await;
+                if let Err(TruncateError::Unreadable(ReadError::Damaged { .. })) = cut {
+                    self.0.is_damaged.set(true);
+                }
+                cut.map(drop).map_err(Box::from)
             }
             Preparation::Restart(at) => {
                 let restarted = self.log().restart_at(at).await;

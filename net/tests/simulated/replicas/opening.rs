@@ -97,3 +97,29 @@ fn a_coordinator_loads_although_descriptors_ran_out() {
 fn a_coordinator_whose_log_is_damaged_hands_over() {
     reload(|disk, file| assert!(disk.rot(file, 8 * 70)));
 }
+
+#[test]
+fn a_coordinator_whose_log_stays_unreadable_hands_over() {
+    reload(|disk, file| disk.fail(Fault::eio(OpKind::Read).under(file.to_str().unwrap())));
+}
+
+#[test]
+fn a_follower_whose_truncation_meets_damage_is_rebuilt() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let ids = world.create(1).await;
+        produce_to_all(&world, &ids, -1, b"first").await;
+        world.settle(&ids).await;
+        let follower = world.partition(BROKERS[2], ids[0]).expect("open");
+        let (log, batch) = (follower.log(), world.bytes(BROKERS[2], ids[0]).await);
+        let batch = engine::batch::check_trusted(&batch).expect("sound");
+        log.append(&batch, follower.epoch()).expect("it diverges");
+        assert!(
+            world.machine(BROKERS[2]).disk().rot(&log.dir().join(format!("{:020}.log", 0)), 8 * 70)
+        );
+        let (broker, partitions) = (BROKERS[0], vec![(ids[0], follower.epoch())]);
+        let epoch = world.decider.image().broker(broker).expect("registered").epoch;
+        world.decide(Request::NewTerms { broker, epoch, partitions });
+        world.settle(&ids).await;
+    });
+}
