@@ -29,7 +29,7 @@ pub use loads::Loads;
 
 /// Bytes that one step of a replay reads.
 const READ_BYTES: usize = 1 << 20;
-/// Most errors of the device that a replay tries again after.
+/// Most errors of the device in a row that a replay tries again after.
 const READ_FAILURES_MAX: u32 = 5;
 /// The pause after a read that failed.
 const READ_AGAIN: Duration = Duration::from_secs(1);
@@ -419,6 +419,7 @@ impl<E: Env> Journal<E> {
                 // A marker of 78 bytes may commit thousands of offsets.
                 env.turn().await;
             }
+            failures = 0;
             bytes += chunk.bytes as u64;
             assert!(chunk.next > at, "a read below the end at {end} gives nothing at {at}");
             at = chunk.next;

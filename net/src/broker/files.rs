@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use engine::env::Env;
+use engine::env::{Env, patiently};
 
 /// The name of a partition's directory while its files are being removed.
 pub(crate) fn discarded(dir: &Path) -> PathBuf {
@@ -15,14 +15,39 @@ pub(crate) fn discarded(dir: &Path) -> PathBuf {
 pub(crate) async fn discard<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
     let discarded = discarded(dir);
     remove_files(env, &discarded).await?;
-    match env.rename(dir, &discarded).await {
+    rename(env, dir, &discarded).await?;
+    remove_files(env, &discarded).await
+}
+
+/// The name of a damaged copy while its replica is rebuilt.
+pub(crate) fn damaged(dir: &Path) -> PathBuf {
+    dir.with_extension("damaged")
+}
+
+/// Frees the place of a damaged copy. The other replicas may yet fail, or be damaged elsewhere. So its files stay,
+/// unless the new copy needs their room, or an earlier copy is there that the rebuild has not made up for.
+pub(crate) async fn set_aside<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
+    let list = async |dir| match env.list(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        entries => entries.map(Some),
+    };
+    let aside = damaged(dir);
+    let Some(entries) = list(dir).await? else { return Ok(()) };
+    let (bytes, space) = (entries.iter().map(|it| it.len).sum::<u64>(), env.space(dir).await?);
+    if space.usable_bytes < 2 * space.reserved_bytes() + bytes || list(&aside).await?.is_some() {
+        return discard(env, dir).await;
+    }
+    rename(env, dir, &aside).await
+}
+
+/// Renames a directory durably, if it is there.
+async fn rename<E: Env>(env: &E, from: &Path, to: &Path) -> io::Result<()> {
+    match env.rename(from, to).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         renamed => renamed?,
     }
-    if let Some(above) = dir.parent() {
-        env.sync_dir(above).await?;
-    }
-    remove_files(env, &discarded).await
+    let Some(above) = from.parent() else { return Ok(()) };
+    patiently(env, async || env.sync_dir(above).await).await
 }
 
 /// Removes a directory of files (one level deep). A missing directory is not an error.

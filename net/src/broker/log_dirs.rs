@@ -36,6 +36,10 @@ pub struct LogDir {
     /// How many partitions it stores. Counted only with several directories.
     partitions: AtomicUsize,
     failed: AtomicBool,
+    /// It could not be used when the process began, so [`LogDirs::lacks`] accounts for it.
+    was_offline: bool,
+    /// A shard has reported its failure.
+    reported: AtomicBool,
     /// See [`Disk::sharing`].
     volume: Arc<Volume>,
 }
@@ -49,8 +53,15 @@ impl LogDir {
             returns: false,
             partitions,
             failed: AtomicBool::new(has_failed),
+            was_offline: has_failed,
+            reported: AtomicBool::new(has_failed),
             volume: Arc::default(),
         }
+    }
+
+    /// Whether the caller is the first to report its failure.
+    pub(crate) fn report(&self) -> bool {
+        !self.reported.swap(true, Ordering::AcqRel)
     }
 
     /// Whether it cannot be used.
@@ -70,12 +81,20 @@ pub struct LogDirs {
     missed: AtomicUsize,
     /// Shards that have looked at all of their partitions.
     looked: AtomicUsize,
+    /// Damaged copies may be waiting for their removal.
+    pub(crate) keeps_damaged: AtomicBool,
 }
 
 impl LogDirs {
     /// `all` lists every directory that the broker ever had.
     pub fn new(all: Vec<LogDir>) -> LogDirs {
-        LogDirs { all, lacks: false, missed: AtomicUsize::new(0), looked: AtomicUsize::new(0) }
+        LogDirs {
+            all,
+            lacks: false,
+            missed: AtomicUsize::new(0),
+            looked: AtomicUsize::new(0),
+            keeps_damaged: AtomicBool::new(true),
+        }
     }
 
     /// Whether all `shards` have checked their partitions and none is missing. A broker that stops
@@ -101,6 +120,8 @@ pub(crate) struct Stores<E: Env> {
     shared: Vec<Shared<E>>,
     /// The directory of each partition, where there are several.
     places: RefCell<BTreeMap<TopicPartition, usize>>,
+    /// Partitions may be in a directory that this shard has not listed. They must not be taken for new.
+    may_lack: Cell<bool>,
     /// The first image of the cluster, if a directory is missing.
     first: RefCell<Option<Arc<Image>>>,
     /// Partitions that are or were missing.
@@ -121,6 +142,7 @@ impl<E: Env> Stores<E> {
         let on = |dir: &LogDir| Shared::on(Disk::sharing(dir.volume.clone()), bounds);
         let shared = dirs.all.iter().map(on).collect();
         Stores {
+            may_lack: Cell::new(dirs.lacks || dirs.all.len() > 1),
             dirs,
             shared,
             places: RefCell::default(),
@@ -147,10 +169,15 @@ impl<E: Env> Stores<E> {
         self.usable().filter_map(|(_, shared)| shared.journal())
     }
 
-    /// Marks a directory as failed. Returns whether no shard had marked it before.
-    pub fn fail(&self, at: usize, why: &str) -> bool {
+    /// Marks a directory as failed.
+    pub fn fail(&self, at: usize, why: &str) {
         self.shared[at].disk.fail(why);
-        !self.dirs.all[at].failed.swap(true, Ordering::AcqRel)
+        self.dirs.all[at].failed.store(true, Ordering::Release);
+    }
+
+    /// Whether this shard or another knows that a directory has failed.
+    pub fn has_failed(&self, at: usize) -> bool {
+        self.dirs.all[at].has_failed() || self.shared[at].disk.has_failed()
     }
 
     /// Finds out where the partitions are that this shard `owns`; returns those that are in two places.
@@ -166,14 +193,17 @@ impl<E: Env> Stores<E> {
         // Directories that were missing come last.
         let mut order: Vec<usize> = (0..self.dirs.all.len()).collect();
         order.sort_by_key(|&at| self.dirs.all[at].returns);
+        let mut lacks = self.dirs.lacks;
         for at in order {
             let dir = &self.dirs.all[at];
             if dir.has_failed() {
+                lacks |= !dir.was_offline;
                 continue;
             }
             let found = match stored(env, &dir.path).await {
-                Err(error) if at > 0 => {
-                    self.shared[at].disk.fail(&format!("looking for partitions: {error}"));
+                Err(error) if at > 0 && Trouble::of(&error) == Trouble::Device => {
+                    self.fail(at, &format!("looking for partitions: {error}"));
+                    lacks = true;
                     continue;
                 }
                 found => found?,
@@ -206,6 +236,8 @@ impl<E: Env> Stores<E> {
             }
             env.turn().await;
         }
+        self.may_lack.set(lacks);
+        self.first.borrow_mut().take_if(|_| !lacks);
         Ok(twice)
     }
 
@@ -324,7 +356,7 @@ impl<E: Env> Stores<E> {
 
     /// The first image of the cluster.
     pub fn begin(&self, image: &Arc<Image>) {
-        if self.dirs.lacks && self.first.borrow().is_none() {
+        if self.may_lack.get() && self.first.borrow().is_none() {
             *self.first.borrow_mut() = Some(image.clone());
         }
     }
@@ -378,6 +410,19 @@ pub(crate) fn range_of(topic: TopicId) -> (TopicPartition, TopicPartition) {
 
 /// The partitions that are stored in a log directory, and those that were on their way in or out (`false`).
 pub(crate) async fn stored<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<(TopicPartition, bool)>> {
+    let is_whole = |name: &Path| {
+        let is_partial = unfinished(name) == name || discarded(name) == name;
+        (is_partial || name.extension().is_none()).then_some(!is_partial)
+    };
+    copies(env, dir, is_whole).await
+}
+
+/// The directories of partitions whose names have a `kind`.
+pub(crate) async fn copies<E: Env, T>(
+    env: &E,
+    dir: &Path,
+    kind: impl Fn(&Path) -> Option<T>,
+) -> io::Result<Vec<(TopicPartition, T)>> {
     let mut found = Vec::new();
     for topic in env.list(dir).await?.into_iter().filter(|entry| entry.is_dir) {
         let Some(id) = TopicId::parse(&topic.name) else { continue };
@@ -390,8 +435,7 @@ pub(crate) async fn stored<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<(Topic
             let path = Path::new(&entry.name);
             let index = path.file_stem()?.to_str()?.parse().ok()?;
             let id = TopicPartition { topic: id, partition: PartitionIndex(index) };
-            let is_partial = unfinished(path) == path || discarded(path) == path;
-            (is_partial || path.extension().is_none()).then_some((id, !is_partial))
+            Some((id, kind(path)?))
         }));
         env.turn().await;
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use coordinator::controller::{Reply, Request};
 use engine::env::Queue;
 use engine::ids::{BrokerEpoch, TopicPartition};
-use engine::log::moving::{Progress, remove_mark, unfinished};
+use engine::log::moving::{Progress, has_mark, remove_mark, unfinished};
 
 use crate::broker::files::{discard, remove_files};
 use crate::broker::log_dirs::partition_dir;
@@ -133,6 +133,16 @@ async fn carry_out<E: NetEnv>(
         // Only now is it known where the move before has ended. The steps below would discard the only copy.
         return Ok(());
     }
+    let ensure_works = || match stores.has_failed(begun.to) {
+        true => Err(io::Error::other("that log directory has failed")),
+        false => Ok(()),
+    };
+    if has_mark(env, &from).await? {
+        // The last move has left its old copy, and this one removes the mark that tells them apart.
+        for old in stores.usable().map(|(dir, _)| partition_dir(dir, id)).filter(|it| *it != from) {
+            discard(env, &old).await?;
+        }
+    }
     remove_files(env, &unfinished(&to)).await?;
     let copy = partition.log().begin_moving(&to, begun.progress.clone()).await?;
     let mut copy = copy.keeping_reserve(stores.shared(begun.to).disk.clone());
@@ -142,6 +152,7 @@ async fn carry_out<E: NetEnv>(
             return Err(interrupted().into());
         }
     }
+    ensure_works()?;
     if partition.isr().is_some_and(|isr| isr.len() > 1) {
         begin_leadership(shard, id).await?;
         if is_led(shard, id) {
@@ -151,7 +162,7 @@ async fn carry_out<E: NetEnv>(
     let Some(closed) = partitions.hold(id, &partition).await? else {
         return Err(interrupted().into());
     };
-    let moved = copy.finish(&to, stores.shared(begun.to)).await;
+    let moved = copy.finish(&to, stores.shared(begun.to)).await.and_then(|()| ensure_works());
     if moved.is_ok() {
         stores.relocate(id, begun.to);
         match discard(env, &from).await {

@@ -3,8 +3,10 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::cluster::Topic;
@@ -19,7 +21,7 @@ use replication::Partition;
 use replication::role::PartitionEpoch;
 
 use crate::broker::concurrency::bounded;
-use crate::broker::files::{discard, discarded, remove_files};
+use crate::broker::files::{discard, discarded, remove_files, set_aside};
 use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::opening::open_later;
 use crate::broker::roles;
@@ -375,7 +377,7 @@ impl<E: NetEnv> Partitions<E> {
             let request = Request::LostReplicas { broker, epoch, partitions: vec![id] };
             match shard.control(request).await {
                 Some(Reply::LostReplicas(Ok(replaced))) if replaced.contains(&id) => {
-                    tracing::warn!(%id, "a damaged copy is removed, and rebuilt from another replica");
+                    tracing::warn!(%id, "a damaged copy is given up, and rebuilt from another replica");
                     return self.remove(shard, id).await;
                 }
                 Some(Reply::LostReplicas(Ok(_))) if !std::mem::replace(&mut is_told, true) => {
@@ -466,8 +468,7 @@ impl<E: NetEnv> Partitions<E> {
         let _ = shard.0.phase.prepared.reach(1).await;
         let Some(taken) = self.take_out(id, || !self.stale.has(id)).await else { return };
         // Otherwise the opening discards it.
-        if !is_wanted() {
-            self.discard(shard, id).await;
+        if !is_wanted() && self.vacate(shard, id, discard).await {
             self.stale.settle(id);
         }
         drop(taken);
@@ -509,22 +510,40 @@ impl<E: NetEnv> Partitions<E> {
         }
     }
 
-    /// Closes a partition and removes its files. It may come back with new files.
+    /// Closes a damaged copy and frees its place. It stays offline for as long as that fails.
     async fn remove(&self, shard: &Shard<E>, id: TopicPartition) {
-        let _taken = self.take_out(id, || false).await;
-        self.discard(shard, id).await;
+        while let Some(taken) = self.take_out(id, || false).await
+            && !self.vacate(shard, id, set_aside).await
+        {
+            taken.end(Place::Offline("its damaged copy cannot be removed".into()));
+            shard.env().sleep_until(shard.env().now().after(RENEW_PAUSE)).await;
+            if shard.0.phase.stopping.value() > 0 {
+                return;
+            }
+        }
+        shard.0.stores.dirs.keeps_damaged.store(true, Ordering::Release);
     }
 
-    /// Removes the files of a partition that is taken out.
-    async fn discard(&self, shard: &Shard<E>, id: TopicPartition) {
+    /// Frees the place of a partition that is taken out, and returns whether it did. While the files are there, no
+    /// other directory may get a copy.
+    async fn vacate(
+        &self,
+        shard: &Shard<E>,
+        id: TopicPartition,
+        how: impl AsyncFn(&E, &Path) -> io::Result<()>,
+    ) -> bool {
         shard.0.moves.cancel(id);
-        if shard.0.stores.place(id).is_some() {
+        if let Some(at) = shard.0.stores.place(id) {
             let (dir, _) = shard.0.stores.of(id);
-            if let Err(error) = discard(shard.env(), &dir).await {
+            if let Err(error) = how(shard.env(), &dir).await {
                 tracing::warn!(dir = %dir.display(), %error, "cannot remove partition files");
+                if !shard.0.stores.has_failed(at) {
+                    return false;
+                }
             }
         }
         shard.0.stores.leave(id);
+        true
     }
 
     /// Closes a partition, unless it is to be kept. It cannot be reopened while the returned guard

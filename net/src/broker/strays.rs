@@ -8,13 +8,15 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::cluster::Partition;
 use engine::ids::{BrokerId, TopicId, TopicPartition};
 use futures_lite::future;
 
-use crate::broker::log_dirs::{partition_dir, stored, topic_dir};
+use crate::broker::files::{damaged, remove_files};
+use crate::broker::log_dirs::{copies, partition_dir, stored, topic_dir};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
@@ -81,10 +83,31 @@ pub async fn sweep<E: NetEnv>(shard: Shard<E>, every: Duration) {
     let (mut has_strays, mut unknown) = (true, BTreeMap::new());
     while shard.0.phase.stopping.value() == 0 {
         has_strays = has_strays && finish_removals(&shard).await;
+        let keeps_damaged = &shard.0.stores.dirs.keeps_damaged;
+        if keeps_damaged.swap(false, Ordering::AcqRel) && remove_damaged(&shard).await {
+            keeps_damaged.store(true, Ordering::Release);
+        }
         unknown = remove_empty(&shard, &unknown).await;
         let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
         future::or(stopping, shard.env().sleep_until(shard.env().now().after(every))).await;
     }
+}
+
+/// Removes the damaged copies whose replica has been rebuilt or taken away. Returns whether there may be any left.
+async fn remove_damaged<E: NetEnv>(shard: &Shard<E>) -> bool {
+    let (me, mut is_left) = (shard.options().me, false);
+    let is_needless =
+        |it: &Partition| it.isr.len() > 1 && it.isr.contains(&me) || !it.replicas.contains(&me);
+    for (dir, _) in shard.0.stores.usable() {
+        let found = copies(shard.env(), dir, |name| (damaged(name) == name).then_some(())).await;
+        is_left |= found.is_err();
+        for (id, ()) in found.into_iter().flatten() {
+            let goes = shard.image().partition(id.topic, id.partition).is_some_and(is_needless);
+            is_left |= !goes
+                || remove_files(shard.env(), &damaged(&partition_dir(dir, id))).await.is_err();
+        }
+    }
+    is_left
 }
 
 /// Returns whether there may be any left.

@@ -226,8 +226,11 @@ pub async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
                 tracing::info!(%dir, bytes, "restored log data lost in a power cut");
             }
             Ok(_) => {}
-            Err(error) if at == 0 => return Err(NodeError::Journal(error)),
-            Err(error) => _ = stores.fail(at, &format!("reading its journal back: {error}")),
+            // A lack of room or descriptors must not brand a sound directory.
+            Err(error) if at == 0 || Trouble::of(&error) != Trouble::Device => {
+                return Err(NodeError::Journal(error));
+            }
+            Err(error) => stores.fail(at, &format!("reading its journal back: {error}")),
         }
     }
     Ok(())
@@ -238,9 +241,9 @@ pub async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) 
     let stores = &shard.0.stores;
     let each = (1..stores.dirs.all.len()).map(|at| async move {
         let why = stores.shared(at).disk.failure().await;
-        let is_news = stores.fail(at, &why);
+        stores.fail(at, &why);
         let lost = stores.lose(at);
-        if is_news {
+        if stores.dirs.all[at].report() {
             let dir = stores.dirs.all[at].path.display();
             tracing::error!(%dir, why, "a log directory has failed: its partitions are offline");
             process.log_dir_failed(at);

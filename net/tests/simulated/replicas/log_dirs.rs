@@ -10,6 +10,7 @@ use super::world::World;
 use super::{BROKERS, SEEDS, each_seed, produce_to_all};
 use net::broker::log_dirs::{LogDir, LogDirs};
 use net::broker::shard::Options;
+use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
 
 const DIRS: [&str; 2] = ["/data", "/more"];
 
@@ -55,8 +56,9 @@ fn a_log_directory_that_fails_costs_no_record_and_no_other_partition() {
             let all_led_here = ids.iter().filter(|id| world.leader(**id) == Some(BROKERS[0]));
             assert!(all_led_here.count() > 0 && spread == [6, 6]);
             for &id in &ids {
-                let mut link = world.connect(BROKERS[1], super::CLIENTS).await;
-                if world.leader(id) == Some(BROKERS[1]) {
+                let leader = world.leader(id).expect("there is one");
+                let mut link = world.connect(leader, super::CLIENTS).await;
+                if leader != BROKERS[0] {
                     let _ = world.produce(&mut link, id, 1, b"wakes the journal").await;
                 }
             }
@@ -135,4 +137,77 @@ fn a_new_partition_passes_a_full_directory_over_unless_it_has_begun_there() {
             assert_eq!(places(&world, &ids), expected);
         });
     }
+}
+
+#[test]
+fn a_directory_that_fails_during_the_start_empties_no_replica() {
+    for fails_in_journal in [true, false] {
+        let world = World::new(1, two);
+        world.sim.run_until(async {
+            let ids = world.create(12).await;
+            produce_to_all(&world, &ids, -1, b"kept").await;
+            world.settle(&ids).await;
+            let under = if fails_in_journal { "journal".into() } else { ids[0].topic.to_string() };
+            BROKERS.into_iter().for_each(|broker| world.end(broker, End::Kill));
+            let fault = Fault::eio(OpKind::List).under(&format!("/more/{under}"));
+            world.machine(BROKERS[0]).disk().fail(fault);
+            for broker in BROKERS {
+                world.begin(broker);
+                world.sleep(3_000).await;
+            }
+            world.settle(&ids).await;
+            assert_eq!(places(&world, &ids), [12, 0]);
+            for &id in &ids {
+                assert!(!world.bytes(BROKERS[1], id).await.is_empty(), "{id}");
+            }
+        });
+    }
+}
+
+/// Asks the first broker to move partition 0.
+async fn move_to(world: &World, path: &str) {
+    let topics = [RequestTopic { name: "t", partitions: (&[0]).into() }];
+    let dirs = [RequestDir { path, topics: (&topics).into() }];
+    let mut link = world.connect(BROKERS[0], super::CLIENTS).await;
+    super::call(&mut link, &AlterReplicaLogDirsRequest { dirs: (&dirs).into() }, 2).await;
+    world.sleep(1_000).await;
+}
+
+#[test]
+fn no_move_arrives_in_a_directory_that_has_failed() {
+    let world = World::new(1, two);
+    world.sim.run_until(async {
+        let ids = world.create(2).await;
+        produce_to_all(&world, &ids, -1, &[7; 500_000]).await;
+        move_to(&world, DIRS[0]).await;
+        assert_eq!(places(&world, &ids), [1, 1]);
+        super::set_of_all(&world, "replica.alter.log.dirs.io.max.bytes.per.second", "100000");
+        world.sleep(100).await;
+        move_to(&world, DIRS[1]).await;
+        world
+            .machine(BROKERS[0])
+            .disk()
+            .fail(Fault::eio(OpKind::Put).under(&format!("/more/{}/1", ids[1].topic)));
+        produce_to_all(&world, &ids[1..], 1, b"fails").await;
+        world.sleep(20_000).await;
+        assert_eq!(places(&world, &ids), [2, 0]);
+    });
+}
+
+#[test]
+fn a_move_removes_the_copy_that_the_one_before_has_left() {
+    let world = World::new(1, |it| it.dirs = Arc::new(log_dirs(&["/data", "/more", "/third"])));
+    world.sim.run_until(async {
+        let ids = world.create(1).await;
+        world.settle(&ids).await;
+        world
+            .machine(BROKERS[0])
+            .disk()
+            .fail(Fault::enospc(OpKind::Rename).under("/data").times(1));
+        move_to(&world, "/more").await;
+        move_to(&world, "/third").await;
+        let logs =
+            world.machine(BROKERS[0]).disk().files().into_iter().filter(|it| it.ends_with(".log"));
+        assert!(logs.map(|it| it.starts_with("/third")).eq([true]));
+    });
 }

@@ -23,11 +23,17 @@ fn a_follower_opens_its_rebuilt_copy_when_there_is_room_again() {
         world.end(follower, End::Kill);
         let disk = world.machine(follower).disk();
         disk.fail(Fault::enospc(OpKind::Create).under(dir.to_str().expect("text")));
+        disk.fail(Fault::enospc(OpKind::Rename).times(3));
         world.begin(follower);
         world.sleep(20_000).await;
         assert!(world.partition(follower, ids[0]).is_none());
+        let epoch = world.partition(BROKERS[0], ids[0]).expect("open").epoch();
+        assert!(epoch.0 < 3, "a removal that fails begins no further leader epoch");
+        let is_kept = || disk.files().iter().any(|it| it.contains(".damaged/"));
+        assert!(is_kept(), "the other replicas may yet fail");
         disk.heal();
         world.settle(&ids).await;
+        world.until("the damaged copy is gone", || !is_kept()).await;
     });
 }
 
