@@ -4,7 +4,7 @@
 //! [`crate::image::Image`]. Copies are cheap ([`map::SharedMap`]); only [`Cluster::apply`] changes
 //! one. `Send + Sync`: crosses lanes inside an image.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -365,12 +365,30 @@ impl Cluster {
     /// Applies the record at metadata offset `at`. Panics if it contradicts the state: Ringbolt
     /// never writes such a record.
     pub fn apply(&mut self, at: Offset, record: &Record) {
-        let sized = |part| (self.size_of(&part), part);
+        let sized = |part| (self.touched_size(&part, record), part);
         let parts = Vec::from_iter(self.resized_by(record).into_iter().map(sized));
         self.change(at, record);
         for (before, part) in parts {
-            self.usage.resize(&part, &before, &self.size_of(&part));
+            self.usage.resize(&part, &before, &self.touched_size(&part, record));
         }
+    }
+
+    /// The size of a part, without the partitions that a record leaves alone. Every start replays up to 100,000
+    /// short records, so none may walk a wide topic.
+    fn touched_size(&self, part: &Part, record: &Record) -> Amounts {
+        let (topic, indexes): (_, BTreeSet<i32>) = match record {
+            Record::PartitionsAdded { topic, first, partitions } => {
+                (topic, (first.0..).take(partitions.len()).collect())
+            }
+            Record::PartitionsChanged { topic, partitions } => {
+                (topic, partitions.iter().map(|(index, _)| index.0).collect())
+            }
+            _ => return self.size_of(part),
+        };
+        let topic = self.by_id.get(topic);
+        usage::of_topic(
+            indexes.into_iter().filter_map(|index| topic?.partition(PartitionIndex(index))),
+        )
     }
 
     /// The parts whose size a record may change.

@@ -48,6 +48,7 @@ pub mod time;
 pub mod transactions;
 pub mod truncation;
 
+mod ages;
 mod aside;
 mod checkpoints;
 mod cursor;
@@ -267,6 +268,7 @@ pub(crate) struct State<E: Env> {
     pub compacting: bool,
     /// See [`Log::ending_transaction`].
     pub ends_transaction: bool,
+    pub ages: ages::Ages,
     /// See [`Log::hold_tombstones`].
     pub tombstones_held: Offset,
     /// Keys below this offset may have replaced older records. Above `cleaned` after an unfinished round.
@@ -674,6 +676,7 @@ impl<E: Env> State<E> {
             truncating: false,
             compacting: false,
             ends_transaction: false,
+            ages: ages::Ages::default(),
             tombstones_held: Offset::MAX,
             expiring: Expiring::NONE,
             rewritten_for: holes.below.min(end),

@@ -167,7 +167,7 @@ fn fault_of(part: &ResponsePartition<'_>) -> FetchFault {
 /// A response part in wire form; `records` bytes are announced under `slot`.
 fn encode_part<'a>(
     id: TopicPartition,
-    Head { high_watermark, log_start, cleaned, is_uncompacted }: Head,
+    Head { high_watermark, log_start, cleaned, is_uncompacted, aged }: Head,
     outcome: &Outcome<usize>,
     slot: u32,
 ) -> ResponsePartition<'a> {
@@ -184,6 +184,7 @@ fn encode_part<'a>(
     match *outcome {
         Outcome::Records(Some(len)) if len > 0 => {
             part.records = Some(Records::Elsewhere { slot, len });
+            part.aged = aged.to_wire();
         }
         Outcome::Records(_) => {}
         Outcome::Diverging(EpochEnd { epoch, end }) => {
@@ -233,6 +234,7 @@ pub fn decode_answer<'a>(response: &FetchResponse<'a>) -> Vec<AnswerPart<&'a [u8
                 log_start,
                 cleaned,
                 is_uncompacted: part.is_uncompacted,
+                aged: offset(part.aged),
                 outcome,
             });
         }

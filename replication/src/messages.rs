@@ -121,6 +121,8 @@ pub struct AnswerPart<B> {
     pub cleaned: Offset,
     /// The leader's log is not compacted, and never was. False from a release that does not say.
     pub is_uncompacted: bool,
+    /// The leader's [`engine::log::Log::aged`]. 0 from a release that does not say.
+    pub aged: Offset,
     /// The batches, a divergence or an error.
     pub outcome: Outcome<B>,
 }

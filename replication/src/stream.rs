@@ -71,6 +71,8 @@ pub struct Head {
     pub cleaned: Offset,
     /// The leader's log is not compacted, and never was.
     pub is_uncompacted: bool,
+    /// The leader's [`engine::log::Log::aged`].
+    pub aged: Offset,
 }
 
 /// Why a cursor was stopped.

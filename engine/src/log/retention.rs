@@ -106,6 +106,8 @@ impl<E: Env> Log<E> {
             self.0.state.borrow_mut().producers.forget_open();
         }
         self.0.state.borrow_mut().producers.expire(now, EXPIRED_PER_ROUND_MAX);
+        let end = self.end();
+        self.0.state.borrow_mut().ages.note(end, self.0.env.now());
         self.0.keep_room(&self.0.state.borrow());
         let deleted = self.0.delete_before(Offset::ZERO).await;
         let is_idle = self.0.checkpoint.get().end >= self.end();

@@ -384,6 +384,7 @@ impl<E: Env> Inner<E> {
         let state = &mut *guard;
         state.ensure_at_work()?;
         rest(state);
+        state.ages.truncate_to(state.end);
         let kept = state.segments.partition_point(|segment| segment.base < from);
         let gone: Vec<_> = state.segments.drain(kept..).collect();
         gone.iter().for_each(|segment| segment.gone.set());

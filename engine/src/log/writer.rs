@@ -330,7 +330,7 @@ impl<E: Env> State<E> {
         let (at, pos, len) = (header.base_offset(), segment.size.get(), header.size() as u64);
         assert!(self.holes.admit(self.end, at), "batches follow each other");
         self.epochs.assign(header.leader_epoch(), at).expect("there is room for it");
-        self.producers.update_stamped(header, batch.end_marker(), now);
+        self.producers.update_stamped(header, batch.end_marker(), self.ages.time_of(at, now));
         if let Some(index) = &mut *segment.index.borrow_mut()
             && segment.indexed.get() == pos
         {

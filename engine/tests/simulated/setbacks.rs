@@ -293,6 +293,19 @@ fn a_truncation_does_not_go_by_a_checkpoint_from_before_a_deletion() {
     });
 }
 
+#[test]
+fn a_new_batch_is_not_taken_for_the_old_one_that_was_to_have_its_offset() {
+    survives(1, End::Kill, async |_, log, _| {
+        log.with_aged(Offset::new(100), || abort(&log, ProducerId(1)));
+        abort(&log, ProducerId(2));
+        assert_eq!(log.evict_idle_producers(), 1);
+        log.truncate_to(Offset::ZERO).await.expect("it works");
+        abort(&log, ProducerId(3));
+        assert_eq!(log.evict_idle_producers(), 0);
+        log
+    });
+}
+
 /// The journal must not replay a truncated batch over its successor. While it goes on to its next part, only the
 /// frame that waits may name the log, or only the frames that this one replaces.
 fn truncate_while_the_journal_turns_over(seed: u64, is_replaced: bool) {

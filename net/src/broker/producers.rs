@@ -47,8 +47,8 @@ pub(crate) struct ProducerShares {
 }
 
 impl ProducerShares {
-    /// A marker is about to add a producer. No client is charged for that.
-    pub fn on_marker(&self) {
+    /// A marker, or a replica that catches up, is about to add producers. No client is charged for that.
+    pub fn on_uncharged(&self) {
         self.doubts.raise(self.doubts.value() + 1);
     }
 

@@ -324,7 +324,7 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
     };
     append::claim_file(shard, Tenant::of_task(shard.env()), &partition).await;
     if !partition.log().with_producers(|all| all.knows(marker.producer)) {
-        shard.0.producers.on_marker();
+        shard.0.producers.on_uncharged();
     }
     match partition.append_marker(marker) {
         Ok(ticket) => ticket

@@ -319,6 +319,9 @@ impl<E: NetEnv> Upstream<E> {
         let Some(partition) = self.shard.0.partitions.opened(id) else {
             return self.fetcher.borrow_mut().remove(id);
         };
+        if partition.log().end() < delivery.answer.aged {
+            self.shard.0.producers.on_uncharged();
+        }
         let accepted = partition.accept(delivery).await;
         let now = self.shard.env().now();
         let mut fetcher = self.fetcher.borrow_mut();

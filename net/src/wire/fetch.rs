@@ -159,6 +159,8 @@ message! {
         cleaned: i64 [12.., tag 10_000] = -1,
         /// Private, for a follower: the leader's log is not compacted, and never was.
         is_uncompacted: bool [12.., tag 10_001],
+        /// Private, for a follower: no producer retries the batches below this offset any more; -1 if not given.
+        aged: i64 [12.., tag 10_002] = -1,
         /// Aborted transactions in what was read; null for isolation level 0.
         aborted_transactions: Option<Array<'a, AbortedTransaction>>,
         /// The replica that the consumer should rather ask; -1 for this one.

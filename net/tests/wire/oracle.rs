@@ -144,6 +144,7 @@ const NEWER: &[(&str, &str)] = &[
     ("FetchRequest", "free_bytes"),
     ("FetchRequest", "partition_epoch"),
     ("FetchRequest", "stream_seq"),
+    ("FetchResponse", "aged"),
     ("FetchResponse", "cleaned"),
     ("FetchResponse", "is_uncompacted"),
     ("WriteTxnMarkersRequest", "tenant"),

@@ -35,6 +35,7 @@ fn answer(partition: i32) -> AnswerPart<u8> {
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
         is_uncompacted: true,
+        aged: Offset::ZERO,
         outcome: Outcome::Records(Some(7)),
     }
 }

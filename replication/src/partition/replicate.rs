@@ -96,7 +96,7 @@ impl<E: Env> Partition<E> {
         let cleaned = by_others.min(self.log().cleaned());
         let (high_watermark, log_start) = (self.high_watermark(), self.log().start());
         let is_uncompacted = !self.log().config().compacts && !self.log().may_have_holes();
-        Head { high_watermark, log_start, cleaned, is_uncompacted }
+        Head { high_watermark, log_start, cleaned, is_uncompacted, aged: self.log().aged() }
     }
 
     /// Reads up to the log's end for a replica whose last fetch fits.
@@ -237,7 +237,8 @@ impl<E: Env> Partition<E> {
             self.delete_with_leader(answer);
         }
         self.log().claim_file().await;
-        let appending = self.0.append_replicated(bytes, answer.high_watermark);
+        let append = || self.0.append_replicated(bytes, answer.high_watermark);
+        let appending = self.log().with_aged(answer.aged, append);
         let end = self.log().end();
         match appending {
             Appending::Done => {

@@ -52,6 +52,7 @@ fn head(high_watermark: u64) -> Head {
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
         is_uncompacted: true,
+        aged: Offset::ZERO,
     }
 }
 

@@ -127,6 +127,7 @@ fn round(leader: &mut Side, follower: &mut Side, now: Instant) -> String {
         log_start: head.1,
         cleaned: head.1,
         is_uncompacted: true,
+        aged: Offset::ZERO,
         outcome,
     };
     let epoch = fetch.part.leader_epoch;
@@ -372,6 +373,7 @@ fn b43_an_answer_of_another_leadership_is_ignored() {
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
         is_uncompacted: true,
+        aged: Offset::ZERO,
         outcome: Outcome::Diverging(cut),
     };
     let _ = b.assign(assignment(C, 2, 2, &[B, C]));
@@ -389,6 +391,7 @@ fn b44_a_diverging_follower_shows_nothing_of_its_own() {
     let parts = EpochEnd { epoch: LeaderEpoch(0), end: Offset::new(3) };
     let answer = AnswerPart::<Vec<Entry>> {
         is_uncompacted: true,
+        aged: Offset::ZERO,
         id: part_id(0),
         high_watermark: Offset::new(7),
         log_start: Offset::ZERO,

@@ -258,3 +258,24 @@ fn a_replica_that_is_added_again_forgets_a_transaction_whose_marker_is_gone() {
         });
     }
 }
+
+#[test]
+fn a_new_replica_takes_only_recent_producers_for_active() {
+    for (millis, busy) in [(50_000, 1), (60_000, 0)] {
+        let world = World::new(1, |_| ());
+        world.sim.run_until(async {
+            let mut walk = Walk::begin(&world).await;
+            walk.reassign(&BROKERS[..2]).await;
+            walk.write(BatchBuilder::new(1_000), 0, 0).await;
+            for pause in [millis, 0] {
+                walk.leader().await.1.maintain().await.expect("a healthy device");
+                world.sleep(pause).await;
+            }
+            walk.reassign(&BROKERS).await;
+            let new = world.partition(BROKERS[2], walk.id).expect("open");
+            let found =
+                new.log().with_producers(|all| all.busy_without(ProducerId(0), world.env.wall()));
+            assert_eq!(found, Some(busy));
+        });
+    }
+}

@@ -383,6 +383,7 @@ fn part(head: replication::stream::Head, outcome: Outcome<Vec<u8>>) -> AnswerPar
         log_start: head.log_start,
         cleaned: head.cleaned,
         is_uncompacted: head.is_uncompacted,
+        aged: head.aged,
         outcome,
     }
 }

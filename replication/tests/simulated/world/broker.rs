@@ -62,6 +62,7 @@ impl Broker {
                 log_start: Offset::new(part.log.start),
                 cleaned: Offset::ZERO,
                 is_uncompacted: true,
+                aged: Offset::ZERO,
             };
             let Some(leader) = part.replica.leader_mut() else {
                 stream.on_unreadable(&read, FetchFault::NotLeader);
@@ -94,6 +95,7 @@ impl Broker {
                     log_start,
                     cleaned: Offset::ZERO,
                     is_uncompacted: true,
+                    aged: Offset::ZERO,
                     outcome,
                 });
             }
@@ -108,6 +110,7 @@ impl Broker {
                 log_start,
                 cleaned: Offset::ZERO,
                 is_uncompacted: true,
+                aged: Offset::ZERO,
                 outcome: trouble.into(),
             });
         }
