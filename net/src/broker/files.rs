@@ -27,17 +27,29 @@ pub(crate) fn damaged(dir: &Path) -> PathBuf {
 /// Frees the place of a damaged copy. The other replicas may yet fail, or be damaged elsewhere. So its files stay,
 /// unless the new copy needs their room, or an earlier copy is there that the rebuild has not made up for.
 pub(crate) async fn set_aside<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
-    let list = async |dir| match env.list(dir).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        entries => entries.map(Some),
-    };
-    let aside = damaged(dir);
-    let Some(entries) = list(dir).await? else { return Ok(()) };
-    let (bytes, space) = (entries.iter().map(|it| it.len).sum::<u64>(), env.space(dir).await?);
-    if space.usable_bytes < 2 * space.reserved_bytes() + bytes || list(&aside).await?.is_some() {
-        return discard(env, dir).await;
+    if let Some(bytes) = size(env, dir).await? {
+        let space = env.space(dir).await?;
+        if space.usable_bytes < 2 * space.reserved_bytes() + bytes {
+            return discard(env, dir).await;
+        }
     }
-    rename(env, dir, &aside).await
+    keep(env, dir).await
+}
+
+/// The same where the new copy is on another volume.
+pub(crate) async fn keep<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
+    match size(env, &damaged(dir)).await? {
+        Some(_) => discard(env, dir).await,
+        None => rename(env, dir, &damaged(dir)).await,
+    }
+}
+
+/// The bytes of a directory's files, if it is there.
+pub(crate) async fn size<E: Env>(env: &E, dir: &Path) -> io::Result<Option<u64>> {
+    match patiently(env, async || env.list(dir).await).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        entries => Ok(Some(entries?.iter().map(|it| it.len).sum())),
+    }
 }
 
 /// Renames a directory durably, if it is there.

@@ -111,6 +111,8 @@ pub(crate) struct Twice {
     pub other: PathBuf,
     /// Whether it is the older one.
     pub is_spent: bool,
+    /// Its directory was away. The other copy may be a rebuild that never got the records.
+    pub returns: bool,
 }
 
 /// The log directories, as one shard uses them.
@@ -228,10 +230,10 @@ impl<E: Env> Stores<E> {
                 // A directory that was away may hold the mark of a move from before that.
                 if !dir.returns && has_mark(env, &here).await.unwrap_or(false) {
                     self.relocate(id, at);
-                    twice.push(Twice { id, other: there, is_spent: true });
+                    twice.push(Twice { id, other: there, is_spent: true, returns: false });
                 } else {
                     let is_spent = dir.returns || has_mark(env, &there).await.unwrap_or(false);
-                    twice.push(Twice { id, other: here, is_spent });
+                    twice.push(Twice { id, other: here, is_spent, returns: dir.returns });
                 }
             }
             env.turn().await;

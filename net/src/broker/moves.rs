@@ -11,11 +11,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::controller::{Reply, Request};
-use engine::env::Queue;
+use engine::env::{Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicPartition};
 use engine::log::moving::{Progress, has_mark, remove_mark, unfinished};
 
-use crate::broker::files::{discard, remove_files};
+use crate::broker::files::{discard, remove_files, size};
 use crate::broker::log_dirs::partition_dir;
 use crate::broker::opening::open_later;
 use crate::broker::partitions::Unavailable;
@@ -162,17 +162,29 @@ async fn carry_out<E: NetEnv>(
     let Some(closed) = partitions.hold(id, &partition).await? else {
         return Err(interrupted().into());
     };
-    let moved = copy.finish(&to, stores.shared(begun.to)).await.and_then(|()| ensure_works());
-    if moved.is_ok() {
+    let mut moved = copy.finish(&to, stores.shared(begun.to)).await.and_then(|()| ensure_works());
+    if let (Ok(()), Some(source)) = (&moved, stores.place(id)) {
         stores.relocate(id, begun.to);
         match discard(env, &from).await {
             Ok(()) => remove_mark(env, &to).await?,
+            // A start without the new directory would take the old copy for the only one.
+            Err(error)
+                if Trouble::of(&error) != Trouble::Device
+                    && matches!(size(env, &from).await, Ok(Some(_)))
+                    && !stores.has_failed(source) =>
+            {
+                stores.relocate(id, source);
+                moved = Err(error);
+            }
             // The next start finds the mark.
             Err(error) => {
                 tracing::warn!(dir = %from.display(), %error, "cannot remove old files")
             }
         }
-    } else if let Err(error) = discard(env, &to).await {
+    }
+    if moved.is_err()
+        && let Err(error) = discard(env, &to).await
+    {
         // There must not be a second valid copy.
         closed.fail(&format!("a copy in {} could not be removed: {error}", to.display()));
         return Ok(moved?);

@@ -21,7 +21,7 @@ use replication::Partition;
 use replication::role::PartitionEpoch;
 
 use crate::broker::concurrency::bounded;
-use crate::broker::files::{discard, discarded, remove_files, set_aside};
+use crate::broker::files::{discard, discarded, keep, remove_files, set_aside};
 use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::opening::open_later;
 use crate::broker::roles;
@@ -591,13 +591,15 @@ impl<E: NetEnv> Partitions<E> {
     /// Resolves a partition that is in two log directories. A copy that was rebuilt while the other
     /// was missing is the newer one. Otherwise the broker cannot tell which is newer.
     pub(crate) async fn settle_twice(&self, shard: &Shard<E>, twice: Twice) {
-        let Twice { id, other, is_spent } = twice;
+        let Twice { id, other, is_spent, returns } = twice;
         let (newer, _) = shard.0.stores.of(id);
         let (dir, copy) = (newer.display(), other.display());
         if is_spent {
-            tracing::info!(%copy, "a copy is removed: the partition is in {dir} by now");
+            tracing::info!(%copy, "a copy is given up: the partition is in {dir} by now");
             let env = shard.env();
-            let removed = match discard(env, &other).await {
+            let freed = if returns { keep(env, &other).await } else { discard(env, &other).await };
+            shard.0.stores.dirs.keeps_damaged.store(true, Ordering::Release);
+            let removed = match freed {
                 Ok(()) => remove_mark(env, &newer).await,
                 failed => failed,
             };

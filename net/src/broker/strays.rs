@@ -103,6 +103,9 @@ async fn remove_damaged<E: NetEnv>(shard: &Shard<E>) -> bool {
         is_left |= found.is_err();
         for (id, ()) in found.into_iter().flatten() {
             let goes = shard.image().partition(id.topic, id.partition).is_some_and(is_needless);
+            if goes {
+                tracing::info!(%id, dir = %dir.display(), "the files of a copy that was given up are removed");
+            }
             is_left |= !goes
                 || remove_files(shard.env(), &damaged(&partition_dir(dir, id))).await.is_err();
         }

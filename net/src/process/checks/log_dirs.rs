@@ -23,6 +23,8 @@ use crate::broker::log_dirs::{LogDir, LogDirs};
 const LIST_FILE: &str = "log-dirs.properties";
 /// In each other directory: identifies it.
 const NOTE_FILE: &str = "log-dir.properties";
+/// The line of the list for [`OtherDirs::is_old`].
+const OLD: &str = "old=true\n";
 /// Longest of these files, in bytes.
 const FILE_BYTES_MAX: usize = 64 << 10;
 
@@ -98,7 +100,7 @@ pub struct OtherDirs {
     main: PathBuf,
     listed: Vec<Listed>,
     opened: Vec<Opened>,
-    /// One of them holds an older state than this broker has left there.
+    /// One of them holds an older state than this broker has left there, and the controller does not know yet.
     pub is_old: bool,
 }
 
@@ -114,8 +116,8 @@ impl OtherDirs {
         random: impl Fn() -> [u64; 2],
     ) -> Result<OtherDirs, Failed> {
         let listed = read_list(main)?;
-        let mut dirs =
-            OtherDirs { main: main.to_owned(), listed, opened: Vec::new(), is_old: false };
+        let is_old = read(main, LIST_FILE)?.is_some_and(|body| body.contains(OLD));
+        let mut dirs = OtherDirs { main: main.to_owned(), listed, opened: Vec::new(), is_old };
         if paths.is_empty() && dirs.listed.is_empty() {
             return Ok(dirs);
         }
@@ -124,6 +126,7 @@ impl OtherDirs {
             dirs.opened.push(opened);
         }
         let used: Vec<_> = dirs.opened.iter().filter_map(|opened| opened.id).collect();
+        dirs.is_old |= dirs.may_be_superseded(&used);
         for listed in &mut dirs.listed {
             match used.contains(&listed.id) {
                 true => listed.runs.push(run),
@@ -149,6 +152,18 @@ impl OtherDirs {
         }
         dirs.write(lock).map_err(failed)?;
         Ok(dirs)
+    }
+
+    /// Whether a directory returns whose partitions may have been rebuilt in one that is away, or returns too.
+    /// Directories that went missing together hold no copies of each other.
+    fn may_be_superseded(&self, used: &[DirectoryId]) -> bool {
+        let known = || self.listed.iter().filter(|it| !it.runs.is_empty());
+        let was_away = |it: &&Listed| {
+            it.state.is_missed() || it.state == State::Used && !used.contains(&it.id)
+        };
+        let mut returning =
+            known().filter(|it| it.state == State::Missing && used.contains(&it.id));
+        returning.any(|one| known().filter(was_away).any(|other| other.runs != one.runs))
     }
 
     fn open(
@@ -181,9 +196,15 @@ impl OtherDirs {
                 return Ok(unusable);
             }
             let id = DirectoryId::random(random());
-            let (state, path) = (State::Used, path.to_owned());
+            // The operator may have removed only the note of a failed directory, whose partitions were rebuilt.
+            let returns = self
+                .listed
+                .iter()
+                .any(|it| it.path == path && matches!(it.state, State::Failed | State::Done));
+            let (state, path) =
+                (if returns { State::Missing } else { State::Used }, path.to_owned());
             self.listed.push(Listed { id, state, apart, runs: Vec::new(), path: path.clone() });
-            return Ok(Opened { path, id: Some(id), returns: false, lock });
+            return Ok(Opened { path, id: Some(id), returns, lock });
         };
         let Some(listed) = self.listed.iter_mut().find(|listed| listed.id == note.id) else {
             // It was away for long, or the first directory is another one.
@@ -225,7 +246,7 @@ impl OtherDirs {
 
     /// The broker is ready: it has joined the cluster and scanned the directories that came back.
     pub fn ready(&mut self, lock: &DataLock, identity: &Identity) -> Result<(), Failed> {
-        let mut is_news = false;
+        let mut is_news = std::mem::take(&mut self.is_old);
         for opened in &mut self.opened {
             if let Some(lock) = &opened.lock {
                 keep_identity(lock, &opened.path, identity)?;
@@ -275,6 +296,7 @@ impl OtherDirs {
             let (runs, path) = (runs.join(","), path.display());
             body += &format!("dir={:032x} {state} {apart} {runs} {path}\n", id.0);
         }
+        body.extend(self.is_old.then_some(OLD));
         let _room = Reserve::open(lock, &self.main);
         sealed::replace(&self.main, LIST_FILE, |_| body)
     }
@@ -354,8 +376,8 @@ mod tests {
 
     use super::*;
 
-    /// A start with the directories `names` beside "main".
-    fn start(place: &Path, names: &[&str]) -> Result<(DataLock, OtherDirs), Failed> {
+    /// A start that ends before its registration.
+    fn begin(place: &Path, names: &[&str]) -> Result<(DataLock, OtherDirs, Identity), Failed> {
         thread_local!(static WORDS: Cell<u64> = const { Cell::new(0) });
         let random = || [7, WORDS.replace(WORDS.get() + 1)];
         let main = place.join("main");
@@ -363,7 +385,13 @@ mod tests {
         let identity = Identity { cluster: "c".into(), node: BrokerId(1) };
         let paths: Vec<_> = names.iter().map(|name| place.join(name)).collect();
         let run = Incarnation::random(random());
-        let mut dirs = OtherDirs::begin(&lock, &main, &paths, (&identity, run), random)?;
+        let dirs = OtherDirs::begin(&lock, &main, &paths, (&identity, run), random)?;
+        Ok((lock, dirs, identity))
+    }
+
+    /// A start with the directories `names` beside "main".
+    fn start(place: &Path, names: &[&str]) -> Result<(DataLock, OtherDirs), Failed> {
+        let (lock, mut dirs, identity) = begin(place, names)?;
         let found = (dirs.all(), dirs.is_old);
         dirs.ready(&lock, &identity)?;
         dirs.is_old = found.1;
@@ -430,6 +458,17 @@ mod tests {
     }
 
     #[test]
+    fn one_that_returns_is_not_trusted_while_its_successor_may_be_away() {
+        let is_old = |starts: &[&[&str]]| {
+            let place = tempfile::tempdir().unwrap();
+            drop(start(place.path(), &["b", "c"]).unwrap());
+            starts.iter().any(|names| start(place.path(), names).unwrap().1.is_old)
+        };
+        assert!(is_old(&[&["c"], &["b"]]) && is_old(&[&["c"], &[], &["b", "c"]]));
+        assert!(!is_old(&[&["c"], &["b", "c"]]) && !is_old(&[&[], &["b"], &["b", "c"]]));
+    }
+
+    #[test]
     fn an_older_copy_is_found_out() {
         let place = tempfile::tempdir().unwrap();
         let place = place.path();
@@ -442,6 +481,7 @@ mod tests {
         assert!(!start(place, &["b"]).unwrap().1.is_old);
         fs::rename(&now, place.join("away")).unwrap();
         fs::rename(&copy, &now).unwrap();
+        drop(begin(place, &["b"]).unwrap());
         assert!(start(place, &["b"]).unwrap().1.is_old);
         assert!(!start(place, &["b"]).unwrap().1.is_old, "the controller was told");
     }
@@ -463,6 +503,10 @@ mod tests {
         let settled = (false, vec![false, true, false]);
         assert_eq!(seen(&start(place, &["b", "c"]).unwrap()), settled);
         fs::remove_dir_all(place.join("b")).unwrap();
+        assert!(
+            begin(place, &["b", "c"]).unwrap().1.all().all[1].returns,
+            "rebuilt copies go first"
+        );
         assert_eq!(seen(&start(place, &["b", "c"]).unwrap()), (false, vec![false; 3]));
     }
 

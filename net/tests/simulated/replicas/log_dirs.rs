@@ -147,6 +147,11 @@ fn a_directory_that_fails_during_the_start_empties_no_replica() {
             let ids = world.create(12).await;
             produce_to_all(&world, &ids, -1, b"kept").await;
             world.settle(&ids).await;
+            // No other broker can lead this one.
+            let is_there = |id: &&TopicPartition| places(&world, &[**id]) == [0, 1];
+            let only = *ids.iter().find(is_there).expect("half of them");
+            super::reassign(&world, only, vec![BROKERS[0]]);
+            let ids = Vec::from_iter(ids.into_iter().filter(|id| *id != only));
             let under = if fails_in_journal { "journal".into() } else { ids[0].topic.to_string() };
             BROKERS.into_iter().for_each(|broker| world.end(broker, End::Kill));
             let fault = Fault::eio(OpKind::List).under(&format!("/more/{under}"));
@@ -156,7 +161,7 @@ fn a_directory_that_fails_during_the_start_empties_no_replica() {
                 world.sleep(3_000).await;
             }
             world.settle(&ids).await;
-            assert_eq!(places(&world, &ids), [12, 0]);
+            assert_eq!((places(&world, &ids), places(&world, &[only])), ([11, 0], [0, 0]));
             for &id in &ids {
                 assert!(!world.bytes(BROKERS[1], id).await.is_empty(), "{id}");
             }
@@ -204,6 +209,13 @@ fn a_move_removes_the_copy_that_the_one_before_has_left() {
             .machine(BROKERS[0])
             .disk()
             .fail(Fault::enospc(OpKind::Rename).under("/data").times(1));
+        move_to(&world, "/more").await;
+        assert_eq!(
+            places(&world, &ids),
+            [1, 0],
+            "a sound source that cannot go stays the only copy"
+        );
+        world.machine(BROKERS[0]).disk().fail(Fault::eio(OpKind::Rename).under("/data").times(1));
         move_to(&world, "/more").await;
         move_to(&world, "/third").await;
         let logs =
