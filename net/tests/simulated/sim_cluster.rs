@@ -96,6 +96,8 @@ pub struct Setup {
     uneven: bool,
     /// Disks have setbacks instead of failures. No seed draws that.
     setbacks: bool,
+    /// A classic member never uses the id that it was given. Faults alone seldom cause that.
+    loses_id: bool,
     /// More settings for every node of a cluster.
     settings: &'static [(&'static str, &'static str)],
     mutant: Option<Mutant>,
@@ -209,8 +211,9 @@ fn replication_mutants_are_caught() {
 fn group_mutants_are_caught() {
     use coordinator::group::Mutant::*;
     use coordinator::group::consumer::Mutant::{RevocationNotAwaited, UnreleasedGivenEarly};
-    let known = [CommitToldEarly, StaleGenerationCommits, AssignmentToldEarly, PendingForever];
+    let known = [CommitToldEarly, StaleGenerationCommits, AssignmentToldEarly];
     catch(with_groups(), Mutant::Groups, &known);
+    catch(Setup { loses_id: true, ..with_groups() }, Mutant::Groups, &[PendingForever]);
     catch(with_groups(), Mutant::Consumers, &[UnreleasedGivenEarly, RevocationNotAwaited]);
 }
 

@@ -172,6 +172,9 @@ impl Classic {
         let response: JoinGroupResponse<'_> = answer.read()?;
         match response.error_code {
             ErrorCode::None => {}
+            ErrorCode::MemberIdRequired if self.consumer.ledger.loses_id.take() => {
+                return Ok(Ok(()));
+            }
             ErrorCode::MemberIdRequired => {
                 self.id = response.member_id.into_owned();
                 return Ok(Ok(()));

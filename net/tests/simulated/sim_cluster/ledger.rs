@@ -81,6 +81,8 @@ pub struct Told {
 
 /// One group.
 pub struct Ledger {
+    /// The next member that is given an id forgets it.
+    pub loses_id: Cell<bool>,
     pub group: &'static str,
     is_classic: bool,
     session: Duration,
@@ -120,6 +122,7 @@ impl Ledger {
         registry: Rc<Registry>,
     ) -> Ledger {
         Ledger {
+            loses_id: Cell::new(false),
             group,
             is_classic,
             session,

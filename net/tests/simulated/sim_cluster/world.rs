@@ -200,8 +200,11 @@ impl World {
         }
         let groups = groups.map(|numbers| {
             let (session, registry) = (numbers.session, registry.clone());
-            let ledger =
-                move |name, is_classic| Ledger::new(name, is_classic, session, registry.clone());
+            let ledger = move |name, is_classic| {
+                let ledger = Ledger::new(name, is_classic, session, registry.clone());
+                ledger.loses_id.set(setup.loses_id);
+                ledger
+            };
             Groups::new(numbers, || sim.node(), ledger)
         });
         let mut world = World {
