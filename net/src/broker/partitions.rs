@@ -468,7 +468,7 @@ impl<E: NetEnv> Partitions<E> {
         let _ = shard.0.phase.prepared.reach(1).await;
         let Some(taken) = self.take_out(id, || !self.stale.has(id)).await else { return };
         // Otherwise the opening discards it.
-        if !is_wanted() && self.vacate(shard, id, discard).await {
+        if !is_wanted() && self.vacate(shard, id, discard).await.is_ok() {
             self.stale.settle(id);
         }
         drop(taken);
@@ -513,9 +513,13 @@ impl<E: NetEnv> Partitions<E> {
     /// Closes a damaged copy and frees its place. It stays offline for as long as that fails.
     async fn remove(&self, shard: &Shard<E>, id: TopicPartition) {
         while let Some(taken) = self.take_out(id, || false).await
-            && !self.vacate(shard, id, set_aside).await
+            && let Err(error) = self.vacate(shard, id, set_aside).await
         {
             taken.end(Place::Offline("its damaged copy cannot be removed".into()));
+            // After a failed sync, the next try would take the rename for durable.
+            if !is_short(&error) {
+                return;
+            }
             shard.env().sleep_until(shard.env().now().after(RENEW_PAUSE)).await;
             if shard.0.phase.stopping.value() > 0 {
                 return;
@@ -524,26 +528,26 @@ impl<E: NetEnv> Partitions<E> {
         shard.0.stores.dirs.keeps_damaged.store(true, Ordering::Release);
     }
 
-    /// Frees the place of a partition that is taken out, and returns whether it did. While the files are there, no
+    /// Frees the place of a partition that is taken out. While the files are there, no
     /// other directory may get a copy.
     async fn vacate(
         &self,
         shard: &Shard<E>,
         id: TopicPartition,
         how: impl AsyncFn(&E, &Path) -> io::Result<()>,
-    ) -> bool {
+    ) -> io::Result<()> {
         shard.0.moves.cancel(id);
         if let Some(at) = shard.0.stores.place(id) {
             let (dir, _) = shard.0.stores.of(id);
             if let Err(error) = how(shard.env(), &dir).await {
                 tracing::warn!(dir = %dir.display(), %error, "cannot remove partition files");
                 if !shard.0.stores.has_failed(at) {
-                    return false;
+                    return Err(error);
                 }
             }
         }
         shard.0.stores.leave(id);
-        true
+        Ok(())
     }
 
     /// Closes a partition, unless it is to be kept. It cannot be reopened while the returned guard

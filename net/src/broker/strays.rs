@@ -102,12 +102,17 @@ async fn remove_damaged<E: NetEnv>(shard: &Shard<E>) -> bool {
         let found = copies(shard.env(), dir, |name| (damaged(name) == name).then_some(())).await;
         is_left |= found.is_err();
         for (id, ()) in found.into_iter().flatten() {
-            let goes = shard.image().partition(id.topic, id.partition).is_some_and(is_needless);
-            if goes {
-                tracing::info!(%id, dir = %dir.display(), "the files of a copy that was given up are removed");
+            if !shard.image().partition(id.topic, id.partition).is_some_and(is_needless) {
+                is_left = true;
+                continue;
             }
-            is_left |= !goes
-                || remove_files(shard.env(), &damaged(&partition_dir(dir, id))).await.is_err();
+            let dir = damaged(&partition_dir(dir, id));
+            let removed = remove_files(shard.env(), &dir).await;
+            is_left |= removed.is_err();
+            match removed {
+                Ok(()) => tracing::info!(dir = %dir.display(), "an old copy is removed"),
+                Err(error) => tracing::warn!(dir = %dir.display(), %error, "cannot remove a copy"),
+            }
         }
     }
     is_left
