@@ -264,11 +264,11 @@ pub async fn start<E: NetEnv>(shard: &Shard<E>) -> Result<ControllerAccess<E>, S
     let stopping = shard.0.phase.stopping.clone();
     let access = ControllerAccess::open(shard.env(), shard.options(), stopping).await?;
     let control = {
-        let (shard, access) = (shard.clone(), access.clone());
+        let (published, access) = (shard.published().clone(), access.clone());
         move |request| {
-            let (shard, access) = (shard.clone(), access.clone());
+            let (published, access) = (published.clone(), access.clone());
             let decided: Pin<Box<dyn Future<Output = Option<Reply>>>> =
-                Box::pin(async move { decide(&shard, &access, request).await });
+                Box::pin(async move { decide(&published, &access, request).await });
             decided
         }
     };
@@ -281,12 +281,12 @@ pub async fn start<E: NetEnv>(shard: &Shard<E>) -> Result<ControllerAccess<E>, S
 
 /// Sends a request to the controller, and waits until every shard's image shows the result.
 async fn decide<E: NetEnv>(
-    shard: &Shard<E>,
+    published: &Watch,
     access: &ControllerAccess<E>,
     request: Request,
 ) -> Option<Reply> {
     let answer = access.request(request).await?;
-    shard.0.metadata.published.reach(answer.at.value()).await.ok()?;
+    published.reach(answer.at.value()).await.ok()?;
     Some(answer.reply)
 }
 

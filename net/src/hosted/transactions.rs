@@ -2,6 +2,7 @@
 //! requests of partition leaders to a transaction's coordinator. A leader lets no producer begin a
 //! transaction that the coordinator does not know (KIP-890).
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::image::Image;
@@ -79,9 +80,11 @@ impl<E: NetEnv> Hosted<E> for Transactions {
     }
 
     fn begin(shard: &Shard<E>, id: TopicPartition, journal: Journal<E>) -> Runtime<E, Self> {
-        let (sending, epoch) = (shard.clone(), journal.epoch());
+        let (sending, epoch) = (Rc::downgrade(&shard.0), journal.epoch());
         let config = shard.options().broker.transactions.machine.clone();
         let sink = move |effect: WriteMarkers| {
+            // The shard owns this machine.
+            let Some(sending) = sending.upgrade().map(Shard) else { return };
             let sent = markers::send(sending.clone(), id, epoch, effect);
             sending.env().spawn(Queue::Request, sent);
         };

@@ -66,7 +66,7 @@ mod world;
 use std::fmt::Debug;
 
 use engine::env::sim::seeds;
-use world::{Summary, run};
+use world::{Summary, World, run, run_world};
 
 /// A mutant of any layer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -183,6 +183,20 @@ fn the_same_seed_is_the_same_story() {
         assert_eq!(run(seed, setup), run(seed, setup), "seed {seed}");
     }
     assert_ne!(run(1, single()), run(2, single()));
+}
+
+/// A cycle of references keeps a broker's memory and its disk, and a search runs hundreds of seeds.
+#[test]
+fn nothing_outlives_a_run() {
+    let all = Setup { copies: true, identities: true, ..with_groups() };
+    let mut left = Vec::new();
+    for (seed, setup) in [(1, single()), (2, single()), (1, Setup::default()), (1, all), (2, all)] {
+        let world = World::new(seed, setup);
+        let executor = world.sim.executor().clone();
+        run_world(world, setup).expect("it keeps its promises");
+        left.push(executor.handles() - 1);
+    }
+    assert_eq!(left, [0; 5]);
 }
 
 /// Catches each mutant. Returns the failures.

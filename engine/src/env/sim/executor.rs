@@ -174,6 +174,11 @@ impl Executor {
         self.0.tasks.borrow().len()
     }
 
+    /// The handles to this executor. Every node and environment has one, so they show what outlives a run.
+    pub fn handles(&self) -> usize {
+        Rc::strong_count(&self.0)
+    }
+
     /// Depends on every poll, event and [`Executor::trace`] so far, and on their order.
     pub fn trace_hash(&self) -> u64 {
         self.0.trace.get()

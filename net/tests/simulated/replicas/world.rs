@@ -438,14 +438,13 @@ fn options(machine: &Node, me: BrokerId, cluster: &ClusterId, shards: usize) -> 
 /// Registers a broker, gives its shards the image, and has it unfenced.
 async fn join(decider: &Rc<Decider>, first: &Shard<SimEnv>) {
     let control = {
-        let (decider, shard) = (decider.clone(), first.clone());
+        let shared = (decider.clone(), first.env().clone(), first.published().clone());
         move |request| {
-            let (decider, shard) = (decider.clone(), shard.clone());
+            let (decider, env, published) = shared.clone();
             let decided: Pin<Box<dyn Future<Output = Option<Reply>>>> = Box::pin(async move {
-                let env = shard.env();
                 env.sleep_until(env.now().after(Duration::from_micros(500))).await;
-                let (reply, at) = decider.decide(env, request);
-                shard.published().reach(at.value()).await.ok()?;
+                let (reply, at) = decider.decide(&env, request);
+                published.reach(at.value()).await.ok()?;
                 Some(reply)
             });
             decided

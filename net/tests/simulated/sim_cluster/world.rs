@@ -128,7 +128,11 @@ pub struct World {
 
 /// Runs a seed. A failure names the broken invariant, and then the faults that were drawn.
 pub fn run(seed: u64, setup: Setup) -> Result<Summary, String> {
-    let world = World::new(seed, setup);
+    run_world(World::new(seed, setup), setup)
+}
+
+/// The same for a world that was made with `setup`.
+pub fn run_world(world: World, setup: Setup) -> Result<Summary, String> {
     let workload = Box::pin(async {
         if world.is_single() { world.play_single().await } else { world.play().await }
     });
