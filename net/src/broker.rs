@@ -5,7 +5,7 @@
 //! * [`queues`], [`shares`] and `producers` keep one client from taking all of the work or of a limit.
 //! * [`roles`] applies the metadata image to partitions, and sends their ISR changes to the controller.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
-//! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one.
+//! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one. `inventory` tells a lost partition from a new one.
 
 use coordinator::cluster::Topic;
 use coordinator::image::Image;
@@ -19,6 +19,7 @@ pub mod deadline;
 pub mod errors;
 pub mod fetch_session;
 pub(crate) mod files;
+mod inventory;
 pub mod log_dirs;
 pub mod maintenance;
 pub mod mesh;

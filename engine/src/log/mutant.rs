@@ -24,6 +24,8 @@ pub enum Mutant {
     ReplayTorn,
     /// The journal of the first log directory is replayed in place of each other one's.
     ReplayOtherDevice,
+    /// A log whose files were removed begins empty, so its replica may lead with nothing.
+    TakeGoneForNew,
     /// A checkpoint covers data that is not synced yet.
     CheckpointEarly,
     /// Segments are removed before the new start of the log is durable.
@@ -83,7 +85,8 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker.
+    /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker, and
+    /// [`Mutant::TakeGoneForNew`] a cluster.
     pub const ALL: [Mutant; 36] = [
         Mutant::SkipSync,
         Mutant::AnswerEarly,

@@ -69,6 +69,12 @@ pub enum OpenError {
         /// Base offset of the next segment.
         to: Offset,
     },
+    /// A log was here, and neither a segment nor a checkpoint is left. Nothing was changed.
+    #[error("{}: the files of the log are gone", dir.display())]
+    Gone {
+        /// The log's directory.
+        dir: PathBuf,
+    },
     /// The device or the file system refused.
     #[error("opening failed: {0}")]
     Device(#[from] io::Error),
@@ -125,6 +131,29 @@ impl<E: Env> Log<E> {
         config: Rc<LogConfig>,
         shared: &Shared<E>,
     ) -> Result<(Log<E>, Recovered), OpenError> {
+        Log::open_or_create(env, dir, identity, config, shared, true).await
+    }
+
+    /// The same for a log that is known to have existed: [`OpenError::Gone`] in place of an empty one.
+    pub async fn reopen(
+        env: &E,
+        dir: &Path,
+        identity: TopicPartition,
+        config: Rc<LogConfig>,
+        shared: &Shared<E>,
+    ) -> Result<(Log<E>, Recovered), OpenError> {
+        let may_create = shared.bounds.has(Mutant::TakeGoneForNew);
+        Log::open_or_create(env, dir, identity, config, shared, may_create).await
+    }
+
+    async fn open_or_create(
+        env: &E,
+        dir: &Path,
+        identity: TopicPartition,
+        config: Rc<LogConfig>,
+        shared: &Shared<E>,
+        may_create: bool,
+    ) -> Result<(Log<E>, Recovered), OpenError> {
         let (entries, slots) = match env.list(dir).await {
             Ok(entries) => (entries, Checkpoint::read(env, dir, identity).await?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), Slots::default()),
@@ -133,6 +162,10 @@ impl<E: Env> Log<E> {
         let slot_bytes =
             SLOTS.map(|name| entries.iter().find(|it| it.name == name).map_or(0, |it| it.len));
         let checkpoint = slots.newest;
+        let is_new = entries.iter().all(|entry| parse_log_name(&entry.name).is_none());
+        if is_new && slots.facts.is_none() && !may_create {
+            return Err(OpenError::Gone { dir: dir.to_owned() });
+        }
         if let Some(data) = dir.ancestors().nth(2).filter(|_| entries.is_empty()) {
             // A few empty logs fit on a full disk. The coordinators' part of the reserve stays.
             shared.disk.ensure_room_for_files(env, data, config.reserve_percent / 4 * 3).await?;
@@ -142,7 +175,6 @@ impl<E: Env> Log<E> {
             make_dir(env, dir, shared.bounds).await?;
         }
         let name = shared.journal().and_then(|journal| journal.name_of(dir));
-        let is_new = entries.iter().all(|entry| parse_log_name(&entry.name).is_none());
         if let (true, Some(journal), Some(name)) = (is_new, shared.journal(), &name) {
             // Another log may have used this directory. Once there is a segment, a replay would write to it.
             journal.forget(name, Offset::MAX).await?;

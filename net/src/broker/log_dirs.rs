@@ -25,6 +25,7 @@ use engine::log::moving::{has_mark, unfinished};
 use engine::log::{Bounds, Disk, Log, OpenError, Recovered, Shared, Volume};
 
 use crate::broker::files::{discarded, remove_files};
+use crate::broker::inventory;
 
 /// A log directory, as all shards know it.
 #[derive(Debug)]
@@ -290,8 +291,57 @@ impl<E: Env> Stores<E> {
         at
     }
 
-    /// Opens a partition's log. A new one that finds no room tries the other directories.
+    /// Opens a partition's log. [`OpenError::Gone`] if it has no files, though an [`inventory`] lists it.
     pub async fn open(
+        &self,
+        env: &E,
+        id: TopicPartition,
+        config: Rc<LogConfig>,
+    ) -> Result<(Log<E>, Recovered), OpenError> {
+        let mut listed = Vec::new();
+        for (at, dir) in self.dirs.all.iter().enumerate().filter(|(at, _)| !self.has_failed(*at)) {
+            // An inventory that cannot be read may list it.
+            if self.checked(at, inventory::has(env, &dir.path, id).await)? != Some(false) {
+                listed.push(at);
+            }
+        }
+        let (dir, shared) = self.of(id);
+        let opened = match listed.is_empty() {
+            true => self.open_or_create(env, id, config).await?,
+            false => Log::reopen(env, &dir, id, config, shared).await?,
+        };
+        if let Some(at) = self.place(id).filter(|at| !listed.contains(at))
+            && let Err(error) =
+                self.checked(at, inventory::add(env, &self.dirs.all[at].path, id).await)
+        {
+            // A full disk must stay readable.
+            tracing::warn!(%id, %error,
+                "a partition is not in the inventory until the next start: its loss would go unnoticed");
+        }
+        Ok(opened)
+    }
+
+    /// Strikes a partition off all inventories: its files are given up. After an error it may still be listed.
+    pub async fn strike_off(&self, env: &E, id: TopicPartition) -> io::Result<()> {
+        for (at, dir) in self.dirs.all.iter().enumerate().filter(|(at, _)| !self.has_failed(*at)) {
+            self.checked(at, inventory::remove(env, &dir.path, id).await)?;
+        }
+        Ok(())
+    }
+
+    /// The result of using a directory's inventory. An error of the device fails that directory: `None`.
+    fn checked<T>(&self, at: usize, result: io::Result<T>) -> io::Result<Option<T>> {
+        match result {
+            Err(error) if Trouble::of(&error) == Trouble::Device => {
+                self.shared[at].disk.fail(&format!("using the inventory: {error}"));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    /// A new log that finds no room tries the other directories.
+    async fn open_or_create(
         &self,
         env: &E,
         id: TopicPartition,

@@ -15,6 +15,7 @@ use replication::Partition;
 
 use crate::broker::cleaner;
 use crate::broker::files::remove_files;
+use crate::broker::inventory;
 use crate::broker::log_dirs::topic_dir;
 use crate::broker::opening;
 use crate::broker::producers;
@@ -141,6 +142,7 @@ async fn purge_one<E: NetEnv>(shard: &Shard<E>, topic: TopicId) {
 async fn remove_topic<E: NetEnv>(shard: &Shard<E>, data: &Path, topic: TopicId) {
     let dir = topic_dir(data, topic);
     let removed = async {
+        shard.env().remove_if_there(&inventory::path(data, topic)).await?;
         let entries = match shard.env().list(&dir).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use coordinator::cluster::Topic;
 use coordinator::controller::{Reply, Request};
+use engine::config::LogConfig;
 use engine::env::{Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
 use engine::log::moving::remove_mark;
-use engine::log::{OpenError, ReadError};
+use engine::log::{Log, OpenError, ReadError, Recovered};
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
@@ -253,19 +254,10 @@ impl<E: NetEnv> Partitions<E> {
             self.purge_one(shard, deleted).await;
         }
         shard.0.stores.choose(shard.env(), id).await;
-        let (env, (dir, _)) = (shard.env(), shard.0.stores.of(id));
-        let is_stale = self.stale.has(id)
-            && shard.image().partition(id.topic, id.partition).is_none_or(|it| is_spare(it, me));
-        let found = match if is_stale { discard(env, &dir).await } else { Ok(()) } {
-            Ok(()) => {
-                self.stale.settle(id);
-                shard.0.stores.open(env, id, config).await
-            }
-            Err(error) => Err(OpenError::Device(error)),
-        };
+        let (env, found) = (shard.env(), self.open_log(shard, id, config).await);
         let (dir, shared) = shard.0.stores.of(id);
         let replication = shard.options().broker.replication;
-        let is_damaged = matches!(&found, Err(OpenError::Damaged { .. } | OpenError::Gap { .. }));
+        let is_damaged = matches!(&found, Err(error) if !matches!(error, OpenError::Device(_)));
         let opened: Result<_, Arc<str>> = match found {
             Err(OpenError::Device(error)) if is_short(&error) => {
                 if !was_short {
@@ -330,6 +322,36 @@ impl<E: NetEnv> Partitions<E> {
         Ok(())
     }
 
+    /// Opens the log of a partition that has a directory. A stale copy is replaced by an empty one. So is a lost
+    /// one without other replicas, as in Kafka: nothing could rebuild it.
+    async fn open_log(
+        &self,
+        shard: &Shard<E>,
+        id: TopicPartition,
+        config: Rc<LogConfig>,
+    ) -> Result<(Log<E>, Recovered), OpenError> {
+        let (env, stores, me) = (shard.env(), &shard.0.stores, shard.options().me);
+        if self.stale.has(id)
+            && shard.image().partition(id.topic, id.partition).is_none_or(|it| is_spare(it, me))
+        {
+            stores.strike_off(env, id).await?;
+            discard(env, &stores.of(id).0).await?;
+        }
+        self.stale.settle(id);
+        let is_alone = || {
+            shard.image().partition(id.topic, id.partition).is_some_and(|it| *it.replicas == [me])
+        };
+        match stores.open(env, id, config.clone()).await {
+            Err(error @ OpenError::Gone { .. }) if is_alone() => {
+                tracing::error!(%id, %error,
+                    "the only replica of a partition is lost: it begins empty, at offset 0");
+                stores.strike_off(env, id).await?;
+                stores.open(env, id, config).await
+            }
+            found => found,
+        }
+    }
+
     /// Handles stored data that can no longer be read. As leader, this broker keeps serving the
     /// rest of the partition until another broker can lead.
     pub(crate) fn on_error(&self, shard: &Shard<E>, id: TopicPartition, error: &ReadError) {
@@ -377,11 +399,14 @@ impl<E: NetEnv> Partitions<E> {
             let request = Request::LostReplicas { broker, epoch, partitions: vec![id] };
             match shard.control(request).await {
                 Some(Reply::LostReplicas(Ok(replaced))) if replaced.contains(&id) => {
-                    tracing::warn!(%id, "a damaged copy is given up, and rebuilt from another replica");
+                    tracing::warn!(%id, "a damaged or lost copy is given up, and rebuilt from another replica");
                     return self.remove(shard, id).await;
                 }
                 Some(Reply::LostReplicas(Ok(_))) if !std::mem::replace(&mut is_told, true) => {
-                    tracing::warn!(%id, "no other replica has all of a partition whose copy is damaged");
+                    let topic = image.topic_by_id(id.topic).map_or("", |it| &*it.name);
+                    tracing::warn!(%id, "a copy is damaged or lost, and no complete replica runs. Start one. \
+                        To go on with an incomplete one, stop this broker and run \
+                        `ringbolt cluster elect --unclean -t {topic} -p {}`", id.partition);
                 }
                 _ => {}
             }
@@ -537,6 +562,9 @@ impl<E: NetEnv> Partitions<E> {
         how: impl AsyncFn(&E, &Path) -> io::Result<()>,
     ) -> io::Result<()> {
         shard.0.moves.cancel(id);
+        shard.0.stores.strike_off(shard.env(), id).await.inspect_err(|error| {
+            tracing::warn!(%id, %error, "cannot strike a partition off the inventory");
+        })?;
         if let Some(at) = shard.0.stores.place(id) {
             let (dir, _) = shard.0.stores.of(id);
             if let Err(error) = how(shard.env(), &dir).await {

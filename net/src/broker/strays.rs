@@ -16,6 +16,7 @@ use engine::ids::{BrokerId, TopicId, TopicPartition};
 use futures_lite::future;
 
 use crate::broker::files::{damaged, remove_files};
+use crate::broker::inventory;
 use crate::broker::log_dirs::{copies, partition_dir, stored, topic_dir};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -164,17 +165,21 @@ async fn remove_empty<E: NetEnv>(
     before: &BTreeMap<TopicId, u64>,
 ) -> BTreeMap<TopicId, u64> {
     let mut unknown = BTreeMap::new();
-    for (dir, _) in shard.0.stores.usable() {
-        for entry in shard.env().list(dir).await.into_iter().flatten() {
+    for (data, _) in shard.0.stores.usable() {
+        for entry in shard.env().list(data).await.into_iter().flatten() {
             let image = shard.image();
             let is_unknown = |id: &TopicId| {
                 image.topic_by_id(*id).is_none() && image.cluster().deleted_topic(*id).is_none()
             };
             let topic = TopicId::parse(&entry.name).filter(|_| entry.is_dir);
             let Some(topic) = topic.filter(is_unknown) else { continue };
-            let (rounds, dir) = (before.get(&topic).map_or(1, |it| it + 1), topic_dir(dir, topic));
+            let (rounds, dir) = (before.get(&topic).map_or(1, |it| it + 1), topic_dir(data, topic));
             unknown.insert(topic, rounds);
-            if rounds > 1 && shard.env().remove_dir(&dir).await.is_err() && rounds == 3 {
+            let remove = async || {
+                shard.env().remove_dir(&dir).await?;
+                shard.env().remove_if_there(&inventory::path(data, topic)).await
+            };
+            if rounds > 1 && remove().await.is_err() && rounds == 3 {
                 tracing::warn!(dir = %dir.display(),
                     "a directory belongs to no topic; remove it, unless the metadata is an old backup");
             }

@@ -26,6 +26,8 @@ mod blockers;
 mod journals;
 #[path = "replicas/log_dirs.rs"]
 mod log_dirs;
+#[path = "replicas/lost.rs"]
+mod lost;
 #[path = "replicas/opening.rs"]
 mod opening;
 #[path = "replicas/responses.rs"]

@@ -210,6 +210,7 @@ fn log_mutants_are_caught() {
     use engine::log::Mutant::*;
     let known = [SkipSync, AnswerEarly, ForgetProducers, ReplayOtherDevice];
     catch(single(), Mutant::Log, &known);
+    catch(Setup::default(), Mutant::Log, &[TakeGoneForNew]);
 }
 
 #[test]

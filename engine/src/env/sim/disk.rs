@@ -335,6 +335,14 @@ impl Disk {
         inode.is_some_and(|inode| inode.content.rot(bit))
     }
 
+    /// Moves a file or directory out of its place durably; false if there is none.
+    pub(super) fn orphan(&mut self, path: &Path) -> bool {
+        let to = format!("/lost+found-{}", self.tree.next_change());
+        let is_moved = self.rename(path, Path::new(&to)).is_ok();
+        self.tree.sync_all(self.tree.next_change());
+        is_moved
+    }
+
     /// Flips a random bit in a random file under a path; says where.
     pub(super) fn rot_somewhere(&mut self, under: &str) -> Option<(String, u64)> {
         let mut files = self.tree.files();

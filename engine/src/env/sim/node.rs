@@ -328,6 +328,12 @@ impl SimDisk {
         self.with(|disk| disk.rot(path, bit))
     }
 
+    /// Takes a file or directory away, as fsck or an operator does; false if there is none.
+    pub fn orphan(&self, path: &Path) -> bool {
+        self.0.note(format_args!("{path:?} is taken away"));
+        self.with(|disk| disk.orphan(path))
+    }
+
     /// Flips a random bit in a random file whose path begins with `prefix`; says where.
     pub fn rot_somewhere(&self, prefix: &str) -> Option<(String, u64)> {
         self.with(|disk| disk.rot_somewhere(prefix))

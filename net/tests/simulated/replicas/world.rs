@@ -204,6 +204,16 @@ impl World {
         self.machine(id).end(end);
     }
 
+    /// Takes a broker that has ended out of the ISRs. Sessions never expire here.
+    pub fn fence(&self, broker: BrokerId) {
+        let image = self.decider.image();
+        let (epoch, reached) = (image.broker(broker).expect("registered").epoch, image.offset());
+        for _ in 0..2 {
+            let beat = Heartbeat { broker, epoch, reached, want_shutdown: true, clock: None };
+            self.decide(Request::Heartbeat(beat));
+        }
+    }
+
     /// Registers a running broker again, as after missed heartbeats.
     pub async fn register_again(&self, id: BrokerId) {
         let shard = self.lives.borrow()[&id][0].clone();

@@ -21,7 +21,7 @@ impl World {
             if self.random.chance(1, 6) {
                 self.wrong_clock();
             }
-            match self.random.below(23) {
+            match self.random.below(25) {
                 0..3 => self.restart(self.some(Role::serves), End::Kill).await,
                 3..6 => self.restart(self.some(Role::serves), End::PowerCut).await,
                 6 => self.restart(self.some(Role::votes), End::Kill).await,
@@ -38,6 +38,7 @@ impl World {
                 18 => self.hang_disk().await,
                 19 => self.rot().await,
                 20 | 21 => self.copy_back().await,
+                22 | 23 => self.take_log_away().await,
                 _ => self.leave().await,
             }
         }
@@ -234,16 +235,9 @@ impl World {
     /// Flips a bit of a log where the next start reads it. Hits only the broker that also gets
     /// emptied, so the other replicas stay intact.
     async fn rot(&self) {
-        let machine = self.machines.last().expect("there are some");
-        let files = machine.node.disk().files();
-        let data = machine.data();
-        let logs = files.iter().filter(|path| path.starts_with(&data) && path.ends_with(".log"));
-        let logs: Vec<&String> = logs.filter(|path| !path.contains("metadata")).collect();
-        if machine.role != Role::Broker || logs.is_empty() {
-            return;
-        }
+        let Some((machine, log)) = self.some_log() else { return };
         machine.end(End::Kill);
-        let path = Path::new(logs[self.random.below(logs.len() as u64) as usize]);
+        let path = Path::new(&log);
         let bit = 8 * self.random.between(61, 90);
         let is_flipped = machine.node.disk().rot(path, bit);
         self.event(&machine.name(), format_args!("{} rots: {is_flipped}", path.display()));
@@ -259,6 +253,31 @@ impl World {
         let _ = env.sync_dir(dir).await;
         machine.end(End::Kill);
         self.begin_one(machine);
+    }
+
+    /// All brokers end, and one loses the directory of a partition or topic. That broker starts first.
+    /// Hits only the broker that also gets emptied.
+    async fn take_log_away(&self) {
+        let Some((machine, log)) = self.some_log() else { return };
+        self.machines.iter().filter(|it| it.role.serves()).for_each(|it| it.end(End::Kill));
+        let disk = machine.node.disk();
+        let dir = Path::new(&log).ancestors().nth(self.random.between(1, 2) as usize);
+        let dir = dir.expect("it is in a data directory");
+        self.event(&machine.name(), format_args!("all brokers end; {} is gone", dir.display()));
+        disk.orphan(dir);
+        self.pause(1, 1_500).await;
+        self.begin_one(machine);
+        self.pause(1, 1_500).await;
+        self.begin();
+    }
+
+    /// The last machine and one of its segments, if it is only a broker and has one.
+    fn some_log(&self) -> Option<(&Machine, String)> {
+        let machine = self.machines.last().filter(|it| it.role == Role::Broker)?;
+        let (mut logs, data) = (machine.node.disk().files(), machine.data());
+        logs.retain(|it| it.starts_with(&data) && it.ends_with(".log") && !it.contains("metadata"));
+        let count = logs.len() as u64;
+        (count > 0).then(|| (machine, logs.swap_remove(self.random.below(count) as usize)))
     }
 
     async fn leave(&self) {
