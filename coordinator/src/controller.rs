@@ -95,8 +95,8 @@ impl Machine for Controller {
             Request::NewTerms { broker, epoch, partitions } => {
                 Reply::NewTerms(isr::renew_leaderships(seen, broker, epoch, &partitions, records))
             }
-            Request::LostReplicas { broker, epoch, partitions } => {
-                Reply::LostReplicas(isr::lose(seen, broker, epoch, partitions, records))
+            Request::LostReplicas { broker, epoch, partitions, are_gone } => {
+                Reply::LostReplicas(isr::lose(seen, (broker, epoch), partitions, are_gone, records))
             }
             Request::ElectLeaders { kind, partitions } => {
                 Reply::ElectedLeaders(elections::elect(seen, kind, partitions, records))

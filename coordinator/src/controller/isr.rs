@@ -91,11 +91,14 @@ pub(super) fn renew_leaderships(
 
 /// A broker has lost its copies of partitions. It leaves the ISR where other replicas have
 /// everything and one of them leads. A new leader epoch makes the leader forget its progress.
+///
+/// Where its copies `are_gone`, it leaves in any case. As a leader in name only it would hide that the
+/// partition is offline, and a reassignment could delete the other copies.
 pub(super) fn lose(
     seen: Observed<'_, Controller>,
-    broker: BrokerId,
-    epoch: BrokerEpoch,
+    (broker, epoch): (BrokerId, BrokerEpoch),
     lost: Vec<TopicPartition>,
+    are_gone: bool,
     records: &mut Vec<Record>,
 ) -> Result<Vec<TopicPartition>, Refusal> {
     brokers::in_session(seen.hard, broker, epoch)?;
@@ -109,18 +112,22 @@ pub(super) fn lose(
             continue;
         };
         let rules = Rules::of(topic, seen.hard, seen.config);
-        let target = Target {
-            leaves: Some(broker),
-            lost: Loss::Everything,
-            spent: true,
-            ..Target::of(before, Election::Usual, seen.config.mutant)
+        let election = if are_gone { Election::by(&rules) } else { Election::Usual };
+        let settle = |spent| {
+            let target = Target::of(before, election, seen.config.mutant);
+            Target { leaves: Some(broker), lost: Loss::Everything, spent, ..target }
+                .settle(before, &rules, &others)
         };
-        let Some(after) = target.settle(before, &rules, &others) else { continue };
+        let Some(after) = settle(true) else { continue };
         let whole = |one: &BrokerId| before.isr.contains(one) || before.elr.contains(one);
-        let led = after.leader.is_some_and(|leader| leader != broker && whole(&leader));
+        let led =
+            after.leader.is_some_and(|leader| leader != broker && (are_gone || whole(&leader)));
         if led || seen.config.mutant == Some(Mutant::LastCopyGivenUp) {
             changes.put(id, after);
             replaced.push(id);
+        } else if let Some(after) = settle(false).filter(|_| are_gone) {
+            // The broker asks again and again, and that must not use up the epochs.
+            changes.put(id, after);
         }
     }
     changes.record(records);

@@ -107,6 +107,9 @@ pub enum Request {
         epoch: BrokerEpoch,
         /// Which partitions.
         partitions: Vec<TopicPartition>,
+        /// No file of them is left, so the broker leaves their ISRs even if no other replica can lead.
+        /// An older controller takes them for damaged.
+        are_gone: bool,
     },
     /// Elect leaders.
     ElectLeaders {

@@ -34,6 +34,8 @@ const VERSION: u32 = 1;
 
 /// The version of the later fields that holds only [`Request::by`].
 const BY_VERSION: u32 = 2;
+/// The one that holds only `are_gone` of [`Request::LostReplicas`].
+const GONE_VERSION: u32 = 3;
 
 /// Fields added after the first layout. Written only if one is set.
 #[derive(Archive, Serialize, Deserialize, PartialEq, Eq, Default)]
@@ -90,9 +92,12 @@ impl Request {
             Request::Heartbeat(Heartbeat { clock, .. }) => Later::of_clock(*clock),
             _ => Later::default(),
         };
-        match self.by() {
-            Some(Owner(by)) => bytes.extend_from_slice(&seal(LATER_MAGIC, BY_VERSION, &by)),
-            None => later.append_to(&mut bytes),
+        match (self.by(), self) {
+            (Some(Owner(by)), _) => bytes.extend_from_slice(&seal(LATER_MAGIC, BY_VERSION, &by)),
+            (None, Request::LostReplicas { are_gone: true, .. }) => {
+                bytes.extend_from_slice(&seal(LATER_MAGIC, GONE_VERSION, &true));
+            }
+            (None, _) => later.append_to(&mut bytes),
         }
         bytes
     }
@@ -117,6 +122,10 @@ impl Request {
             | Request::AlterConfigs { by, .. }
             | Request::AlterGroupConfigs { by, .. } => {
                 *by = later_fields(bytes, |rest| unseal(LATER_MAGIC, BY_VERSION, rest))?.map(Owner)
+            }
+            Request::LostReplicas { are_gone, .. } => {
+                *are_gone = later_fields(bytes, |rest| unseal(LATER_MAGIC, GONE_VERSION, rest))?
+                    == Some(true);
             }
             _ => {}
         }

@@ -136,6 +136,7 @@ fn what_came_later_is_read_and_older_nodes_miss_nothing() {
             | Request::CreatePartitions { by, .. }
             | Request::AlterConfigs { by, .. }
             | Request::AlterGroupConfigs { by, .. } => *by = Some(Owner(-7)),
+            Request::LostReplicas { are_gone, .. } => *are_gone = true,
             _ => continue,
         }
         compared += 1;

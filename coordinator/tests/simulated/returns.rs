@@ -144,7 +144,7 @@ fn a_damaged_copy_is_made_anew_where_others_have_everything() {
     let lose = |c: &mut Alone, broker: i32, partitions: Vec<TopicPartition>| {
         let epoch = c.cluster.broker(BrokerId(broker)).unwrap().epoch;
         let broker = BrokerId(broker);
-        match c.ask(Request::LostReplicas { broker, epoch, partitions }) {
+        match c.ask(Request::LostReplicas { broker, epoch, partitions, are_gone: false }) {
             Reply::LostReplicas(replaced) => replaced.unwrap(),
             other => panic!("{other:?}"),
         }
@@ -161,6 +161,25 @@ fn a_damaged_copy_is_made_anew_where_others_have_everything() {
     assert!(isr(c.partition("led", 0)) == [2] && c.partition("led", 0).leader_epoch > term);
     assert_eq!(lose(&mut c, 2, vec![led]), [], "the last one");
     assert_eq!(c.replayed(), c.cluster);
+}
+
+#[test]
+fn a_broker_without_a_file_of_a_partition_does_not_lead_it_in_name() {
+    let mut c = Alone::with_brokers(2);
+    let id = make(&mut c, "t", &[1, 2]);
+    c.pass(Duration::from_secs(2), &[1]);
+    let (broker, epoch) = (BrokerId(1), c.cluster.broker(BrokerId(1)).unwrap().epoch);
+    let states = [(); 2].map(|()| {
+        let lost = Request::LostReplicas { broker, epoch, partitions: vec![id], are_gone: true };
+        assert_eq!(c.ask(lost), Reply::LostReplicas(Ok(vec![])), "there is nothing to copy from");
+        c.partition("t", 0).clone()
+    });
+    assert_eq!((states[0].leader, states[0].last_leader, isr(&states[0])), (None, None, vec![]));
+    assert_eq!(states[0], states[1], "a repetition changes nothing");
+    let (topic, replicas) = ("t".to_owned(), Some(vec![broker]));
+    let partitions = vec![Reassignment { topic, partition: id.partition, replicas }];
+    c.ask(Request::AlterReassignments { partitions, keep_factor: false });
+    assert!(c.partition("t", 0).replicas.contains(&BrokerId(2)), "its copy is the last one");
 }
 
 #[test]

@@ -69,7 +69,7 @@ pub enum OpenError {
         /// Base offset of the next segment.
         to: Offset,
     },
-    /// A log was here, and neither a segment nor a checkpoint is left. Nothing was changed.
+    /// A log was here, and no segment of it is left. Nothing was changed.
     #[error("{}: the files of the log are gone", dir.display())]
     Gone {
         /// The log's directory.
@@ -163,7 +163,7 @@ impl<E: Env> Log<E> {
             SLOTS.map(|name| entries.iter().find(|it| it.name == name).map_or(0, |it| it.len));
         let checkpoint = slots.newest;
         let is_new = entries.iter().all(|entry| parse_log_name(&entry.name).is_none());
-        if is_new && slots.facts.is_none() && !may_create {
+        if is_new && !may_create {
             return Err(OpenError::Gone { dir: dir.to_owned() });
         }
         if let Some(data) = dir.ancestors().nth(2).filter(|_| entries.is_empty()) {

@@ -306,19 +306,40 @@ impl<E: Env> Stores<E> {
             }
         }
         let (dir, shared) = self.of(id);
+        let returns = |at: &usize| self.dirs.all[*at].returns;
+        if self.place(id).as_ref().is_some_and(returns) && !listed.iter().all(returns) {
+            // The partition was rebuilt in another directory while this one was away. This copy is older.
+            return Err(OpenError::Gone { dir });
+        }
         let opened = match listed.is_empty() {
             true => self.open_or_create(env, id, config).await?,
             false => Log::reopen(env, &dir, id, config, shared).await?,
         };
-        if let Some(at) = self.place(id).filter(|at| !listed.contains(at))
-            && let Err(error) =
-                self.checked(at, inventory::add(env, &self.dirs.all[at].path, id).await)
-        {
+        if let Err(error) = self.list_only_in_place(env, id, &listed).await {
             // A full disk must stay readable.
             tracing::warn!(%id, %error,
-                "a partition is not in the inventory until the next start: its loss would go unnoticed");
+                "the inventory is not up to date until the next start: a loss may go unnoticed");
         }
         Ok(opened)
+    }
+
+    /// Lists a partition in its own directory, and then in no other. It is `listed` in these now.
+    async fn list_only_in_place(
+        &self,
+        env: &E,
+        id: TopicPartition,
+        listed: &[usize],
+    ) -> io::Result<()> {
+        let Some(own) = self.place(id) else { return Ok(()) };
+        let path = |at: usize| &self.dirs.all[at].path;
+        if listed.contains(&own)
+            || self.checked(own, inventory::add(env, path(own), id).await)?.is_some()
+        {
+            for &at in listed.iter().filter(|at| **at != own && !self.has_failed(**at)) {
+                self.checked(at, inventory::remove(env, path(at), id).await)?;
+            }
+        }
+        Ok(())
     }
 
     /// Strikes a partition off all inventories: its files are given up. After an error it may still be listed.
@@ -329,9 +350,11 @@ impl<E: Env> Stores<E> {
         Ok(())
     }
 
-    /// The result of using a directory's inventory. An error of the device fails that directory: `None`.
+    /// The result of using a directory's inventory. An error of the device fails that directory, and is `None`.
     fn checked<T>(&self, at: usize, result: io::Result<T>) -> io::Result<Option<T>> {
         match result {
+            // The topic has been deleted meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) if Trouble::of(&error) == Trouble::Device => {
                 self.shared[at].disk.fail(&format!("using the inventory: {error}"));
                 Ok(None)

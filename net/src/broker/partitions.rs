@@ -257,6 +257,7 @@ impl<E: NetEnv> Partitions<E> {
         let (env, found) = (shard.env(), self.open_log(shard, id, config).await);
         let (dir, shared) = shard.0.stores.of(id);
         let replication = shard.options().broker.replication;
+        let is_gone = matches!(&found, Err(OpenError::Gone { .. }));
         let is_damaged = matches!(&found, Err(error) if !matches!(error, OpenError::Device(_)));
         let opened: Result<_, Arc<str>> = match found {
             Err(OpenError::Device(error)) if is_short(&error) => {
@@ -317,7 +318,7 @@ impl<E: NetEnv> Partitions<E> {
             Err(why) => opening.end(Place::Offline(why)),
         }
         if is_damaged {
-            self.renew_soon(shard, id);
+            self.begin_renewal(shard, id, is_gone);
         }
         Ok(())
     }
@@ -369,13 +370,18 @@ impl<E: NetEnv> Partitions<E> {
     /// Rebuilds a damaged copy in the background, as soon as another replica is complete. A cluster
     /// of one broker has no such replica.
     pub(crate) fn renew_soon(&self, shard: &Shard<E>, id: TopicPartition) {
+        self.begin_renewal(shard, id, false);
+    }
+
+    /// A copy that `is_gone` ceases to count as complete at once.
+    fn begin_renewal(&self, shard: &Shard<E>, id: TopicPartition, is_gone: bool) {
         if shard.options().quorum.is_none() || !self.damaged.borrow_mut().insert(id) {
             return;
         }
         let shard = shard.clone();
         shard.env().clone().spawn(Queue::Background, async move {
             let partitions = &shard.0.partitions;
-            partitions.renew(&shard, id).await;
+            partitions.renew(&shard, id, is_gone).await;
             partitions.damaged.borrow_mut().remove(&id);
             if shard.0.phase.stopping.value() == 0 {
                 let _ = partitions.get(&shard, id).await;
@@ -383,7 +389,7 @@ impl<E: NetEnv> Partitions<E> {
         });
     }
 
-    async fn renew(&self, shard: &Shard<E>, id: TopicPartition) {
+    async fn renew(&self, shard: &Shard<E>, id: TopicPartition, is_gone: bool) {
         let broker = shard.options().me;
         let mut is_told = false;
         loop {
@@ -396,7 +402,8 @@ impl<E: NetEnv> Partitions<E> {
                 self.set_offline(id, "its copy is damaged and will be rebuilt").await;
             }
             let epoch = image.broker(broker).map_or(BrokerEpoch(-1), |broker| broker.epoch);
-            let request = Request::LostReplicas { broker, epoch, partitions: vec![id] };
+            let request =
+                Request::LostReplicas { broker, epoch, partitions: vec![id], are_gone: is_gone };
             match shard.control(request).await {
                 Some(Reply::LostReplicas(Ok(replaced))) if replaced.contains(&id) => {
                     tracing::warn!(%id, "a damaged or lost copy is given up, and rebuilt from another replica");
@@ -405,7 +412,7 @@ impl<E: NetEnv> Partitions<E> {
                 Some(Reply::LostReplicas(Ok(_))) if !std::mem::replace(&mut is_told, true) => {
                     let topic = image.topic_by_id(id.topic).map_or("", |it| &*it.name);
                     tracing::warn!(%id, "a copy is damaged or lost, and no complete replica runs. Start one. \
-                        To go on with an incomplete one, stop this broker and run \
+                        To go on with an incomplete one, stop each broker that logs an error for it, and run \
                         `ringbolt cluster elect --unclean -t {topic} -p {}`", id.partition);
                 }
                 _ => {}

@@ -17,7 +17,7 @@ use futures_lite::future;
 
 use crate::broker::files::{damaged, remove_files};
 use crate::broker::inventory;
-use crate::broker::log_dirs::{copies, partition_dir, stored, topic_dir};
+use crate::broker::log_dirs::{copies, partition_dir, stored};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
@@ -74,7 +74,7 @@ pub(crate) fn is_spare(partition: &Partition, me: BrokerId) -> bool {
     complete.clone().next().is_some() && !complete.any(|id| *id == me)
 }
 
-/// Finishes the removals that an earlier run had begun, and removes the empty directories of deleted topics.
+/// Finishes the removals that an earlier run had begun, and removes the empty directories and the inventories of deleted topics.
 /// Runs on shard 0, once in `every`.
 ///
 /// A whole copy stays, and the log names it. The metadata may be an old backup, and that copy the only one.
@@ -171,13 +171,17 @@ async fn remove_empty<E: NetEnv>(
             let is_unknown = |id: &TopicId| {
                 image.topic_by_id(*id).is_none() && image.cluster().deleted_topic(*id).is_none()
             };
-            let topic = TopicId::parse(&entry.name).filter(|_| entry.is_dir);
+            let topic = if entry.is_dir {
+                TopicId::parse(&entry.name)
+            } else {
+                inventory::topic_of(&entry.name)
+            };
             let Some(topic) = topic.filter(is_unknown) else { continue };
-            let (rounds, dir) = (before.get(&topic).map_or(1, |it| it + 1), topic_dir(data, topic));
+            let (rounds, dir) = (before.get(&topic).map_or(1, |it| it + 1), data.join(&entry.name));
             unknown.insert(topic, rounds);
-            let remove = async || {
-                shard.env().remove_dir(&dir).await?;
-                shard.env().remove_if_there(&inventory::path(data, topic)).await
+            let remove = async || match entry.is_dir {
+                true => shard.env().remove_dir(&dir).await,
+                false => shard.env().remove_if_there(&dir).await,
             };
             if rounds > 1 && remove().await.is_err() && rounds == 3 {
                 tracing::warn!(dir = %dir.display(),

@@ -26,7 +26,7 @@ layout! {
         PurgedTopics { broker: i32, topics: Vec<[u8; 16]>, },
         NewTerms { broker: i32, epoch: i64, partitions: Vec<(([u8; 16], i32), i32)>, },
         AlterGroupConfigs { groups: Vec<ConfigChangeV1>, validate_only: bool, } beside by,
-        LostReplicas { broker: i32, epoch: i64, partitions: Vec<([u8; 16], i32)>, },
+        LostReplicas { broker: i32, epoch: i64, partitions: Vec<([u8; 16], i32)>, } beside are_gone,
         AlterAccess { edits: Vec<AccessEditV1>, validate_only: bool, },
     }
 

@@ -309,7 +309,12 @@ impl Any {
                 validate_only,
                 by: None,
             },
-            15 => Request::LostReplicas { broker, epoch, partitions: self.list(Any::partition) },
+            15 => Request::LostReplicas {
+                broker,
+                epoch,
+                partitions: self.list(Any::partition),
+                are_gone: false,
+            },
             _ => Request::NewTerms {
                 broker,
                 epoch,

@@ -14,7 +14,7 @@ use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, 
 
 const DIRS: [&str; 2] = ["/data", "/more"];
 
-fn log_dirs(paths: &[&str]) -> LogDirs {
+pub fn log_dirs(paths: &[&str]) -> LogDirs {
     LogDirs::new(paths.iter().map(|path| LogDir::new(Path::new(path), false)).collect())
 }
 

@@ -1,12 +1,12 @@
 //! Replicas whose files were taken away while their broker was down.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use coordinator::controller::ElectionKind;
 use engine::ids::PartitionIndex;
-use net::broker::log_dirs::{LogDir, LogDirs};
 
+use super::log_dirs::log_dirs;
 use super::*;
 
 const VICTIM: BrokerId = BROKERS[0];
@@ -32,15 +32,20 @@ async fn end_all(world: &World, id: TopicPartition) {
     assert_eq!(world.isr(id), [VICTIM]);
 }
 
+/// Starts the victim long before the others.
+async fn begin_all(world: &World) {
+    for broker in BROKERS {
+        world.begin(broker);
+        world.sleep(3_000).await;
+    }
+}
+
 #[test]
 fn a_leader_that_has_lost_a_log_copies_it_from_the_others() {
     let paths: [&[&str]; 2] = [&["/data"], &["/data", "/more"]];
     // The segment alone, the partition's directory, and the topic's.
     for (paths, level) in paths.into_iter().flat_map(|it| (0..3).map(move |level| (it, level))) {
-        let world = World::new(level as u64, |options| {
-            let all = paths.iter().map(|path| LogDir::new(Path::new(path), false));
-            options.dirs = Arc::new(LogDirs::new(all.collect()));
-        });
+        let world = World::new(level as u64, |options| options.dirs = Arc::new(log_dirs(paths)));
         world.sim.run_until(async {
             let ids = world.create(4).await;
             produce_to_all(&world, &ids, -1, b"kept").await;
@@ -51,10 +56,7 @@ fn a_leader_that_has_lost_a_log_copies_it_from_the_others() {
             for segment in segments {
                 world.machine(VICTIM).disk().orphan(segment.ancestors().nth(level).expect("deep"));
             }
-            for broker in BROKERS {
-                world.begin(broker);
-                world.sleep(3_000).await;
-            }
+            begin_all(&world).await;
             for &id in &ids {
                 assert_all_have(&world, id, b"kept").await;
             }
@@ -75,7 +77,7 @@ fn without_a_complete_replica_the_operator_chooses_another() {
         world.machine(VICTIM).disk().orphan(&dir);
         BROKERS.into_iter().for_each(|broker| world.begin(broker));
         world.sleep(20_000).await;
-        assert!(world.partition(VICTIM, id).is_none() && world.isr(id) == [VICTIM]);
+        assert!(world.partition(VICTIM, id).is_none() && world.leader(id).is_none());
         // As the log advises.
         world.end(VICTIM, End::Kill);
         world.fence(VICTIM);
@@ -116,5 +118,48 @@ fn a_copy_that_the_broker_has_removed_is_not_missed() {
         reassign(&world, id, vec![BROKERS[1], BROKERS[2], VICTIM]);
         assert_all_have(&world, id, b"kept").await;
         assert_eq!(epoch(), before, "a reported loss begins a leader epoch");
+    });
+}
+
+#[test]
+fn a_checkpoint_of_an_empty_log_does_not_hide_the_loss_of_its_segment() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let id = world.create(1).await[0];
+        produce_to_all(&world, &[id], -1, b"deleted").await;
+        let log = world.partition(VICTIM, id).expect("it is open").log().clone();
+        log.delete_before(log.end(), log.end()).await.expect("a healthy disk");
+        produce_to_all(&world, &[id], -1, b"kept").await;
+        end_all(&world, id).await;
+        assert!(world.machine(VICTIM).disk().orphan(&log.dir().join(format!("{:020}.log", 1))));
+        begin_all(&world).await;
+        assert_all_have(&world, id, b"kept").await;
+    });
+}
+
+#[test]
+fn an_old_copy_in_a_directory_that_returns_does_not_hide_the_loss_of_the_new_one() {
+    let world = World::new(1, |options| options.dirs = Arc::new(log_dirs(&["/data", "/more"])));
+    world.sim.run_until(async {
+        let ids = world.create(2).await;
+        world.settle(&ids).await;
+        let id = *ids.iter().find(|id| dir_of(&world, **id).starts_with("/more")).expect("one");
+        produce_to_all(&world, &[id], -1, b"old").await;
+        world.end(VICTIM, End::Kill);
+        let mut dirs = log_dirs(&["/data"]);
+        dirs.lacks = true;
+        world.begin_with(VICTIM, dirs);
+        world.sleep(1_000).await;
+        world.settle(&[id]).await;
+        produce_to_all(&world, &[id], -1, b"kept").await;
+        let dir = dir_of(&world, id);
+        end_all(&world, id).await;
+        world.machine(VICTIM).disk().orphan(&dir);
+        let mut dirs = log_dirs(&["/data", "/more"]);
+        dirs.all[1].returns = true;
+        world.begin_with(VICTIM, dirs);
+        world.sleep(3_000).await;
+        BROKERS[1..].iter().for_each(|broker| world.begin(*broker));
+        assert_all_have(&world, id, b"kept").await;
     });
 }

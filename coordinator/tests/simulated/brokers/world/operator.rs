@@ -61,7 +61,7 @@ impl World {
     }
 
     /// A broker finds its copy of a partition damaged. It removes it where the controller says that
-    /// others have everything.
+    /// others have everything. One time in three, no file of the copy is left.
     pub(super) fn damage(&mut self, at: usize, id: TopicPartition) {
         kit::note(format!("damage to {id} on broker {}", self.nodes[at].id));
         let node = &self.nodes[at];
@@ -69,12 +69,21 @@ impl World {
         let broker = node.id;
         let counts = usize::from(stood(&self.hard, id, broker));
         self.oracle.truths.entry(id).or_default().losses += counts;
-        let reply = self.ask(Request::LostReplicas { broker, epoch, partitions: vec![id] });
+        let are_gone = self.random.one_in(3);
+        let reply =
+            self.ask(Request::LostReplicas { broker, epoch, partitions: vec![id], are_gone });
         let Reply::LostReplicas(replaced) = reply else { panic!("{reply:?}") };
-        if replaced.is_ok_and(|replaced| replaced.contains(&id)) {
+        if replaced.is_ok_and(|replaced| are_gone || replaced.contains(&id)) {
             let now = self.hard.topic_by_id(id.topic).unwrap().partition(id.partition).unwrap();
             let is_kept = standing(now).any(|one| one != broker);
-            assert!(is_kept, "LastReplicaStanding: {id}: {broker} gave up the last copy: {now:?}");
+            assert!(
+                !standing(now).any(|one| one == broker),
+                "{id}: {broker} still counts: {now:?}"
+            );
+            assert!(
+                is_kept || are_gone,
+                "LastReplicaStanding: {id}: {broker} gave up the last copy: {now:?}"
+            );
             // The reply comes with the metadata image that shows the change.
             self.look(at, true);
             self.nodes[at].has.remove(&id);
