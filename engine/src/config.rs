@@ -104,6 +104,8 @@ pub struct LogConfig {
     /// Whether it stores a transaction coordinator. A follower then has room for all that [ends a
     /// transaction](crate::log::Log::ending_transaction) at the leader.
     pub holds_decisions: bool,
+    /// Any number that names the client whose log it is. The logs of one owner run only a few flushes at once.
+    pub owner: u64,
     /// [`EngineLimits::producers_max`].
     pub producers_max: usize,
     /// [`EngineLimits::producer_expiration_ms`].
@@ -509,6 +511,7 @@ pub fn effective(topic: &LogOverrides, broker: &LogOverrides, limits: &EngineLim
         },
         reserve_percent: 0,
         holds_decisions: false,
+        owner: 0,
         producers_max: limits.producers_max,
         producer_expiration_ms: limits.producer_expiration_ms,
     }

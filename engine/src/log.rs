@@ -16,7 +16,7 @@
 //! [`transactions`], `cursor` (walking a file), `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
-//! on purpose), `aside` (long work on other threads).
+//! on purpose), `aside` (long work on other threads), `owners` (clients share the device).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -56,6 +56,7 @@ mod disk;
 mod files;
 mod holes;
 mod index_file;
+mod owners;
 mod swap;
 mod syncs;
 mod writer;
@@ -141,6 +142,7 @@ pub struct Shared<E: Env> {
     aside: [Rc<aside::Lane>; 5],
     files: Rc<OpenFiles<E>>,
     scans: Rc<index_file::Scans>,
+    lines: Rc<owners::Lines>,
     /// Each small closed segment has a clone of the inner one.
     #[expect(clippy::redundant_allocation, reason = "clones of `Shared` must not count")]
     small: Rc<Rc<()>>,
@@ -156,8 +158,8 @@ impl<E: Env> Shared<E> {
 
     /// The same on a given disk.
     pub fn on(disk: Disk, bounds: Bounds) -> Shared<E> {
-        let (journal, files, scans, small) = Default::default();
-        Shared { disk, journal, aside: aside::Lane::all(), files, scans, small, bounds }
+        let (journal, files, scans, lines, small) = Default::default();
+        Shared { disk, journal, aside: aside::Lane::all(), files, scans, lines, small, bounds }
     }
 
     fn on_closed(&self, segment: &Segment<E>) {
@@ -250,7 +252,8 @@ pub(crate) struct State<E: Env> {
     pub reached: Reached,
     /// Bytes put since the log was opened. Cutting off a refused batch also counts.
     pub put_bytes: u64,
-    pub syncing: bool,
+    /// Present while the log's flush runs or waits. Raised to 1 to take it out of its owner's line.
+    pub syncing: Option<Watch>,
     /// A flush was requested up to this many bytes.
     pub sync_wanted: u64,
     /// Appends are refused until this many bytes are flushed: the remains of a refused batch were
@@ -667,7 +670,7 @@ impl<E: Env> State<E> {
             synced: Watch::new(end.value()),
             reached: Reached::all(end, active),
             put_bytes: 0,
-            syncing: false,
+            syncing: None,
             sync_wanted: 0,
             stale_until: 0,
             flush_timer: None,

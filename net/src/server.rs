@@ -182,7 +182,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         goes_on: Cell::new(None),
         looked_at: Cell::new(u64::MAX),
         has_moved: Cell::new(false),
-        refusals: RefCell::default(),
+        refusals: Refusals::new(shard.state()).into(),
         lacks_room: Cell::new(false),
     });
     shard.connections().enter(&connection);

@@ -5,6 +5,8 @@
 mod admin;
 #[path = "simulated/any_request.rs"]
 mod any_request;
+#[path = "simulated/backlogs.rs"]
+mod backlogs;
 #[path = "simulated/broker.rs"]
 mod broker;
 #[path = "simulated/connections.rs"]

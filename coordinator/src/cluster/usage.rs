@@ -11,7 +11,7 @@ use super::map::SharedMap;
 use super::{Overrides, Partition, settings_bytes};
 
 /// A client as limits see it: a hash of its principal, or of its host if it has not logged in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner(pub i64);
 
 /// Metadata that counts for the last client that made it grow.

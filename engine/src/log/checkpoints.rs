@@ -6,6 +6,7 @@
 use std::io;
 
 use super::disk::BLOCK_BYTES;
+use super::owners::Work;
 use super::{Inner, Mutant, ReadError, State};
 use crate::checkpoint::Checkpoint;
 use crate::env::{Env, Queue, Trouble};
@@ -59,6 +60,7 @@ impl<E: Env> Inner<E> {
         }
         let log = self.strong();
         self.start(Queue::Background, async move {
+            let Some(_place) = log.line_up(Work::Checkpoint).await else { return };
             let turn = log.checkpoint_turns.take().await;
             log.state.borrow_mut().checkpoint_waits = false;
             if let Err(error) = log.write_checkpoint(&turn).await {
@@ -137,6 +139,7 @@ impl<E: Env> Inner<E> {
             if self.state.borrow().reached.is_loose() {
                 self.start_sync();
             }
+            self.hurry_sync();
             // Recovery takes the checkpoint's segment for durably named. An empty one has no offset to wait for.
             if self.state.borrow().has_rolled() && checkpoint.segment == checkpoint.offset {
                 self.sync_names().await.inspect_err(|error| self.on_checkpoint_error(error))?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 
+use super::owners::{Place, Work};
 use super::{AppendError, Inner, Mutant, State};
 use crate::env::{Env, File, Queue};
 use crate::ids::Offset;
@@ -70,6 +71,11 @@ impl<E: Env> State<E> {
             truncations: self.truncations,
             active: self.active().base,
         }
+    }
+
+    fn end_sync(&mut self) {
+        self.syncing = None;
+        self.on_rest();
     }
 
     /// The synced end.
@@ -141,10 +147,31 @@ impl<E: Env> Inner<E> {
             return;
         }
         state.sync_wanted = state.put_bytes;
-        if !std::mem::replace(&mut state.syncing, true) {
+        if state.syncing.is_none() {
+            state.syncing = Some(Watch::new(0));
             drop(state);
             self.start(Queue::Storage, sync(self.strong(), self.shared.files.flushes.clone()));
         }
+    }
+
+    /// Lets the flush that is due go ahead of its [owner's](super::owners) others. Only for callers that are few.
+    pub(super) fn hurry_sync(&self) {
+        let hurried = self.state.borrow().syncing.clone();
+        hurried.inspect(|it| it.raise(1));
+    }
+
+    /// Waits in the owner's line, unless the flush is hurried. A hurry counts for one flush.
+    async fn line_up_to_sync(&self) -> Option<Place> {
+        let hurried = self.state.borrow().syncing.clone().expect("the flush is noted");
+        let is_hurried = async {
+            let _ = hurried.reach(1).await;
+            None
+        };
+        let place = or(is_hurried, self.line_up(Work::Flush)).await;
+        if hurried.value() > 0 {
+            self.state.borrow_mut().syncing = Some(Watch::new(0));
+        }
+        place
     }
 
     /// Begins to flush everything that was put; the watch reaches the number then, and is closed when
@@ -152,6 +179,7 @@ impl<E: Env> Inner<E> {
     pub(crate) fn flush_soon(&self) -> (Watch, u64) {
         let put = self.state.borrow().put_bytes;
         self.start_sync();
+        self.hurry_sync();
         (self.flushed.clone(), put)
     }
 
@@ -200,7 +228,11 @@ impl<E: Env> Inner<E> {
     }
 
     /// Flushes the dirty segments, then their names if one is new. Returns those that are closed.
-    async fn flush_segments(&self, mark: Mark) -> io::Result<Vec<Rc<Segment<E>>>> {
+    async fn flush_segments(
+        &self,
+        mark: Mark,
+        place: Option<Place>,
+    ) -> io::Result<Vec<Rc<Segment<E>>>> {
         let (segments, rolled) = {
             let state = self.state.borrow();
             let old =
@@ -210,6 +242,8 @@ impl<E: Env> Inner<E> {
         for segment in segments.iter().rev().filter(|segment| segment.dirty.replace(false)) {
             self.patient_file(segment).await?.sync().await?;
         }
+        // The next step may wait for a descriptor that a log in the line holds until it is flushed.
+        drop(place);
         let ended =
             Vec::from_iter(segments.into_iter().filter(|segment| segment.base < mark.active));
         // Now: syncing the names waits for a descriptor, and these files may hold the last ones.
@@ -241,17 +275,19 @@ impl<E: Env> Inner<E> {
 
 /// Flushes once, and again while that is due. Exactly one runs per log: `State::syncing`.
 async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
-    loop {
+    let mut is_due = true;
+    while is_due {
+        let place = log.line_up_to_sync().await;
+        if !log.state.borrow().status.is_at_work() {
+            break;
+        }
         let mark = log.mark();
         let skips = log.shared.bounds.has(Mutant::SkipSync);
-        let flushed = if skips { Ok(Vec::new()) } else { log.flush_segments(mark).await };
+        let flushed = if skips { Ok(Vec::new()) } else { log.flush_segments(mark, place).await };
         let finished = match flushed {
             Err(_) if log.shared.bounds.has(Mutant::IgnoreFailedSync) => Vec::new(),
             Err(error) => {
-                let mut state = log.state.borrow_mut();
-                state.syncing = false;
-                state.on_rest();
-                drop(state);
+                log.state.borrow_mut().end_sync();
                 return log.fail("syncing", &error);
             }
             Ok(finished) => finished,
@@ -259,19 +295,10 @@ async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
         log.state.borrow_mut().counters.syncs += 1;
         log.on_flushed(mark);
         log.finish(finished).await;
-        let again = {
-            let mut state = log.state.borrow_mut();
-            let wanted = log.flushed.value() < state.sync_wanted;
-            state.syncing = (wanted || log.is_due(&state)) && state.status.is_at_work();
-            if !state.syncing {
-                state.on_rest();
-            }
-            state.syncing
-        };
-        if !again {
-            break;
-        }
+        let state = log.state.borrow();
+        is_due = log.flushed.value() < state.sync_wanted || log.is_due(&state);
     }
+    log.state.borrow_mut().end_sync();
     // Batches that were put meanwhile and are not due yet wait for their timer.
     log.maybe_sync();
 }

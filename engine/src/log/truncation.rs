@@ -153,7 +153,7 @@ impl<E: Env> Inner<E> {
             let rests = {
                 let state = self.state.borrow();
                 state.ensure_at_work()?;
-                if !state.syncing {
+                if state.syncing.is_none() {
                     break;
                 }
                 state.rests.clone()

@@ -29,7 +29,7 @@ pub async fn open(
     Log::open(env, &dir, id, Rc::new(config), shared).await.expect("it is new").0
 }
 
-fn append(log: &Log<SimEnv>, timestamp: i64) {
+pub fn append(log: &Log<SimEnv>, timestamp: i64) {
     let mut builder = BatchBuilder::new(1 << 20);
     let value = Some(&[7; 1_000][..]);
     let record = NewRecord { timestamp: Timestamp(timestamp), value, ..NewRecord::default() };

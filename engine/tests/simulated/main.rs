@@ -5,6 +5,7 @@ mod descriptors;
 mod kafka_bytes;
 mod lookups;
 mod model;
+mod owners;
 mod races;
 mod reserve;
 mod setbacks;

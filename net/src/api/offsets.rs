@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
@@ -20,7 +21,9 @@ use super::context::RequestContext;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::query::{Found, Point, Query, QueryResult};
+use crate::broker::queues::{Work, unless_left};
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
 use crate::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
@@ -263,7 +266,9 @@ pub async fn delete_records<E: NetEnv>(
         }
     }
     drop(image);
-    let mut told = delete_everywhere(shard, asks, request.timeout_ms, left).await.into_iter();
+    let mut told = delete_everywhere(shard, context.tenant(), asks, request.timeout_ms, left)
+        .await
+        .into_iter();
     let mut answers = answers.into_iter();
     let mut answer = || match answers.next().expect("one for each partition") {
         Some(error_code) => Err(error_code),
@@ -285,6 +290,7 @@ pub async fn delete_records<E: NetEnv>(
 /// could serve the records again. Returns each partition's new start (Kafka's `DelayedDeleteRecords`).
 async fn delete_everywhere<E: NetEnv>(
     shard: &Shard<E>,
+    tenant: Tenant,
     asks: Vec<Query>,
     timeout_ms: i32,
     left: &Watch,
@@ -292,8 +298,16 @@ async fn delete_everywhere<E: NetEnv>(
     /// Longest pause between two looks at the followers.
     const PAUSE_MAX: Duration = Duration::from_millis(100);
     let ids = Vec::from_iter(asks.iter().map(Query::partition));
+    let meter = shard.0.meter.get();
+    let Some(place) = unless_left(left, shard.0.queues.enter(tenant, Work::Delete)).await else {
+        return vec![Err(ErrorCode::RequestTimedOut); ids.len()];
+    };
     // A half-done deletion or a half-open log would block other work.
-    let told = shard.detached(async |shard| shard.ask(asks).await).await;
+    let delete = async move |shard: &Shard<E>| {
+        let _place = place;
+        shard.metered(meter, pin!(shard.ask(asks))).await
+    };
+    let told = shard.detached(delete).await;
     let mut starts = Vec::from_iter(told.into_iter().map(|told| match told {
         QueryResult::DeletedBefore(start) => start.map_err(|error| errors::of_not_deleted(&error)),
         _ => unreachable!("what is told is of its question's kind"),

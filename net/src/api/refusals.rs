@@ -11,7 +11,9 @@
 //!
 //! The connection remembers the error, because it sees every refusal, in the order in which the client does.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use engine::ids::TopicPartition;
 
@@ -24,12 +26,31 @@ use crate::wire::ErrorCode;
 const BEHIND_MAX: u8 = 4;
 /// Most partitions that one connection remembers. One more makes it forget them all.
 const PARTITIONS_MAX: usize = 2_000;
+/// Once the connections of a shard remember so many together, each remembers [`CROWDED_PARTITIONS_MAX`].
+/// A partition takes about 45 bytes.
+const SHARD_PARTITIONS_MAX: usize = 200_000;
+const CROWDED_PARTITIONS_MAX: usize = 64;
+
+/// The number of partitions that all connections of a shard remember.
+#[derive(Clone, Default)]
+pub struct Remembered(Rc<Cell<usize>>);
 
 /// By partition, the last error of one connection, and how many more batches may share it.
 #[derive(Default)]
-pub struct Refusals(BTreeMap<TopicPartition, (ErrorCode, u8)>);
+pub struct Refusals(BTreeMap<TopicPartition, (ErrorCode, u8)>, Remembered);
+
+impl Drop for Refusals {
+    fn drop(&mut self) {
+        self.1.0.update(|all| all - self.0.len());
+    }
+}
 
 impl Refusals {
+    /// Those of a new connection, which count for `shard`.
+    pub fn new(shard: &Remembered) -> Refusals {
+        Refusals(BTreeMap::new(), shard.clone())
+    }
+
     /// Whether no batch is expected to come again.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -37,19 +58,23 @@ impl Refusals {
 
     /// Records the next outcome for a partition, and changes it if it follows a refusal.
     pub fn on_outcome(&mut self, id: TopicPartition, outcome: &mut Outcome) {
+        let others = self.1.0.get() - self.0.len();
         match (outcome.as_ref().map_err(errors::of_produce), self.0.remove(&id)) {
             (Err(ErrorCode::OutOfOrderSequenceNumber), Some((code, left @ 1..))) => {
                 *outcome = Err(Failure::Request(code, "the batch before this one was refused"));
                 self.0.insert(id, (code, left - 1));
             }
             (Err(code), _) if code.is_retriable() && code != ErrorCode::CorruptMessage => {
-                if self.0.len() == PARTITIONS_MAX {
+                let is_crowded = others >= SHARD_PARTITIONS_MAX;
+                if self.0.len() >= if is_crowded { CROWDED_PARTITIONS_MAX } else { PARTITIONS_MAX }
+                {
                     self.0.clear();
                 }
                 self.0.insert(id, (code, BEHIND_MAX));
             }
             _ => {}
         }
+        self.1.0.set(others + self.0.len());
     }
 }
 
@@ -86,5 +111,19 @@ mod tests {
         assert_eq!(told(refusals, 0, LATE), FULL);
         told(refusals, -1, FULL);
         assert_eq!(told(refusals, 0, LATE), LATE);
+    }
+
+    #[test]
+    fn a_crowd_of_connections_remembers_little_more_than_its_shard_may() {
+        let (shard, full) = (Remembered::default(), SHARD_PARTITIONS_MAX / PARTITIONS_MAX);
+        let mut all = Vec::from_iter((0..2 * full).map(|_| Refusals::new(&shard)));
+        for refusals in &mut all {
+            (0..PARTITIONS_MAX as i32).for_each(|partition| _ = told(refusals, partition, FULL));
+        }
+        let (early, late) = all.split_at(full);
+        assert!(early.iter().all(|it| it.0.len() == PARTITIONS_MAX));
+        assert!(late.iter().all(|it| (1..=CROWDED_PARTITIONS_MAX).contains(&it.0.len())));
+        drop(all);
+        assert_eq!(shard.0.get(), 0);
     }
 }

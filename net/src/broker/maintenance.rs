@@ -1,15 +1,18 @@
 //! The rounds that a shard makes over its partitions: checkpoints, retention, and the
 //! removal of deleted topics.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::controller::Request;
 use engine::env::Queue;
-use engine::ids::TopicId;
+use engine::ids::{TopicId, TopicPartition};
 use engine::log::ReadError;
-use engine::wait::Watch;
+use engine::wait::{Turns, Watch};
 use futures_lite::future;
 use replication::Partition;
 
@@ -20,6 +23,7 @@ use crate::broker::log_dirs::topic_dir;
 use crate::broker::opening;
 use crate::broker::producers;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Account;
 use crate::broker::strays;
 use crate::env::NetEnv;
 
@@ -29,14 +33,27 @@ const CHORES_EVERY_MIN: Duration = Duration::from_millis(10);
 /// The delay of an early round, which also limits their rate.
 const SOON: Duration = Duration::from_secs(2);
 
-/// Does a chore for each partition, one after the other, every so often, and soon after `early` rises.
+/// Most logs of a shard that one chore works on at once. Each has another owner.
+const CHORES_MAX: u64 = 4;
+
+/// One kind of chore on one shard.
+struct Chores<C> {
+    chore: C,
+    turns: Turns,
+    /// The owners whose round has not ended.
+    busy: RefCell<BTreeSet<Account>>,
+}
+
+/// Does a chore for each partition every so often, and soon after `early` rises. Each owner of topics has rounds
+/// of its own: one client can make a round last for hours, and the logs of the others must not wait for that.
 async fn look_after<E: NetEnv>(
     shard: Shard<E>,
     every: Duration,
     early: Watch,
-    chore: impl AsyncFn(&Partition<E>) -> Result<(), ReadError>,
+    chore: impl AsyncFn(&Partition<E>) -> Result<(), ReadError> + 'static,
 ) {
     let every = every.max(CHORES_EVERY_MIN);
+    let chores = Rc::new(Chores { chore, turns: Turns::new(CHORES_MAX), busy: RefCell::default() });
     let mut seen = early.value();
     loop {
         let next = shard.env().now().after(every);
@@ -48,21 +65,59 @@ async fn look_after<E: NetEnv>(
             shard.env().sleep_until(shard.env().now().after(SOON)).await;
         };
         future::or(stopping, future::or(soon, shard.env().sleep_until(next))).await;
-        seen = early.value();
-        for (id, partition) in shard.0.partitions.all() {
-            if shard.0.phase.stopping.value() > 0 {
-                return;
-            }
-            if let Err(error) = chore(&partition).await {
-                shard.0.partitions.on_error(&shard, id, &error);
-                tracing::warn!(%id, %error, "maintenance of a log failed");
-            }
-            shard.env().turn().await;
-        }
         if shard.0.phase.stopping.value() > 0 {
             return;
         }
+        let (asked, mut have_begun) = (early.value(), true);
+        for (owner, ids) in by_owner(&shard) {
+            let is_free = chores.busy.borrow_mut().insert(owner);
+            if is_free {
+                shard
+                    .env()
+                    .spawn(Queue::Background, round(shard.clone(), chores.clone(), owner, ids));
+            }
+            have_begun &= is_free;
+            shard.env().turn().await;
+        }
+        // A round that was under way may have passed the log that asks for an early one.
+        if have_begun {
+            seen = asked;
+        }
     }
+}
+
+/// The open partitions of each owner.
+fn by_owner<E: NetEnv>(shard: &Shard<E>) -> BTreeMap<Account, Vec<TopicPartition>> {
+    let (image, mut ids, mut all) = (shard.image(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    shard.0.partitions.for_each(|id, _| ids.push(id));
+    for of_topic in ids.chunk_by(|one, next| one.topic == next.topic) {
+        all.entry(Account::of(&image, of_topic[0].topic)).or_default().extend(of_topic);
+    }
+    all
+}
+
+/// Does a chore for the partitions of one owner, one after the other.
+async fn round<E: NetEnv>(
+    shard: Shard<E>,
+    chores: Rc<Chores<impl AsyncFn(&Partition<E>) -> Result<(), ReadError>>>,
+    owner: Account,
+    ids: Vec<TopicPartition>,
+) {
+    for id in ids {
+        let turn = chores.turns.take().await;
+        if shard.0.phase.stopping.value() > 0 {
+            return;
+        }
+        let Some(partition) = shard.0.partitions.opened(id) else { continue };
+        // Boxed: thousands of rounds may wait for their turns.
+        if let Err(error) = Box::pin((chores.chore)(&partition)).await {
+            shard.0.partitions.on_error(&shard, id, &error);
+            tracing::warn!(%id, %error, "maintenance of a log failed");
+        }
+        drop(turn);
+        shard.env().turn().await;
+    }
+    chores.busy.borrow_mut().remove(&owner);
 }
 
 /// Begins the rounds that every log needs.

@@ -25,8 +25,10 @@ use crate::broker::concurrency::bounded;
 use crate::broker::files::{discard, discarded, keep, remove_files, set_aside};
 use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::opening::open_later;
+use crate::broker::queues::Work;
 use crate::broker::roles;
 use crate::broker::shard::Shard;
+use crate::broker::shares::Tenant;
 use crate::broker::strays::{Stale, is_spare};
 use crate::env::NetEnv;
 
@@ -117,6 +119,22 @@ impl<E: NetEnv> Drop for Opening<'_, E> {
 /// file descriptors.
 fn is_short(error: &io::Error) -> bool {
     Trouble::of(error) != Trouble::Device
+}
+
+/// Opens a partition behind few of the calling client's other openings.
+async fn open_for_caller<E: NetEnv>(
+    shard: &Shard<E>,
+    id: TopicPartition,
+) -> Result<(), Unavailable> {
+    let place = match Tenant::of_task(shard.env()) {
+        Tenant::BROKER => None,
+        tenant => Some(shard.0.queues.enter(tenant, Work::Open).await),
+    };
+    let open = async move |shard: &Shard<E>| {
+        let _place = place;
+        shard.0.partitions.open(shard, id).await
+    };
+    shard.detached(open).await
 }
 
 /// The table.
@@ -212,11 +230,7 @@ impl<E: NetEnv> Partitions<E> {
                     let _ = opening.reach(1).await;
                 }
                 // Boxed: every read and append would carry its memory otherwise.
-                None => {
-                    let open =
-                        async move |shard: &Shard<E>| shard.0.partitions.open(shard, id).await;
-                    Box::pin(shard.detached(open)).await?;
-                }
+                None => Box::pin(open_for_caller(shard, id)).await?,
             }
         }
     }

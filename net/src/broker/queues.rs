@@ -86,6 +86,10 @@ pub enum Work {
     Login,
     /// A request that waits because the client has made coordinators write too much.
     Rewrite,
+    /// Storing the new starts of a DeleteRecords. Retention and compaction wait behind it in each of its logs.
+    Delete,
+    /// Opening a partition that a request names. It takes the threads that the journal needs, too.
+    Open,
 }
 
 impl Work {
@@ -97,7 +101,8 @@ impl Work {
             Work::Pace | Work::Handshake | Work::Login | Work::Rewrite | Work::Oversized => 1,
             // A member's second request ends its first one.
             Work::Member(_) => 2,
-            Work::Gather(_) | Work::Claim | Work::Copy(_) | Work::Overdraw => 4,
+            Work::Delete => 2,
+            Work::Gather(_) | Work::Claim | Work::Copy(_) | Work::Overdraw | Work::Open => 4,
             Work::Long(_) | Work::MarkMany(_) | Work::Read => 16,
             // With `MarkMany` these leave other clients some of the calls to that broker.
             Work::Mark(_) => 64,
@@ -207,7 +212,12 @@ impl Queues {
 
     /// Whether the client has work of this kind in its queue.
     pub fn is_busy(&self, tenant: Tenant, work: Work) -> bool {
-        self.all.borrow().contains_key(&(tenant, work))
+        self.places(tenant, work) > 0
+    }
+
+    /// How many of the client's requests do this work, or wait for it.
+    pub fn places(&self, tenant: Tenant, work: Work) -> usize {
+        self.all.borrow().get(&(tenant, work)).map_or(0, |(_, places)| *places)
     }
 
     /// Notes that a handler of the client has run for so long without waiting.

@@ -400,7 +400,8 @@ impl<E: NetEnv> Shard<E> {
     /// The effective configuration of a topic's logs.
     pub fn log_config(&self, topic: &Topic) -> LogConfig {
         let dynamic = self.0.metadata.dynamic.borrow();
-        topic_config::effective(topic, &dynamic.log, &dynamic.limits)
+        let owner = Account::of(&self.image(), topic.id).number();
+        LogConfig { owner, ..topic_config::effective(topic, &dynamic.log, &dynamic.limits) }
     }
 
     /// Brings the next round of retention forward: settings have changed, or a disk is full.

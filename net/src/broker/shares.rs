@@ -68,7 +68,7 @@ impl Tenant {
 }
 
 /// The payer of the background work on a topic.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Account {
     Client(Owner),
     /// The topics of an operator have no owner.
@@ -79,6 +79,13 @@ impl Account {
     pub fn of(image: &Image, topic: TopicId) -> Account {
         let owner = image.cluster().usage().owner(&Part::Topic(topic));
         owner.map_or(Account::Topic(topic), Account::Client)
+    }
+
+    /// As the engine knows it: [`LogConfig::owner`](engine::config::LogConfig::owner).
+    pub fn number(self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.hash(&mut hasher);
+        hasher.finish()
     }
 }
 

@@ -4,7 +4,7 @@
 //! have the state counted: in steps, and with a pause of at least a second. Each group and transactional id counts for the clients that
 //! made it grow. The log stores the largest of them, and after a load it counts for that one. Kafka has no such limit.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -217,17 +217,22 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
 
 /// The requests of each client that wait for other clients, on one shard.
 #[derive(Default)]
-pub(super) struct Parked(RefCell<BTreeMap<Tenant, usize>>);
+pub(super) struct Parked {
+    of_clients: RefCell<BTreeMap<Tenant, usize>>,
+    all: Cell<usize>,
+}
 
 /// One of them.
 pub(super) struct Place<'p>(&'p Parked, Tenant);
 
 impl Parked {
-    /// A client gets half of the places that a machine has.
+    /// A client gets half of a machine's places that the others have left. The rest is for requests that do not wait.
     pub fn enter(&self, tenant: Tenant) -> Result<Place<'_>, ErrorCode> {
         let place = Place(self, tenant);
-        let count = *self.0.borrow_mut().entry(tenant).and_modify(|count| *count += 1).or_insert(1);
-        (count <= REQUESTS_WAITING_MAX / 2)
+        let own =
+            *self.of_clients.borrow_mut().entry(tenant).and_modify(|it| *it += 1).or_insert(1);
+        self.all.update(|all| all + 1);
+        (own + self.all.get() <= REQUESTS_WAITING_MAX)
             .then_some(place)
             .ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
@@ -235,7 +240,8 @@ impl Parked {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        let mut all = self.0.0.borrow_mut();
+        self.0.all.update(|all| all - 1);
+        let mut all = self.0.of_clients.borrow_mut();
         if let Some(count @ 2..) = all.remove(&self.1) {
             all.insert(self.1, count - 1);
         }
@@ -302,16 +308,6 @@ async fn add<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, held: &mut Held) {
 }
 
 #[test]
-fn one_client_parks_half_of_the_requests_that_may_wait() {
-    let parked = Parked::default();
-    let places: Vec<_> =
-        (0..REQUESTS_WAITING_MAX).flat_map(|_| parked.enter(Tenant::BROKER)).collect();
-    assert_eq!(places.len(), REQUESTS_WAITING_MAX / 2);
-    drop(places);
-    assert!(parked.0.borrow().is_empty());
-}
-
-#[test]
 fn a_key_counts_for_the_clients_that_made_it_grow() {
     let [maker, other] = ["a", "b"].map(Tenant::of_key);
     let (mut owners, mut loaded) = (Vec::new(), vec![Owner::loaded(Tenant::BROKER)]);
@@ -330,4 +326,15 @@ fn a_key_counts_for_the_clients_that_made_it_grow() {
     for n in 0..2 * OWNERS_MAX {
         assert!(count(Tenant::of_key(&n.to_string()), 1, 200 + n).len() <= OWNERS_MAX);
     }
+}
+
+#[test]
+fn two_clients_leave_a_quarter_of_the_places_to_other_requests() {
+    let parked = Parked::default();
+    let fill = |key| Vec::from_iter(std::iter::from_fn(|| parked.enter(Tenant::of_key(key)).ok()));
+    for _ in 0..2 {
+        let places = ["a", "b"].map(fill);
+        assert_eq!(places.each_ref().map(Vec::len), [2, 4].map(|part| REQUESTS_WAITING_MAX / part));
+    }
+    assert!(parked.of_clients.borrow().is_empty());
 }

@@ -34,6 +34,8 @@ const AHEAD_MAX: Duration = Duration::from_secs(32);
 /// Most images that the waiting requests keep. Each request has the one that it was checked with, and each
 /// image may have megabytes of its own.
 const IMAGES_MAX: u64 = 16;
+/// Most requests of one client that wait on a shard. Each keeps its connection's descriptor, also after a hang-up.
+const WAITING_MAX: usize = 128;
 
 /// For each client, the time at which its charges are paid off.
 #[derive(Default)]
@@ -65,12 +67,16 @@ pub(super) fn is_in_debt<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) -> bool {
 /// Waits until the client may write again. Its requests keep their order.
 ///
 /// # Errors
-/// COORDINATOR_LOAD_IN_PROGRESS, which clients retry, after [`IMAGES_MAX`] changes of the metadata.
+/// COORDINATOR_LOAD_IN_PROGRESS, which clients retry, after [`IMAGES_MAX`] changes of the metadata, and at once
+/// behind [`WAITING_MAX`] others.
 pub(super) async fn turn<E: NetEnv>(shard: &Shard<E>, tenant: Tenant) -> Result<(), ErrorCode> {
     let (env, queues) = (shard.env(), &shard.0.queues);
     let wait = || shard.state::<Debts>().wait(tenant, env.now());
     if wait().is_none() && !queues.is_busy(tenant, Work::Rewrite) {
         return Ok(());
+    }
+    if queues.places(tenant, Work::Rewrite) >= WAITING_MAX {
+        return Err(ErrorCode::CoordinatorLoadInProgress);
     }
     let paid = async {
         let _place = queues.enter(tenant, Work::Rewrite).await;

@@ -67,7 +67,7 @@ impl<E: NetEnv> Acceptor<E> {
             shard.env().turn().await;
             match listener.accept().await {
                 Ok(stream) if self.role != Role::Client => self.begin((stream, Duration::ZERO)),
-                Ok(stream) if is_crowding(shard, stream.peer().ip()) => {}
+                Ok(stream) if self.is_crowding(stream.peer().ip()) => {}
                 // This comes first: a connection that is refused must not use up the broker's rate.
                 Ok(stream) => match admit(shard, stream.peer().ip().to_canonical()) {
                     Ok(delay) => self.on_client((stream, delay)).await,
@@ -81,9 +81,24 @@ impl<E: NetEnv> Acceptor<E> {
         }
     }
 
-    async fn on_client(&self, accepted: Accepted<E>) {
+    /// The connections that the shard may still take. Those that have made way keep their descriptors until their
+    /// requests end, so it may have half as many again as its limit.
+    fn descriptors_left(&self) -> usize {
         let max = self.shard.options().connections_max;
-        while self.shard.connections().len() + self.backlog.borrow().len() > max + max / 2 {
+        (max + max / 2 + 1)
+            .saturating_sub(self.shard.connections().len() + self.backlog.borrow().len())
+    }
+
+    /// Whether the shard is well over its limit, and this host has over half as many connections as are left. So
+    /// each host takes at most a third of what the others have left.
+    fn is_crowding(&self, from: IpAddr) -> bool {
+        let (shard, max) = (&self.shard, self.shard.options().connections_max);
+        shard.connections().len() > max + max / 4
+            && shard.0.budget.accounts(host_of(from)) > self.descriptors_left() / 2
+    }
+
+    async fn on_client(&self, accepted: Accepted<E>) {
+        while self.descriptors_left() == 0 {
             self.sleep(PAUSE).await;
         }
         let host = host_of(accepted.0.peer().ip());
@@ -155,13 +170,6 @@ fn complain<E: NetEnv>(shard: &Shard<E>, peer: SocketAddr, limit: &str) {
     if shard.connections().may_complain() {
         tracing::warn!(%peer, "connection closed: its address exceeds {limit}");
     }
-}
-
-/// Whether the shard is well over its limit, mostly with this host's connections. Those that have made
-/// way keep their descriptors until their requests end.
-fn is_crowding<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> bool {
-    let max = shard.options().connections_max;
-    shard.connections().len() > max + max / 4 && shard.0.budget.accounts(host_of(from)) > max / 2
 }
 
 /// Counts a client's connection. The error names the limit that it exceeds.

@@ -36,6 +36,8 @@ pub struct Broker {
     may_fail: Rc<Cell<bool>>,
     /// See [`Options::compacting`].
     pub compacting: [Arc<AtomicBool>; 3],
+    /// Replaces [`Options::connections_max`] from the next start on.
+    pub connections_max: Option<usize>,
     sim: Sim,
 }
 
@@ -45,8 +47,17 @@ impl Broker {
         let sim = Sim::new(seed);
         let (machine, clients) = (sim.node(), sim.node());
         let settings = settings.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let (may_fail, compacting) = Default::default();
-        let broker = Broker { machine, clients, shards, settings, may_fail, compacting, sim };
+        let (may_fail, compacting, connections_max) = Default::default();
+        let broker = Broker {
+            machine,
+            clients,
+            shards,
+            settings,
+            may_fail,
+            compacting,
+            connections_max,
+            sim,
+        };
         broker.begin();
         broker
     }
@@ -69,6 +80,7 @@ impl Broker {
         let mut options = Options::new(self.configuration(), cluster, self.shards);
         options.security = Arc::new(Security::load(&options.broker.security).expect("no files"));
         options.compacting = self.compacting.clone();
+        options.connections_max = self.connections_max.unwrap_or(options.connections_max);
         // The simulated disk is memory.
         options.journal.part_bytes = 256 << 10;
         options.journal.batch_bytes_max = 64 << 10;
@@ -97,6 +109,11 @@ impl Broker {
     pub fn fail_disk(&self, fault: Fault) {
         self.may_fail.set(true);
         self.machine.disk().fail(fault);
+    }
+
+    /// While the disk hangs, it completes nothing.
+    pub fn hang_disk(&self, hangs: bool) {
+        self.machine.disk().set_hang(hangs);
     }
 
     /// Puts a foreign file on the disk.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord};
+use engine::env::sim::End;
 use futures_lite::future;
 use net::wire::api_versions::ApiVersionsRequest;
 use net::wire::encode_request;
@@ -43,6 +44,29 @@ fn a_host_that_has_all_connections_keeps_no_other_out() {
             assert!(is_served(&greedy, on).await);
         }
         assert!(!is_served(&greedy, &waiting[0]).await && !is_served(&other, &beyond[0]).await);
+    });
+}
+
+#[test]
+fn closed_connections_of_eight_hosts_keep_no_other_out() {
+    let mut broker = Broker::start(1, 1, &[]);
+    broker.connections_max = Some(400);
+    broker.restart(End::Kill);
+    let (hosts, other) = ([(); 8].map(|()| broker.other_host()), broker.other_host());
+    let mut builder = BatchBuilder::new(1 << 20);
+    builder.push(&NewRecord::default()).expect("room");
+    let frame = produce(0, &builder.build().expect("uncompressed"));
+    broker.client(async |client| {
+        let on = client.connect().await;
+        create(&on, 1, &[]).await;
+        on.exchange(&frame).await;
+        // Each Produce now keeps its descriptor until it times out.
+        broker.hang_disk(true);
+        for host in hosts.iter().flat_map(|host| [host; 600]) {
+            let (gone, pause) = (host.connect().await, Duration::from_millis(1));
+            future::or(async { _ = gone.exchange(&frame).await }, host.sleep(pause)).await;
+        }
+        assert!(is_served(&other, &other.connect().await).await);
     });
 }
 

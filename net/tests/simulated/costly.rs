@@ -47,7 +47,12 @@ pub async fn create(on: &Connection, num_partitions: i32, settings: &[(&str, &st
     create_named(on, "t", num_partitions, settings).await;
 }
 
-async fn create_named(on: &Connection, name: &str, num_partitions: i32, settings: &[(&str, &str)]) {
+pub async fn create_named(
+    on: &Connection,
+    name: &str,
+    num_partitions: i32,
+    settings: &[(&str, &str)],
+) {
     let setting = |&(name, value)| RequestConfig { name, value: Some(value) };
     let configs = Vec::from_iter(settings.iter().map(setting)).into();
     let topics =

@@ -1,0 +1,82 @@
+//! One owner has the flushes of hundreds of logs due at once. Only its own logs wait for them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use engine::config::LogConfig;
+use engine::env::Env;
+use engine::env::sim::{Sim, SimEnv};
+use engine::journal::{Journal, Limits};
+use engine::log::{Bounds, Log, Shared};
+
+use crate::descriptors::{append, open};
+
+const CROWD: usize = 400;
+
+/// Runs `work` with a log of owner 2 and one of owner 1, while the flushes of a crowd of owner 1 are due. Returns
+/// how many of those had ended by then.
+fn flushed_during(
+    work: impl AsyncFnOnce(&Log<SimEnv>, &Log<SimEnv>),
+    flush_messages: u64,
+) -> usize {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    let flushed = node.run(async {
+        let shared = Shared::new(Bounds::default());
+        let limits = Limits { part_bytes: 64 << 10, ..Limits::default() };
+        let journal = Journal::open(&env, Path::new("/data"), 0, &shared.disk, limits).await;
+        shared.set_journal(journal.expect("there is room"));
+        let of =
+            |owner, flush_messages| LogConfig { owner, flush_messages, ..LogConfig::default() };
+        let other = open(&env, -1, of(2, flush_messages), &shared).await;
+        let own = open(&env, -2, of(1, flush_messages), &shared).await;
+        let mut crowd = Vec::new();
+        for index in 0..CROWD {
+            crowd.push(open(&env, index as i32, of(1, 2), &shared).await);
+        }
+        node.disk().set_hang(true);
+        crowd.iter().chain(&crowd).for_each(|log| append(log, 1));
+        env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        node.disk().set_hang(false);
+        work(&other, &own).await;
+        let flushed = crowd.iter().filter(|log| log.synced().value() == 2).count();
+        for log in &crowd {
+            log.synced().reach(2).await.expect("its turn comes");
+        }
+        flushed
+    });
+    flushed.expect("it runs")
+}
+
+async fn write(log: &Log<SimEnv>, count: u64) {
+    (0..count).for_each(|_| append(log, 1));
+    log.synced().reach(count).await.expect("a healthy disk");
+}
+
+#[test]
+fn a_flush_waits_only_behind_those_of_its_owner() {
+    assert!(flushed_during(async |other, _| write(other, 2).await, 2) < CROWD / 10);
+    assert!(flushed_during(async |_, own| write(own, 2).await, 2) > CROWD - 10);
+}
+
+#[test]
+fn the_journal_does_not_wait_in_an_owner_s_line() {
+    // Its parts are used more than once.
+    assert!(flushed_during(async |_, own| write(own, 400).await, 1) < CROWD / 2);
+}
+
+#[test]
+fn neither_maintenance_nor_a_removal_waits_in_that_line() {
+    let maintain = async |_: &Log<SimEnv>, own: &Log<SimEnv>| {
+        (0..2).for_each(|_| append(own, 1));
+        own.maintain().await.expect("a healthy disk");
+    };
+    assert!(flushed_during(maintain, 2) < CROWD / 4);
+    let remove = async |_: &Log<SimEnv>, own: &Log<SimEnv>| {
+        (0..2).for_each(|_| append(own, 1));
+        own.retire();
+        own.close().await.expect("it is retired");
+    };
+    assert!(flushed_during(remove, 2) < CROWD / 10);
+}
