@@ -163,7 +163,8 @@ impl<E: Env> Log<E> {
             SLOTS.map(|name| entries.iter().find(|it| it.name == name).map_or(0, |it| it.len));
         let checkpoint = slots.newest;
         let is_new = entries.iter().all(|entry| parse_log_name(&entry.name).is_none());
-        if is_new && !may_create {
+        // A log that is being truncated to nothing has no segment for a moment.
+        if is_new && !may_create && !slots.facts.as_ref().is_some_and(|facts| facts.cut) {
             return Err(OpenError::Gone { dir: dir.to_owned() });
         }
         if let Some(data) = dir.ancestors().nth(2).filter(|_| entries.is_empty()) {

@@ -9,7 +9,7 @@
 //! Full directories come last.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -129,6 +129,8 @@ pub(crate) struct Stores<E: Env> {
     first: RefCell<Option<Arc<Image>>>,
     /// Partitions that are or were missing.
     missed: RefCell<BTreeMap<TopicPartition, bool>>,
+    /// Partitions whose present copy came back with a directory that had been away.
+    returned: RefCell<BTreeSet<TopicPartition>>,
     /// Whether the shard has looked at all of its partitions.
     has_looked: Cell<bool>,
     /// The preferred directories of partitions that are not here yet.
@@ -151,6 +153,7 @@ impl<E: Env> Stores<E> {
             places: RefCell::default(),
             first: RefCell::default(),
             missed: RefCell::default(),
+            returned: RefCell::default(),
             has_looked: Cell::new(false),
             preferred: RefCell::default(),
         }
@@ -225,6 +228,7 @@ impl<E: Env> Stores<E> {
                 let known = self.places.borrow().get(&id).copied();
                 let Some(known) = known else {
                     self.put(id, at);
+                    self.returned.borrow_mut().extend(dir.returns.then_some(id));
                     continue;
                 };
                 let there = partition_dir(&self.dirs.all[known].path, id);
@@ -306,8 +310,9 @@ impl<E: Env> Stores<E> {
             }
         }
         let (dir, shared) = self.of(id);
-        let returns = |at: &usize| self.dirs.all[*at].returns;
-        if self.place(id).as_ref().is_some_and(returns) && !listed.iter().all(returns) {
+        if self.returned.borrow().contains(&id)
+            && listed.iter().any(|at| !self.dirs.all[*at].returns)
+        {
             // The partition was rebuilt in another directory while this one was away. This copy is older.
             return Err(OpenError::Gone { dir });
         }
@@ -395,10 +400,15 @@ impl<E: Env> Stores<E> {
 
     /// Records that a partition is now in another directory.
     pub fn relocate(&self, id: TopicPartition, to: usize) {
-        if let Some(from) = self.places.borrow_mut().remove(&id) {
-            self.dirs.all[from].partitions.fetch_sub(1, Ordering::Relaxed);
-        }
+        self.take(id);
         self.put(id, to);
+    }
+
+    fn take(&self, id: TopicPartition) {
+        self.returned.borrow_mut().remove(&id);
+        if let Some(at) = self.places.borrow_mut().remove(&id) {
+            self.dirs.all[at].partitions.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     /// Chooses the directory for a partition that is not here yet, so that a reassignment can name
@@ -411,9 +421,7 @@ impl<E: Env> Stores<E> {
 
     /// Records that a partition is no longer stored.
     pub fn leave(&self, id: TopicPartition) {
-        if let Some(at) = self.places.borrow_mut().remove(&id) {
-            self.dirs.all[at].partitions.fetch_sub(1, Ordering::Relaxed);
-        }
+        self.take(id);
         if self.missed.borrow_mut().get_mut(&id).is_some_and(std::mem::take) {
             self.dirs.missed.fetch_sub(1, Ordering::AcqRel);
         }

@@ -2,7 +2,7 @@
 //! removal of deleted topics.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -40,8 +40,10 @@ const CHORES_MAX: u64 = 4;
 struct Chores<C> {
     chore: C,
     turns: Turns,
-    /// The owners whose round has not ended.
-    busy: RefCell<BTreeSet<Account>>,
+    /// Rises to ask for an early round.
+    early: Watch,
+    /// The owners whose round has not ended, and whether they have missed an early one for that.
+    busy: RefCell<BTreeMap<Account, bool>>,
 }
 
 /// Does a chore for each partition every so often, and soon after `early` rises. Each owner of topics has rounds
@@ -53,7 +55,8 @@ async fn look_after<E: NetEnv>(
     chore: impl AsyncFn(&Partition<E>) -> Result<(), ReadError> + 'static,
 ) {
     let every = every.max(CHORES_EVERY_MIN);
-    let chores = Rc::new(Chores { chore, turns: Turns::new(CHORES_MAX), busy: RefCell::default() });
+    let (turns, busy) = (Turns::new(CHORES_MAX), RefCell::default());
+    let chores = Rc::new(Chores { chore, turns, early: early.clone(), busy });
     let mut seen = early.value();
     loop {
         let next = shard.env().now().after(every);
@@ -68,20 +71,15 @@ async fn look_after<E: NetEnv>(
         if shard.0.phase.stopping.value() > 0 {
             return;
         }
-        let (asked, mut have_begun) = (early.value(), true);
+        let is_early = std::mem::replace(&mut seen, early.value()) < seen;
         for (owner, ids) in by_owner(&shard) {
-            let is_free = chores.busy.borrow_mut().insert(owner);
-            if is_free {
-                shard
-                    .env()
-                    .spawn(Queue::Background, round(shard.clone(), chores.clone(), owner, ids));
+            let missed = chores.busy.borrow().get(&owner).copied();
+            chores.busy.borrow_mut().insert(owner, missed.is_some_and(|before| before || is_early));
+            if missed.is_none() {
+                let round = round(shard.clone(), chores.clone(), owner, ids);
+                shard.env().spawn(Queue::Background, round);
             }
-            have_begun &= is_free;
             shard.env().turn().await;
-        }
-        // A round that was under way may have passed the log that asks for an early one.
-        if have_begun {
-            seen = asked;
         }
     }
 }
@@ -117,7 +115,9 @@ async fn round<E: NetEnv>(
         drop(turn);
         shard.env().turn().await;
     }
-    chores.busy.borrow_mut().remove(&owner);
+    if chores.busy.borrow_mut().remove(&owner) == Some(true) {
+        chores.early.raise(chores.early.value() + 1);
+    }
 }
 
 /// Begins the rounds that every log needs.

@@ -23,6 +23,7 @@ use replication::role::PartitionEpoch;
 
 use crate::broker::concurrency::bounded;
 use crate::broker::files::{discard, discarded, keep, remove_files, set_aside};
+use crate::broker::inventory;
 use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::opening::open_later;
 use crate::broker::queues::Work;
@@ -41,6 +42,9 @@ const DELETED_MAX: usize = 1_000;
 
 /// Pause before trying again to rebuild a damaged copy, when no other replica was complete.
 const RENEW_PAUSE: Duration = Duration::from_secs(5);
+
+/// How often a request that waits to open a partition looks whether another task has begun to.
+const QUEUED_LOOK: Duration = Duration::from_millis(50);
 
 /// Why a partition cannot be used here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -128,7 +132,19 @@ async fn open_for_caller<E: NetEnv>(
 ) -> Result<(), Unavailable> {
     let place = match Tenant::of_task(shard.env()) {
         Tenant::BROKER => None,
-        tenant => Some(shard.0.queues.enter(tenant, Work::Open).await),
+        tenant => {
+            let entered = async { Some(shard.0.queues.enter(tenant, Work::Open).await) };
+            // Those ahead may scan for seconds, and another task may open this one meanwhile.
+            let has_begun = async {
+                let places = &shard.0.partitions.places;
+                while matches!(places.borrow().get(&id), None | Some(Place::Short(_))) {
+                    shard.env().sleep_until(shard.env().now().after(QUEUED_LOOK)).await;
+                }
+                None
+            };
+            let Some(place) = future::or(entered, has_begun).await else { return Ok(()) };
+            Some(place)
+        }
     };
     let open = async move |shard: &Shard<E>| {
         let _place = place;
@@ -357,11 +373,17 @@ impl<E: NetEnv> Partitions<E> {
             shard.image().partition(id.topic, id.partition).is_some_and(|it| *it.replicas == [me])
         };
         match stores.open(env, id, config.clone()).await {
-            Err(error @ OpenError::Gone { .. }) if is_alone() => {
-                tracing::error!(%id, %error,
-                    "the only replica of a partition is lost: it begins empty, at offset 0");
+            Err(error @ OpenError::Gone { .. }) => {
+                let (dir, _) = stores.of(id);
+                let inventory = inventory::path(dir.ancestors().nth(2).unwrap_or(&dir), id.topic);
+                tracing::error!(%id, %error, inventory = %inventory.display(), "a replica is lost");
+                if !is_alone() {
+                    return Err(error);
+                }
                 stores.strike_off(env, id).await?;
-                stores.open(env, id, config).await
+                let (log, recovered) = stores.open(env, id, config).await?;
+                tracing::error!(%id, end = %log.end(), "it was the only one, and goes on with what is left");
+                Ok((log, recovered))
             }
             found => found,
         }

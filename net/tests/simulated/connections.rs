@@ -62,11 +62,13 @@ fn closed_connections_of_eight_hosts_keep_no_other_out() {
         on.exchange(&frame).await;
         // Each Produce now keeps its descriptor until it times out.
         broker.hang_disk(true);
-        for host in hosts.iter().flat_map(|host| [host; 600]) {
-            let (gone, pause) = (host.connect().await, Duration::from_millis(1));
-            future::or(async { _ = gone.exchange(&frame).await }, host.sleep(pause)).await;
+        for host in hosts.iter().flat_map(|host| [host; 30]) {
+            for _ in 0..20 {
+                let (gone, pause) = (host.connect().await, Duration::from_millis(1));
+                future::or(async { _ = gone.exchange(&frame).await }, host.sleep(pause)).await;
+            }
+            assert!(is_served(&other, &other.connect().await).await);
         }
-        assert!(is_served(&other, &other.connect().await).await);
     });
 }
 

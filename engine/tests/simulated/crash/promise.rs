@@ -503,5 +503,10 @@ pub async fn open(
     config: &LogConfig,
     shared: &Shared<SimEnv>,
 ) -> Result<(Log<SimEnv>, Recovered), OpenError> {
-    Log::open(env, Path::new(DIR), identity(), Rc::new(*config), shared).await
+    let (dir, config) = (Path::new(DIR), Rc::new(*config));
+    // No crash may make a log look as if its files had been removed.
+    match env.node().disk().files().iter().any(|file| Path::new(file).starts_with(dir)) {
+        true => Log::reopen(env, dir, identity(), config, shared).await,
+        false => Log::open(env, dir, identity(), config, shared).await,
+    }
 }

@@ -170,7 +170,7 @@ fn a_directory_that_fails_during_the_start_empties_no_replica() {
 }
 
 /// Asks the first broker to move partition 0.
-async fn move_to(world: &World, path: &str) {
+pub async fn move_to(world: &World, path: &str) {
     let topics = [RequestTopic { name: "t", partitions: (&[0]).into() }];
     let dirs = [RequestDir { path, topics: (&topics).into() }];
     let mut link = world.connect(BROKERS[0], super::CLIENTS).await;

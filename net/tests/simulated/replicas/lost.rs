@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coordinator::controller::ElectionKind;
 use engine::ids::PartitionIndex;
 
-use super::log_dirs::log_dirs;
+use super::log_dirs::{log_dirs, move_to};
 use super::*;
 
 const VICTIM: BrokerId = BROKERS[0];
@@ -161,5 +161,22 @@ fn an_old_copy_in_a_directory_that_returns_does_not_hide_the_loss_of_the_new_one
         world.sleep(3_000).await;
         BROKERS[1..].iter().for_each(|broker| world.begin(*broker));
         assert_all_have(&world, id, b"kept").await;
+    });
+}
+
+#[test]
+fn a_move_into_a_directory_that_has_returned_is_no_loss() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let id = world.create(1).await[0];
+        produce_to_all(&world, &[id], -1, b"kept").await;
+        end_all(&world, id).await;
+        world.machine(VICTIM).env().create_dir("/more".as_ref()).await.expect("a healthy disk");
+        let mut dirs = log_dirs(&["/data", "/more"]);
+        dirs.all[1].returns = true;
+        world.begin_with(VICTIM, dirs);
+        world.sleep(1_000).await;
+        move_to(&world, "/more").await;
+        assert!(dir_of(&world, id).starts_with("/more") && world.isr(id) == [VICTIM]);
     });
 }
