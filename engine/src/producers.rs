@@ -261,6 +261,8 @@ pub struct Producers {
     transactions: Transactions,
     /// All batches below this offset have been passed to `update`.
     end: Offset,
+    /// See [`Producers::forgotten_to`].
+    forgotten_to: Offset,
     /// The owner of this table has too many producers in all.
     pub(crate) is_crowded: bool,
 }
@@ -270,12 +272,17 @@ impl Producers {
     pub fn new(limits: ProducerLimits, end: Offset) -> Producers {
         assert!(limits.producers_max > 0, "a partition remembers at least one producer");
         let (entries, idle, transactions) = Default::default();
-        Producers { limits, entries, idle, transactions, end, is_crowded: false }
+        Producers { limits, entries, idle, transactions, end, forgotten_to: end, is_crowded: false }
     }
 
     /// The offset up to which the state is that of the log.
     pub fn end(&self) -> Offset {
         self.end
+    }
+
+    /// A producer that wrote below this offset may have been forgotten since the log was opened.
+    pub fn forgotten_to(&self) -> Offset {
+        self.forgotten_to
     }
 
     /// How many producers are remembered.
@@ -449,8 +456,14 @@ impl Producers {
         if self.entries.len() < self.limits.producers_max || self.entries.contains_key(&id) {
             return None;
         }
+        self.forget_idlest()
+    }
+
+    fn forget_idlest(&mut self) -> Option<ProducerId> {
         let (_, idlest) = self.idle.pop_first()?;
-        self.entries.remove(&idlest);
+        if let Some(last) = self.entries.remove(&idlest).as_ref().and_then(|it| it.window.last()) {
+            self.forgotten_to = self.forgotten_to.max(last.last_offset().plus(1));
+        }
         Some(idlest)
     }
 
@@ -463,12 +476,11 @@ impl Producers {
     /// The same for producers that have been idle for `idle_ms`.
     pub(crate) fn forget_idle(&mut self, now: Timestamp, idle_ms: u64, count_max: usize) -> usize {
         let mut count = 0;
-        while let Some(&(active, id)) = self.idle.first()
+        while let Some(&(active, _)) = self.idle.first()
             && count < count_max
             && now.millis_since(active) >= idle_ms
         {
-            self.idle.pop_first();
-            self.entries.remove(&id);
+            self.forget_idlest();
             count += 1;
         }
         count
@@ -478,11 +490,7 @@ impl Producers {
     pub fn set_limits(&mut self, limits: ProducerLimits) {
         assert!(limits.producers_max > 0, "a partition remembers at least one producer");
         self.limits = limits;
-        while self.entries.len() > limits.producers_max
-            && let Some((_, idlest)) = self.idle.pop_first()
-        {
-            self.entries.remove(&idlest);
-        }
+        while self.entries.len() > limits.producers_max && self.forget_idlest().is_some() {}
     }
 
     /// The log now ends at `end`. The result is exact if no transaction ended after `end`, and
@@ -514,7 +522,7 @@ impl Producers {
             entry.last_timestamp = last.timestamp;
         }
         self.transactions.since.take_if(|since| *since >= end);
-        self.end = end;
+        (self.end, self.forgotten_to) = (end, self.forgotten_to.min(end));
         Truncated::Exact
     }
 
@@ -522,6 +530,7 @@ impl Producers {
     /// Their retries would be duplicates otherwise.
     pub(crate) fn adopt(&mut self, longer: &Producers, end: Offset) {
         self.end = self.end.max(end);
+        self.forgotten_to = self.forgotten_to.max(longer.forgotten_to.min(end));
         for (&id, entry) in &longer.entries {
             // Its last marker may have been truncated, and must not count as written.
             let mut entry = Entry { transaction: None, coordinator_epoch: None, ..entry.clone() };

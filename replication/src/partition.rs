@@ -208,7 +208,7 @@ impl<E: Env> Partition<E> {
         if let Some(producer) = producer
             && self.0.log.with_producers(|producers| producers.takes_any_sequence(producer.id))
         {
-            let admitted = self.0.newcomers.borrow_mut().admit(producer, self.0.env.now());
+            let admitted = self.0.newcomers().admit(producer, self.0.env.now());
             admitted.map_err(|out_of_order| Refused::Log(out_of_order.into()))?;
         }
         Ok(())

@@ -2,7 +2,8 @@
 //!
 //! Producer ids are not authenticated, so a client can invent a new one for each batch. Up to half of
 //! `shard.producers.max` a shard remembers all producers until they expire. Beyond that it forgets those
-//! that have been silent for [`engine::producers::RETRY_MS`], and markers add none.
+//! that have been silent for [`engine::producers::RETRY_MS`], and markers add none. A later retry of a forgotten
+//! producer is stored twice, so only the owners of topics with the most producers lose any.
 //!
 //! A shard admits by the partitions that it leads. Followed ones are limited by their leaders: counted
 //! again here, the shares of one client at two leaders would lock all others out of a common follower.
@@ -21,7 +22,7 @@ use replication::Partition;
 use replication::partition::Refused;
 
 use crate::broker::shard::Shard;
-use crate::broker::shares::{Shares, Tenant};
+use crate::broker::shares::{Account, Shares, Tenant};
 use crate::env::NetEnv;
 
 /// The delay of a count after a refusal or a marker, which also limits the rate of counts.
@@ -136,11 +137,8 @@ pub(super) async fn count<E: NetEnv>(shard: Shard<E>, every: Duration) {
         let mut total: usize = all.iter().map(|(_, partition)| len(partition)).sum();
         // The fullest first, so that a flood of producers costs its own partitions their memory.
         all.sort_by_key(|(_, partition)| Reverse(len(partition)));
-        for (_, partition) in &all {
-            if total > max / 2 {
-                total = total.saturating_sub(partition.log().evict_idle_producers());
-                env.turn().await;
-            }
+        if total > max / 2 {
+            total = total.saturating_sub(evict(&shard, &all, max / 2).await);
         }
         all.iter().for_each(|(_, partition)| partition.log().set_crowded(total > max / 2));
         let led = all.iter().filter(|(_, partition)| partition.is_leader());
@@ -156,6 +154,50 @@ pub(super) async fn count<E: NetEnv>(shard: Shard<E>, every: Duration) {
             }
         }
     }
+}
+
+/// Evicts idle producers from these partitions, in their order, for as long as their owner has more than its part
+/// of `max`. Returns how many.
+async fn evict<E: NetEnv>(
+    shard: &Shard<E>,
+    all: &[(TopicPartition, Partition<E>)],
+    max: usize,
+) -> usize {
+    let (mut owners, mut held) = (BTreeMap::new(), BTreeMap::<_, usize>::new());
+    for (id, partition) in all {
+        let owner =
+            *owners.entry(id.topic).or_insert_with(|| Account::of(&shard.image(), id.topic));
+        *held.entry(owner).or_default() += partition.log().with_producers(|all| all.len());
+    }
+    let (part, mut evicted) = (fair_part(held.values().copied().collect(), max), 0);
+    for (id, partition) in all {
+        if let Some(held) = held.get_mut(&owners[&id.topic]).filter(|held| **held > part) {
+            let count = partition.log().evict_idle_producers();
+            (*held, evicted) = (held.saturating_sub(count), evicted + count);
+            shard.env().turn().await;
+        }
+    }
+    evicted
+}
+
+/// The most that each holder may keep so that all keep at most `max` (max-min fairness).
+fn fair_part(mut held: Vec<usize>, mut max: usize) -> usize {
+    held.sort_unstable();
+    for (at, &one) in held.iter().enumerate() {
+        let part = max / (held.len() - at);
+        if one > part {
+            return part;
+        }
+        max -= one;
+    }
+    usize::MAX
+}
+
+#[test]
+fn small_holders_keep_all_and_the_large_ones_divide_the_rest() {
+    assert_eq!(fair_part(vec![900, 10, 500, 30], 440), 200);
+    assert_eq!(fair_part(vec![10, 30], 40), usize::MAX);
+    assert_eq!(fair_part(vec![10, 30], 39), 29);
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use engine::batch::{BatchBuilder, NewRecord};
+use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
+use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
 use futures_lite::future;
 use net::wire::delete_records::{self, DeleteRecordsRequest};
@@ -11,7 +12,7 @@ use net::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
-use net::wire::produce::{self, ProduceRequest};
+use net::wire::produce::{self, ProduceRequest, ProduceResponse};
 use net::wire::{ErrorCode, Records};
 
 use crate::broker::{Broker, Client, Connection};
@@ -26,12 +27,18 @@ async fn write(on: &Connection, name: &str, partitions: i32, count: usize, times
     let mut builder = BatchBuilder::new(1 << 20);
     let record = NewRecord { timestamp, value: Some(b"v"), ..Default::default() };
     (0..count).for_each(|_| builder.push(&record).expect("room"));
-    let batch = builder.build().expect("uncompressed");
-    let of = |index| produce::RequestPartition { index, records: Some(Records::Here(&batch)) };
+    send(on, name, partitions, &builder.build().expect("uncompressed")).await;
+}
+
+/// The same for a batch. Returns its offset in the first partition, or -1.
+async fn send(on: &Connection, name: &str, partitions: i32, batch: &[u8]) -> i64 {
+    let of = |index| produce::RequestPartition { index, records: Some(Records::Here(batch)) };
     let partitions = (0..partitions).map(of).collect();
     let topics = vec![produce::RequestTopic { name, partitions, ..Default::default() }].into();
-    on.call(&ProduceRequest { acks: -1, timeout_ms: 60_000, topics, ..Default::default() }, 9)
-        .await;
+    let request = ProduceRequest { acks: -1, timeout_ms: 60_000, topics, ..Default::default() };
+    let answer = on.call(&request, 9).await;
+    let response: ProduceResponse<'_> = answer.read();
+    response.topics.first().and_then(|topic| topic.partitions.first()).expect("one").base_offset
 }
 
 /// The log start offset of a topic's first partition.
@@ -130,5 +137,33 @@ fn at_most_128_requests_wait_for_their_client_s_debt() {
         }
         let count = |code| codes.iter().filter(|it| **it == code).count();
         assert_eq!([ErrorCode::None, ErrorCode::CoordinatorLoadInProgress].map(count), [128, 72]);
+    });
+}
+
+#[test]
+fn a_flood_of_producers_costs_other_topics_none_of_theirs() {
+    shared_on(1, &[("shard.producers.max", "900")]).client(async |client| {
+        let (many, few) = (log_in(&client, INTRUDER).await, log_in(&client, "sure").await);
+        create_named(&many, "many", 10, &[]).await;
+        create_named(&few, "few", 1, &[]).await;
+        let of = |id| {
+            let base_sequence = Some(Sequence::ZERO);
+            let producer = Producer { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence };
+            let mut builder = BatchBuilder::new(1_000).producer(producer);
+            builder
+                .push(&NewRecord { timestamp: Timestamp::NONE, ..Default::default() })
+                .expect("room");
+            builder.build().expect("uncompressed")
+        };
+        assert_eq!(send(&few, "few", 1, &of(1)).await, 0);
+        client.sleep(Duration::from_secs(70)).await;
+        for id in 2..100 {
+            send(&many, "many", 10, &of(id)).await;
+        }
+        client.sleep(Duration::from_secs(5)).await;
+        assert_eq!(send(&few, "few", 1, &of(1)).await, 0, "a retry is no second record");
+        assert_eq!(send(&many, "many", 1, &of(100)).await, -1, "the flood has had its share");
+        client.sleep(Duration::from_secs(120)).await;
+        assert!(send(&many, "many", 1, &of(100)).await > 0, "its idle producers are evicted");
     });
 }

@@ -3,13 +3,17 @@
 //! or given up (a full device), the log would accept the second and then refuse the first for ever
 //! (KAFKA-14359). So the partition remembers a new producer's first sequence for a while. Until the
 //! log knows the producer, it must start there.
+//!
+//! A log that has evicted a producer does not know it either, and must take its next sequence: librdkafka
+//! treats a refusal as fatal. So a new producer is forgotten as soon as the log may have stored and evicted it.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
 use engine::batch::Producer;
-use engine::producers::ProducerError;
+use engine::ids::Offset;
+use engine::producers::{ProducerError, Producers};
 use engine::time::Instant;
 
 /// Most new producers that one partition remembers. Beyond that, the oldest is forgotten.
@@ -18,8 +22,7 @@ pub(super) const NEWCOMERS_MAX: usize = 256;
 /// than it has, or than [`FEW`].
 const OF_SHARD_MAX: usize = 1 << 18;
 const FEW: usize = 8;
-/// How long a new producer is remembered: longer than clients retry a batch (two minutes). A log
-/// forgets producers only after days, and must then accept any sequence.
+/// How long a new producer is remembered: longer than clients retry a batch (two minutes).
 pub(super) const NEWCOMER_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// The new producers of one partition.
@@ -28,18 +31,30 @@ pub(super) struct Newcomers {
     all: VecDeque<Newcomer>,
     /// Each new producer of the shard has a clone.
     of_shard: Rc<()>,
+    /// The log's end at the last [`Newcomers::follow`].
+    end: Offset,
 }
 
 struct Newcomer {
     /// With the lowest sequence of this incarnation.
     began: Producer,
     came: Instant,
+    /// None of its batches can be stored below this offset. It rises from one new producer to the next.
+    since: Offset,
     _counted: Rc<()>,
 }
 
 impl Newcomers {
     pub fn new(of_shard: Rc<()>) -> Newcomers {
-        Newcomers { all: VecDeque::new(), of_shard }
+        Newcomers { all: VecDeque::new(), of_shard, end: Offset::ZERO }
+    }
+
+    /// Takes note of the log's state. Call it before each batch, and after a truncation.
+    pub fn follow(&mut self, log: &Producers) {
+        if log.end() < std::mem::replace(&mut self.end, log.end()) {
+            self.all.iter_mut().for_each(|it| it.since = it.since.min(log.end()));
+        }
+        while self.all.pop_front_if(|first| first.since < log.forgotten_to()).is_some() {}
     }
 
     /// Forgets those that are too old, and frees their memory.
@@ -67,6 +82,7 @@ impl Newcomers {
             self.all.push_back(Newcomer {
                 began: producer,
                 came: now,
+                since: self.end,
                 _counted: self.of_shard.clone(),
             });
             return Ok(());

@@ -1,6 +1,7 @@
 //! Replication from leader to follower: the leader answers fetches, and the follower applies the
 //! responses.
 
+use std::cell::RefMut;
 use std::ops::Deref;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError, TruncateError};
 
+use super::newcomers::Newcomers;
 use super::notices::Copied;
 use super::{Inner, Partition};
 use crate::fetcher::Delivery;
@@ -309,6 +311,7 @@ impl<E: Env> Partition<E> {
         };
         // Other records may come to those offsets now.
         self.0.wanted_start.take();
+        drop(self.0.newcomers());
         let (start, end) = (self.log().start(), self.log().end());
         self.0.follow_with(|follower| {
             follower.on_truncated(start, end);
@@ -360,6 +363,13 @@ impl<E: Env> Partition<E> {
 }
 
 impl<E: Env> Inner<E> {
+    /// The new producers, brought up to date with the log.
+    pub(super) fn newcomers(&self) -> RefMut<'_, Newcomers> {
+        let mut newcomers = self.newcomers.borrow_mut();
+        self.log.with_producers(|producers| newcomers.follow(producers));
+        newcomers
+    }
+
     fn follow_with(
         &self,
         act: impl FnOnce(&mut crate::follower::Follower) -> Duration,

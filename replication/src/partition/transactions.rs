@@ -67,7 +67,7 @@ impl<E: Env> Partition<E> {
                 return Err(Refused::Log(error.into()));
             }
             // Verification may fail for this one and succeed for the next.
-            partition.newcomers.borrow_mut().note(producer, now);
+            partition.newcomers().note(producer, now);
         }
         let mut guard = partition.verifications.borrow_mut().begin(id, epoch, leadership);
         guard.coordinator_epoch_min = partition.log.with_producers(|all| all.coordinator_epoch(id));

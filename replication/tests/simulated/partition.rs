@@ -566,6 +566,34 @@ fn a_full_table_of_producers_takes_markers_at_once_and_newcomers_soon() {
     });
 }
 
+#[test]
+fn a_producer_that_was_evicted_goes_on_with_its_next_sequence() {
+    in_world(1, async |world, _| {
+        let partition = reopened(&world, LogConfig { producers_max: 2, ..world.config }).await;
+        let producer = |id, sequence| Producer {
+            id: ProducerId(id),
+            base_sequence: Sequence::from_wire(sequence),
+            ..OLD_CLIENT
+        };
+        let is_taken = |id, sequence| {
+            let mut builder = BatchBuilder::new(1_000).producer(producer(id, sequence));
+            builder.push(&NewRecord::default()).unwrap();
+            let bytes = builder.build().unwrap();
+            partition.append(&check_trusted(&bytes).unwrap(), Acks::Leader).is_ok()
+        };
+        assert!(is_taken(1, 0) && is_taken(2, 0));
+        world.pause(RETRY_MS * 1_000).await;
+        // This one's first batch is refused. A new producer evicts one, and a shortage of memory the other.
+        partition.greet(Some(producer(9, 0))).unwrap();
+        assert!(is_taken(3, 0) && partition.log().evict_idle_producers() == 1);
+        assert!(!is_taken(9, 1), "it must not overtake its first batch");
+        for id in [1, 2] {
+            assert!(is_taken(id, 1), "producer {id}");
+            world.pause(RETRY_MS * 1_000).await;
+        }
+    });
+}
+
 /// A partition with five committed records of one key, each in a segment of its own.
 async fn five_segments(world: &World, config: LogConfig) -> Partition<SimEnv> {
     let partition = reopened(world, LogConfig { segment_bytes: 1_500, ..config }).await;
