@@ -27,6 +27,8 @@ const MEMBER_BYTES: usize = 1 << 10;
 const OFFSET_BYTES: usize = 160 + METADATA_BYTES;
 /// A consumer group has several trees, even without members.
 const CONSUMER_GROUP_BYTES: usize = 3 << 10;
+/// So has a classic group with members.
+const CLASSIC_GROUP_BYTES: usize = 3 << 10;
 /// An assigned partition, if it is its member's only one of the topic. Another assignor or another member
 /// can bring that about for all partitions at once.
 const ASSIGNED_BYTES: usize = 480;
@@ -97,7 +99,13 @@ impl Footprint for Groups {
     fn growth(hard: &Hard, soft: &Soft, request: &Request) -> usize {
         let new = |name: &str| if hard.groups.contains(name) { 0 } else { listed(name) };
         match request {
-            Request::Join(it) => new(&it.group) + join(hard, soft, it),
+            Request::Join(it) => {
+                let has_trees = consumers::find(hard, &it.group).is_some()
+                    || soft.live.get(&*it.group).is_some_and(has_members);
+                new(&it.group)
+                    + if has_trees { 0 } else { CLASSIC_GROUP_BYTES }
+                    + join(hard, soft, it)
+            }
             Request::ConsumerHeartbeat(it) if it.beat.epoch >= 0 => {
                 let converts = soft.live.get(&*it.group).filter(|_| it.beat.epoch == JOIN_EPOCH);
                 let topics = &*it.topics.at_least(&soft.topics);
@@ -165,7 +173,8 @@ fn stored_group(value: &ClassicValue) -> usize {
             + name_per_member(&it.id)
             + assignment(&it.assignment)
     });
-    LISTED_WEIGHT * value.protocol_type.len() + members.sum::<usize>()
+    let trees = if value.members.is_empty() { 0 } else { CLASSIC_GROUP_BYTES };
+    trees + LISTED_WEIGHT * value.protocol_type.len() + members.sum::<usize>()
 }
 
 /// The upper half of a machine's regular expressions counts as all of a broker's state, which is more than
@@ -180,6 +189,10 @@ fn patterns(soft: &Soft, some: Amount, all: Amount) -> usize {
         + upper(some.names, all.names, MACHINE_MAX.names)
 }
 
+fn has_members(live: &Live) -> bool {
+    live.members().len() + live.pending_and_type().0 > 0
+}
+
 fn classic_group(live: &Live, each: usize) -> usize {
     let members = live
         .members()
@@ -187,6 +200,7 @@ fn classic_group(live: &Live, each: usize) -> usize {
         .map(|(id, it)| name_per_member(id) + classic_member(it) + assignment(&it.assignment));
     let (pending, protocol_type) = live.pending_and_type();
     members.sum::<usize>()
+        + if has_members(live) { CLASSIC_GROUP_BYTES } else { 0 }
         + live.subscribed_bytes()
         + pending * MEMBER_BYTES
         + (live.members().len() + pending) * each

@@ -1,5 +1,6 @@
 //! Groups under faults, with members of the classic protocol, the consumer protocol, or both.
 
+mod absent;
 pub mod alone;
 mod checker;
 mod client;

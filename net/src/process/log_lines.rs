@@ -32,14 +32,15 @@ static AUDIT_FILE: OnceLock<File> = OnceLock::new();
 const FILTER: &str = "info,openraft=error";
 
 /// Sends the log to standard error. `RINGBOLT_LOG_FILTER` chooses its lines, but not those of the audit
-/// trail. The log and each audit target have their own rate limit; that of changes is the authorizer's.
+/// trail. Errors, other lines and each audit target have their own rate limit; that of changes is the authorizer's.
 pub fn init() {
     let wanted = std::env::var("RINGBOLT_LOG_FILTER").unwrap_or_else(|_| FILTER.into());
     // Colours are for people, not for a file, a pipe or the journal.
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let has_colours = io::stderr().is_terminal() && !plain;
-    let lines = Lines { has_colours, ..Lines::new(io::stderr()) };
-    let log = fmt::layer().with_ansi(has_colours).with_writer(Arc::new(lines));
+    let lines = || Arc::new(Lines { has_colours, ..Lines::new(io::stderr()) });
+    let writer = lines().with_max_level(Level::ERROR).or_else(lines());
+    let log = fmt::layer().with_ansi(has_colours).with_writer(writer);
     let log = log.with_filter(EnvFilter::new(format!("{wanted},audit=off")));
     tracing_subscriber::registry()
         .with(log)

@@ -83,8 +83,14 @@ impl Live {
     /// Begins the next generation if all members have joined. The first generation waits out its
     /// delay.
     pub(super) fn complete_if_all_joined(&mut self, context: &mut ClassicContext<'_>) {
-        if self.phase == Phase::Preparing && self.first.is_none() && self.all_have_joined() {
+        if self.phase != Phase::Preparing {
+            return;
+        }
+        if self.first.is_none() && self.all_have_joined() {
             self.complete(context);
+        } else if context.timers.at(&Alarm::Join(context.group.clone())).is_none() {
+            // The last round ended without any member.
+            self.await_more_joins(context);
         }
     }
 
@@ -124,9 +130,9 @@ impl Live {
             context.end_session(&id);
         }
         if !self.members.is_empty() && !self.lead_is_present() {
-            // Only static members, all away: their sessions decide.
-            tracing::warn!(group = %context.group, "no member rejoined");
-            return self.await_more_joins(context);
+            // Only static members, all away: their sessions decide, or a join begins another round. Kafka
+            // begins one at once, so each abandoned group would wake the coordinator every second.
+            return tracing::warn!(group = %context.group, "no member rejoined");
         }
         self.first = None;
         self.pending_sync.clear();
