@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use coordinator::cluster::Partition;
 use engine::env::Env;
 use engine::env::sim::{End, Fault, Node, OpKind};
+use engine::ids::TopicId;
 
 use super::machine::{Machine, Role};
 use super::world::{CONSUMERS, PRODUCERS, World};
@@ -259,6 +261,16 @@ impl World {
     /// Hits only the broker that also gets emptied.
     async fn take_log_away(&self) {
         let Some((machine, log)) = self.some_log() else { return };
+        // A topic that was created while the others were down has no other complete replica yet, and
+        // would rightly wait for an operator.
+        let (image, topic) = (self.image(), log.rsplit('/').nth(2).and_then(TopicId::parse));
+        let is_safe = |(_, it): (_, &Partition)| it.isr.len() + it.elr.len() > 1;
+        if !topic
+            .and_then(|id| image.topic_by_id(id))
+            .is_some_and(|it| it.partitions().all(is_safe))
+        {
+            return;
+        }
         self.machines.iter().filter(|it| it.role.serves()).for_each(|it| it.end(End::Kill));
         let disk = machine.node.disk();
         let dir = Path::new(&log).ancestors().nth(self.random.between(1, 2) as usize);

@@ -206,8 +206,13 @@ pub fn is_whole(image: &Image) -> bool {
     let offset = image.offset();
     offset > Offset::ZERO
         && image.topics().all(|topic| {
-            topic
-                .partitions()
-                .all(|(_, part)| part.leader.is_some() && part.isr.len() == part.replicas.len())
+            topic.partitions().all(|(_, part)| {
+                // A topic that was created while one broker was up has lost its only complete replica with that broker's
+                // files. It has no records, and waits for an operator.
+                let waits = topic.name.starts_with("extra-")
+                    && part.isr.is_empty()
+                    && part.last_leader.is_none();
+                waits || part.leader.is_some() && part.isr.len() == part.replicas.len()
+            })
         })
 }
