@@ -40,10 +40,8 @@ const CHORES_MAX: u64 = 4;
 struct Chores<C> {
     chore: C,
     turns: Turns,
-    /// Rises to ask for an early round.
-    early: Watch,
-    /// The owners whose round has not ended, and whether they have missed an early one for that.
-    busy: RefCell<BTreeMap<Account, bool>>,
+    /// The owners whose round has not ended, each with the partitions of an early round that has to follow it.
+    busy: RefCell<BTreeMap<Account, Vec<TopicPartition>>>,
 }
 
 /// Does a chore for each partition every so often, and soon after `early` rises. Each owner of topics has rounds
@@ -56,7 +54,7 @@ async fn look_after<E: NetEnv>(
 ) {
     let every = every.max(CHORES_EVERY_MIN);
     let (turns, busy) = (Turns::new(CHORES_MAX), RefCell::default());
-    let chores = Rc::new(Chores { chore, turns, early: early.clone(), busy });
+    let chores = Rc::new(Chores { chore, turns, busy });
     let mut seen = early.value();
     loop {
         let next = shard.env().now().after(every);
@@ -73,11 +71,12 @@ async fn look_after<E: NetEnv>(
         }
         let is_early = std::mem::replace(&mut seen, early.value()) < seen;
         for (owner, ids) in by_owner(&shard) {
-            let missed = chores.busy.borrow().get(&owner).copied();
-            chores.busy.borrow_mut().insert(owner, missed.is_some_and(|before| before || is_early));
-            if missed.is_none() {
+            if !chores.busy.borrow().contains_key(&owner) {
+                chores.busy.borrow_mut().insert(owner, Vec::new());
                 let round = round(shard.clone(), chores.clone(), owner, ids);
                 shard.env().spawn(Queue::Background, round);
+            } else if is_early {
+                chores.busy.borrow_mut().insert(owner, ids);
             }
             shard.env().turn().await;
         }
@@ -94,30 +93,31 @@ fn by_owner<E: NetEnv>(shard: &Shard<E>) -> BTreeMap<Account, Vec<TopicPartition
     all
 }
 
-/// Does a chore for the partitions of one owner, one after the other.
+/// Does a chore for the partitions of one owner, one after the other. Repeats that after a missed early round.
 async fn round<E: NetEnv>(
     shard: Shard<E>,
     chores: Rc<Chores<impl AsyncFn(&Partition<E>) -> Result<(), ReadError>>>,
     owner: Account,
-    ids: Vec<TopicPartition>,
+    mut ids: Vec<TopicPartition>,
 ) {
-    for id in ids {
-        let turn = chores.turns.take().await;
-        if shard.0.phase.stopping.value() > 0 {
-            return;
+    while !ids.is_empty() {
+        for id in ids {
+            let turn = chores.turns.take().await;
+            if shard.0.phase.stopping.value() > 0 {
+                return;
+            }
+            let Some(partition) = shard.0.partitions.opened(id) else { continue };
+            // Boxed: thousands of rounds may wait for their turns.
+            if let Err(error) = Box::pin((chores.chore)(&partition)).await {
+                shard.0.partitions.on_error(&shard, id, &error);
+                tracing::warn!(%id, %error, "maintenance of a log failed");
+            }
+            drop(turn);
+            shard.env().turn().await;
         }
-        let Some(partition) = shard.0.partitions.opened(id) else { continue };
-        // Boxed: thousands of rounds may wait for their turns.
-        if let Err(error) = Box::pin((chores.chore)(&partition)).await {
-            shard.0.partitions.on_error(&shard, id, &error);
-            tracing::warn!(%id, %error, "maintenance of a log failed");
-        }
-        drop(turn);
-        shard.env().turn().await;
+        ids = chores.busy.borrow_mut().insert(owner, Vec::new()).unwrap_or_default();
     }
-    if chores.busy.borrow_mut().remove(&owner) == Some(true) {
-        chores.early.raise(chores.early.value() + 1);
-    }
+    chores.busy.borrow_mut().remove(&owner);
 }
 
 /// Begins the rounds that every log needs.

@@ -3,14 +3,15 @@
 //! Producer ids are not authenticated, so a client can invent a new one for each batch. Up to half of
 //! `shard.producers.max` a shard remembers all producers until they expire. Beyond that it forgets those
 //! that have been silent for [`engine::producers::RETRY_MS`], and markers add none. A later retry of a forgotten
-//! producer is stored twice, so only the owners of topics with the most producers lose any.
+//! producer is stored twice, so only the owners of topics with the most producers lose any, and clients that have
+//! used up their own share.
 //!
 //! A shard admits by the partitions that it leads. Followed ones are limited by their leaders: counted
 //! again here, the shares of one client at two leaders would lock all others out of a common follower.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::batch::Producer;
@@ -39,6 +40,8 @@ pub(crate) struct ProducerShares {
     /// Where clients were charged in the shard's upper half. They cannot have more producers in a partition than it
     /// has, so those that have expired are refunded. `None` stands for the partitions beyond [`PLACES_MAX`].
     places: RefCell<BTreeMap<(Tenant, Option<TopicPartition>), usize>>,
+    /// The clients that have had their share since the last eviction.
+    refused: RefCell<BTreeSet<Tenant>>,
     /// Only for the partitions that have many producers.
     partitions: RefCell<BTreeMap<TopicPartition, Shares>>,
     /// Rises when a count should come soon.
@@ -69,8 +72,15 @@ impl ProducerShares {
             let has_room = places.len() < PLACES_MAX || places.contains_key(&(tenant, Some(id)));
             *places.entry((tenant, has_room.then_some(id))).or_default() += 1;
         }
+        self.refused.borrow_mut().extend((!fits && shard.knows(tenant)).then_some(tenant));
         self.doubts.raise(self.doubts.value() + u64::from(!fits));
         fits
+    }
+
+    /// The partitions in which the refused clients were charged. Forgets those clients.
+    fn take_refused(&self) -> BTreeSet<TopicPartition> {
+        let (refused, places) = (self.refused.take(), self.places.borrow());
+        places.keys().filter(|(tenant, _)| refused.contains(tenant)).filter_map(|it| it.1).collect()
     }
 
     /// Takes note of how many producers each led partition has.
@@ -157,7 +167,7 @@ pub(super) async fn count<E: NetEnv>(shard: Shard<E>, every: Duration) {
 }
 
 /// Evicts idle producers from these partitions, in their order, for as long as their owner has more than its part
-/// of `max`. Returns how many.
+/// of `max`, and where a refused client needs the room. Returns how many.
 async fn evict<E: NetEnv>(
     shard: &Shard<E>,
     all: &[(TopicPartition, Partition<E>)],
@@ -170,8 +180,10 @@ async fn evict<E: NetEnv>(
         *held.entry(owner).or_default() += partition.log().with_producers(|all| all.len());
     }
     let (part, mut evicted) = (fair_part(held.values().copied().collect(), max), 0);
+    let needed = shard.0.producers.take_refused();
     for (id, partition) in all {
-        if let Some(held) = held.get_mut(&owners[&id.topic]).filter(|held| **held > part) {
+        let held = held.get_mut(&owners[&id.topic]);
+        if let Some(held) = held.filter(|held| **held > part || needed.contains(id)) {
             let count = partition.log().evict_idle_producers();
             (*held, evicted) = (held.saturating_sub(count), evicted + count);
             shard.env().turn().await;

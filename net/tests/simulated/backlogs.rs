@@ -140,30 +140,59 @@ fn at_most_128_requests_wait_for_their_client_s_debt() {
     });
 }
 
+/// One record of an idempotent producer.
+fn batch_of(id: i64, sequence: i32) -> Vec<u8> {
+    let base_sequence = Sequence::from_wire(sequence);
+    let producer = Producer { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence };
+    let mut builder = BatchBuilder::new(1_000).producer(producer);
+    builder.push(&NewRecord { timestamp: Timestamp::NONE, ..Default::default() }).expect("room");
+    builder.build().expect("uncompressed")
+}
+
 #[test]
 fn a_flood_of_producers_costs_other_topics_none_of_theirs() {
     shared_on(1, &[("shard.producers.max", "900")]).client(async |client| {
         let (many, few) = (log_in(&client, INTRUDER).await, log_in(&client, "sure").await);
         create_named(&many, "many", 10, &[]).await;
         create_named(&few, "few", 1, &[]).await;
-        let of = |id| {
-            let base_sequence = Some(Sequence::ZERO);
-            let producer = Producer { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence };
-            let mut builder = BatchBuilder::new(1_000).producer(producer);
-            builder
-                .push(&NewRecord { timestamp: Timestamp::NONE, ..Default::default() })
-                .expect("room");
-            builder.build().expect("uncompressed")
-        };
-        assert_eq!(send(&few, "few", 1, &of(1)).await, 0);
+        assert_eq!(send(&few, "few", 1, &batch_of(1, 0)).await, 0);
         client.sleep(Duration::from_secs(70)).await;
         for id in 2..100 {
-            send(&many, "many", 10, &of(id)).await;
+            send(&many, "many", 10, &batch_of(id, 0)).await;
         }
         client.sleep(Duration::from_secs(5)).await;
-        assert_eq!(send(&few, "few", 1, &of(1)).await, 0, "a retry is no second record");
-        assert_eq!(send(&many, "many", 1, &of(100)).await, -1, "the flood has had its share");
+        assert_eq!(send(&few, "few", 1, &batch_of(1, 0)).await, 0, "a retry is no second record");
+        assert_eq!(
+            send(&many, "many", 1, &batch_of(100, 0)).await,
+            -1,
+            "the flood has had its share"
+        );
         client.sleep(Duration::from_secs(120)).await;
-        assert!(send(&many, "many", 1, &of(100)).await > 0, "its idle producers are evicted");
+        assert!(
+            send(&many, "many", 1, &batch_of(100, 0)).await > 0,
+            "its idle producers are evicted"
+        );
+    });
+}
+
+#[test]
+fn a_small_client_makes_room_for_itself_beside_a_large_one_that_stays_busy() {
+    shared_on(1, &[("shard.producers.max", "900")]).client(async |client| {
+        let (many, few) = (log_in(&client, INTRUDER).await, log_in(&client, "sure").await);
+        create_named(&many, "many", 10, &[]).await;
+        create_named(&few, "few", 1, &[]).await;
+        let mut taken = [0; 4];
+        for (round, taken) in (0..).zip(&mut taken) {
+            for id in 0..60 {
+                assert!(send(&many, "many", 10, &batch_of(id, round)).await >= 0);
+            }
+            // A refusal brings the next count forward.
+            for id in (0..200).map(|id| 1_000 * i64::from(round + 1) + id) {
+                *taken += usize::from(send(&few, "few", 1, &batch_of(id, 0)).await >= 0);
+                client.sleep(Duration::from_millis(20)).await;
+            }
+            client.sleep(Duration::from_secs(35)).await;
+        }
+        assert!(taken[0] == 100 && taken[2] + taken[3] > 50, "{taken:?}");
     });
 }

@@ -39,7 +39,7 @@ struct Newcomer {
     /// With the lowest sequence of this incarnation.
     began: Producer,
     came: Instant,
-    /// None of its batches can be stored below this offset. It rises from one new producer to the next.
+    /// The log's end when it last did not know this producer. None of its batches is stored below.
     since: Offset,
     _counted: Rc<()>,
 }
@@ -54,7 +54,7 @@ impl Newcomers {
         if log.end() < std::mem::replace(&mut self.end, log.end()) {
             self.all.iter_mut().for_each(|it| it.since = it.since.min(log.end()));
         }
-        while self.all.pop_front_if(|first| first.since < log.forgotten_to()).is_some() {}
+        self.all.retain(|it| it.since >= log.forgotten_to());
     }
 
     /// Forgets those that are too old, and frees their memory.
@@ -87,6 +87,7 @@ impl Newcomers {
             });
             return Ok(());
         };
+        known.since = self.end;
         let first = known.began.base_sequence.filter(|_| known.began.epoch == epoch);
         // Sequences wrap at 2³¹.
         let is_later = |first: i32| (1..1 << 30).contains(&((found.to_wire() - first) & i32::MAX));

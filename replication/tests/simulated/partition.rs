@@ -581,9 +581,10 @@ fn a_producer_that_was_evicted_goes_on_with_its_next_sequence() {
             let bytes = builder.build().unwrap();
             partition.append(&check_trusted(&bytes).unwrap(), Acks::Leader).is_ok()
         };
+        partition.greet(Some(producer(9, 0))).unwrap();
         assert!(is_taken(1, 0) && is_taken(2, 0));
         world.pause(RETRY_MS * 1_000).await;
-        // This one's first batch is refused. A new producer evicts one, and a shortage of memory the other.
+        // This one's first batch is refused again. A new producer evicts one, and a shortage of memory the other.
         partition.greet(Some(producer(9, 0))).unwrap();
         assert!(is_taken(3, 0) && partition.log().evict_idle_producers() == 1);
         assert!(!is_taken(9, 1), "it must not overtake its first batch");

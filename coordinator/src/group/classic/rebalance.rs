@@ -89,8 +89,8 @@ impl Live {
         if self.first.is_none() && self.all_have_joined() {
             self.complete(context);
         } else if context.timers.at(&Alarm::Join(context.group.clone())).is_none() {
-            // The last round ended without any member.
-            self.await_more_joins(context);
+            // The absent members have had a whole round. Another could outlast a new member's wait.
+            context.set(Alarm::Join(context.group.clone()), ROUND_MIN);
         }
     }
 

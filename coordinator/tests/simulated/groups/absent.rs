@@ -22,9 +22,8 @@ fn an_abandoned_group_sets_no_timer_but_those_of_its_sessions() {
     let next = Groups::deadline(&g.soft).expect("the sessions end");
     assert!(next.since(g.now).as_secs() > 10, "{:?}", next.since(g.now));
 
-    let back = g.join(patient("a"));
-    g.pass_ms(4_999);
-    assert_eq!(g.joined(back), None, "the other one may come, too");
-    g.pass_ms(1);
-    assert_eq!(g.joined(back).expect("its round is over").generation.expect("it is in").id, 2);
+    // Its rebalance timeout is the clients' default, and as long as a new member may wait.
+    let new = g.join(Join { rebalance_ms: 300_000, ..patient("d") });
+    g.pass_ms(1_000);
+    assert_eq!(g.joined(new).expect("its round is over").generation.expect("it is in").id, 2);
 }
