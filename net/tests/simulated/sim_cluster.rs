@@ -210,7 +210,6 @@ fn log_mutants_are_caught() {
     use engine::log::Mutant::*;
     let known = [SkipSync, AnswerEarly, ForgetProducers, ReplayOtherDevice];
     catch(single(), Mutant::Log, &known);
-    catch(Setup::default(), Mutant::Log, &[TakeGoneForNew]);
 }
 
 #[test]
@@ -220,6 +219,7 @@ fn replication_mutants_are_caught() {
     catch(Setup::default(), Mutant::Replication, &known);
     let deleting = Setup { deletions: true, ..Setup::default() };
     catch(deleting, Mutant::Replication, &[DeletesAlone]);
+    catch(Setup::default(), Mutant::Log, &[engine::log::Mutant::TakeGoneForNew]);
 }
 
 #[test]
