@@ -34,6 +34,12 @@ fn position(id: TopicPartition) -> u64 {
     id.partition.0.unsigned_abs().into()
 }
 
+async fn store(file: &impl File, id: TopicPartition, byte: u8) -> io::Result<()> {
+    file.put(&[byte], position(id))?;
+    // A failed sync is final, even for lack of space: the page cache may have dropped the write.
+    file.sync().await.map_err(io::Error::other)
+}
+
 /// Opens a topic's file, if it lists the partition.
 async fn open_if_listed<E: Env>(
     env: &E,
@@ -71,8 +77,7 @@ pub(crate) async fn add<E: Env>(env: &E, data: &Path, id: TopicPartition) -> io:
         if file.len()? == 0 {
             env.sync_dir(data).await?;
         }
-        file.put(&[LISTED], position(id))?;
-        file.sync().await
+        store(&file, id, LISTED).await
     })
     .await
 }
@@ -81,8 +86,7 @@ pub(crate) async fn add<E: Env>(env: &E, data: &Path, id: TopicPartition) -> io:
 pub(crate) async fn remove<E: Env>(env: &E, data: &Path, id: TopicPartition) -> io::Result<()> {
     patiently(env, async || {
         let Some(file) = open_if_listed(env, data, id, Open::Write).await? else { return Ok(()) };
-        file.put(&[0], position(id))?;
-        file.sync().await
+        store(&file, id, 0).await
     })
     .await
 }

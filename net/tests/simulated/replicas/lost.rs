@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use coordinator::controller::ElectionKind;
+use engine::env::sim::{Fault, OpKind};
 use engine::ids::PartitionIndex;
 
 use super::log_dirs::{log_dirs, move_to};
@@ -178,5 +179,17 @@ fn a_move_into_a_directory_that_has_returned_is_no_loss() {
         world.sleep(1_000).await;
         move_to(&world, "/more").await;
         assert!(dir_of(&world, id).starts_with("/more") && world.isr(id) == [VICTIM]);
+    });
+}
+
+#[test]
+fn a_sync_of_the_inventory_that_finds_no_room_fails_the_directory() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let id = world.create(1).await[0];
+        let path = format!("/data/inventory-{:032x}", u128::from_be_bytes(*id.topic.bytes()));
+        world.machine(VICTIM).disk().fail(Fault::enospc(OpKind::Sync).under(&path).times(1));
+        world.sleep(1_000).await;
+        assert!(world.disk_failure(VICTIM).await.is_some_and(|why| why.contains("inventory")));
     });
 }
