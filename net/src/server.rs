@@ -25,7 +25,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
-use std::net::Shutdown;
+use std::net::{IpAddr, Shutdown};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -217,10 +217,15 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
 }
 
 impl<E: NetEnv> Connection<E> {
+    /// The host that the connection counts for.
+    fn host(&self) -> IpAddr {
+        host_of(self.channel.socket.peer().ip())
+    }
+
     /// The connection counts until both tasks have ended, because either one keeps its descriptor.
     fn end_task(&self) {
         if self.is_half_done.replace(true) {
-            self.shard.connections().leave(self.number);
+            self.shard.connections().leave(self);
         }
         self.shard.0.budget.look_again();
     }

@@ -89,12 +89,13 @@ impl<E: NetEnv> Acceptor<E> {
             .saturating_sub(self.shard.connections().len() + self.backlog.borrow().len())
     }
 
-    /// Whether the shard is well over its limit, and this host has over half as many connections as are left. So
-    /// each host takes at most a third of what the others have left.
+    /// Whether a host has had its share of a crowded shard: half of the limit, or a third of the last
+    /// descriptors that the others have left. Its earlier connections do not count against that third.
     fn is_crowding(&self, from: IpAddr) -> bool {
-        let (shard, max) = (&self.shard, self.shard.options().connections_max);
-        shard.connections().len() > max + max / 4
-            && shard.0.budget.accounts(host_of(from)) > self.descriptors_left() / 2
+        let (shard, host) = (&self.shard, host_of(from));
+        shard.is_crowded()
+            && (shard.0.budget.accounts(host) > shard.options().connections_max / 2
+                || shard.connections().latecomers(host) > self.descriptors_left() / 2)
     }
 
     async fn on_client(&self, accepted: Accepted<E>) {

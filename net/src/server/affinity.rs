@@ -125,7 +125,7 @@ impl<E: NetEnv> Connection<E> {
         unhandled: Vec<u8>,
     ) {
         self.has_moved.set(true);
-        self.shard.connections().leave(self.number);
+        self.shard.connections().leave(self);
         let (counted, tls) = (self.counted.take(), self.channel.set_tls(None));
         let arrival = Arrival { authentication, counted, tls, unhandled: Some(unhandled) };
         self.shard.call_now(to, move |shard| take_over(shard, detached, arrival));

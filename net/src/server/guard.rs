@@ -8,7 +8,8 @@
 //! several large requests that each lack a little memory do not wait for each other. A small host has [`HOLD_MAX`] for that.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Shutdown};
 use std::rc::{Rc, Weak};
 use std::sync::atomic::Ordering;
@@ -22,13 +23,18 @@ use super::authentication::STRANGER_TIME_MAX;
 use crate::api::context::Role;
 use crate::broker::queues::Handshakes;
 use crate::broker::shard::Shard;
-use crate::broker::shares::host_of;
 use crate::env::{NetEnv, Stream};
 use crate::transport::budget::Budget;
 
 impl<E: NetEnv> Shard<E> {
     pub(crate) fn connections(&self) -> &Connections<E> {
         self.state()
+    }
+
+    /// Whether the shard is over its limit of connections by a quarter.
+    pub(super) fn is_crowded(&self) -> bool {
+        let max = self.options().connections_max;
+        self.connections().len() > max + max / 4
     }
 }
 
@@ -49,6 +55,8 @@ const COMPLAINTS_MAX: u64 = 20;
 pub(crate) struct Connections<E: NetEnv> {
     /// Each connection is owned by its tasks.
     open: RefCell<BTreeMap<u64, Weak<Connection<E>>>>,
+    /// The open ones of each host that came since the shard [is crowded](Shard::is_crowded).
+    latecomers: RefCell<BTreeMap<IpAddr, BTreeSet<u64>>>,
     next: Cell<u64>,
     /// Complaints since the last check.
     complaints: Cell<u64>,
@@ -60,6 +68,7 @@ impl<E: NetEnv> Default for Connections<E> {
     fn default() -> Connections<E> {
         Connections {
             open: RefCell::default(),
+            latecomers: RefCell::default(),
             next: Cell::new(0),
             complaints: Cell::new(0),
             handshakes: Default::default(),
@@ -82,11 +91,27 @@ impl<E: NetEnv> Connections<E> {
 
     /// Adds a connection.
     pub(super) fn enter(&self, connection: &Rc<Connection<E>>) {
+        let mut latecomers = self.latecomers.borrow_mut();
+        match connection.shard.is_crowded() {
+            true => _ = latecomers.entry(connection.host()).or_default().insert(connection.number),
+            false => latecomers.clear(),
+        }
         self.open.borrow_mut().insert(connection.number, Rc::downgrade(connection));
     }
 
-    pub(super) fn leave(&self, number: u64) {
-        self.open.borrow_mut().remove(&number);
+    pub(super) fn leave(&self, connection: &Connection<E>) {
+        self.open.borrow_mut().remove(&connection.number);
+        if let Entry::Occupied(mut of_host) = self.latecomers.borrow_mut().entry(connection.host())
+            && of_host.get_mut().remove(&connection.number)
+            && of_host.get().is_empty()
+        {
+            of_host.remove();
+        }
+    }
+
+    /// The number of a host's open connections that came since the shard is crowded.
+    pub(super) fn latecomers(&self, host: IpAddr) -> usize {
+        self.latecomers.borrow().get(&host).map_or(0, BTreeSet::len)
     }
 
     /// The queue of a listener's TLS handshakes. A flood of clients does not delay a follower's.
@@ -115,13 +140,12 @@ impl<E: NetEnv> Connections<E> {
             all.retain(is_stranger);
         }
         let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
-        let host = |one: &Connection<E>| host_of(one.channel.socket.peer().ip());
         for connection in &all {
-            *counts.entry(host(connection)).or_default() += 1;
+            *counts.entry(connection.host()).or_default() += 1;
         }
         let most = counts.into_iter().max_by_key(|(_, count)| *count).map(|(ip, _)| ip);
         let is_of_most = |one: &&Rc<Connection<E>>| {
-            Some(host(one)) == most && !one.is_ended.get() && one.follower.borrow().is_none()
+            Some(one.host()) == most && !one.is_ended.get() && one.follower.borrow().is_none()
         };
         let mut silent: Vec<_> = all.iter().filter(is_of_most).collect();
         silent.sort_by_key(|one| (!one.is_stranger.get(), one.times.asked.get()));

@@ -47,12 +47,13 @@ fn a_host_that_has_all_connections_keeps_no_other_out() {
     });
 }
 
-#[test]
-fn closed_connections_of_eight_hosts_keep_no_other_out() {
+/// Hosts fill a shard of 400 connections with closed ones. Another host has `standing` open ones, and adds one at a time.
+fn closed_connections_keep_no_other_out(hosts: usize, standing: usize) {
     let mut broker = Broker::start(1, 1, &[]);
     broker.connections_max = Some(400);
     broker.restart(End::Kill);
-    let (hosts, other) = ([(); 8].map(|()| broker.other_host()), broker.other_host());
+    let (hosts, other) =
+        (Vec::from_iter((0..hosts).map(|_| broker.other_host())), broker.other_host());
     let mut builder = BatchBuilder::new(1 << 20);
     builder.push(&NewRecord::default()).expect("room");
     let frame = produce(0, &builder.build().expect("uncompressed"));
@@ -60,6 +61,7 @@ fn closed_connections_of_eight_hosts_keep_no_other_out() {
         let on = client.connect().await;
         create(&on, 1, &[]).await;
         on.exchange(&frame).await;
+        let _standing = connect(&other, standing).await;
         // Each Produce now keeps its descriptor until it times out.
         broker.hang_disk(true);
         for host in hosts.iter().flat_map(|host| [host; 30]) {
@@ -70,6 +72,16 @@ fn closed_connections_of_eight_hosts_keep_no_other_out() {
             assert!(is_served(&other, &other.connect().await).await);
         }
     });
+}
+
+#[test]
+fn closed_connections_of_eight_hosts_keep_no_other_out() {
+    closed_connections_keep_no_other_out(8, 0);
+}
+
+#[test]
+fn a_host_with_many_connections_may_add_one_to_a_crowded_shard() {
+    closed_connections_keep_no_other_out(2, 100);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! One host makes groups, members and transactional ids without end. It is stopped, and others go on.
 
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener};
 
 use net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use net::wire::delete_groups::DeleteGroupsRequest;
@@ -28,9 +28,14 @@ impl Broker {
         let address = relay.local_addr().unwrap();
         std::thread::spawn(move || {
             let (near, _) = relay.accept().unwrap();
+            // The end of either side reaches the other.
+            let pass = |mut from: &TcpStream, mut to: &TcpStream| {
+                _ = std::io::copy(&mut from, &mut to);
+                _ = to.shutdown(Shutdown::Write);
+            };
             std::thread::scope(|threads| {
-                threads.spawn(|| std::io::copy(&mut &near, &mut &far));
-                threads.spawn(|| std::io::copy(&mut &far, &mut &near));
+                threads.spawn(|| pass(&near, &far));
+                pass(&far, &near);
             });
         });
         Client::connect(address, "elsewhere", PATIENCE).unwrap()
