@@ -32,8 +32,12 @@ fn an_unread_response_keeps_no_deleted_segment() {
     };
     let partitions = vec![partition].into();
     let topics = vec![fetch::RequestTopic { topic: "t", partitions, ..Default::default() }].into();
-    let frame = encode_request(&FetchRequest { topics, ..Default::default() }, 11, 1, None);
-    hostile.write_all(&frame.into_bytes().repeat(40)).expect("it reads");
+    let fetch = FetchRequest { topics, ..Default::default() };
+    // That read is sent from memory and keeps no file, so it must not be the unread one.
+    client.call_in(&fetch, 11).expect("an answer");
+    hostile
+        .write_all(&encode_request(&fetch, 11, 1, None).into_bytes().repeat(40))
+        .expect("it reads");
     hostile.peek(&mut [0]).expect("a response begins");
     std::thread::sleep(Duration::from_secs(1));
     let partitions = vec![RequestPartition { offset: -1, ..Default::default() }].into();
