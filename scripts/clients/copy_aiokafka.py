@@ -1,16 +1,30 @@
 """A copier: aiokafka; see copy_rule.py. It sends the coordinator no generation, so nothing fences a copier that lost
-its partitions. Only one runs at a time."""
+its partitions. Only one runs at a time, and it ends when it loses them."""
 
 import asyncio
 import logging
+import os
 import sys
 
-from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener
 from aiokafka.errors import KafkaError
 
 import copy_rule as rule
 
 logging.disable(logging.ERROR)  # a line for each connection that a dead broker refuses
+
+
+class Ending(ConsumerRebalanceListener):
+    """After a rebalance the client reads the group's offsets, and does not ask for stable ones. It would copy the records
+    of an unfinished transaction again. Only a new producer waits for that transaction to end."""
+
+    def on_partitions_revoked(self, revoked):
+        if revoked and not rule.stopping.is_set():
+            rule.say("a new producer is needed", "the group rebalances")
+            os._exit(1)  # the client would swallow an exception
+
+    def on_partitions_assigned(self, assigned):
+        pass
 
 
 async def rewind(consumer):
@@ -34,7 +48,6 @@ async def copy(consumer, producer, batch):
 
 async def main():
     consumer = AIOKafkaConsumer(
-        rule.source,
         bootstrap_servers=rule.bootstrap,
         group_id=rule.group,
         enable_auto_commit=False,
@@ -50,6 +63,7 @@ async def main():
         linger_ms=1,
     )
     await producer.start()
+    consumer.subscribe([rule.source], listener=Ending())
     await consumer.start()
     while not rule.stopping.is_set():
         batch = await consumer.getmany(timeout_ms=200, max_records=rule.BATCH)

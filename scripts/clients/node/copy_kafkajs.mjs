@@ -1,5 +1,5 @@
 // A copier: kafkajs; see scripts/clients/copy_rule.py. It sends the coordinator no generation, so nothing fences a
-// copier that lost its partitions. Only one runs at a time.
+// copier that lost its partitions. Only one runs at a time, and it ends when it loses them.
 //
 //   node copy_kafkajs.mjs BOOTSTRAP INPUT OUTPUT GROUP TRANSACTIONAL_ID
 
@@ -24,6 +24,9 @@ function giveUp (error) {
 }
 
 consumer.on(consumer.events.CRASH, ({ payload }) => giveUp(payload.error))
+// After a rebalance the client reads the offsets again. Only a new producer waits for the last transaction's markers.
+let hasCopied = false
+consumer.on(consumer.events.GROUP_JOIN, () => hasCopied && giveUp('the group has rebalanced'))
 try {
   await producer.connect()
   // The first transaction ends what a killed copier left. That must come before the offsets are read: kafkajs does not ask for stable ones.
@@ -39,6 +42,7 @@ await consumer.run({
   eachBatch: async ({ batch, resolveOffset, isRunning, isStale }) => {
     const messages = batch.messages.slice(0, 50)
     if (!isRunning() || isStale() || !messages.length) return
+    hasCopied = true
     try {
       const transaction = await producer.transaction()
       await transaction.send({ topic: target, messages: messages.map(({ key, value }) => ({ key, value })) })
