@@ -94,13 +94,13 @@ class Watcher(threading.Thread):
         self.start()
 
     def ask(self):
-        with self.asking:  # two threads ask, through one consumer
+        with self.asking:  # two threads ask, through one consumer and into one file
             asked = time.time_ns()
             told = self.suite.committed()
             self.answers.append((asked, time.time_ns(), told))
-        for p, offset in told.items():
-            line = {"op": "committed", "group": self.suite.group, "topic": self.suite.topic, "partition": p}
-            self.history.write(json.dumps({**line, "client": "watcher", "offset": offset, "time_ns": asked}) + "\n")
+            for p, offset in told.items():
+                line = {"op": "committed", "group": self.suite.group, "topic": self.suite.topic, "partition": p}
+                self.history.write(json.dumps({**line, "client": "watcher", "offset": offset, "time_ns": asked}) + "\n")
         return told
 
     def run(self):
