@@ -151,8 +151,9 @@ fn a_flood_of_connections_and_churn_leave_nothing_behind() {
 /// Fills a topic with about so many MiB.
 pub fn fill(client: &mut Client, topic: &str, mib: usize) {
     create(client, topic);
-    for _ in 0..mib * 2 {
-        produce_bytes(client, topic, &vec![7; MIB / 2], 1);
+    for left in (0..mib * 2).rev() {
+        // With acks=1 alone, a consumer may not see the records yet.
+        produce_bytes(client, topic, &vec![7; MIB / 2], if left == 0 { -1 } else { 1 });
     }
 }
 
