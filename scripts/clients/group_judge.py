@@ -61,8 +61,12 @@ class Member:
             self.owned, self.closed = {}, True
 
     def holdings(self):
-        """(partition, Holding) in the order of their ends."""
-        begun = {}
+        """(partition, Holding) in the order of their ends.
+
+        A join may be answered while its member closes, and not every client revokes that assignment. The member reads no
+        more, so it holds the partition only for that moment. Nobody else may have it then.
+        """
+        begun, closing = {}, False
         end_of_all = self.killed or FOREVER
         for event in self.events:
             if event["op"] != "assign":
@@ -73,7 +77,10 @@ class Member:
                 if p in begun:
                     begin, generation = begun.pop(p)
                     yield p, Holding(begin, time, self.name, generation, kind == "lost")
-            if kind == "assigned":
+            closing |= kind == "closing"
+            if kind == "assigned" and closing:
+                yield event["partition"], Holding(time, time, self.name, event.get("generation"), False)
+            elif kind == "assigned":
                 begun[event["partition"]] = (time, event.get("generation"))
         for p, (begin, generation) in begun.items():
             yield p, Holding(begin, end_of_all, self.name, generation, False)

@@ -79,6 +79,18 @@ def insert(name, position, **event):
     return lambda lines, _: lines[name].insert(position, event)
 
 
+def while_closing(time_ns, generation, *later):
+    """a closes instead of giving the partition up, and its last join is answered after that."""
+
+    def change(lines, _):
+        lines[A][7] = {"op": "assign", "kind": "closing", "time_ns": 80}
+        lines[A] += [{"op": "assign", "kind": "assigned", "partition": 0, "generation": generation, "time_ns": time_ns}, *later]
+        lines[B][0]["generation"] = 3
+
+    return change
+
+
+CORRECT = {"no fault": lambda *_: None, "assigned to one that closes": while_closing(85, 2)}
 FAULTS = {
     "the last record is not read": (drop(B, "poll", RECORDS - 1), {SKIPPED, AT_LEAST}),
     "a record in the middle is not read": (drop(A, "poll", 2), {SKIPPED, AT_LEAST, ORDER}),
@@ -93,11 +105,14 @@ FAULTS = {
     "the next owner begins too early": (insert(B, 1, op="poll", partition=0, offset=4, key="k", value="4", time_ns=95), {START}),
     "two have it": (put(A, 7, time_ns=95), {OWNER}),
     "two have it in a generation": (put(B, 0, generation=1), {GENERATION}),
+    "one that closes gets what another has": (while_closing(95, 2), {OWNER}),
+    "one that closes shares a generation": (while_closing(85, 3), {GENERATION}),
+    "one that closes reads": (while_closing(85, 2, dict(op="poll", partition=0, offset=5, key="k", value="5", time_ns=87)), {ORDER}),
     "one never reads": (lambda lines, _: lines.update(c=[]), {PART}),
 }
 
 wrong = 0
-for what, (fault, expected) in {"no fault": (lambda *_: None, set()), **FAULTS}.items():
+for what, (fault, expected) in ({what: (change, set()) for what, change in CORRECT.items()} | FAULTS).items():
     lines, answers = clean()
     fault(lines, answers)
     seen = judged(lines, answers)

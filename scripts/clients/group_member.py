@@ -6,7 +6,7 @@ A member in any language joins the group, polls, records the result, works for a
 commit. The work takes WORK_SECONDS per batch, so that a kill finds records polled but not committed. When its standard
 input ends, the member commits, closes and leaves. Both group_judge.py and `perf history` read its history: "poll"
 before any commit that covers it, "commit" after the response, and "assign" with a kind: assigned, revoked or lost (one
-line per partition), or closing (no partition: the member reads no more).
+line per partition), or closing (no partition: the member reads no more, whatever is assigned to it later).
 """
 
 import json
