@@ -18,7 +18,7 @@ import time
 import urllib.error
 import urllib.request
 
-PATIENCE = 60
+PATIENCE = 180  # seconds for one step, which may be the start of a JVM on a busy machine; only detects a hang
 BEGUN = time.monotonic()
 TITLE = os.path.basename(sys.argv[0]).removesuffix("_suite.py").replace("_", " ")
 JAVA = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]

@@ -25,7 +25,7 @@ def tool(lib, bootstrap, name, *arguments):
     # Most of the time of forty JVMs is loading the same classes: the first leaves them for the others.
     java.append(f"-XX:{'SharedArchiveFile' if os.path.exists(ARCHIVE) else 'ArchiveClassesAtExit'}={ARCHIVE}")
     java += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{lib}/*", CLASSES[name], "--bootstrap-server", bootstrap]
-    done = subprocess.run([*java, *map(str, arguments)], capture_output=True, text=True, timeout=60)
+    done = subprocess.run([*java, *map(str, arguments)], capture_output=True, text=True, timeout=120)
     return done.stdout + done.stderr
 
 
