@@ -14,6 +14,7 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 
 import confluent_kafka as ck
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -270,13 +271,20 @@ class Suite:
             named[name] = self.start(name, instance=f"i-{name}")
         self.share("four have all", *named.values())
         m1, m2, m3, m4 = named.values()
+        # The successor must join within the session. A JVM on a busy machine starts too slowly, so it starts first and waits.
+        gate = Path(f"{self.out}/m2-again.history.gate")
+        gate.touch()
+        back = self.start("m2-again", instance="i-m2") if self.clients == ["java"] else None
+        if back:
+            self.wait_for("a successor is ready", gate.read_text)
         had, others = set(m2.owned), {m.name: dict(m.owned) for m in (m1, m3, m4)}
         if self.options.protocol == "consumer":
             # There a coordinator gives an instance to another process only when the first has left, or its session has ended.
             self.close(m2)
         else:
             self.kill(m2)
-        back = self.start("m2-again", instance="i-m2")
+        gate.unlink()
+        back = back or self.start("m2-again", instance="i-m2")
         self.wait_for("one is back", lambda: back.polls > 0 and set(back.owned) == had)
         self.unmoved = [f"{m.name} had {others[m.name]}, now {m.owned}" for m in (m1, m3, m4) if m.owned != others[m.name]]
         self.close(m3)

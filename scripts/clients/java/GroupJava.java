@@ -4,6 +4,8 @@
 
 import java.io.FileOutputStream;
 import java.io.PrintStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Collection;
@@ -126,6 +128,14 @@ public class GroupJava {
         return config;
     }
 
+    /** If this file exists: connects, says so in the file, and waits until the suite has removed it. */
+    static void awaitGate(Path gate) throws Exception {
+        if (!Files.exists(gate)) return;
+        consumer.partitionsFor(topic, Duration.ofSeconds(60));
+        Files.writeString(gate, "ready");
+        while (Files.exists(gate)) Thread.sleep(10);
+    }
+
     public static void main(String[] args) throws Exception {
         topic = args[1];
         group = args[2];
@@ -143,6 +153,7 @@ public class GroupJava {
         input.setDaemon(true);
         input.start();
         consumer = new KafkaConsumer<>(config(args[0], args[5], args[6], args[7]), new StringDeserializer(), new StringDeserializer());
+        awaitGate(Path.of(args[4] + ".gate"));
         consumer.subscribe(List.of(topic), new Listener());
         for (long call = 1; !stopping.get(); call++) {
             var batch = consumer.poll(Duration.ofMillis(100));
