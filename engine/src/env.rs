@@ -12,7 +12,9 @@ use std::path::Path;
 
 use crate::time::{Clock, Instant, Timestamp};
 
+mod descriptor;
 mod piece;
+mod remote;
 mod trouble;
 
 pub mod activity;
@@ -27,8 +29,9 @@ pub const BLOCK_ALIGN: usize = 4096;
 
 /// One open file. Shared within its shard behind an `Rc`.
 ///
-/// A call that is no future only changes the page cache. It waits for a device only while the system holds
-/// more unwritten data than it may. A future that was started and dropped may still take effect.
+/// [`File::put`], [`File::len`] and [`File::truncate`] block the thread while the file system is busy. A
+/// shard calls [`File::write_at`], [`File::size`] and [`File::resize`] instead. A future that was
+/// started and dropped may still take effect, also after a later one.
 #[allow(clippy::len_without_is_empty)] // a length that can fail
 pub trait File: 'static {
     /// Puts `bytes` at `pos`, all or error: they survive the process, and the power after the next
@@ -38,6 +41,47 @@ pub trait File: 'static {
     }
     /// The same for bytes in several buffers. Consumes `parts`.
     fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()>;
+    /// Puts the first bytes of `parts` at `pos`, without a copy and without blocking. Returns their
+    /// number, and the parts.
+    fn write_some(
+        &self,
+        parts: Vec<Slice>,
+        pos: u64,
+    ) -> impl Future<Output = io::Result<(usize, Vec<Slice>)>> {
+        async move {
+            self.put_gathered(&mut Vec::from_iter(parts.iter().map(|it| IoSlice::new(it))), pos)?;
+            Ok((parts.iter().map(|it| it.len()).sum(), parts))
+        }
+    }
+    /// [`File::put_gathered`] without blocking.
+    fn write_gathered(
+        &self,
+        mut parts: Vec<Slice>,
+        mut pos: u64,
+    ) -> impl Future<Output = io::Result<()>> {
+        async move {
+            parts.retain(|part| !part.is_empty());
+            while !parts.is_empty() {
+                let mut written;
+                (written, parts) = self.write_some(parts, pos).await?;
+                if written == 0 {
+                    return Err(io::ErrorKind::WriteZero.into());
+                }
+                pos += written as u64;
+                parts.retain_mut(|part| {
+                    let done = written.min(part.len());
+                    written -= done;
+                    *part = part.part(done..part.len());
+                    !part.is_empty()
+                });
+            }
+            Ok(())
+        }
+    }
+    /// [`File::put`] without blocking.
+    fn write_at(&self, bytes: impl Into<Slice>, pos: u64) -> impl Future<Output = io::Result<()>> {
+        self.write_gathered(vec![bytes.into()], pos)
+    }
     /// Writes `bytes` at `pos`, all or error, and gives them back. *These* bytes survive power loss
     /// (`O_DSYNC`); bytes that were put need [`File::sync`]. An error is final for the file's device.
     fn write_synced<B>(&self, bytes: B, pos: u64) -> impl Future<Output = io::Result<B>>
@@ -62,12 +106,20 @@ pub trait File: 'static {
     fn sync_first(&self) -> impl Future<Output = io::Result<()>> {
         self.sync()
     }
-    /// The size of its volume.
+    /// The size of its volume. Never waits below a directory given to [`Env::add_volume`].
     fn space(&self) -> io::Result<Space>;
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Cuts or extends (with zeros) to exactly `len` bytes.
     fn truncate(&self, len: u64) -> io::Result<()>;
+    /// [`File::len`] without blocking.
+    fn size(&self) -> impl Future<Output = io::Result<u64>> {
+        async { self.len() }
+    }
+    /// [`File::truncate`] without blocking.
+    fn resize(&self, len: u64) -> impl Future<Output = io::Result<()>> {
+        async move { self.truncate(len) }
+    }
     /// Closes a file that has been removed. That frees its blocks and pages, which may take long.
     fn close_removed(self) -> impl Future<Output = ()>
     where
@@ -77,7 +129,7 @@ pub trait File: 'static {
     }
 }
 
-/// Which queue of its shard a task is scheduled in (on io_uring: with a share of its core).
+/// Which queue of its shard a task is scheduled in.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Queue {
     /// Connections and everything a client waits for.
@@ -185,7 +237,7 @@ pub trait Env: Clone + 'static {
     fn spawn(&self, queue: Queue, task: impl Future<Output = ()> + 'static);
     /// Gives the reactor (timers, sockets, disk) a turn if the shard has worked for its budget
     /// (500 µs) since the last one; otherwise returns at once. Every loop that can stay ready
-    /// calls it. Why it is needed: see [`real::uring`].
+    /// calls it.
     fn turn(&self) -> impl Future<Output = ()>;
     /// Names the client that the calling task works for. Busy tasks of one tenant share one part of
     /// the shard's time. A new task has tenant 0, the broker itself. The simulator ignores it.
@@ -195,7 +247,7 @@ pub trait Env: Clone + 'static {
         0
     }
     /// Runs work that would stall the shard for more than a turn on one of its blocking threads.
-    /// Those threads also wait for devices: see [`crate::log::Shared::aside`]. Started work runs to
+    /// They are few: see [`crate::log::Shared::aside`]. Started work runs to
     /// its end, even if the caller stops waiting: see [`crate::wait::Turn::apart`].
     fn apart<T: Send + 'static>(
         &self,
@@ -209,8 +261,16 @@ pub trait Env: Clone + 'static {
     /// must not be able to infer others: the journal's session and the keys of hashes rely on that.
     fn random(&self) -> u64;
 
-    /// Opens a file, at once.
+    /// Opens a file, and blocks the thread meanwhile. A shard calls [`Env::open_file`].
     fn open(&self, path: &Path, how: Open) -> io::Result<Self::File>;
+    /// Opens a file.
+    fn open_file(&self, path: &Path, how: Open) -> impl Future<Output = io::Result<Self::File>> {
+        async move { self.open(path, how) }
+    }
+    /// Declares a directory to be a volume of its own: when it stalls, operations on other paths go on.
+    fn add_volume(&self, _path: &Path) -> impl Future<Output = io::Result<()>> {
+        async { Ok(()) }
+    }
     /// Creates a directory and its missing parents; it may exist already.
     fn create_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Entries of a directory, sorted by name.
@@ -238,6 +298,11 @@ pub trait Env: Clone + 'static {
     /// Makes everything on the volume that holds a directory survive power loss, whatever files it is
     /// in and whatever they are called: for many files this costs less than a sync of each.
     fn sync_volume(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
+    /// Whether [`Env::sync_volume`] reports every failed write of an added volume. If not, only
+    /// [`File::sync`] proves that a file is durable.
+    fn is_volume_sync_reliable(&self, _path: &Path) -> bool {
+        true
+    }
     /// Size of the volume that holds a directory.
     fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>>;
 }

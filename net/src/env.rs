@@ -8,6 +8,7 @@
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr};
+use std::ops::Range;
 
 use engine::env::{Env, Region};
 
@@ -32,6 +33,15 @@ pub trait Stream: 'static {
     /// Reads at least one byte into the front of `into` (which is not empty), waiting if necessary.
     /// 0 means that the peer has finished. A dropped read has consumed nothing.
     fn read(&self, into: &mut [u8]) -> impl Future<Output = io::Result<usize>>;
+    /// The same into `buffer[range]`. A ring can take this buffer while it waits, so the read needs no
+    /// system call of its own.
+    fn receive(
+        &self,
+        buffer: &mut Vec<u8>,
+        range: Range<usize>,
+    ) -> impl Future<Output = io::Result<usize>> {
+        self.read(&mut buffer[range])
+    }
     /// Writes all `parts` in order, without copying them. A dropped write may have sent any prefix,
     /// so the stream can then only be closed.
     fn write_all(&self, parts: &[IoSlice<'_>]) -> impl Future<Output = io::Result<()>>;

@@ -362,7 +362,7 @@ impl<E: NetEnv> Connection<E> {
                 self.room(growth).await?;
                 self.lacks_room.set(false);
             }
-            let read = self.unless_stopping(self.channel.read(inbox.room())).await?;
+            let read = self.unless_stopping(self.channel.receive(inbox)).await?;
             if read == 0 {
                 return Err(if inbox.is_empty() { End::Closed } else { InboxError::Half.into() });
             }

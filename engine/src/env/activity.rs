@@ -12,6 +12,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use nix::sys::pthread::{Pthread, pthread_self};
 use nix::unistd::{Pid, gettid};
 
+use super::remote::RemoteWakes;
+
 /// Counters of one shard, shared by all threads. The shard and any thread that wakes a task write
 /// them.
 #[derive(Default)]
@@ -22,6 +24,7 @@ pub struct Activity {
     ended: AtomicBool,
     abort_on_panic: bool,
     thread: OnceLock<(Pthread, Pid)>,
+    remote: OnceLock<Arc<RemoteWakes>>,
 }
 
 impl Activity {
@@ -59,6 +62,11 @@ impl Activity {
         self.thread.get_or_init(|| (pthread_self(), gettid()));
     }
 
+    /// Sends the wake-ups of other threads to `remote` from now on, instead of to the executor.
+    pub(super) fn route_wakes(&self, remote: Arc<RemoteWakes>) {
+        self.remote.get_or_init(|| remote);
+    }
+
     pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::Release);
     }
@@ -85,7 +93,11 @@ impl Wake for TaskWaker {
         // earlier stores visible to the poll that clears the flag.
         if self.state.fetch_or(WOKEN, Ordering::AcqRel) == 0 {
             self.activity.runnable.fetch_add(1, Ordering::Relaxed);
-            self.inner.wake_by_ref();
+            let is_remote = || self.activity.thread().is_some_and(|(it, _)| it != pthread_self());
+            match self.activity.remote.get() {
+                Some(remote) if is_remote() => remote.push(self.inner.clone()),
+                _ => self.inner.wake_by_ref(),
+            }
         }
     }
 }

@@ -7,7 +7,9 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Immutable bytes that were read from a file. Cloning clones a pointer.
+use super::descriptor::Descriptor;
+
+/// Immutable bytes that were read from a file or a socket. Cloning clones a pointer.
 #[derive(Clone, Debug)]
 pub struct Slice {
     read: Arc<Vec<u8>>,
@@ -20,6 +22,22 @@ impl Slice {
         assert!(range.end <= self.len(), "the part lies inside");
         let from = self.range.start;
         Slice { read: self.read.clone(), range: from + range.start..from + range.end }
+    }
+
+    /// The same for `bytes`, if they lie in this slice.
+    pub fn locate(&self, bytes: &[u8]) -> Option<Slice> {
+        let start = bytes.as_ptr().addr().checked_sub(self.as_ptr().addr())?;
+        (start + bytes.len() <= self.len()).then(|| self.part(start..start + bytes.len()))
+    }
+
+    /// The whole buffer that it keeps alive.
+    pub(crate) fn buffer(&self) -> &Arc<Vec<u8>> {
+        &self.read
+    }
+
+    /// That buffer, unless another slice shares it.
+    pub fn into_buffer(self) -> Option<Vec<u8>> {
+        Arc::into_inner(self.read)
     }
 
     /// Releases the surrounding buffer if most of it is unused: only the slice counts as held.
@@ -72,7 +90,7 @@ impl Gone {
 /// Bytes that stay in the page cache until `sendfile` takes them (Kafka: `FileRecords`).
 #[derive(Clone, Debug)]
 pub struct Region {
-    pub(super) file: Arc<File>,
+    pub(super) file: Arc<Descriptor>,
     pub(super) gone: Gone,
     /// Positions in the file.
     pub range: Range<u64>,

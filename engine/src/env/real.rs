@@ -1,12 +1,10 @@
 //! The real world of a shard: an event loop ([`Runtime`]), the page cache, and blocking threads for
-//! what waits for a device.
+//! the calls that the loop cannot make without waiting.
 //!
 //! The event loop is a value and no type, so that the broker is compiled once. Only timers, tasks,
-//! turns and sockets differ between the two loops.
+//! turns, sockets and the submission of file operations differ between the two loops.
 
-use std::any::Any;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -21,18 +19,24 @@ use super::activity::{Activity, Tracked};
 use super::{Entry, Env, Open, Queue, Space};
 use crate::time::{Clock, Instant, Timestamp};
 
+mod device;
 mod epoll;
 mod file;
 mod line;
+mod pool;
+mod ring;
+mod syscalls;
 #[cfg(test)]
 mod tests;
 mod threads;
 mod timers;
 pub mod uring;
-mod write_back;
 
+use device::{Device, Mount};
 pub use file::{DEVICES, Devices, RealFile};
 use line::Line;
+use pool::Pool;
+pub use ring::Ring;
 use threads::Startup;
 pub use threads::{ShardOptions, Shards, StartError, run, start_shards};
 use timers::Timers;
@@ -40,46 +44,27 @@ use timers::Timers;
 /// How long the tasks of a shard may work before [`Env::turn`] lets sockets and timers through.
 const TURN_BUDGET: Duration = Duration::from_micros(500);
 
-/// Threads per shard for calls that may wait: two for flushes, which then share journal commits of
-/// the file system, one for handshakes, six for long work ([`crate::log::Aside`]), and two for the
-/// journal and short calls.
+/// Threads per shard for [`Env::apart`]: one for handshakes, six for long work
+/// ([`crate::log::Aside`]), and four for name lookups and other short calls.
 const BLOCKING_THREADS: usize = 11;
 
 /// The event loop of a shard. On both, tasks of [`Queue::Request`] and [`Queue::Background`] may wait in line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Runtime {
-    /// tokio on epoll. No container forbids it, and it needs a quarter less processor time. Timers are
+    /// tokio on epoll. No container forbids it. Blocking threads do its file operations. Timers are
     /// accurate to a millisecond.
     #[default]
     Epoll,
-    /// glommio on io_uring: see [`uring`]. Each [`Queue`] has a share of the core.
+    /// glommio on io_uring: see [`uring`].
     Uring,
 }
 
-/// A call for a blocking thread. It is boxed, so that each runtime compiles one kind of task for all.
-type Call = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
-
-impl Runtime {
-    /// Runs a call on one of the shard's blocking threads.
-    async fn apart<T: Send + 'static>(self, call: impl FnOnce() -> T + Send + 'static) -> T {
-        let done = self.call(Box::new(move || Box::new(call()))).await;
-        *done.downcast().expect("the call returns a T")
-    }
-
-    async fn call(self, call: Call) -> Box<dyn Any + Send> {
-        match self {
-            Runtime::Epoll => (tokio::task::spawn_blocking(call).await)
-                .unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic())),
-            Runtime::Uring => glommio::executor().spawn_blocking(call).await,
-        }
-    }
-
-    /// Starts a call on one of those threads without waiting for it.
-    fn begin(self, call: impl FnOnce() + Send + 'static) {
-        match self {
-            Runtime::Epoll => drop(tokio::task::spawn_blocking(call)),
-            Runtime::Uring => drop(glommio::spawn_local(self.apart(call)).detach()),
-        }
+impl std::fmt::Display for Runtime {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Runtime::Epoll => "epoll",
+            Runtime::Uring => "io_uring",
+        })
     }
 }
 
@@ -95,26 +80,32 @@ struct Shard {
     clock: Cell<Clock>,
     /// The loop's count of its turns when [`Env::turn`] last saw it change, and when that was.
     turn: Cell<(u64, Instant)>,
-    /// The directories whose volumes this shard has flushed.
-    volumes: RefCell<BTreeMap<PathBuf, Arc<fs::File>>>,
+    threads: Pool,
+    /// The log directories: see [`Env::add_volume`].
+    volumes: RefCell<Vec<(PathBuf, Rc<Device>)>>,
+    /// For all other paths.
+    elsewhere: Rc<Device>,
 }
 
 /// The state that each event loop needs for its tasks.
 enum Tasks {
     Epoll(Rc<Timers>),
-    Uring(uring::Queues),
+    Uring(Rc<uring::Reactor>),
 }
 
 impl RealEnv {
     /// Creates the environment of the event loop that runs on this thread.
-    fn new(startup: Startup) -> RealEnv {
-        let tasks = match startup.runtime {
-            Runtime::Epoll => Tasks::Epoll(Rc::default()),
-            Runtime::Uring => Tasks::Uring(uring::Queues::new()),
-        };
-        let (clock, volumes, turn) =
-            (Cell::default(), RefCell::default(), (0, Instant::ZERO).into());
-        RealEnv(Rc::new(Shard { startup, tasks, line: Line::default(), clock, turn, volumes }))
+    fn new(startup: Startup, tasks: Tasks) -> RealEnv {
+        RealEnv(Rc::new(Shard {
+            tasks,
+            line: Line::default(),
+            clock: Cell::default(),
+            turn: Cell::new((0, Instant::ZERO)),
+            threads: Pool::new(BLOCKING_THREADS, startup.allowed),
+            volumes: RefCell::default(),
+            elsewhere: Rc::new(Device::new(startup.allowed)),
+            startup,
+        }))
     }
 
     /// Which shard this is, `0..shards`.
@@ -134,28 +125,36 @@ impl RealEnv {
 
     /// Its event loop.
     pub fn runtime(&self) -> Runtime {
-        self.0.startup.runtime
+        self.ring().map_or(Runtime::Epoll, |_| Runtime::Uring)
+    }
+
+    /// Its ring, on [`Runtime::Uring`].
+    pub fn ring(&self) -> Option<&Ring> {
+        match &self.0.tasks {
+            Tasks::Epoll(_) => None,
+            Tasks::Uring(reactor) => Some(&reactor.ring),
+        }
     }
 
     fn spawn_boxed(&self, queue: Queue, task: Pin<Box<dyn Future<Output = ()>>>) {
         let task = Tracked::new(self.activity().clone(), task);
-        self.launch(queue, line::watched(self.clone(), queue, task));
+        self.launch(line::watched(self.clone(), queue, task));
     }
 
     /// Gives a task to the event loop as it is.
-    fn launch(&self, queue: Queue, task: impl Future<Output = ()> + 'static) {
+    fn launch(&self, task: impl Future<Output = ()> + 'static) {
         match &self.0.tasks {
             Tasks::Epoll(..) => drop(tokio::task::spawn_local(task)),
-            Tasks::Uring(queues) => queues.spawn(queue, task),
+            Tasks::Uring(reactor) => reactor.spawn(task),
         }
     }
 
     /// Whether the tasks have worked for their budget since the loop last looked at sockets and timers.
     fn is_turn_due(&self) -> bool {
         let ((seen, since), now) = (self.0.turn.get(), self.now());
-        let turns = match self.0.tasks {
+        let turns = match &self.0.tasks {
             Tasks::Epoll(..) => epoll::sleeps(),
-            Tasks::Uring(_) => uring::run_time(),
+            Tasks::Uring(reactor) => reactor.turns.value(),
         };
         if turns != seen {
             self.0.turn.set((turns, now));
@@ -181,6 +180,13 @@ impl RealEnv {
         now
     }
 
+    fn device_of(&self, path: &Path) -> Rc<Device> {
+        let volumes = self.0.volumes.borrow();
+        let above = volumes.iter().filter(|(dir, _)| path.starts_with(dir));
+        let nearest = above.max_by_key(|(dir, _)| dir.as_os_str().len());
+        nearest.map_or(&self.0.elsewhere, |(_, device)| device).clone()
+    }
+
     /// Makes a call about a path on a blocking thread.
     async fn on_path<T: Send + 'static>(
         &self,
@@ -188,7 +194,7 @@ impl RealEnv {
         call: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let path = path.to_owned();
-        self.apart(move || call(path)).await
+        self.device_of(&path).run(move || call(path)).await
     }
 }
 
@@ -215,8 +221,8 @@ impl Env for RealEnv {
         let (origin, wait) = (self.0.startup.origin, at.since(self.now()));
         match &self.0.tasks {
             _ if wait.is_zero() => {}
-            Tasks::Epoll(timers) => timers.wait(at, move || since(origin)).await,
-            Tasks::Uring(_) => uring::sleep(wait).await,
+            Tasks::Epoll(timers) => timers.wait_on_epoll(at, move || since(origin)).await,
+            Tasks::Uring(reactor) => reactor.timers.wait(at, move || since(origin)).await,
         }
     }
 
@@ -240,7 +246,7 @@ impl Env for RealEnv {
     }
 
     async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        self.runtime().apart(work).await
+        self.0.threads.run(work).await
     }
 
     fn processor_time() -> std::time::Duration {
@@ -253,7 +259,25 @@ impl Env for RealEnv {
     }
 
     fn open(&self, path: &Path, how: Open) -> io::Result<RealFile> {
-        RealFile::open(self.runtime(), path, how)
+        Ok(RealFile::new(self, self.device_of(path), syscalls::open(path, how)?))
+    }
+
+    async fn open_file(&self, path: &Path, how: Open) -> io::Result<RealFile> {
+        let file = self.on_path(path, move |path| syscalls::open(&path, how)).await?;
+        Ok(RealFile::new(self, self.device_of(path), file))
+    }
+
+    async fn add_volume(&self, path: &Path) -> io::Result<()> {
+        if !self.0.volumes.borrow().iter().any(|(dir, _)| dir == path) {
+            let device = Rc::new(Device::new(self.0.startup.allowed));
+            self.0.volumes.borrow_mut().push((path.to_owned(), device));
+        }
+        let device = self.device_of(path);
+        if device.mount.get().is_none() {
+            let mount = self.on_path(path, |path| Mount::open(&path)).await?;
+            device.mount.get_or_init(|| Arc::new(mount));
+        }
+        Ok(())
     }
 
     async fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -286,19 +310,28 @@ impl Env for RealEnv {
         self.on_path(path, |path| fs::File::open(path)?.sync_all()).await
     }
 
-    /// The descriptor stays open. A new one would miss errors that another flush has reported.
     async fn sync_volume(&self, path: &Path) -> io::Result<()> {
-        if !self.0.volumes.borrow().contains_key(path) {
-            let volume = Arc::new(self.on_path(path, fs::File::open).await?);
-            self.0.volumes.borrow_mut().insert(path.to_owned(), volume);
-        }
-        let volume = self.0.volumes.borrow()[path].clone();
-        self.apart(move || Ok(nix::unistd::syncfs(&*volume)?)).await
+        self.add_volume(path).await?;
+        let device = self.device_of(path);
+        let mount = device.mount.get().expect("just added").clone();
+        device.threads.run(move || Ok(nix::unistd::syncfs(&mount.dir)?)).await
+    }
+
+    fn is_volume_sync_reliable(&self, path: &Path) -> bool {
+        self.device_of(path).mount.get().is_some_and(|mount| mount.is_syncfs_reliable())
     }
 
     async fn space(&self, path: &Path) -> io::Result<Space> {
         self.on_path(path, |path| Ok(space_of(&statvfs(&path)?))).await
     }
+}
+
+/// The major and minor version of Linux; zeros if they cannot be read.
+fn kernel() -> (u32, u32) {
+    let Ok(name) = nix::sys::utsname::uname() else { return (0, 0) };
+    let release = name.release().to_string_lossy();
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|it| it.parse().ok());
+    numbers.next().zip(numbers.next()).unwrap_or_default()
 }
 
 /// The time since the zero of the clock.

@@ -237,6 +237,18 @@ impl Env for SimEnv {
         }
     }
 
+    async fn open_file(&self, path: &Path, how: Open) -> io::Result<SimFile> {
+        match self.start(Op::Open { path: path.to_owned(), how }).await? {
+            Done::Opened(id) => Ok(SimFile::new(self.0.node.clone(), self.0.life, id, how)),
+            other => unreachable!("an opening ended as {other:?}"),
+        }
+    }
+
+    /// Every fourth seed has a file system that cannot be trusted with it.
+    fn is_volume_sync_reliable(&self, _: &Path) -> bool {
+        self.0.executor.seed() % 4 != 3
+    }
+
     async fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut at = PathBuf::new();
         for part in path.components() {

@@ -104,6 +104,7 @@ cases! {
         any_sequence_of_changes_reads_as_in_memory
         writes_in_flight_do_not_disturb_each_other
         long_reads_and_writes_are_whole
+        a_gathered_write_of_many_parts_is_whole
         what_is_cached_is_there_at_once
         a_volume_is_synced
         a_dropped_read_harms_nobody

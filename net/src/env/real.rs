@@ -10,6 +10,7 @@ use super::NetEnv;
 use super::lane::{LaneRx, LaneTx, lane};
 use super::port::{Accepted, Binding, PortListener};
 
+mod ring_socket;
 mod socket;
 mod stream;
 

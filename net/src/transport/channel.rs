@@ -10,6 +10,7 @@ use engine::wait::Turn;
 use security::rustls;
 
 use crate::env::{NetEnv, Stream};
+use crate::transport::inbox::Inbox;
 use crate::wire::{Outgoing, Run};
 
 /// Most bytes that a peer may send during the handshake. A chain of four RSA certificates has 8 KiB.
@@ -81,20 +82,43 @@ impl<E: NetEnv> Channel<E> {
     /// Reads as [`Stream::read`] does. A read that is dropped loses nothing.
     pub async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         let mut arrived = 0;
-        let most =
-            if self.tls.borrow().is_some() { into.len().min(STEP_BYTES) } else { into.len() };
         loop {
-            if let Some(tls) = &mut *self.tls.borrow_mut() {
-                if let Some(read) = decrypt(tls, into, arrived)? {
-                    return Ok(read);
-                }
-            } else if arrived > 0 {
-                return Ok(arrived);
+            if let Some(read) = self.plaintext(into, arrived)? {
+                return Ok(read);
             }
-            arrived = self.socket.read(&mut into[..most]).await?;
+            let len = self.read_len(into.len());
+            arrived = self.socket.read(&mut into[..len]).await?;
             if arrived == 0 {
                 return Ok(0);
             }
+        }
+    }
+
+    /// The same into the [room](Inbox::room) of an inbox, as [`Stream::receive`] does.
+    pub async fn receive(&self, inbox: &mut Inbox) -> io::Result<usize> {
+        let (buffer, start) = inbox.lend();
+        let mut arrived = 0;
+        loop {
+            if let Some(read) = self.plaintext(&mut buffer[start..], arrived)? {
+                return Ok(read);
+            }
+            let end = start + self.read_len(buffer.len() - start);
+            arrived = self.socket.receive(buffer, start..end).await?;
+            if arrived == 0 {
+                return Ok(0);
+            }
+        }
+    }
+
+    fn read_len(&self, room: usize) -> usize {
+        if self.tls.borrow().is_some() { room.min(STEP_BYTES) } else { room }
+    }
+
+    /// See [`decrypt`].
+    fn plaintext(&self, buffer: &mut [u8], arrived: usize) -> io::Result<Option<usize>> {
+        match &mut *self.tls.borrow_mut() {
+            Some(tls) => decrypt(tls, buffer, arrived),
+            None => Ok((arrived > 0).then_some(arrived)),
         }
     }
 

@@ -1,9 +1,10 @@
 //! A whole request in memory. Crosses lanes: `Arc`-backed, so that a produce for another shard
-//! moves a pointer and the one copy happens where the batch is stored.
+//! moves a pointer, and a log writes its batches from where they were received.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
+use engine::env::Slice;
 use security::zeroize::Zeroize;
 
 use crate::transport::budget::Held;
@@ -12,14 +13,14 @@ use crate::transport::budget::Held;
 /// until the last clone is dropped.
 #[derive(Clone)]
 pub struct Frame {
-    bytes: Arc<(Vec<u8>, Option<Held>)>,
-    from: usize,
+    bytes: Slice,
+    _held: Option<Arc<Held>>,
 }
 
 impl Frame {
     /// Overwrites a frame that held a secret, unless a clone of it exists.
-    pub fn wipe(mut self) {
-        if let Some((bytes, _)) = Arc::get_mut(&mut self.bytes) {
+    pub fn wipe(self) {
+        if let Some(mut bytes) = self.bytes.into_buffer() {
             bytes.zeroize();
         }
     }
@@ -27,7 +28,13 @@ impl Frame {
     /// Takes over a buffer whose request begins at `from`. `held` counts its memory, if given.
     pub fn new(bytes: Vec<u8>, from: usize, held: Option<Held>) -> Frame {
         assert!(from <= bytes.len());
-        Frame { bytes: Arc::new((bytes, held)), from }
+        let request = from..bytes.len();
+        Frame { bytes: Slice::from(bytes).part(request), _held: held.map(Arc::new) }
+    }
+
+    /// Its bytes, for a log to keep. They then count for that log's device.
+    pub fn buffer(&self) -> &Slice {
+        &self.bytes
     }
 
     /// The position of `part`, which must be a slice of this frame.
@@ -42,6 +49,6 @@ impl Deref for Frame {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.bytes.0[self.from..]
+        &self.bytes
     }
 }

@@ -1,5 +1,8 @@
 //! Framing: turns bytes from a socket into whole requests. Pure. Memory grows with the bytes that
-//! arrive, never with the claimed length. A 2 GiB prefix only costs its sender the connection.
+//! arrive, never with the claimed length alone. A 2 GiB prefix only costs its sender the connection.
+//!
+//! A large frame leaves with its buffer. In a stream of them each is received into a buffer of its
+//! own size, together with the length of the next, so that no byte is copied.
 
 use std::sync::Arc;
 
@@ -15,6 +18,10 @@ const READ_BYTES: usize = 16 << 10;
 /// Size of one read if the last frame was a little larger. A producer's batches of 16 KiB, Kafka's
 /// default, then take one read.
 const READ_BYTES_LARGE: usize = 20 << 10;
+/// A frame of so many bytes leaves with its buffer. A smaller one is copied, and many share a read.
+const LARGE_BYTES_MIN: usize = READ_BYTES / 2;
+/// Size of the first read after a still larger frame: it takes the next one's length, or a short request.
+const HEAD_READ_BYTES: usize = 64;
 /// Least room that is offered for the rest of a large frame, in bytes.
 const GROW_BYTES_MIN: usize = 64 << 10;
 /// Most room that is offered at once, in bytes.
@@ -60,6 +67,8 @@ pub struct Inbox {
     frame_bytes_max: usize,
     /// Initial buffer size, in bytes.
     read_bytes: usize,
+    /// Length of the previous frame. Its sender is trusted with twice as much room at once.
+    previous_bytes: usize,
     /// The account to charge, and the current charge: all memory beyond the initial buffer.
     account: Option<(Arc<Account>, Held)>,
 }
@@ -73,6 +82,7 @@ impl Inbox {
             end: 0,
             frame_bytes_max,
             read_bytes: READ_BYTES,
+            previous_bytes: 0,
             account: None,
         }
     }
@@ -112,16 +122,17 @@ impl Inbox {
     }
 
     /// How many bytes of space the next read needs. A sender that has not filled the initial buffer
-    /// gets no more, whatever length its frame claims. Hundreds of slow senders cost one initial
-    /// buffer each.
+    /// gets no more, whatever length its frame claims, unless it has just sent as much. Hundreds of
+    /// slow senders cost one initial buffer each.
     fn want(&self) -> usize {
         let have = self.end - self.start;
+        let trusted = LARGE_BYTES_MIN..=2 * self.previous_bytes.min(GROW_BYTES_MAX);
+        let missing = |len: usize| (LEN_BYTES + len).saturating_sub(have) + LEN_BYTES;
         match self.claimed() {
+            Some(len) if trusted.contains(&len) => missing(len),
+            None if self.previous_bytes > READ_BYTES_LARGE => HEAD_READ_BYTES,
             _ if have < self.read_bytes => self.read_bytes - have,
-            Some(len) => {
-                let missing = (LEN_BYTES + len).saturating_sub(have);
-                missing.min(have.clamp(GROW_BYTES_MIN, GROW_BYTES_MAX)).max(READ_BYTES)
-            }
+            Some(len) => missing(len).min(have.clamp(GROW_BYTES_MIN, GROW_BYTES_MAX)),
             None => READ_BYTES,
         }
     }
@@ -149,6 +160,12 @@ impl Inbox {
         &mut self.buffer[self.end..]
     }
 
+    /// The buffer, and where that space begins in it.
+    pub fn lend(&mut self) -> (&mut Vec<u8>, usize) {
+        self.room();
+        (&mut self.buffer, self.end)
+    }
+
     /// Records that `count` bytes were read into that space.
     pub fn filled(&mut self, count: usize) {
         self.end += count;
@@ -174,11 +191,10 @@ impl Inbox {
         }
         let fits = (READ_BYTES..=READ_BYTES_LARGE).contains(&(LEN_BYTES + bytes));
         self.read_bytes = if fits { READ_BYTES_LARGE } else { READ_BYTES };
-        let frame = if bytes >= READ_BYTES && self.end - from < 2 * bytes {
+        self.previous_bytes = bytes;
+        let frame = if bytes >= LARGE_BYTES_MIN && self.end - from < 2 * bytes {
             // A large frame leaves with the buffer, without a copy. The start of the next one stays.
-            let behind = &self.buffer[from + bytes..self.end];
-            let mut next = Vec::with_capacity(if behind.is_empty() { 0 } else { self.read_bytes });
-            next.extend_from_slice(behind);
+            let next = self.buffer[from + bytes..self.end].to_vec();
             (self.start, self.end) = (0, next.len());
             let mut buffer = std::mem::replace(&mut self.buffer, next);
             buffer.truncate(from + bytes);
@@ -250,6 +266,23 @@ mod tests {
             let mut inbox = Inbox::new(1 << 20);
             assert_eq!(feed(&mut inbox, &bytes, step), frames, "step {step}");
             assert!(inbox.is_empty());
+        }
+    }
+
+    #[test]
+    fn large_frames_in_a_row_stay_where_they_were_received() {
+        for len in [15_000, 17_000, 300_000] {
+            let frame = [(len as i32).to_be_bytes().as_slice(), &vec![1; len]].concat();
+            let (stream, mut inbox) = (frame.repeat(6), Inbox::new(1 << 20));
+            let (first, mut rest) = stream.split_at(frame.len() + LEN_BYTES);
+            feed(&mut inbox, first, usize::MAX);
+            while !rest.is_empty() {
+                let received_at = inbox.room().as_ptr();
+                let count = std::io::Read::read(&mut rest, inbox.room()).unwrap();
+                inbox.filled(count);
+                let taken = inbox.take().unwrap().expect("one read for each");
+                assert_eq!((taken.as_ptr(), taken.len()), (received_at, len));
+            }
         }
     }
 

@@ -253,8 +253,7 @@ async fn read_unless_silent<E: NetEnv>(
         if let Some(frame) = inbox.take()? {
             return Ok(ResponseFrame(frame));
         }
-        let room = inbox.room();
-        let read = in_time(env, within, async { Ok(stream.read(room).await?) }).await?;
+        let read = in_time(env, within, async { Ok(stream.receive(inbox).await?) }).await?;
         if read == 0 {
             return Err(LinkError::Closed);
         }
@@ -268,7 +267,7 @@ async fn read_frame<E: NetEnv>(stream: &Channel<E>, inbox: &mut Inbox) -> Result
         if let Some(frame) = inbox.take()? {
             return Ok(frame);
         }
-        let read = stream.read(inbox.room()).await?;
+        let read = stream.receive(inbox).await?;
         if read == 0 {
             return Err(LinkError::Closed);
         }
@@ -284,6 +283,11 @@ impl ResponseFrame {
     pub fn expect(&self, number: i32) -> Result<(), LinkError> {
         let got = self.0.first_chunk().map_or(-1, |bytes| i32::from_be_bytes(*bytes));
         if got == number { Ok(()) } else { Err(LinkError::OutOfOrder { got, expected: number }) }
+    }
+
+    /// See [`Frame::buffer`].
+    pub fn buffer(&self) -> &engine::env::Slice {
+        self.0.buffer()
     }
 
     /// Decodes the response.

@@ -61,7 +61,7 @@ async fn read_all<E: NetEnv>(env: &E, stream: &E::Stream) -> usize {
     let (mut pos, mut buffer) = (0, vec![0; 300 * KIB]);
     loop {
         let limit = 1 + below(env, buffer.len());
-        let got = stream.read(&mut buffer[..limit]).await.unwrap();
+        let got = stream.receive(&mut buffer, 0..limit).await.unwrap();
         assert!(got <= limit);
         let wrong = (0..got).find(|i| buffer[*i] != byte_at(pos + i));
         assert_eq!(wrong, None, "wrong byte after {pos}");
@@ -261,16 +261,18 @@ async fn dropped_reads<E: NetEnv>(env: E, listener: E::Listener) {
     let reads = async {
         let (mut pos, mut dropped) = (0, 0);
         loop {
-            let mut buffer = [0; 150];
+            let mut buffer = vec![0; 150];
             let wait = Duration::from_micros(below(&env, 60) as u64);
             let soon = async {
                 env.sleep_until(env.now().after(wait)).await;
                 None
             };
-            let given_up = match below(&env, 2) {
+            let given_up = match below(&env, 4) {
                 // Polled once, and dropped if that did not do.
                 0 => poll_once(far.read(&mut buffer)).await,
+                1 => poll_once(far.receive(&mut buffer, 0..150)).await,
                 // Dropped at any moment.
+                2 => or(soon, async { Some(far.receive(&mut buffer, 0..150).await) }).await,
                 _ => or(async { Some(far.read(&mut buffer).await) }, soon).await,
             };
             let Some(got) = given_up else {

@@ -6,12 +6,9 @@ use std::io;
 use std::pin::Pin;
 use std::task::Poll;
 
-use nix::sched::{sched_getaffinity, sched_setaffinity};
-use nix::unistd::Pid;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
-use super::BLOCKING_THREADS;
 use crate::env::activity::Tracked;
 
 thread_local! {
@@ -24,16 +21,8 @@ pub(super) fn sleeps() -> u64 {
 }
 
 pub(super) fn make() -> io::Result<Runtime> {
-    // Blocking threads are created on demand, and would inherit the shard's processor.
-    let anywhere = sched_getaffinity(Pid::from_raw(0))?;
     Builder::new_current_thread()
         .enable_all()
-        .thread_name("blocking")
-        .max_blocking_threads(BLOCKING_THREADS)
-        .on_thread_start(move || {
-            // A failure only costs speed.
-            let _ = sched_setaffinity(Pid::from_raw(0), &anywhere);
-        })
         .on_thread_unpark(|| SLEEPS.set(SLEEPS.get() + 1))
         .build()
 }

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use futures_lite::future::yield_now;
 
-use super::{RealEnv, Runtime, TURN_BUDGET, uring};
+use super::{RealEnv, TURN_BUDGET, Tasks};
 use crate::env::{Env, Queue};
 use crate::time::Instant;
 use crate::wait::Claims;
@@ -115,7 +115,6 @@ pub(super) fn watched(
         }
         let begun = is_released.then(|| env.begin_budget()).or(now);
         let (polls, is_busy) = (last.polls + 1, last.gives_way);
-        // glommio may poll a new task inside its parent's poll.
         let parent =
             POLLED.replace(Polled { polls, is_busy, gives_way: false, must_wait: false, ..last });
         let polled = claims.during(|| Pin::new(&mut task).poll(cx));
@@ -157,7 +156,7 @@ impl Line {
         self.waiting.borrow_mut().entry(place).or_default().push_back(task);
         if !self.is_moving.replace(true) {
             let env = env.clone();
-            env.clone().launch(Queue::Request, async move { env.0.line.release(&env).await });
+            env.clone().launch(async move { env.0.line.release(&env).await });
         }
     }
 
@@ -213,10 +212,10 @@ async fn look(env: &RealEnv, may_rest: bool) -> bool {
     if rests {
         env.sleep_until(env.now().after(REST)).await;
     }
-    // A task of its own: a yield ends at its second poll, whatever the reason for that.
-    match env.runtime() {
-        Runtime::Epoll => drop(tokio::task::spawn_local(tokio::task::yield_now()).await),
-        Runtime::Uring => glommio::spawn_local(uring::sleep(uring::TURN_TIMER)).await,
+    match &env.0.tasks {
+        // A task of its own: a yield ends at its second poll, whatever the reason for that.
+        Tasks::Epoll(_) => drop(tokio::task::spawn_local(tokio::task::yield_now()).await),
+        Tasks::Uring(reactor) => _ = reactor.turns.reach(reactor.turns.value() + 1).await,
     }
     rests
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::future::Future;
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
@@ -11,13 +12,13 @@ use std::time::Duration;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::{RealEnv, Runtime, epoll, uring};
+use super::{RealEnv, Runtime, Tasks, epoll, uring};
 use crate::env::activity::{Activity, Tracked};
 
 /// Runs the tasks of one shard; created on the shard's thread.
 enum Executor {
     Epoll(tokio::runtime::Runtime),
-    Uring(glommio::LocalExecutor),
+    Uring(glommio::LocalExecutor, Rc<uring::Reactor>),
 }
 
 impl Executor {
@@ -25,12 +26,17 @@ impl Executor {
     fn run<Fut: Future>(&self, startup: Startup, body: impl FnOnce(RealEnv) -> Fut) -> Fut::Output {
         let activity = startup.activity.clone();
         activity.begin();
+        let tasks = match self {
+            Executor::Epoll(_) => Tasks::Epoll(Rc::default()),
+            Executor::Uring(_, reactor) => Tasks::Uring(reactor.clone()),
+        };
+        let env = RealEnv::new(startup.clone(), tasks);
         // In the task, so that a panic here, too, is a panic of the shard.
-        let body = Box::pin(async move { body(RealEnv::new(startup)).await });
+        let body = Box::pin(async move { body(env).await });
         let body = Tracked::new(activity.clone(), body);
         let outcome = match self {
             Executor::Epoll(runtime) => epoll::run(runtime, body),
-            Executor::Uring(executor) => executor.run(body),
+            Executor::Uring(executor, reactor) => reactor.run(executor, &startup, body),
         };
         activity.end();
         outcome
@@ -47,8 +53,8 @@ pub struct ShardOptions {
     pub runtime: Runtime,
     /// Whether a panic in any task ends the process. Only tests turn it off.
     pub abort_on_panic: bool,
-    /// How long tasks may run before the executor wants the core back: 10 s, which is never
-    /// reached, because its expiry is what sends a shard to sleep with work to do (see
+    /// How long tasks may run before the executor wants the core back: 10 s, because
+    /// its expiry is what can send a shard to sleep with work to do (see
     /// [`uring`]). Only a test that provokes just that shortens it.
     pub preempt_timer: Duration,
 }
@@ -86,8 +92,10 @@ pub enum StartError {
 }
 
 /// The start-up parameters of a shard.
+#[derive(Clone)]
 pub(super) struct Startup {
-    pub runtime: Runtime,
+    /// The processors of the process, whichever one the shard is pinned to.
+    pub allowed: CpuSet,
     pub index: usize,
     pub shards: usize,
     /// Zero of the monotonic clock, the same in every shard of a start.
@@ -141,7 +149,7 @@ where
     for (index, end) in ends.into_iter().enumerate() {
         let activity = Activity::new(options.abort_on_panic);
         let startup =
-            Startup { runtime: options.runtime, index, shards, origin, activity: activity.clone() };
+            Startup { allowed: allowed(index)?, index, shards, origin, activity: activity.clone() };
         let (options, body, ready_tx) = (options.clone(), body.clone(), ready_tx.clone());
         let (gate_tx, gate_rx) = mpsc::channel::<()>();
         let shard = move || {
@@ -164,7 +172,12 @@ where
         gates.push(gate_tx);
     }
     for _ in 0..shards {
-        ready_rx.recv().expect("every shard reports before it waits")?;
+        if let Err(error) = ready_rx.recv().expect("every shard reports before it waits") {
+            // The others give their processors back, for another attempt.
+            drop(gates);
+            running.threads.into_iter().for_each(|thread| drop(thread.join()));
+            return Err(error);
+        }
     }
     for gate in gates {
         gate.send(()).expect("a shard that reported waits at its gate");
@@ -181,15 +194,28 @@ pub fn run<Fut: Future>(
     let options = ShardOptions { runtime, abort_on_panic: false, ..ShardOptions::default() };
     let (executor, _) = make(&options, 0)?;
     let origin = std::time::Instant::now();
-    let startup = Startup { runtime, index: 0, shards: 1, origin, activity: Activity::new(false) };
+    let startup = Startup {
+        allowed: allowed(0)?,
+        index: 0,
+        shards: 1,
+        origin,
+        activity: Activity::new(false),
+    };
     Ok(executor.run(startup, body))
+}
+
+fn allowed(shard: usize) -> Result<CpuSet, StartError> {
+    sched_getaffinity(Pid::from_raw(0))
+        .map_err(|errno| StartError::Thread { shard, source: errno.into() })
 }
 
 /// Creates the executor of the shard that will run on this thread, and its claim on a processor.
 fn make(options: &ShardOptions, shard: usize) -> Result<(Executor, Option<File>), StartError> {
     let executor = match options.runtime {
         Runtime::Epoll => epoll::make().map(Executor::Epoll),
-        Runtime::Uring => uring::make(options).map(Executor::Uring),
+        Runtime::Uring => {
+            uring::make(options).map(|(executor, reactor)| Executor::Uring(executor, reactor))
+        }
     };
     let executor = executor.map_err(|source| StartError::Executor { shard, source })?;
     let processor = if options.pin { pin(shard) } else { Ok(None) };

@@ -1,4 +1,6 @@
-//! The timers of a shard, behind one timer of the runtime. The runtime wakes its own thread with a
+//! The timers of a shard. On io_uring the earliest is the timeout of the ring.
+//!
+//! On epoll they are behind one timer of the runtime. The runtime wakes its own thread with a
 //! system call whenever a new timer is the earliest, which happens for every long poll. Most timers
 //! never fire, because the event that they guard comes first.
 
@@ -41,8 +43,8 @@ impl Drop for Waiting<'_> {
 }
 
 impl Timers {
-    /// Waits until `at`; `now` is the shard's clock.
-    pub(super) async fn wait(
+    /// Waits until `at`, with a timer of tokio; `now` is the shard's clock.
+    pub(super) async fn wait_on_epoll(
         self: &Rc<Self>,
         at: Instant,
         now: impl Fn() -> Instant + Copy + 'static,
@@ -50,6 +52,11 @@ impl Timers {
         if !self.is_kept.replace(true) {
             drop(tokio::task::spawn_local(keep(Rc::downgrade(self), now)));
         }
+        self.wait(at, now).await;
+    }
+
+    /// Waits until `at`. The event loop calls [`Timers::wake`].
+    pub(super) async fn wait(&self, at: Instant, now: impl Fn() -> Instant) {
         let number = self.next.get();
         self.next.set(number + 1);
         let waiting = Waiting { timers: self, key: (at, number) };
@@ -73,8 +80,13 @@ impl Timers {
         .await;
     }
 
+    /// The earliest deadline.
+    pub(super) fn next(&self) -> Option<Instant> {
+        self.waiting.borrow().first_key_value().map(|((at, _), _)| *at)
+    }
+
     /// Wakes the tasks that are due, and returns the next deadline.
-    fn wake(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn wake(&self, now: Instant) -> Option<Instant> {
         loop {
             let mut all = self.waiting.borrow_mut();
             let first = all.first_entry()?;

@@ -1,78 +1,154 @@
-//! A shard's event loop on io_uring: glommio's executor.
+//! A shard's event loop on io_uring: glommio's executor over one [`Ring`].
 //!
-//! Two facts of glommio 0.9 shape this file; both were measured.
+//! ```text
+//!  run queue:  task  task  driver  task  driver  driver
+//!                                                  └ no task ran since its last poll:
+//!                                                    submit, and sleep in the ring
+//! ```
+//! glommio's own reactor has three rings, and takes about twice the CPU time for a request. So the
+//! executor never gets to park: the *driver* is a task that is always runnable, and sleeps in the
+//! shard's ring instead. All tasks share one first-in, first-out queue with it.
 //!
-//! **A shard can sleep with work to do.** The executor asks whether it must give way before it has
-//! run anything; when its latency ring holds an event at that moment (an expired preempt timer, a
-//! late wake-up from another thread) it reports "nothing ran", swallows the event, and parks
-//! although tasks are runnable. Hence: the preempt timer is so long that it never fires
-//! ([`ShardOptions`]), no queue is latency-sensitive (its completions would land in that ring),
-//! fairness comes from the tasks ([`crate::env::Env::turn`]), and every task is counted as runnable
-//! from wake-up to poll ([`crate::env::activity`]), so that a watchdog can see the one thing that must
-//! never be: a parked thread with runnable tasks.
-//!
-//! **Yielding does not poll IO.** Only a timer in the future does, so a turn is a timer of 1 µs.
-//! The turns cost 8 % of the work (40–60 µs each).
+//! The executor can park with runnable tasks if its preempt timer expires just before it runs
+//! them. Hence that timer is long ([`ShardOptions`]), fairness comes from the tasks
+//! ([`crate::env::Env::turn`]), and a watchdog looks for a parked thread with runnable tasks
+//! ([`crate::env::activity`]).
 
-use std::future::Future;
+use std::cell::Cell;
+use std::future::{Future, poll_fn};
 use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use glommio::{
-    GlommioError, Latency, LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
-    TaskQueueHandle,
-};
+use futures_lite::future::yield_now;
+use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement, TaskQueueHandle};
 
-use super::{BLOCKING_THREADS, ShardOptions};
-use crate::env::Queue;
+use super::ring::Ring;
+use super::threads::Startup;
+use super::timers::Timers;
+use super::{ShardOptions, since};
+use crate::env::remote::RemoteWakes;
+use crate::wait::Watch;
 
-/// The timer that makes a turn. Not zero: a timer that has already expired starves sockets.
-pub(super) const TURN_TIMER: Duration = Duration::from_micros(1);
+/// While tasks keep waking each other, their operations are submitted at least this often. It is
+/// longer than the work of a request, which then takes one submission.
+const SUBMIT_EVERY: Duration = Duration::from_micros(250);
 
-/// Bytes that glommio registers with each of a shard's three rings. They count against the memlock
-/// limit; where that is used up glommio goes on without registering.
-const IO_MEMORY_BYTES: usize = 256 << 10;
+/// Linux 6.13 hands out so many deferred completions per call. After that many the driver asks again …
+const DEFERRED_BATCH: usize = 20;
+/// … up to this often, so that a busy shard sees its sockets as an epoll would.
+const DEFERRED_CALLS_MAX: usize = 50;
 
-pub(super) fn make(options: &ShardOptions) -> io::Result<LocalExecutor> {
-    LocalExecutorBuilder::new(Placement::Unbound)
+/// glommio's rings carry only its preempt timer, and count against the limit of locked memory.
+const IDLE_RING_ENTRIES: usize = 16;
+
+/// The state of the driver, which the tasks share.
+pub(super) struct Reactor {
+    pub ring: Ring,
+    pub timers: Timers,
+    /// How often the ring was entered. The driver does not sleep while a task waits for the next time.
+    pub turns: Watch,
+    remote: Arc<RemoteWakes>,
+    /// A task was polled since the driver was.
+    has_polled: Cell<bool>,
+    /// The shard's body has returned.
+    has_ended: Cell<bool>,
+}
+
+pub(super) fn make(options: &ShardOptions) -> io::Result<(LocalExecutor, Rc<Reactor>)> {
+    let reactor = Reactor {
+        ring: Ring::new()?,
+        timers: Timers::default(),
+        turns: Watch::new(0),
+        remote: Arc::new(RemoteWakes::new()?),
+        has_polled: Cell::new(true),
+        has_ended: Cell::new(false),
+    };
+    let executor = LocalExecutorBuilder::new(Placement::Unbound)
         .name("shard")
-        .io_memory(IO_MEMORY_BYTES)
+        .io_memory(0)
+        .ring_depth(IDLE_RING_ENTRIES)
         .preempt_timer(options.preempt_timer)
-        .blocking_thread_pool_placement(PoolPlacement::Unbound(BLOCKING_THREADS))
-        .make()
-        .map_err(os_error)
+        .make();
+    Ok((executor.map_err(os_error)?, Rc::new(reactor)))
 }
 
-/// The executor's queue for each [`Queue`].
-pub(super) struct Queues([TaskQueueHandle; 4]);
-
-impl Queues {
-    /// Shares are out of 1,000: work for clients goes first, background work last.
-    pub fn new() -> Queues {
-        let all =
-            [(1_000, "request"), (800, "replication"), (1_000, "storage"), (100, "background")];
-        Queues(all.map(|(shares, name)| {
-            glommio::executor().create_task_queue(
-                Shares::Static(shares),
-                Latency::NotImportant,
-                name,
-            )
-        }))
+impl Reactor {
+    /// Runs `body` and the tasks that it starts, until it is ready.
+    pub fn run<F: Future>(
+        self: &Rc<Self>,
+        executor: &LocalExecutor,
+        startup: &Startup,
+        body: F,
+    ) -> F::Output {
+        startup.activity.route_wakes(self.remote.clone());
+        executor.run(async {
+            enqueue(self.clone().drive(startup.origin));
+            let mut body = pin!(body);
+            let outcome = poll_fn(|cx| self.poll_task(body.as_mut(), cx)).await;
+            self.has_ended.set(true);
+            outcome
+        })
     }
 
-    pub fn spawn(&self, queue: Queue, task: impl Future<Output = ()> + 'static) {
-        let spawned = glommio::spawn_local_into(task, self.0[queue as usize]);
-        spawned.expect("the shard's queues live as long as its executor").detach();
+    pub fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
+        let reactor = self.clone();
+        enqueue(async move {
+            let mut task = pin!(task);
+            poll_fn(|cx| reactor.poll_task(task.as_mut(), cx)).await;
+        });
+    }
+
+    fn poll_task<F: Future>(&self, task: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        self.has_polled.set(true);
+        // The executor returns only when its queue is empty.
+        if self.has_ended.get() { Poll::Pending } else { task.poll(cx) }
+    }
+
+    async fn drive(self: Rc<Self>, origin: std::time::Instant) {
+        let mut event = self.ring.await_event(self.remote.event.clone());
+        let mut entered_at = since(origin);
+        while !self.has_ended.get() {
+            let is_idle = !self.has_polled.take();
+            let now = since(origin);
+            if is_idle || now.since(entered_at) >= SUBMIT_EVERY {
+                let is_awaited = self.turns.is_awaited();
+                let sleeps = is_idle && !is_awaited && self.remote.may_sleep();
+                self.enter(if sleeps {
+                    self.timers.next().map(|at| at.since(now))
+                } else {
+                    Some(Duration::ZERO)
+                });
+                entered_at = since(origin);
+                self.remote.deliver();
+                self.timers.wake(entered_at);
+                self.turns.raise(self.turns.value() + 1);
+            }
+            // Also without a turn: a task that drops a socket operation takes completions, too.
+            if Pin::new(&mut event).poll(&mut Context::from_waker(Waker::noop())).is_ready() {
+                event = self.ring.await_event(self.remote.event.clone());
+                self.has_polled.set(true);
+            }
+            yield_now().await;
+        }
+    }
+
+    fn enter(&self, mut timeout: Option<Duration>) {
+        for _ in 0..DEFERRED_CALLS_MAX {
+            if self.ring.enter(timeout.replace(Duration::ZERO)) < DEFERRED_BATCH {
+                return;
+            }
+        }
     }
 }
 
-/// The executor's run time in nanoseconds. It moves only between two turns.
-pub(super) fn run_time() -> u64 {
-    glommio::executor().executor_stats().total_runtime().as_nanos() as u64
-}
-
-pub(super) async fn sleep(wait: Duration) {
-    glommio::timer::Timer::new(wait).await;
+/// Puts a task at the end of the run queue.
+fn enqueue(task: impl Future<Output = ()> + 'static) {
+    let spawned = glommio::spawn_local_into(task, TaskQueueHandle::default());
+    spawned.expect("the default queue lives as long as its executor").detach();
 }
 
 /// The error of the kernel inside glommio's: its own conversion keeps the kind but loses the

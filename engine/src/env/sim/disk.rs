@@ -10,7 +10,7 @@
 //! | completed, then synced | stays | stays |
 //! | written with [`crate::env::File::write_synced`] | stays | stays; what was written before it does not gain |
 //!
-//! Operations on the page cache take no time: such an operation has completed when it is
+//! Blocking operations on the page cache take no time: such an operation has completed when it is
 //! handed in, or the process has ended in it.
 //!
 //! Names need [`crate::env::Env::sync_dir`] of their directory. Every completion that changes
@@ -26,7 +26,8 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 
-use self::content::{Content, SECTOR};
+use self::content::Content;
+pub(super) use self::content::SECTOR;
 use self::tree::Tree;
 use super::random::Random;
 use crate::env::{Entry, Open};
@@ -69,7 +70,8 @@ pub struct Cut {
 pub(super) enum Op {
     Write { file: FileId, bytes: Vec<u8>, pos: u64 },
     Read { file: FileId, pos: u64, len: usize },
-    Put { file: FileId, bytes: Vec<u8>, pos: u64 },
+    // If it lands in part, it ends at a multiple of `unit`.
+    Put { file: FileId, bytes: Vec<u8>, pos: u64, unit: u64 },
     Sync { file: FileId, upto: u64 },
     Len { file: FileId },
     Truncate { file: FileId, len: u64 },
@@ -391,9 +393,10 @@ impl Disk {
 
     /// A write lands in part; anything else does not happen.
     fn fail_if_write(&mut self, op: Op) {
-        if let Op::Put { file, bytes, pos } = &op {
+        if let Op::Put { file, bytes, pos, unit } = &op {
             // Page by page, from the first on.
             let len = self.random.below(bytes.len() as u64 + 1);
+            let len = len.saturating_sub((pos + len) % unit);
             let len = self.room_for(*file, *pos, len) as usize;
             return self.inodes_mut(*file).put(&bytes[..len], *pos);
         }
@@ -419,7 +422,7 @@ impl Disk {
             Op::Read { file, pos, len } => {
                 return Ok(Done::Bytes(self.inodes_mut(file).read(pos, len)));
             }
-            Op::Put { file, bytes, pos } => self.put(file, &bytes, pos)?,
+            Op::Put { file, bytes, pos, .. } => self.put(file, &bytes, pos)?,
             Op::Sync { file, upto } => self.inodes_mut(file).sync(upto),
             Op::Len { file } => return Ok(Done::Len(self.inodes_mut(file).len())),
             Op::Truncate { len, .. } if len > FILE_BYTES_MAX => return Err(Errno::EFBIG.into()),

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use nix::errno::Errno;
 
-use super::disk::{Done, FileId, Op};
+use super::disk::{Done, FileId, Op, SECTOR};
 use super::executor::Group;
 use super::node::{Node, nothing};
 use crate::env::{BLOCK_ALIGN, File, Gone, Open, Piece, Slice, Space};
@@ -52,7 +52,29 @@ impl Drop for SimFile {
 impl File for SimFile {
     fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()> {
         let bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
-        nothing(self.at_once(self.change(Op::Put { file: self.id, bytes, pos })?))
+        nothing(self.at_once(self.change(Op::Put { file: self.id, bytes, pos, unit: 1 })?))
+    }
+
+    /// Completes late, out of order with other operations, and sometimes short. Like Linux, it never
+    /// stops inside a sector.
+    async fn write_some(&self, parts: Vec<Slice>, pos: u64) -> io::Result<(usize, Vec<Slice>)> {
+        let mut bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
+        if self.node.draw(8) == 0 {
+            let end =
+                (pos + 1 + self.node.draw(bytes.len().max(1) as u64)).next_multiple_of(SECTOR);
+            bytes.truncate((end - pos) as usize);
+        }
+        let len = bytes.len();
+        self.start(self.change(Op::Put { file: self.id, bytes, pos, unit: SECTOR })?).await?;
+        Ok((len, parts))
+    }
+
+    async fn size(&self) -> io::Result<u64> {
+        self.start(Op::Len { file: self.id }).await.map(length)
+    }
+
+    async fn resize(&self, len: u64) -> io::Result<()> {
+        nothing(self.start(self.change(Op::Truncate { file: self.id, len })?).await)
     }
 
     async fn write_synced<B>(&self, bytes: B, pos: u64) -> io::Result<B>
@@ -103,15 +125,17 @@ impl File for SimFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        match self.at_once(Op::Len { file: self.id })? {
-            Done::Len(len) => Ok(len),
-            other => unreachable!("a length ended as {other:?}"),
-        }
+        self.at_once(Op::Len { file: self.id }).map(length)
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
         nothing(self.at_once(self.change(Op::Truncate { file: self.id, len })?))
     }
+}
+
+fn length(done: Done) -> u64 {
+    let Done::Len(len) = done else { unreachable!("a length ended as {done:?}") };
+    len
 }
 
 /// Holds an operation's result for its future, if that still waits.
@@ -141,6 +165,14 @@ pub(super) struct Doing {
 impl Doing {
     pub(super) fn new(node: Node, life: Group, op: Op) -> Doing {
         Doing { node, life, op: Some(op), slot: Rc::default() }
+    }
+}
+
+impl Drop for Doing {
+    fn drop(&mut self) {
+        if let Some(Ok(Done::Opened(file))) = self.slot.done.take() {
+            self.node.close(self.life, file);
+        }
     }
 }
 

@@ -196,6 +196,11 @@ impl Node {
         })
     }
 
+    /// A number below `bound`, by the seed.
+    pub(super) fn draw(&self, bound: u64) -> u64 {
+        self.0.executor.draw(bound)
+    }
+
     /// Whether the next read happens to hit the page cache.
     pub(super) fn is_cached(&self) -> bool {
         self.0.executor.draw(4) > 0
@@ -218,7 +223,13 @@ impl Node {
                 if let Some(end) = end {
                     return self.end(end);
                 }
-                slot.fill(done);
+                match done {
+                    // Its future was dropped.
+                    Ok(Done::Opened(file)) if Rc::strong_count(&slot) == 1 => {
+                        self.0.disk.borrow_mut().close(file)
+                    }
+                    done => slot.fill(done),
+                }
             }
         }
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::env::{BLOCK_ALIGN, Env, File, Open};
+use engine::env::{BLOCK_ALIGN, Env, File, Open, Slice};
 use futures_lite::future::{poll_once, zip};
 
 use super::sleep;
@@ -40,6 +40,17 @@ pub async fn direct_writes_are_read_through_the_page_cache<E: Env>(env: E, dir: 
     assert_eq!(direct.write_synced(block, 4_096).await.unwrap().len(), 8_192);
     let expected = [&[1; 4_096][..], &[2; 8_192], &[1; 7_712]].concat();
     assert!(*file.read_at(0, 30_000).await.unwrap() == expected);
+}
+
+/// More parts than one call takes, so the first write is short.
+pub async fn a_gathered_write_of_many_parts_is_whole<E: Env>(env: E, dir: PathBuf) {
+    let file = env.open_file(&dir.join("a"), Open::Create).await.unwrap();
+    let all = Slice::from(patterned(5, 3_000 * 33));
+    let parts = (0..3_000).flat_map(|at| [all.part(0..0), all.part(at * 33..(at + 1) * 33)]);
+    file.write_gathered(parts.collect(), 5).await.unwrap();
+    assert!(*file.read_at(5, 200_000).await.unwrap() == *all);
+    file.resize(77).await.unwrap();
+    assert_eq!(file.size().await.unwrap(), 77);
 }
 
 pub async fn what_is_written_is_read_at_any_position<E: Env>(env: E, dir: PathBuf) {

@@ -25,6 +25,11 @@ pub(super) fn prepare(socket: &TcpStream) -> io::Result<()> {
     Ok(setsockopt(socket, sockopt::KeepAlive, &true)?)
 }
 
+/// Whether to retry the call, at once or when the socket is ready.
+pub(super) fn waits(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
+}
+
 /// Ends one direction or both. It fails only if the peer has ended the connection already.
 pub(super) fn end(fd: RawFd, how: Shutdown) {
     let how = match how {

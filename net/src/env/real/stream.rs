@@ -1,32 +1,22 @@
-//! One TCP connection of a shard: `recv` straight into the caller's buffer, `sendmsg` from where the
-//! parts lie. The event loop is asked only when the socket is not ready.
+//! One TCP connection of a shard: it receives straight into the caller's buffer, and sends from where
+//! the parts lie. On epoll the event loop is asked only when the socket is not ready.
 
-use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Shutdown, SocketAddr, TcpListener};
-use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, RawFd};
-use std::pin::Pin;
-use std::task::Poll;
-use std::time::Duration;
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd, RawFd};
 
-use engine::env::real::uring::os_error;
 use engine::env::real::{RealEnv, Runtime};
 use engine::env::{Env, Region};
-use futures_lite::io::{AsyncRead, AsyncWrite};
+use nix::poll::PollFlags;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use super::socket::{self, Cursor, send_some};
+use super::ring_socket::RingSocket;
+use super::socket::{self, Cursor, send_some, waits};
 use crate::env::Stream;
 use crate::env::port::Accepted;
-
-/// Bytes of a file that are copied to wait for room on io_uring.
-const COPIED_BYTES_MAX: u64 = 16 << 10;
-
-/// The pause between two attempts to send to a peer that has closed its half. A poll of io_uring
-/// reports that state at once, whatever it was asked for.
-const HALF_CLOSED_PAUSE: Duration = Duration::from_millis(50);
 
 /// One connection. Reader and writer share it.
 pub struct RealStream {
@@ -34,13 +24,12 @@ pub struct RealStream {
     socket: Socket,
     fd: RawFd,
     peer: SocketAddr,
-    is_detached: Cell<bool>,
 }
 
 /// The owner of the descriptor, which waits for it.
 enum Socket {
     Epoll(tokio::net::TcpStream),
-    Uring(Box<RefCell<glommio::net::TcpStream>>),
+    Uring(RingSocket),
 }
 
 impl RealStream {
@@ -51,11 +40,7 @@ impl RealStream {
                 socket.set_nodelay(true)?;
                 Socket::Epoll(socket)
             }
-            Runtime::Uring => {
-                let socket = glommio::net::TcpStream::connect(to).await.map_err(os_error)?;
-                socket.set_nodelay(true).map_err(os_error)?;
-                Socket::Uring(Box::new(socket.into()))
-            }
+            Runtime::Uring => Socket::Uring(RingSocket::connect(env, to).await?),
         };
         Ok(RealStream::over(env, socket, to))
     }
@@ -69,7 +54,7 @@ impl RealStream {
         socket::prepare(&socket)?;
         let socket = match env.runtime() {
             Runtime::Epoll => Socket::Epoll(tokio::net::TcpStream::from_std(socket)?),
-            Runtime::Uring => Socket::Uring(Box::new(adopt(socket).into())),
+            Runtime::Uring => Socket::Uring(RingSocket::new(env, socket)),
         };
         Ok(RealStream::over(env, socket, peer))
     }
@@ -77,29 +62,26 @@ impl RealStream {
     fn over(env: &RealEnv, socket: Socket, peer: SocketAddr) -> RealStream {
         let fd = match &socket {
             Socket::Epoll(socket) => socket.as_raw_fd(),
-            Socket::Uring(socket) => socket.borrow().as_raw_fd(),
+            Socket::Uring(socket) => socket.stream.as_raw_fd(),
         };
-        RealStream { env: env.clone(), socket, fd, peer, is_detached: Cell::new(false) }
+        RealStream { env: env.clone(), socket, fd, peer }
     }
 
     /// Sends all parts. With `has_more`, the last packet waits for the next bytes.
     async fn send_all(&self, parts: &[IoSlice<'_>], has_more: bool) -> io::Result<()> {
         let mut at = Cursor::new(parts);
         while at.part < parts.len() {
-            let next = || Ok(&parts[at.part][at.byte..]);
-            let sent = self.send(|| send_some(self.fd, parts, &at, has_more), next).await?;
+            let sent = match &self.socket {
+                Socket::Epoll(_) => self.send(|| send_some(self.fd, parts, &at, has_more)).await?,
+                Socket::Uring(socket) => socket.send(&parts[at.part..], at.byte, has_more).await?,
+            };
             at.advance(parts, sent);
         }
         Ok(())
     }
 
     /// Makes a call that sends, and returns its count. If the socket is full, this waits for room.
-    /// glommio can do that only inside a write, so it gets the `next` bytes.
-    async fn send<B: AsRef<[u8]>>(
-        &self,
-        call: impl Fn() -> io::Result<usize>,
-        next: impl FnOnce() -> io::Result<B>,
-    ) -> io::Result<usize> {
+    async fn send(&self, call: impl Fn() -> io::Result<usize>) -> io::Result<usize> {
         self.env.turn().await;
         let sent = match &self.socket {
             Socket::Epoll(socket) => match socket.try_io(Interest::WRITABLE, call) {
@@ -107,20 +89,7 @@ impl RealStream {
                 sent => sent,
             },
             Socket::Uring(socket) => match call() {
-                Err(error) if waits(&error) => {
-                    let next = next()?;
-                    let sent = poll_fn(|cx| match self.is_left() {
-                        true => Poll::Ready(None),
-                        false => Pin::new(&mut *socket.borrow_mut())
-                            .poll_write(cx, next.as_ref())
-                            .map(Some),
-                    });
-                    let Some(sent) = sent.await else {
-                        self.env.sleep_until(self.env.now().after(HALF_CLOSED_PAUSE)).await;
-                        return Ok(0);
-                    };
-                    sent
-                }
+                Err(error) if waits(&error) => socket.writable().await.map(|()| 0),
                 sent => sent,
             },
         };
@@ -128,36 +97,16 @@ impl RealStream {
     }
 }
 
-/// Hands a socket to glommio, which has no safe API for that.
-#[allow(unsafe_code)]
-fn adopt(socket: impl IntoRawFd) -> glommio::net::TcpStream {
-    // SAFETY: the descriptor is open and was owned by `socket`, which gave it up.
-    unsafe { glommio::net::TcpStream::from_raw_fd(socket.into_raw_fd()) }
-}
-
-/// Waits until a connection can be accepted, or something is wrong with the port. The wait needs a
-/// descriptor of its own.
+/// Waits until a connection can be accepted, or something is wrong with the port. On epoll the wait
+/// needs a descriptor of its own.
 #[allow(unsafe_code)]
 pub(in crate::env) async fn acceptable(env: &RealEnv, port: &TcpListener) -> io::Result<()> {
-    let port = port.try_clone()?;
-    if env.runtime() == Runtime::Epoll {
-        // SAFETY: the waiter owns the descriptor, which is open until it is dropped and is no other.
-        let waiter = unsafe { AsyncFd::register_with_interest(port, Interest::READABLE) }?;
-        return waiter.readable().await.map(drop);
+    if let Some(ring) = env.ring() {
+        return ring.ready(port.as_fd(), PollFlags::POLLIN).await.map(drop);
     }
-    // glommio waits for a port only by accepting from it, into a type that loses its descriptor. But it
-    // polls a stream before it tries to receive, and from a port nothing is received.
-    let mut waiter = adopt(port);
-    match poll_fn(|cx| Pin::new(&mut waiter).poll_read(cx, &mut [0])).await {
-        Err(error) if error.kind() == ErrorKind::NotConnected => Ok(()),
-        Err(error) => Err(error),
-        Ok(_) => Err(io::Error::other("the descriptor is no port")),
-    }
-}
-
-/// Whether to retry the call, at once or when the socket is ready.
-fn waits(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
+    // SAFETY: the waiter owns the descriptor, which is open until it is dropped and is no other.
+    let waiter = unsafe { AsyncFd::register_with_interest(port.try_clone()?, Interest::READABLE) }?;
+    waiter.readable().await.map(drop)
 }
 
 async fn read_on_epoll(socket: &tokio::net::TcpStream, into: &mut [u8]) -> io::Result<usize> {
@@ -185,9 +134,15 @@ impl Stream for RealStream {
         self.env.turn().await;
         match &self.socket {
             Socket::Epoll(socket) => read_on_epoll(socket, into).await,
-            Socket::Uring(socket) => {
-                poll_fn(|cx| Pin::new(&mut *socket.borrow_mut()).poll_read(cx, into)).await
-            }
+            Socket::Uring(socket) => socket.read(into).await,
+        }
+    }
+
+    async fn receive(&self, buffer: &mut Vec<u8>, range: Range<usize>) -> io::Result<usize> {
+        assert!(!range.is_empty(), "0 would look like the end");
+        match &self.socket {
+            Socket::Epoll(_) => self.read(&mut buffer[range]).await,
+            Socket::Uring(socket) => socket.receive(buffer, range).await,
         }
     }
 
@@ -195,24 +150,17 @@ impl Stream for RealStream {
         self.send_all(parts, false).await
     }
 
-    /// Only for connections that were accepted: on io_uring the others would block.
     async fn write_region(&self, head: &[IoSlice<'_>], region: &Region) -> io::Result<()> {
         self.send_all(head, !region.range.is_empty()).await?;
         let mut pos = region.range.start;
         while pos < region.range.end {
-            let next = || {
-                let mut bytes = vec![0; (region.range.end - pos).min(COPIED_BYTES_MAX) as usize];
-                region.read_at(&mut bytes, pos).map(|()| bytes)
-            };
-            pos += self.send(|| socket::send_region(self.fd, region, pos), next).await? as u64;
+            pos += self.send(|| socket::send_region(self.fd, region, pos)).await? as u64;
         }
         Ok(())
     }
 
     fn detach(&self) -> io::Result<Accepted> {
-        let socket = socket::duplicate(self.fd)?;
-        self.is_detached.set(true);
-        Ok((socket, self.peer))
+        Ok((socket::duplicate(self.fd)?, self.peer))
     }
 
     fn peer(&self) -> SocketAddr {
@@ -225,15 +173,5 @@ impl Stream for RealStream {
 
     fn shutdown(&self, how: Shutdown) {
         socket::end(self.fd, how);
-    }
-}
-
-impl Drop for RealStream {
-    fn drop(&mut self) {
-        // A poll in the ring keeps the socket open beyond its descriptor; the peer should not have
-        // to wait for that.
-        if matches!(self.socket, Socket::Uring(_)) && !self.is_detached.get() {
-            self.shutdown(Shutdown::Both);
-        }
     }
 }

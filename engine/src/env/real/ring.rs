@@ -1,0 +1,262 @@
+//! A shard's one io_uring. Sockets, files, the next deadline and wake-ups from other threads share
+//! it, so a turn of the event loop ([`super::uring`]) is one system call.
+//!
+//! An operation owns the memory and the descriptor that the kernel uses. If its future is dropped,
+//! the ring keeps them until the completion.
+
+#![allow(unsafe_code)]
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use io_uring::types::{SubmitArgs, Timespec};
+use io_uring::{EnterFlags, IoUring, opcode, squeue};
+use nix::libc;
+
+mod files;
+mod sockets;
+
+/// A turn that starts more operations than this submits them in several calls.
+const SUBMISSIONS: u32 = 256;
+/// The kernel keeps further completions in a list, which is only slower.
+const COMPLETIONS: u32 = 2_048;
+/// The kernel's default is four workers per core, and one stalled device could take them all. Each
+/// device's own limits ([`super::device`]) bound how many exist.
+const WORKERS_MAX: u32 = 1_024;
+/// The `user_data` of entries whose completion has no reader.
+const UNOBSERVED: u64 = u64::MAX;
+
+/// The ring of one shard.
+pub struct Ring {
+    uring: RefCell<IoUring>,
+    /// Indexed by `user_data`.
+    slots: RefCell<Vec<Slot>>,
+    free: RefCell<Vec<usize>>,
+    /// Set on each write to a file.
+    write_flags: squeue::Flags,
+}
+
+enum Slot {
+    Free,
+    InFlight(Option<Waker>),
+    Completed(i32),
+    /// In flight, with the resources of a future that was dropped.
+    Orphaned(#[expect(dead_code, reason = "only kept alive")] Box<dyn Any>),
+}
+
+/// An operation in the ring. Yields the kernel's result, and its resources back.
+pub(super) struct Op<'r, T: 'static> {
+    ring: &'r Ring,
+    key: usize,
+    resources: Option<T>,
+}
+
+impl Ring {
+    /// Creates the ring of the calling thread, before that is pinned.
+    pub(super) fn new() -> io::Result<Ring> {
+        let mut builder = IoUring::builder();
+        builder.setup_cqsize(COMPLETIONS);
+        // Linux 6.1: completions are processed when the shard asks for them, and interrupt no task.
+        let deferring =
+            builder.clone().setup_single_issuer().setup_defer_taskrun().build(SUBMISSIONS);
+        let uring = deferring.or_else(|_| builder.build(SUBMISSIONS))?;
+        // Linux 5.15 has both calls. An older kernel keeps its defaults.
+        let _ = uring.submitter().register_iowq_max_workers(&mut [WORKERS_MAX, 0]);
+        // SAFETY: a set of processors is plain bits, and the call gets its true size.
+        unsafe {
+            let mut allowed: libc::cpu_set_t = std::mem::zeroed();
+            if libc::sched_getaffinity(0, size_of_val(&allowed), &mut allowed) == 0 {
+                let _ = uring.submitter().register_iowq_aff(&allowed);
+            }
+        }
+        // An older kernel makes the submitting thread wait for a frozen file system.
+        let write_flags =
+            if super::kernel() < (6, 12) { squeue::Flags::ASYNC } else { squeue::Flags::empty() };
+        Ok(Ring {
+            uring: uring.into(),
+            slots: RefCell::default(),
+            free: RefCell::default(),
+            write_flags,
+        })
+    }
+
+    /// Queues an operation for the end of this turn.
+    ///
+    /// # Safety
+    /// All memory that `entry` names stays valid until the completion. Heap memory that `resources`
+    /// owns does.
+    unsafe fn start<T>(&self, entry: squeue::Entry, resources: T) -> Op<'_, T> {
+        let mut slots = self.slots.borrow_mut();
+        let key = self.free.borrow_mut().pop().unwrap_or_else(|| {
+            slots.push(Slot::Free);
+            slots.len() - 1
+        });
+        slots[key] = Slot::InFlight(None);
+        drop(slots);
+        // SAFETY: by the caller.
+        unsafe { self.push(&entry.user_data(key as u64)) };
+        Op { ring: self, key, resources: Some(resources) }
+    }
+
+    /// # Safety
+    /// As for [`Ring::start`].
+    unsafe fn push(&self, entry: &squeue::Entry) {
+        // SAFETY: by the caller.
+        while unsafe { self.uring.borrow_mut().submission().push(entry) }.is_err() {
+            self.enter(Some(Duration::ZERO));
+        }
+    }
+
+    /// Submits the queued operations, waits at most `timeout` for a completion, and wakes the tasks
+    /// of all that have completed. Returns their number.
+    pub(super) fn enter(&self, timeout: Option<Duration>) -> usize {
+        let entered = match timeout {
+            None => self.uring.borrow().submit_and_wait(1),
+            Some(Duration::ZERO) => self.submit_and_poll(),
+            Some(timeout) => self.submit_and_wait_for(timeout.into()),
+        };
+        if let Err(error) = entered {
+            let passing = [libc::ETIME, libc::EINTR, libc::EBUSY, libc::EAGAIN].map(Some);
+            assert!(passing.contains(&error.raw_os_error()), "io_uring_enter: {error}");
+        }
+        self.reap()
+    }
+
+    fn submit_and_poll(&self) -> io::Result<usize> {
+        let mut uring = self.uring.borrow_mut();
+        let queued = uring.submission().len() as u32;
+        // Without the flag, deferred completions would stay in the kernel.
+        let flags = EnterFlags::GETEVENTS.bits();
+        // SAFETY: the call has no argument in memory.
+        unsafe { uring.submitter().enter::<libc::sigset_t>(queued, 0, flags, None) }
+    }
+
+    fn submit_and_wait_for(&self, timeout: Timespec) -> io::Result<usize> {
+        if self.uring.borrow().params().is_feature_ext_arg() {
+            let arguments = SubmitArgs::new().timespec(&timeout);
+            return self.uring.borrow().submitter().submit_with_args(1, &arguments);
+        }
+        // Before Linux 5.11 a timeout is an entry, which ends with the next completion.
+        if self.uring.borrow_mut().submission().is_full() {
+            return self.submit_and_poll();
+        }
+        let timeout = Box::new(timeout);
+        // SAFETY: the operation owns the time.
+        drop(unsafe { self.start(opcode::Timeout::new(&*timeout).count(1).build(), timeout) });
+        self.uring.borrow().submit_and_wait(1)
+    }
+
+    fn reap(&self) -> usize {
+        let mut count = 0;
+        loop {
+            let Some(completion) = self.uring.borrow_mut().completion().next() else {
+                return count;
+            };
+            count += 1;
+            if completion.user_data() == UNOBSERVED {
+                continue;
+            }
+            let key = completion.user_data() as usize;
+            let completed = Slot::Completed(completion.result());
+            let before = std::mem::replace(&mut self.slots.borrow_mut()[key], completed);
+            match before {
+                Slot::InFlight(waker) => waker.into_iter().for_each(Waker::wake),
+                Slot::Orphaned(_) => self.release(key),
+                Slot::Free | Slot::Completed(_) => unreachable!("an operation completes once"),
+            }
+        }
+    }
+
+    fn release(&self, key: usize) {
+        self.slots.borrow_mut()[key] = Slot::Free;
+        self.free.borrow_mut().push(key);
+    }
+}
+
+impl Drop for Ring {
+    fn drop(&mut self) {
+        // The kernel ends the last operations after the ring is closed, and may use their memory until then.
+        self.slots.take().into_iter().for_each(std::mem::forget);
+    }
+}
+
+impl<T> Op<'_, T> {
+    /// Asks the kernel to give the operation up. It completes either way, perhaps with `ECANCELED`.
+    pub(super) fn cancel(&self) {
+        let entry = opcode::AsyncCancel::new(self.key as u64).build().user_data(UNOBSERVED);
+        // SAFETY: the entry names no memory.
+        unsafe { self.ring.push(&entry) };
+    }
+
+    /// Cancels it and waits for its completion, unless that was taken already. Only for sockets,
+    /// whose operations end at once.
+    fn abort(&mut self) -> Option<(io::Result<usize>, T)> {
+        self.resources.as_ref()?;
+        loop {
+            if let Some(done) = self.take_completed() {
+                return Some(done);
+            }
+            self.cancel();
+            self.ring.enter(None);
+        }
+    }
+
+    fn take_completed(&mut self) -> Option<(io::Result<usize>, T)> {
+        let Slot::Completed(result) = self.ring.slots.borrow()[self.key] else { return None };
+        let resources = self.resources.take().expect("not polled after it is ready");
+        self.ring.release(self.key);
+        Some((
+            usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result)),
+            resources,
+        ))
+    }
+}
+
+impl<T> Unpin for Op<'_, T> {}
+
+impl<T> Future for Op<'_, T> {
+    type Output = (io::Result<usize>, T);
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if let Some(done) = self.take_completed() {
+            return Poll::Ready(done);
+        }
+        self.ring.slots.borrow_mut()[self.key] = Slot::InFlight(Some(cx.waker().clone()));
+        Poll::Pending
+    }
+}
+
+impl<T> Drop for Op<'_, T> {
+    fn drop(&mut self) {
+        if self.resources.is_some() && self.take_completed().is_none() {
+            self.ring.slots.borrow_mut()[self.key] =
+                Slot::Orphaned(Box::new(self.resources.take()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use super::*;
+
+    #[test]
+    fn the_ring_keeps_the_resources_of_dropped_operations_until_they_complete() {
+        let (ring, resource) = (Ring::new().unwrap(), Rc::new(()));
+        // More than either queue holds.
+        for _ in 0..2 * COMPLETIONS {
+            // SAFETY: the entry names no memory.
+            drop(unsafe { ring.start(opcode::Nop::new().build(), resource.clone()) });
+        }
+        assert!(Rc::strong_count(&resource) > 1, "the last ones are not submitted yet");
+        while ring.enter(Some(Duration::ZERO)) > 0 {}
+        assert_eq!(Rc::strong_count(&resource), 1);
+        assert_eq!(ring.free.borrow().len(), ring.slots.borrow().len());
+    }
+}

@@ -1,0 +1,102 @@
+//! A TCP socket whose receives and sends go through the shard's ring.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io::{self, IoSlice, Read};
+use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd};
+use std::time::Duration;
+
+use engine::env::Env;
+use engine::env::real::{RealEnv, Ring};
+use nix::errno::Errno;
+use nix::poll::PollFlags;
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, connect, socket};
+
+use super::socket::waits;
+
+/// The pause between two attempts to send to a peer that has closed its half. A poll of io_uring
+/// reports that state at once, whatever it was asked for.
+const HALF_CLOSED_PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) struct RingSocket {
+    env: RealEnv,
+    /// It does not block.
+    pub stream: TcpStream,
+    /// Bytes that arrived for a receive that was dropped.
+    unclaimed: RefCell<VecDeque<u8>>,
+}
+
+impl RingSocket {
+    pub fn new(env: &RealEnv, stream: TcpStream) -> RingSocket {
+        RingSocket { env: env.clone(), stream, unclaimed: RefCell::default() }
+    }
+
+    pub async fn connect(env: &RealEnv, to: SocketAddr) -> io::Result<RingSocket> {
+        let family = if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
+        let this = RingSocket::new(env, socket(family, SockType::Stream, flags, None)?.into());
+        this.stream.set_nodelay(true)?;
+        match connect(this.stream.as_raw_fd(), &SockaddrStorage::from(to)) {
+            Err(Errno::EINPROGRESS) => this.writable().await?,
+            connected => connected?,
+        }
+        this.stream.take_error()?.map_or(Ok(this), Err)
+    }
+
+    fn ring(&self) -> &Ring {
+        self.env.ring().expect("only a shard with a ring makes one")
+    }
+
+    /// Reads into memory that the ring cannot take: it only waits there.
+    pub async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
+        if !self.unclaimed.borrow().is_empty() {
+            return self.unclaimed.borrow_mut().read(into);
+        }
+        loop {
+            match (&self.stream).read(into) {
+                Err(error) if waits(&error) => {
+                    self.ring().ready(self.stream.as_fd(), PollFlags::POLLIN).await?
+                }
+                read => return read,
+            };
+        }
+    }
+
+    pub async fn receive(&self, buffer: &mut Vec<u8>, range: Range<usize>) -> io::Result<usize> {
+        if self.unclaimed.borrow().is_empty() {
+            let keep = |bytes: &[u8]| self.unclaimed.borrow_mut().extend(bytes);
+            match self.ring().receive(self.stream.as_fd(), buffer, range.clone(), keep).await {
+                // An old kernel does not wait for a socket that does not block.
+                Err(error) if waits(&error) => {}
+                received => return received,
+            }
+        }
+        self.read(&mut buffer[range]).await
+    }
+
+    /// Sends as [`Ring::send`] does. If the socket is full, waits for room and returns 0.
+    #[allow(unsafe_code)]
+    pub async fn send(
+        &self,
+        parts: &[IoSlice<'_>],
+        skip: usize,
+        has_more: bool,
+    ) -> io::Result<usize> {
+        // SAFETY: a stream's writes are awaited in the task that owns their bytes. A task that is
+        // never polled again keeps both.
+        match unsafe { self.ring().send(self.stream.as_fd(), parts, skip, has_more) }.await {
+            Err(error) if waits(&error) => self.writable().await.map(|()| 0),
+            sent => sent,
+        }
+    }
+
+    /// Waits until a send is worth another attempt.
+    pub async fn writable(&self) -> io::Result<()> {
+        if self.ring().ready(self.stream.as_fd(), PollFlags::POLLOUT).await?.is_empty() {
+            self.env.sleep_until(self.env.now().after(HALF_CLOSED_PAUSE)).await;
+        }
+        Ok(())
+    }
+}
