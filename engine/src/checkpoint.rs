@@ -116,9 +116,9 @@ impl Checkpoint {
     pub async fn write<E: Env>(&self, env: &E, dir: &Path) -> io::Result<u64> {
         let bytes = self.encode();
         let path = dir.join(SLOTS[(self.sequence % 2) as usize]);
-        let file = match env.open(&path, Open::Write) {
+        let file = match env.open_file(&path, Open::Write).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let file = env.open(&path, Open::Create)?;
+                let file = env.open_file(&path, Open::Create).await?;
                 if let Err(error) = env.sync_dir(dir).await {
                     // The next checkpoint must not assume that the name is durable.
                     env.remove(&path).await?;
@@ -128,10 +128,11 @@ impl Checkpoint {
             }
             file => file?,
         };
-        file.put(&bytes, 0)?;
+        let len = bytes.len() as u64;
+        file.write_at(bytes, 0).await?;
         // A failed sync is final, even for lack of space: the page cache may have dropped the write.
         file.sync().await.map_err(io::Error::other)?;
-        Ok(bytes.len() as u64)
+        Ok(len)
     }
 
     /// The newest whole checkpoint in a directory, durable now. An error if a slot belongs to
@@ -208,11 +209,11 @@ async fn read_slot<E: Env>(
     path: &Path,
     identity: TopicPartition,
 ) -> io::Result<Option<Slot<E::File>>> {
-    let file = match env.open(path, Open::Read) {
+    let file = match env.open_file(path, Open::Read).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
-    let len = file.len()?.min(CHECKPOINT_BYTES_MAX);
+    let len = file.size().await?.min(CHECKPOINT_BYTES_MAX);
     let bytes = file.read_at(0, len as usize).await?;
     let whole = Checkpoint::decode(&bytes);
     // A slot of this version that does not decode is torn: its checkpoint never took effect.

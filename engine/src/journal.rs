@@ -10,8 +10,8 @@
 //! after one of its entries: the log is durable up to there once the frame is.
 //!
 //! While a write is in flight the next frame fills: that is the group commit, across partitions, and
-//! its cost does not grow with their number. The segments have the same bytes in the page cache. They
-//! are flushed later and many at a time.
+//! its cost does not grow with their number. The segments get the same bytes in the page cache. They
+//! are flushed later and many at a time. Bulk bypasses the journal ([`log::WriteBehind`]).
 //!
 //! After a crash [`recover`] puts the missing bytes into the segments, before any log is opened. It
 //! replays events in order. So any other change of a log (truncation, compaction, a new log in an
@@ -19,7 +19,7 @@
 //!
 //! Source: the journal of Apache BookKeeper, and the write-ahead logs of databases.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,11 +35,13 @@ use crate::ids::Offset;
 use crate::log::{self, Disk, Mark, Mutant};
 use crate::wait::{Turns, Watch};
 
+mod backlog;
 mod frame;
 mod recovery;
 
 use frame::{Block, Entry, HEAD_BYTES, Head, Header, PARTS, begin_entry, entry_bytes};
 
+pub(crate) use backlog::{Backlog, Charge};
 pub use recovery::{Replayed, recover};
 
 /// Directory of the journals, in the data directory. Each is named after its shard's number.
@@ -53,7 +55,7 @@ const ZEROS_BYTES: u64 = 8 << 20;
 const FRAME_BYTES_MAX: u64 = 1 << 20;
 /// A frame of this many bytes stops lingering.
 const LINGER_BYTES_MAX: usize = 128 << 10;
-/// Up to this many logs are flushed one by one. With more, the whole volume is flushed.
+/// Up to this many logs are flushed one by one. With more, the whole volume is flushed, if that reports errors.
 const FLUSHED_APART_MAX: usize = 16;
 
 /// Numbers that bound a journal.
@@ -108,10 +110,8 @@ struct Inner<E: Env> {
     hurried: Watch,
     /// Serial of the newest frame that is durable; closed when there will be no more.
     durable: Watch,
-    waiting: Cell<usize>,
-    /// Rises when the waiting bytes decrease.
-    drained: Watch,
-    /// The writers that wait for that.
+    backlog: Rc<Backlog>,
+    /// The writers that wait for it to drain.
     writers: Turns,
     /// How long its device writes take.
     writes: Arc<Histogram>,
@@ -190,6 +190,8 @@ impl<E: Env> Journal<E> {
         limits: Limits,
     ) -> io::Result<Journal<E>> {
         assert!(limits.part_bytes.is_multiple_of(BLOCK_ALIGN as u64) && limits.part_bytes > 0);
+        env.create_dir(data).await?;
+        env.add_volume(data).await?;
         let file = open_file(env, data, index, limits.part_bytes).await?;
         let session = if limits.mutant == Some(Mutant::ReplayTwice) { 0 } else { env.random() };
         let header = Header { session, part_bytes: limits.part_bytes };
@@ -216,8 +218,7 @@ impl<E: Env> Journal<E> {
             wanted: Watch::new(0),
             hurried: Watch::new(0),
             durable: Watch::new(0),
-            waiting: Cell::new(0),
-            drained: Watch::new(0),
+            backlog: Rc::default(),
             writers: Turns::default(),
             writes: Arc::default(),
         });
@@ -232,7 +233,7 @@ impl<E: Env> Journal<E> {
 
     /// Whether a writer would have to wait for [`Journal::room`].
     pub fn is_congested(&self) -> bool {
-        self.0.waiting.get() > self.0.limits.waiting_bytes_max || !self.0.writers.is_free()
+        self.0.backlog.bytes() > self.0.limits.waiting_bytes_max || !self.0.writers.is_free()
     }
 
     /// Waits until the bytes queued for the device are within the limit, behind all earlier callers. The journal
@@ -250,12 +251,25 @@ impl<E: Env> Journal<E> {
     }
 
     async fn drained_to(&self, bytes: usize) {
-        while self.0.waiting.get() > bytes {
-            let drained = self.0.drained.value();
-            if self.0.drained.reach(drained + 1).await.is_err() {
-                return;
-            }
+        let Inner { backlog, disk, .. } = &*self.0;
+        while backlog.bytes() > bytes && !disk.has_failed() {
+            let drained = async { _ = backlog.drained.reach(backlog.drained.value() + 1).await };
+            future::or(drained, async { _ = disk.failure().await }).await;
         }
+    }
+
+    pub(crate) fn backlog(&self) -> &Rc<Backlog> {
+        &self.0.backlog
+    }
+
+    /// Whether logs should defer no write and keep nothing for readers, well before writers have to wait.
+    pub(crate) fn is_under_pressure(&self) -> bool {
+        self.0.backlog.bytes() > self.0.limits.waiting_bytes_max / 4
+    }
+
+    /// A file of its volume that is always open.
+    pub(crate) fn file(&self) -> &E::File {
+        &self.0.file
     }
 
     /// How long its device writes take; may be read on any thread.
@@ -300,7 +314,7 @@ impl<E: Env> Journal<E> {
         len <= self.0.limits.batch_bytes_max && HEAD_BYTES + entry_bytes(name, len) <= room
     }
 
-    /// Queues `len` bytes of batches, in `parts`, that are already in their segment. Reports the
+    /// Queues `len` bytes of batches, in `parts`, that their log has taken. Reports the
     /// mark to the log when they are durable.
     pub(crate) fn put<'b>(
         &self,
@@ -331,7 +345,7 @@ impl<E: Env> Journal<E> {
         if used >= LINGER_BYTES_MAX {
             journal.hurried.raise(serial);
         }
-        journal.waiting.set(journal.waiting.get() + total);
+        journal.backlog.add(total);
         journal.wanted.raise(serial);
     }
 
@@ -349,6 +363,7 @@ impl<E: Env> Journal<E> {
             let entry = &mut filling.block[filling.used..filling.used + total];
             begin_entry(entry, name, &Entry::Forget { below }, 0);
             filling.used += total;
+            journal.backlog.add(total);
             filling.named.push(name.clone());
             filling.serial
         };
@@ -481,8 +496,7 @@ impl<E: Env> Inner<E> {
                 log.on_journaled(*mark);
             }
         }
-        self.waiting.set(self.waiting.get().saturating_sub(frame.used - HEAD_BYTES));
-        self.drained.raise(self.drained.value() + 1);
+        self.backlog.remove(frame.used - HEAD_BYTES);
         self.durable.raise(frame.serial);
     }
 
@@ -502,7 +516,6 @@ impl<E: Env> Inner<E> {
             }
         }
         self.durable.close();
-        self.drained.close();
     }
 }
 
@@ -545,7 +558,8 @@ async fn settle<E: Env>(journal: Rc<Inner<E>>, part: usize) {
     if journal.limits.mutant == Some(Mutant::ReuseUnsettled) {
         return settled.raise(1);
     }
-    let mut apart = logs.len() <= FLUSHED_APART_MAX;
+    let is_reliable = journal.env.is_volume_sync_reliable(&journal.data);
+    let mut apart = logs.len() <= FLUSHED_APART_MAX || !is_reliable;
     if apart {
         let flushing = |log: &Weak<log::Inner<E>>| log.upgrade().map(|log| log.flush_soon());
         let flushing: Vec<_> = logs.iter().map(flushing).collect();
@@ -560,8 +574,13 @@ async fn settle<E: Env>(journal: Rc<Inner<E>>, part: usize) {
     if !apart && !journal.disk.has_failed() {
         let logs: Vec<_> = logs.iter().filter_map(Weak::upgrade).collect();
         let marks: Vec<_> = logs.into_iter().map(|log| (log.mark(), log)).collect();
+        for written in Vec::from_iter(marks.iter().map(|(_, log)| log.write_out())) {
+            // A writer gives up only if the device has failed, or its log is not wanted any more.
+            let _ = written.await;
+        }
         let env = &journal.env;
         match patiently(env, || env.sync_volume(&journal.data)).await {
+            Ok(()) if !is_reliable => {}
             Ok(()) => marks.iter().for_each(|(mark, log)| log.on_flushed(*mark)),
             Err(error) => journal.disk.fail(&format!("flushing segments: {error}")),
         }
@@ -583,19 +602,21 @@ async fn open_file<E: Env>(
 ) -> io::Result<E::File> {
     let path = path_of(data, index);
     let len = BLOCK_ALIGN as u64 + PARTS as u64 * part_bytes;
-    match env.open(&path, Open::Direct) {
-        Ok(file) if file.len()? == len => return Ok(file),
+    match env.open_file(&path, Open::Direct).await {
+        Ok(file) if file.size().await? == len => return Ok(file),
         Ok(_) => env.remove(&path).await?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
     let dir = data.join(DIR);
     env.create_dir(&dir).await?;
-    let created = env.open(&path, Open::Create)?;
+    let created = env.open_file(&path, Open::Create).await?;
     let made = async {
         created.allocate(0, len).await?;
-        let (file, mut zeros) =
-            (env.open(&path, Open::Direct)?, Block::zeros(len.min(ZEROS_BYTES) as usize));
+        let (file, mut zeros) = (
+            env.open_file(&path, Open::Direct).await?,
+            Block::zeros(len.min(ZEROS_BYTES) as usize),
+        );
         for pos in (0..len).step_by(zeros.len()) {
             zeros.resize((len - pos).min(ZEROS_BYTES) as usize);
             zeros = file.write_synced(zeros, pos).await?;

@@ -3,24 +3,25 @@
 //! A partition log on one device. This crate guarantees that offsets are contiguous, except for
 //! those that compaction removed. Batches that [`log::Log::append`] accepted can be read in that
 //! order. After a crash the log is a prefix of the appended batches: at least up to the last
-//! completed sync (power), or all of them (process). Truncated records never come back. A compacted
+//! completed sync (power), or write (process). Truncated records never come back. A compacted
 //! log has the newest record of each key. The crate must not know about topic names, leaders,
 //! clients or sockets.
 //!
 //! ## The path of a batch
 //!
 //! ```text
-//!  request ── pwritev ──► segment, in the page cache ── sendfile, or a checked copy ──► readers
-//!     │                   (acks=1 is answered)    └── written back in steps, flushed later ──► device
-//!     └─ copy ──► the shard's journal: one O_DSYNC write for all partitions ──► device
-//!                                      (when all in-sync replicas are here: acks=all, consumers)
+//!  request's buffer ──► the segment's tail ── ring write ──► page cache ── flush ──► device
+//!     │                  (readers at the end)     (acks=1)   (other readers)  (bulk: acks=all)
+//!     └─ little waits: copy ──► the shard's journal: one O_DSYNC write for all partitions (acks=all)
 //! ```
+//! That is a broker's path ([`log::Shared::with_write_behind`]). By default `append` itself writes to
+//! the page cache.
 //!
 //! ## Guarantees
 //!
 //! | when this happens | this is left |
 //! |---|---|
-//! | the process is killed | everything that was appended |
+//! | the process is killed | at least everything below the written end |
 //! | the power is cut | at least everything below the synced end |
 //! | either, during recovery | the same; opening is repeatable |
 //! | a write or sync fails | nothing is acknowledged any more, in the whole directory |
@@ -36,7 +37,7 @@
 //!
 //! ## Map
 //!
-//! * [`log`]: the log. Its segments are in the page cache as soon as `append` returns. Reading,
+//! * [`log`]: the log. Appending, reading,
 //!   recovery, retention, and what a follower needs: appending a leader's batches, and truncation.
 //!   Start here; the drawing of the offsets is in it.
 //! * [`journal`]: makes that durable. One file for all logs of a shard, one write in flight: that is
@@ -69,6 +70,7 @@ pub mod histogram;
 pub mod ids;
 pub mod journal;
 pub mod log;
+pub mod mutants;
 pub mod producers;
 pub mod segment;
 pub mod time;

@@ -1,14 +1,15 @@
 //! One partition log on one device: [`Log`].
 //!
 //! ```text
-//!  start                       synced end                     end
-//!    │ … segments …                │                           │
-//!    ├─────────────────────────────┼───────────────────────────┤
-//!    │ survives power loss: in the │ survives the process: in  │
-//!    │ segments or in the journal  │ the segments' page cache  │
+//!  start                       synced end                 written end        end
+//!    │ … segments …                │                           │              │
+//!    ├─────────────────────────────┼───────────────────────────┼──────────────┤
+//!    │ survives power loss: in the │ survives the process: in  │ in memory:   │
+//!    │ segments or in the journal  │ the segments' page cache  │ write-behind │
 //! ```
-//! Both ends are exclusive. Appending is synchronous: when `append` returns, the batch has its
-//! offsets, stands in its segment and can be read. [`Log::synced`] tells when it survives power loss:
+//! All ends are exclusive. Appending is synchronous: when `append` returns, the batch has its offsets
+//! and can be read. It is written too, except [with write-behind](Shared::with_write_behind).
+//! [`Log::synced`] tells when it survives power loss:
 //! a log that asks for that has the journal do it ([`crate::journal`]), any other is flushed when its
 //! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
 //! device says no), `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
@@ -59,6 +60,7 @@ mod index_file;
 mod owners;
 mod swap;
 mod syncs;
+mod write_behind;
 mod writer;
 
 pub use aside::Aside;
@@ -72,6 +74,7 @@ pub use span::Span;
 pub use time::Timed;
 pub use transactions::Aborted;
 pub use truncation::TruncateError;
+pub use write_behind::WriteBehind;
 
 pub(crate) use syncs::Mark;
 
@@ -138,6 +141,7 @@ pub struct Shared<E: Env> {
     /// The device: whether it has failed.
     pub disk: Disk,
     journal: Rc<OnceCell<Journal<E>>>,
+    write_behind: Option<WriteBehind>,
     /// Work on other threads, by [`Aside`].
     aside: [Rc<aside::Lane>; 5],
     files: Rc<OpenFiles<E>>,
@@ -159,7 +163,25 @@ impl<E: Env> Shared<E> {
     /// The same on a given disk.
     pub fn on(disk: Disk, bounds: Bounds) -> Shared<E> {
         let (journal, files, scans, lines, small) = Default::default();
-        Shared { disk, journal, aside: aside::Lane::all(), files, scans, lines, small, bounds }
+        Shared {
+            disk,
+            journal,
+            write_behind: None,
+            aside: aside::Lane::all(),
+            files,
+            scans,
+            lines,
+            small,
+            bounds,
+        }
+    }
+
+    /// Makes the logs that have a journal append without waiting for the file system. A batch then
+    /// survives the process only when [`Log::written`] has reached it. A writer bounds the memory by
+    /// waiting for [`Log::congested_journal`].
+    #[must_use]
+    pub fn with_write_behind(self, settings: WriteBehind) -> Shared<E> {
+        Shared { write_behind: Some(settings), ..self }
     }
 
     fn on_closed(&self, segment: &Segment<E>) {
@@ -245,6 +267,8 @@ pub(crate) struct State<E: Env> {
     pub cleaned: Offset,
     /// A watch on the log end. Truncation replaces it, so that a new batch at an old offset does
     /// not wake that offset's old waiters.
+    pub appended: Watch,
+    /// The written end, likewise.
     pub written: Watch,
     /// The synced end, likewise.
     pub synced: Watch,
@@ -252,6 +276,11 @@ pub(crate) struct State<E: Env> {
     pub reached: Reached,
     /// Bytes put since the log was opened. Cutting off a refused batch also counts.
     pub put_bytes: u64,
+    /// Its value at the newest batch that the journal or a flush has made durable.
+    pub synced_bytes: u64,
+    pub queue: write_behind::WriteQueue<E>,
+    /// One write at a time goes to the checkpoint's slots.
+    pub slot_turns: Turns,
     /// Present while the log's flush runs or waits. Raised to 1 to take it out of its owner's line.
     pub syncing: Option<Watch>,
     /// A flush was requested up to this many bytes.
@@ -382,7 +411,8 @@ enum Admission {
 
 impl<E: Env> Log<E> {
     /// Appends a checked batch as leader of `epoch`: gives it the next offsets and puts it into its
-    /// segment. Synchronous: it survives the process and can be read when this returns.
+    /// segment. Synchronous: it can be read when this returns, and without
+    /// [write-behind](Shared::with_write_behind) it survives the process.
     pub fn append(&self, batch: &Checked<'_>, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
         self.append_if(batch, epoch, |producers| {
             Ok(match producers.check(batch)? {
@@ -444,8 +474,12 @@ impl<E: Env> Log<E> {
         self.0.state.borrow().end
     }
 
-    /// A watch on the log end: records below it survive the process. Closed on truncation, and when
-    /// the log accepts no more appends.
+    /// A watch on the log end. Closed on truncation, and when the log accepts no more appends.
+    pub fn appended(&self) -> Watch {
+        self.0.state.borrow().appended.clone()
+    }
+
+    /// A watch on the written end, likewise: records below it survive the process.
     pub fn written(&self) -> Watch {
         self.0.state.borrow().written.clone()
     }
@@ -502,10 +536,10 @@ impl<E: Env> Log<E> {
 
     /// Its journal, if a writer of this log has to wait for [`Journal::room`].
     pub fn congested_journal(&self) -> Option<&Journal<E>> {
-        self.0
-            .shared
-            .journal()
-            .filter(|it| it.is_congested() && self.required() == Durability::Synced)
+        self.0.shared.journal().filter(|it| {
+            it.is_congested()
+                && (self.required() == Durability::Synced || self.0.write_behind().is_some())
+        })
     }
 
     /// Whether it still takes batches.
@@ -666,10 +700,14 @@ impl<E: Env> State<E> {
             producers,
             holes,
             cleaned,
+            appended: Watch::new(end.value()),
             written: Watch::new(end.value()),
             synced: Watch::new(end.value()),
             reached: Reached::all(end, active),
             put_bytes: 0,
+            synced_bytes: 0,
+            queue: Default::default(),
+            slot_turns: Turns::default(),
             syncing: None,
             sync_wanted: 0,
             stale_until: 0,
@@ -697,7 +735,7 @@ impl<E: Env> State<E> {
             Status::Open if disk.has_failed() => Err(AppendError::DiskFailed),
             Status::Open if self.truncating => Err(AppendError::Truncating),
             Status::Open if self.stale_until > flushed => Err(AppendError::NoSpace),
-            Status::Open => Ok(()),
+            Status::Open => self.queue.refusal.clone().map_or(Ok(()), Err),
         }
     }
 

@@ -10,15 +10,17 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::env::{Env, Gone, Open};
+use crate::env::{Env, File, Gone, Open, Slice};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 use crate::wait::Turns;
 
 pub mod index;
 pub mod markers;
+pub(crate) mod tail;
 
 use index::Index;
+use tail::Tail;
 
 /// Largest segment, in bytes: positions are 32 bits wide in Kafka (`segment.bytes` is an int).
 pub const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
@@ -62,7 +64,10 @@ pub(crate) struct Segment<E: Env> {
     pub base: Offset,
     /// Opened on first use; `None` again when it was idle.
     file: RefCell<Option<Rc<E::File>>>,
-    /// Bytes of whole batches.
+    /// The log's writer has yet to create the file. The tail has all batches until then.
+    pub is_uncreated: Cell<bool>,
+    pub tail: RefCell<Tail>,
+    /// Bytes of whole batches, those of the tail included.
     pub size: Cell<u64>,
     /// The segment has bytes that no flush has started to cover.
     pub dirty: Cell<bool>,
@@ -103,6 +108,8 @@ impl<E: Env> Segment<E> {
         Rc::new(Segment {
             base,
             file: RefCell::new(None),
+            is_uncreated: Cell::new(false),
+            tail: RefCell::default(),
             size: Cell::new(size),
             dirty: Cell::new(false),
             unjournaled: RefCell::default(),
@@ -130,21 +137,51 @@ impl<E: Env> Segment<E> {
         }
     }
 
-    /// Its open file, opened for reading and writing if it was not.
-    pub fn file(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
+    /// Its file, if that is open.
+    pub fn open_file(&self) -> Option<Rc<E::File>> {
         self.touched.set(true);
-        if let Some(file) = &*self.file.borrow() {
-            return Ok(file.clone());
+        self.file.borrow().clone()
+    }
+
+    /// Its open file, opened for reading and writing if it was not.
+    pub async fn file(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
+        if let Some(file) = self.open_file() {
+            return Ok(file);
         }
-        let file = Rc::new(env.open(&log_path(dir, self.base), Open::Write)?);
-        Ok(self.file.borrow_mut().insert(file).clone())
+        let opened = Box::pin(env.open_file(&log_path(dir, self.base), Open::Write)).await;
+        // A swap opens the file before it gives the name to another one, so an earlier opening wins.
+        self.open_file().map_or_else(|| Ok(self.keep(opened?)), Ok)
     }
 
     /// Creates the segment's file. The caller syncs the directory.
-    pub fn create(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
-        let file = Rc::new(env.open(&log_path(dir, self.base), Open::Create)?);
-        *self.file.borrow_mut() = Some(file.clone());
-        Ok(file)
+    pub async fn create(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
+        Ok(self.keep(env.open_file(&log_path(dir, self.base), Open::Create).await?))
+    }
+
+    /// Either of the two, and blocks the thread meanwhile.
+    pub fn file_blocking(&self, env: &E, dir: &Path, how: Open) -> io::Result<Rc<E::File>> {
+        self.open_file()
+            .map_or_else(|| Ok(self.keep(env.open(&log_path(dir, self.base), how)?)), Ok)
+    }
+
+    fn keep(&self, file: E::File) -> Rc<E::File> {
+        self.is_uncreated.set(false);
+        self.file.borrow_mut().insert(Rc::new(file)).clone()
+    }
+
+    /// Reads from its `file`, and from the tail where that ends.
+    pub async fn read_at(&self, file: &E::File, pos: u64, len: usize) -> io::Result<Slice> {
+        let end = pos + len as u64;
+        let file_end = self.tail.borrow().unwritten_from().map_or(end, |from| from.clamp(pos, end));
+        // Before the wait, during which the tail may drop them.
+        let mut unwritten = Vec::with_capacity((end - file_end) as usize);
+        self.tail.borrow().copy(file_end..end, &mut unwritten);
+        if file_end == pos {
+            return Ok(unwritten.into());
+        }
+        let read = file.read_at(pos, (file_end - pos) as usize).await?;
+        let is_all = unwritten.is_empty() || pos + (read.len() as u64) < file_end;
+        Ok(if is_all { read } else { [&*read, &unwritten].concat().into() })
     }
 
     pub fn is_open(&self) -> bool {
@@ -172,7 +209,7 @@ impl<E: Env> Segment<E> {
     pub async fn drop_removed(self: Rc<Self>) {
         let file = Rc::into_inner(self).and_then(|segment| segment.file.into_inner());
         if let Some(file) = file.and_then(Rc::into_inner) {
-            crate::env::File::close_removed(file).await;
+            file.close_removed().await;
         }
     }
 

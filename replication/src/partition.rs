@@ -254,6 +254,9 @@ impl<E: Env> Partition<E> {
             leader.on_append(end, partition.env.now());
         }
         let all = acks == Acks::All;
+        if !all {
+            partition.log.write_soon();
+        }
         // Consumers wait for the high watermark, which waits for the device.
         if all || partition.high_watermark.borrow().is_awaited() {
             partition.log.hurry();
@@ -365,7 +368,7 @@ impl<E: Env> Partition<E> {
     /// A watch on the end that replicas can read up to. It closes like [`Partition::watch`], but
     /// outlives the leader epoch.
     pub fn growth(&self) -> Watch {
-        self.0.log.written()
+        self.0.log.appended()
     }
 
     /// Tracks whether the records now in the log become committed.

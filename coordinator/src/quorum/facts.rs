@@ -370,11 +370,13 @@ impl<E: Env> Facts<E> {
 
 /// One of the files, ready to be written.
 async fn slot<E: Env>(env: &E, path: &Path) -> io::Result<E::File> {
-    let file = match env.open(path, Open::Write) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => env.open(path, Open::Create)?,
+    let file = match env.open_file(path, Open::Write).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            env.open_file(path, Open::Create).await?
+        }
         file => file?,
     };
-    if file.len()? < SLOT_BYTES {
+    if file.size().await? < SLOT_BYTES {
         file.allocate(0, SLOT_BYTES).await?;
         file.sync_first().await?;
     }
@@ -385,7 +387,7 @@ async fn slot<E: Env>(env: &E, path: &Path) -> io::Result<E::File> {
 async fn newest<E: Env>(env: &E, dir: &Path) -> io::Result<Option<(FactsV2, u32)>> {
     let mut newest: Option<(FactsV2, u32, E::File)> = None;
     for name in SLOTS {
-        let file = match env.open(&dir.join(name), Open::Read) {
+        let file = match env.open_file(&dir.join(name), Open::Read).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             file => file?,
         };

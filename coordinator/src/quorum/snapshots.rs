@@ -197,8 +197,8 @@ impl<E: Env> Snapshots<E> {
 
     async fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let env = &self.0.env;
-        let file = patiently(env, async || env.open(path, Open::Read)).await?;
-        let len = file.len()?;
+        let file = patiently(env, async || env.open_file(path, Open::Read).await).await?;
+        let len = file.size().await?;
         if len > SNAPSHOT_BYTES_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
@@ -217,10 +217,9 @@ impl<E: Env> Snapshots<E> {
     async fn write(&self, path: &Path, bytes: &[u8], sync: bool) -> io::Result<()> {
         let env = &self.0.env;
         env.remove_if_there(path).await?;
-        let file = patiently(env, async || env.open(path, Open::Create)).await?;
+        let file = patiently(env, async || env.open_file(path, Open::Create).await).await?;
         for (at, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
-            file.put(piece, (at * PIECE_BYTES) as u64)?;
-            env.turn().await;
+            file.write_at(piece.to_vec(), (at * PIECE_BYTES) as u64).await?;
         }
         if sync { file.sync_first().await } else { Ok(()) }
     }

@@ -19,6 +19,7 @@ use super::{
     Batch, Codec, Compression, Header, Producer, ShapeError, Stamp, TimestampType, stamp,
     stamp_times,
 };
+use crate::env::Slice;
 use crate::time::Timestamp;
 
 /// Most bytes of decompressed records that a shard scans in one turn: 4 ms at gzip's 130 MB/s. A
@@ -235,11 +236,23 @@ pub fn named_max(size: usize) -> usize {
 #[derive(Debug, Clone, Copy)]
 pub struct Checked<'a> {
     batch: Batch<'a>,
+    /// See [`Checked::within`].
+    buffer: Option<&'a Slice>,
     /// Timestamp type and maximal timestamp to store, if they differ from the header's.
     times: Option<(TimestampType, Timestamp)>,
 }
 
 impl<'a> Checked<'a> {
+    /// Names the buffer that the batch lies in. A log then keeps that buffer instead of a copy.
+    pub fn within(self, buffer: &'a Slice) -> Checked<'a> {
+        Checked { buffer: Some(buffer), ..self }
+    }
+
+    /// Its records, if they lie in that buffer.
+    pub(crate) fn shared_payload(&self) -> Option<Slice> {
+        self.buffer?.locate(self.payload())
+    }
+
     /// Maximal timestamp that the stored batch will have (the header's may have been wrong).
     pub fn max_timestamp(&self) -> Timestamp {
         match self.times {
@@ -270,7 +283,7 @@ impl<'a> Checked<'a> {
             return Err(BatchError::TooLarge { size: into.len(), max: rules.batch_bytes_max });
         }
         let batch = Batch::first(into).expect("it was written just now");
-        Ok(Checked { batch, times: self.times })
+        Ok(Checked { batch, buffer: None, times: self.times })
     }
 
     /// The bytes as they were checked, unstamped. A follower appends these.
@@ -340,7 +353,11 @@ impl<B: Deref<Target = [u8]>> OwnedBatch<B> {
     /// The batch.
     pub fn batch(&self) -> Checked<'_> {
         let bytes = self.anew.as_deref().unwrap_or(&self.sent);
-        Checked { batch: Batch::first(bytes).expect("it was checked"), times: self.times }
+        Checked {
+            batch: Batch::first(bytes).expect("it was checked"),
+            buffer: None,
+            times: self.times,
+        }
     }
 }
 
@@ -368,7 +385,7 @@ pub fn check_within<'a>(
         TimestampType::LogAppendTime => rules.timestamps.now,
     };
     let as_is = kind == TimestampType::CreateTime && stored == batch.max_timestamp();
-    Ok(Checked { batch, times: if as_is { None } else { Some((kind, stored)) } })
+    Ok(Checked { batch, buffer: None, times: if as_is { None } else { Some((kind, stored)) } })
 }
 
 /// Checks shape and CRC of the first batch in bytes from a leader or from this broker itself. These
@@ -377,7 +394,7 @@ pub fn check_within<'a>(
 pub fn check_trusted(bytes: &[u8]) -> Result<Checked<'_>, BatchError> {
     let batch = Batch::first(bytes).map_err(|error| explain(error, bytes))?;
     check_crc(&batch)?;
-    Ok(Checked { batch, times: None })
+    Ok(Checked { batch, buffer: None, times: None })
 }
 
 fn one_batch(bytes: &[u8]) -> Result<Batch<'_>, BatchError> {

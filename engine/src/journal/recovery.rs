@@ -1,7 +1,7 @@
 //! Restores the bytes that segments lost in a crash.
 //!
-//! Recovery does not need to know how the process ended. After a kill the page cache still has
-//! everything, so recovery finds the same bytes again. After a power cut it writes them back.
+//! Recovery does not need to know how the process ended. After a kill the segments lack at most
+//! the batches of the last moments, and after a power cut all that were not flushed.
 //! Either way the volume is flushed once, before any log is opened and before the journals are used
 //! again.
 
@@ -11,7 +11,7 @@ use std::path::Path;
 
 use super::DIR;
 use super::frame::{Entry, HEAD_BYTES, Head, Header, PARTS, entries};
-use crate::env::{BLOCK_ALIGN, Env, File, Open, patiently};
+use crate::env::{BLOCK_ALIGN, Env, File, Open, Slice, patiently};
 use crate::ids::Offset;
 use crate::log::Mutant;
 use crate::segment::log_path;
@@ -51,10 +51,11 @@ pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Replayed::default()),
         found => found?,
     };
+    env.add_volume(data).await?;
     let (mut replayed, mut open) = (Replayed::default(), Vec::new());
     for entry in found.into_iter().filter(|entry| !entry.is_dir) {
         let path = dir.join(&entry.name);
-        let file = env.open(&path, Open::Write)?;
+        let file = env.open_file(&path, Open::Write).await?;
         let head = file.read_at(0, BLOCK_ALIGN).await?;
         let header = match Header::decode(&head) {
             Some(header) if header.is_sane(entry.len) => header,
@@ -91,12 +92,12 @@ pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io
     Ok(replayed)
 }
 
-/// An unreadable journal must not be discarded: after a power cut it may hold the only copy of
+/// An unreadable journal must not be discarded: after a crash it may hold the only copy of
 /// acknowledged records.
 fn unreadable(path: &Path) -> io::Error {
     let why = format!(
-        "{} is damaged, or was written by a newer release. Remove it only if this machine has not lost \
-         its power since: then the logs have everything.",
+        "{} is damaged, or was written by a newer release. Remove it only if the broker was stopped in \
+         good order: then the logs have everything.",
         path.display()
     );
     io::Error::new(io::ErrorKind::InvalidData, why)
@@ -185,25 +186,35 @@ async fn replay<'a, E: Env>(
     let mut replayed = Replayed::default();
     for (name, pieces) in logs {
         let dir = data.join(name);
-        let mut open: Option<(Offset, E::File)> = None;
-        for piece in pieces {
-            if open.as_ref().is_none_or(|(base, _)| *base != piece.segment) {
-                let path = log_path(&dir, piece.segment);
-                open = match patiently(env, async || env.open(&path, Open::Write)).await {
-                    Ok(file) => Some((piece.segment, file)),
-                    // The segment was deleted, or its name was not durable and its batches were
-                    // never reported as synced.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-                    Err(error) => return Err(error),
+        replayed.bytes += pieces.iter().map(|piece| piece.bytes.len() as u64).sum::<u64>();
+        for of_segment in pieces.chunk_by(|a, b| a.segment == b.segment) {
+            let path = log_path(&dir, of_segment[0].segment);
+            let file = match patiently(env, || env.open_file(&path, Open::Write)).await {
+                // The segment was deleted, or its name was not durable and its batches were never
+                // reported as synced.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                file => file?,
+            };
+            // Consecutive pieces take one read and one write.
+            for run in of_segment.chunk_by(|a, b| a.pos + a.bytes.len() as u64 == b.pos) {
+                let bytes = Vec::from_iter(run.iter().map(|piece| piece.bytes)).concat();
+                let found = file.read_at(run[0].pos, bytes.len()).await?;
+                let start = |piece: &Piece<'_>| (piece.pos - run[0].pos) as usize;
+                let is_there = |it: &Piece<'_>| {
+                    found.get(start(it)..).is_some_and(|rest| rest.starts_with(it.bytes))
                 };
+                let lacked = Vec::from_iter(run.iter().filter(|piece| !is_there(piece)));
+                if let Some(first) = lacked.first() {
+                    replayed.lacked_bytes +=
+                        lacked.iter().map(|it| it.bytes.len() as u64).sum::<u64>();
+                    let rest = start(first)..bytes.len();
+                    file.write_at(Slice::from(bytes).part(rest), first.pos).await?;
+                }
+                env.turn().await;
             }
-            replayed.bytes += piece.bytes.len() as u64;
-            let Some((_, file)) = &open else { continue };
-            if *file.read_at(piece.pos, piece.bytes.len()).await? != *piece.bytes {
-                replayed.lacked_bytes += piece.bytes.len() as u64;
-                file.put(piece.bytes, piece.pos)?;
+            if !env.is_volume_sync_reliable(data) {
+                file.sync().await.map_err(io::Error::other)?;
             }
-            env.turn().await;
         }
     }
     Ok(replayed)

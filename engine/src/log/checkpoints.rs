@@ -83,11 +83,16 @@ impl<E: Env> Inner<E> {
 
     /// Waits for the turn, but not behind a step that waits for room: the caller may be on its way to make some.
     pub(super) async fn turn_unless_full(&self) -> io::Result<Turn> {
+        self.unless_full(self.checkpoint_turns.take()).await
+    }
+
+    /// Gives `work` up when a step of this log is found waiting for room.
+    pub(super) async fn unless_full<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
         let full = async {
             let _ = self.waits_for_room.reach(self.waits_for_room.value() + 1).await;
             Err(io::ErrorKind::StorageFull.into())
         };
-        futures_lite::future::or(async { Ok(self.checkpoint_turns.take().await) }, full).await
+        futures_lite::future::or(async { Ok(work.await) }, full).await
     }
 
     /// Moves the start and stores that in both slots, so that damage to one brings nothing back.
@@ -135,6 +140,8 @@ impl<E: Env> Inner<E> {
             (snapshot, state.synced.clone(), state.put_bytes)
         };
         if !self.shared.bounds.has(Mutant::CheckpointEarly) {
+            // The segments that a checkpoint covers may be removed, so none may have a write left.
+            self.write_out_unless_full().await?;
             let gone = |_| io::Error::other("the log was truncated before its checkpoint");
             if self.state.borrow().reached.is_loose() {
                 self.start_sync();
@@ -153,7 +160,16 @@ impl<E: Env> Inner<E> {
 
     /// Writes a checkpoint of the time when so many bytes had been put.
     async fn store(&self, checkpoint: &Checkpoint, put_bytes: i64) -> io::Result<()> {
-        let written = checkpoint.write(&self.env, &self.dir).await;
+        // In a task with a turn of its own: the write of a caller that has gone must not land after the next one.
+        let (log, copy) = (self.strong(), checkpoint.clone());
+        let turn = self.state.borrow().slot_turns.clone();
+        let turn = turn.take().await;
+        let write = async move {
+            let _turn = turn;
+            copy.write(&log.env, &log.dir).await
+        };
+        let closed = || Err(io::Error::other("the log ended before its checkpoint"));
+        let written = self.complete(Queue::Storage, Box::pin(write)).await.unwrap_or_else(closed);
         let len = written.inspect_err(|error| self.on_checkpoint_error(error))?;
         let mut done = self.checkpoint.get();
         let slot = &mut done.slot_bytes[(checkpoint.sequence % 2) as usize];
@@ -234,7 +250,7 @@ impl<E: Env> Inner<E> {
             if next <= producers.end() || segment.base >= end {
                 continue;
             }
-            self.patiently(async || self.file_to_read(segment)).await?;
+            self.patiently(async || self.file_to_read(segment).await).await?;
             let mut walk = self.in_turns(self.walk(segment, 0, segment.base).await?);
             while walk.at() < end
                 && let Some(found) = self.step(&mut walk).await?

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use super::index_file::SCAN_BYTES_MAX;
 use crate::batch::{Batch, HEADER_BYTES, Header, ShapeError};
 use crate::env::{Env, File, Slice};
+use crate::segment::Segment;
 use crate::wait::{Turn, Turns};
 
 /// Largest piece that is read at once while walking, in bytes (one larger batch is read whole).
@@ -17,13 +18,22 @@ const FIRST_BYTES_MAX: usize = 4 << 20;
 
 /// A walk over one file.
 pub(crate) struct Cursor<E: Env> {
-    file: Rc<E::File>,
+    source: Source<E>,
     pos: u64,
     end: u64,
     chunk: Option<(u64, Slice)>,
     chunk_bytes: usize,
     /// See [`Cursor::take_turns`]; with the turn of the batch in `chunk`.
     long: Option<Box<(Turns, Option<Turn>)>>,
+}
+
+/// Where the bytes are.
+pub(crate) enum Source<E: Env> {
+    File(Rc<E::File>),
+    /// In the file, or in the segment's tail.
+    Segment(Rc<E::File>, Rc<Segment<E>>),
+    /// A copy of a segment that has no file yet.
+    Memory(Slice),
 }
 
 /// The content at a position.
@@ -54,8 +64,13 @@ impl Found {
 impl<E: Env> Cursor<E> {
     /// Starts at `pos`; stops at `end`. The first read takes `first_bytes`, later ones grow.
     pub fn new(file: Rc<E::File>, pos: u64, end: u64, first_bytes: usize) -> Cursor<E> {
+        Cursor::over(Source::File(file), pos, end, first_bytes)
+    }
+
+    /// The same for any source.
+    pub fn over(source: Source<E>, pos: u64, end: u64, first_bytes: usize) -> Cursor<E> {
         Cursor {
-            file,
+            source,
             pos,
             end,
             chunk: None,
@@ -149,7 +164,11 @@ impl<E: Env> Cursor<E> {
         let left = usize::try_from(self.end - self.pos).unwrap_or(usize::MAX);
         let want = self.chunk_bytes.max(len).min(left);
         self.chunk_bytes = (self.chunk_bytes * 4).min(CHUNK_BYTES_MAX.max(self.chunk_bytes));
-        let read = self.file.read_at(self.pos, want).await?;
+        let read = match &self.source {
+            Source::File(file) => file.read_at(self.pos, want).await?,
+            Source::Segment(file, segment) => segment.read_at(file, self.pos, want).await?,
+            Source::Memory(all) => all.part(all.len().min(self.pos as usize)..all.len()),
+        };
         let len = read.len();
         self.chunk = Some((self.pos, read));
         Ok(0..len)

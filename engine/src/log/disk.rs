@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::writer::{DECISION_PERCENT, MARKER_PERCENT};
 use crate::env::{Env, File, Space};
+use crate::time::Timestamp;
 use crate::wait::Watch;
 
 /// Most bytes that are written between two looks at the free space.
@@ -17,6 +19,14 @@ const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 
 /// A file takes whole blocks of this size.
 pub(super) const BLOCK_BYTES: u64 = 4 << 10;
+
+/// A look counts for so many milliseconds where no failing write tells that another program has taken the room.
+const LOOK_MS_MAX: u64 = 50;
+
+/// The bytes of the blocks that a file gains when it grows over `range`.
+pub(super) fn blocks_added(range: Range<u64>) -> u64 {
+    range.end.next_multiple_of(BLOCK_BYTES) - range.start.next_multiple_of(BLOCK_BYTES)
+}
 
 /// The device under all logs of one shard's directory. Cloning shares it.
 #[derive(Clone, Default)]
@@ -29,6 +39,8 @@ struct DiskState {
     failure: Watch,
     /// Bytes that may be written before the next look at the free space.
     unchecked: Cell<u64>,
+    /// When [`Disk::expire_look`] last did so, in milliseconds.
+    expired_at: Cell<i64>,
     /// The free bytes at the last look, and the reserve.
     space: Cell<Option<(u64, u64)>>,
     is_full: Cell<bool>,
@@ -41,6 +53,8 @@ pub struct Volume {
     /// The sums of all [`Promise`]s.
     promised_bytes: AtomicU64,
     promised_files: AtomicU64,
+    /// The room for batches that are appended and not yet written.
+    unwritten_bytes: AtomicU64,
     /// The last look of any shard found only the reserve. No shard may go by an earlier one.
     is_full: AtomicBool,
 }
@@ -118,7 +132,9 @@ impl Disk {
     /// Goes by the volume's answer. If the bytes fit, returns how many may follow without a look.
     fn look(&self, space: io::Result<Space>, dir: &Path, len: u64, percent: u8) -> Option<u64> {
         let space = space.ok().filter(|space| space.total_bytes > 0);
-        let Some(space) = space else { return Some(UNCHECKED_BYTES_MAX) };
+        let Some(mut space) = space else { return Some(UNCHECKED_BYTES_MAX) };
+        let unwritten = self.0.volume.unwritten_bytes.load(Ordering::Relaxed);
+        space.usable_bytes = space.usable_bytes.saturating_sub(unwritten);
         let usable = self.0.volume.usable_bytes(space);
         let free = usable.checked_sub(space.reserved_bytes() + len);
         self.0.volume.is_full.store(free.is_none(), Ordering::Relaxed);
@@ -147,6 +163,23 @@ impl Disk {
     /// Makes the next write look at the free space: a file has been created.
     pub(super) fn look_again(&self) {
         self.0.unchecked.set(0);
+    }
+
+    /// The same if the last look is old.
+    pub(super) fn expire_look(&self, now: Timestamp) {
+        if now.0.abs_diff(self.0.expired_at.get()) >= LOOK_MS_MAX {
+            self.0.expired_at.set(now.0);
+            self.look_again();
+        }
+    }
+
+    /// Counts bytes as taken until [`Disk::release`].
+    pub(super) fn reserve(&self, bytes: u64) {
+        self.0.volume.unwritten_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn release(&self, bytes: u64) {
+        self.0.volume.unwritten_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// The bytes that were free beyond `percent` of the reserve at a recent write.

@@ -14,7 +14,7 @@ use std::io;
 use std::rc::{Rc, Weak};
 
 use super::{Inner, Log};
-use crate::env::{Env, Queue};
+use crate::env::{Env, Open, Queue};
 use crate::segment::Segment;
 use crate::wait::Turns;
 
@@ -134,21 +134,26 @@ impl<E: Env> Inner<E> {
         self.claim.replace(Some(Claim { of, number, writes: 0 }));
     }
 
-    /// The active segment's file, for a write.
+    /// The active segment's file, for a blocking write.
     pub(super) fn file_to_write(&self, active: &Segment<E>) -> io::Result<Rc<E::File>> {
-        let file = active.file(&self.env, &self.dir)?;
+        let file = active.file_blocking(&self.env, &self.dir, Open::Write)?;
+        self.use_claim();
+        Ok(file)
+    }
+
+    /// Counts a write, and takes a claim if the log has none.
+    pub(super) fn use_claim(&self) {
         if self.claim.borrow().is_none() {
             self.renew_claim();
         }
         if let Some(claim) = &mut *self.claim.borrow_mut() {
             claim.writes = claim.writes.saturating_add(1);
         }
-        Ok(file)
     }
 
     /// A segment's file, for a read. It closes the one that was opened for reading longest ago, whose
     /// readers keep the file.
-    pub(super) fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
+    pub(super) async fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
         if !segment.is_open() {
             let mut read = self.shared.files.read.borrow_mut();
             read.push_back(Rc::downgrade(segment));
@@ -156,6 +161,6 @@ impl<E: Env> Inner<E> {
                 read.pop_front().and_then(|oldest| oldest.upgrade()).inspect(|it| it.close());
             }
         }
-        segment.file(&self.env, &self.dir)
+        segment.file(&self.env, &self.dir).await
     }
 }

@@ -54,13 +54,20 @@ impl<E: Env> Inner<E> {
         if is_full() || !self.has_segment(segment) {
             return Ok(());
         }
-        let file = self.env.open(&path, Open::Create)?;
+        let file = self.env.open_file(&path, Open::Create).await?;
         disk.look_again();
-        if disk.has_room(&file, &self.dir, len, 100) { file.put(&bytes, 0) } else { Ok(()) }
+        if !self.has_segment(segment) {
+            return self.env.remove_if_there(&path).await;
+        }
+        if disk.has_room(&file, &self.dir, len, 100) {
+            file.write_at(bytes, 0).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether the file of the segment's name is still this segment.
-    fn has_segment(&self, segment: &Segment<E>) -> bool {
+    pub(super) fn has_segment(&self, segment: &Segment<E>) -> bool {
         let all = &self.state.borrow().segments;
         let found = all.binary_search_by_key(&segment.base, |it| it.base);
         found.is_ok_and(|at| std::ptr::eq(&*all[at], segment)) && !segment.replaced.get()
@@ -70,8 +77,13 @@ impl<E: Env> Inner<E> {
         if segment.replaced.get() {
             return None;
         }
-        let file = self.env.open(&index_path(&self.dir, segment.base), Open::Read).ok()?;
-        let len = usize::try_from(file.len().ok()?).ok()?;
+        let file =
+            self.env.open_file(&index_path(&self.dir, segment.base), Open::Read).await.ok()?;
+        // It may be the index of the file that has taken the segment's name meanwhile.
+        if segment.replaced.get() {
+            return None;
+        }
+        let len = usize::try_from(file.size().await.ok()?).ok()?;
         let bytes = file.read_at(0, len).await.ok()?;
         let trust = self.shared.bounds.has(Mutant::TrustIndex);
         Index::load(&bytes, segment.base, segment.size.get(), self.interval(), trust)

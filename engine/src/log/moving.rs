@@ -28,8 +28,8 @@ const MARK: &str = "moved";
 const MOVING: &str = "moving";
 /// So much is read at a time …
 const PART_BYTES: u64 = 1 << 20;
-/// … and flushed together.
-pub(super) const FLUSH_BYTES: u64 = 32 << 20;
+/// … and flushed together. A write of the journal may wait behind all of it.
+pub(super) const FLUSH_BYTES: u64 = 8 << 20;
 
 /// The path of the unfinished copy of a log that moves to `to`.
 pub fn unfinished(to: &Path) -> PathBuf {
@@ -158,9 +158,13 @@ impl<E: Env> Moving<E> {
         if known == Some(end) {
             return Ok(0);
         }
-        let from = self.log.0.file_to_read(segment)?;
+        self.log.0.write_out_unless_full().await?;
+        let from = match self.log.0.file_to_read(segment).await {
+            Err(_) if !self.log.0.has_segment(segment) => return Ok(end),
+            from => from?,
+        };
         let how = if known.is_some() { Open::Write } else { Open::Create };
-        let into = env.open(&log_path(&self.to, segment.base), how)?;
+        let into = env.open_file(&log_path(&self.to, segment.base), how).await?;
         // Record unfinished files too, so that they are removed if they become useless.
         self.copied.insert(segment.base, (Rc::downgrade(segment), begun));
         let (mut at, mut flushed) = (begun, begun);
@@ -180,7 +184,7 @@ impl<E: Env> Moving<E> {
             {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            into.put(&part, at)?;
+            into.write_at(part.clone(), at).await?;
             into.begin_write_back(super::writer::WRITE_BACK_SYNCED_BYTES);
             at += part.len() as u64;
             self.copied.insert(segment.base, (Rc::downgrade(segment), at));
@@ -204,7 +208,7 @@ impl<E: Env> Moving<E> {
         for slot in SLOTS {
             copy_small(env, &dir.join(slot), &self.to.join(slot)).await?;
         }
-        env.open(&self.to.join(MARK), Open::Create)?.sync().await?;
+        env.open_file(&self.to.join(MARK), Open::Create).await?.sync().await?;
         env.sync_dir(&self.to).await?;
         if let Some(journal) = shared.journal()
             && let Some(name) = journal.name_of(to)
@@ -222,15 +226,13 @@ impl<E: Env> Moving<E> {
 
 /// Copies a file of a few blocks, if it is there.
 async fn copy_small<E: Env>(env: &E, from: &Path, to: &Path) -> io::Result<()> {
-    let from = match env.open(from, Open::Read) {
+    let from = match env.open_file(from, Open::Read).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         from => from?,
     };
-    let len = from.len()?;
+    let len = from.size().await?;
     let bytes = from.read_at(0, len as usize).await?;
-    let into = env.open(to, Open::Create)?;
-    if !bytes.is_empty() {
-        into.put(&bytes, 0)?;
-    }
+    let into = env.open_file(to, Open::Create).await?;
+    into.write_at(bytes, 0).await?;
     into.sync().await
 }

@@ -1,7 +1,7 @@
 //! Mutants, which prove that the crash test detects bugs. Each of these, switched on in
 //! [`super::Bounds::mutant`], must make the test fail within a thousand seeds (`scripts/mutants`).
 //! They live here and not in a patch so that the proof runs with every test run, on the current
-//! code. None is checked per batch; a broker has no way to set one.
+//! code. A release build has none ([`crate::mutants`]).
 
 /// One bug that storage engines have really had.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,12 +82,18 @@ pub enum Mutant {
     CleanForAborted,
     /// A round whose room for markers is full takes the undecided transactions for committed.
     ForgetLateAborts,
+    /// A batch counts as written when its write is submitted.
+    AnswerUnwritten,
+    /// A flush does not wait for the writes that it is to cover.
+    FlushUnwritten,
+    /// A journaled batch counts as synced before the bulk ahead of it is flushed.
+    JournalOvertakesBulk,
 }
 
 impl Mutant {
     /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker, and
     /// [`Mutant::TakeGoneForNew`] a cluster.
-    pub const ALL: [Mutant; 36] = [
+    pub const ALL: [Mutant; 39] = [
         Mutant::SkipSync,
         Mutant::AnswerEarly,
         Mutant::IgnoreFailedSync,
@@ -124,5 +130,8 @@ impl Mutant {
         Mutant::RemoveMarkersEarly,
         Mutant::CleanForAborted,
         Mutant::ForgetLateAborts,
+        Mutant::AnswerUnwritten,
+        Mutant::FlushUnwritten,
+        Mutant::JournalOvertakesBulk,
     ];
 }

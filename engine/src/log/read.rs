@@ -1,10 +1,10 @@
-//! Reading a log: whole checked batches out of the segments' page cache, or from the device where that
-//! does not have them. A slice keeps alive what it points into.
+//! Reading a log: whole checked batches out of a segment's tail or its page cache, or from the device
+//! where neither has them. A slice keeps alive what it points into.
 
 use std::io;
 use std::rc::Rc;
 
-use super::cursor::{Cursor, Found, Step};
+use super::cursor::{Cursor, Found, Source, Step};
 use super::holes::Holes;
 use super::{Inner, Log, Mutant};
 use crate::batch::{Header, RecordFault};
@@ -193,6 +193,23 @@ impl<E: Env> Inner<E> {
         limit: Limit,
         chunk: &mut Chunk,
     ) -> Result<bool, ReadError> {
+        if let Some((slice, next)) = segment.tail.borrow().read(from, limit) {
+            if !slice.is_empty() {
+                chunk.push(slice, next);
+            }
+            return Ok(true);
+        }
+        // Boxed: a read of the tail would carry its memory otherwise.
+        Box::pin(self.read_file(segment, from, limit, chunk)).await
+    }
+
+    async fn read_file(
+        &self,
+        segment: &Rc<Segment<E>>,
+        from: Offset,
+        limit: Limit,
+        chunk: &mut Chunk,
+    ) -> Result<bool, ReadError> {
         let want = limit.bytes_max.saturating_add(self.interval() as usize);
         let mut walk = self.enter(segment, from, want).await?;
         loop {
@@ -306,10 +323,19 @@ impl<E: Env> Inner<E> {
         at: Offset,
         first_bytes: usize,
     ) -> Result<Walk<E>, ReadError> {
-        let file = self.file_to_read(segment)?;
-        let cursor = Cursor::new(file, pos, segment.size.get(), first_bytes);
+        let source = self.source_of(segment).await?;
+        let cursor = Cursor::over(source, pos, segment.size.get(), first_bytes);
         let holes = self.state.borrow().holes;
         Ok(Walk { segment: segment.clone(), cursor, at, holes, ahead: None })
+    }
+
+    pub(super) async fn source_of(&self, segment: &Rc<Segment<E>>) -> io::Result<Source<E>> {
+        if !segment.is_uncreated.get() {
+            return Ok(Source::Segment(self.file_to_read(segment).await?, segment.clone()));
+        }
+        let mut all = Vec::new();
+        segment.tail.borrow().copy(0..segment.size.get(), &mut all);
+        Ok(Source::Memory(all.into()))
     }
 
     /// The next batch of data that must be whole: anything else is damage.

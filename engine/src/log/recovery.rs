@@ -384,7 +384,7 @@ impl<'a, E: Env> Scan<'a, E> {
         let known = known && !self.begun && !cut;
         if cut {
             let active = self.segments.back().expect("there is an active segment");
-            active.file(self.env, self.dir)?.sync().await?;
+            active.file(self.env, self.dir).await?.sync().await?;
         }
         if (suspect || !known) && !self.bounds.has(Mutant::ForgetDirSync) {
             self.env.sync_dir(self.dir).await?;
@@ -482,7 +482,7 @@ impl<'a, E: Env> Scan<'a, E> {
         checkpoint: Option<&Checkpoint>,
     ) -> Result<(), OpenError> {
         let segment = Segment::new(base, 0);
-        segment.create(self.env, self.dir)?;
+        segment.create(self.env, self.dir).await?;
         self.begun = true;
         *segment.index.borrow_mut() = Some(Index::new(self.config.index_interval_bytes));
         self.segments.push_back(segment);
@@ -493,8 +493,8 @@ impl<'a, E: Env> Scan<'a, E> {
 
     /// Scans one segment from `self.pos`; leaves `self.end` and `self.pos` behind its last batch.
     async fn scan_segment(&mut self, segment: &Rc<Segment<E>>) -> Result<(), OpenError> {
-        let file = segment.file(self.env, self.dir)?;
-        let len = file.len()?;
+        let file = segment.file(self.env, self.dir).await?;
+        let len = file.size().await?;
         if self.pos > len {
             return Err(self.damaged(segment, len, "shorter than its checkpoint says", None));
         }
@@ -576,7 +576,7 @@ impl<'a, E: Env> Scan<'a, E> {
         match action {
             Action::Trim => {
                 self.announce_cut().await?;
-                Ok(file.truncate(self.pos)?)
+                Ok(file.resize(self.pos).await?)
             }
             Action::Refuse if !cuts => Err(self.damaged(segment, self.pos, why, Some(case))),
             Action::Cut | Action::Refuse => {
@@ -607,7 +607,7 @@ impl<'a, E: Env> Scan<'a, E> {
     async fn cut(&mut self, segment: &Segment<E>, file: &Rc<E::File>) -> io::Result<()> {
         if !self.bounds.has(Mutant::KeepCutBytes) {
             self.announce_cut().await?;
-            file.truncate(self.pos)?;
+            file.resize(self.pos).await?;
             file.sync().await?;
         }
         self.recovered.cut = Some((segment.base, self.pos));

@@ -114,7 +114,7 @@ impl<E: Env> Log<E> {
         let stored = if is_idle { Ok(()) } else { self.0.write_checkpoint_next().await };
         if (is_idle || stored.is_err()) && self.0.state.borrow().active().dirty.get() {
             // A flush that fails has failed the log already.
-            let _ = self.0.flush_files().await;
+            let _ = self.0.unless_full(self.0.flush_files()).await;
         }
         Ok(stored.and(deleted)?)
     }
@@ -203,6 +203,7 @@ impl<E: Env> Inner<E> {
             let latest = match latest {
                 // Asked once: finishing the segment touches the file, too.
                 Some(none) if none.0 < 0 => {
+                    self.write_out_unless_full().await?;
                     let at = self.env.modified(&log_path(&self.dir, segment.base)).await?;
                     // That is by this machine's clock, which may be wrong.
                     let ahead = self.env.own_wall().0.saturating_sub(self.env.wall().0);
@@ -225,6 +226,7 @@ impl<E: Env> Inner<E> {
             self.roll(&mut state)
         };
         let done = rolled.is_ok();
+        self.schedule_writes();
         match rolled {
             Ok(()) => self.maybe_sync(),
             Err(error) if Trouble::of(&error) == Trouble::Device => {

@@ -39,7 +39,7 @@ impl<E: Env> Log<E> {
         if (checked_end - pos).min(limit.bytes_max as u64) < bytes_min {
             return None;
         }
-        let file = log.file_to_read(&segment).ok()?;
+        let file = segment.open_file()?;
         let cached = async |pos, len| {
             let read = poll_once(file.read_at(pos, len)).await.and_then(Result::ok);
             if read.is_none() {

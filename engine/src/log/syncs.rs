@@ -6,7 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_lite::future::or;
+use futures_lite::future::{or, poll_once};
 
 use super::owners::{Place, Work};
 use super::{AppendError, Inner, Mutant, State};
@@ -222,7 +222,10 @@ impl<E: Env> Inner<E> {
             return;
         }
         note(&mut state.reached);
+        state.synced_bytes = state.synced_bytes.max(mark.bytes);
         let (synced, end) = (state.synced.clone(), state.synced_end());
+        // A replay of the journal also makes up for a kill.
+        state.written.raise(end);
         drop(state);
         synced.raise(end);
     }
@@ -237,9 +240,14 @@ impl<E: Env> Inner<E> {
             let state = self.state.borrow();
             let old =
                 state.segments.iter().rev().take_while(|s| s.dirty.get() || !s.finished.get());
-            (old.cloned().collect::<Vec<_>>(), state.has_rolled())
+            (
+                old.filter(|it| it.base <= mark.active).cloned().collect::<Vec<_>>(),
+                state.has_rolled(),
+            )
         };
-        for segment in segments.iter().rev().filter(|segment| segment.dirty.replace(false)) {
+        // A segment stays dirty for the batches that are still on their way to its file.
+        let has_unwritten = |segment: &Segment<E>| segment.tail.borrow().unwritten_from().is_some();
+        for segment in segments.iter().rev().filter(|it| it.dirty.replace(has_unwritten(it))) {
             self.patient_file(segment).await?.sync().await?;
         }
         // The next step may wait for a descriptor that a log in the line holds until it is flushed.
@@ -277,11 +285,18 @@ impl<E: Env> Inner<E> {
 async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
     let mut is_due = true;
     while is_due {
+        // Before the line: a writer may wait for a descriptor that a log in the line holds.
+        let (mut mark, written) = (log.mark(), log.write_out());
+        if !log.shared.bounds.has(Mutant::FlushUnwritten) && written.await.is_err() {
+            break;
+        }
         let place = log.line_up_to_sync().await;
         if !log.state.borrow().status.is_at_work() {
             break;
         }
-        let mark = log.mark();
+        if poll_once(log.write_out()).await == Some(Ok(())) {
+            mark = log.mark();
+        }
         let skips = log.shared.bounds.has(Mutant::SkipSync);
         let flushed = if skips { Ok(Vec::new()) } else { log.flush_segments(mark, place).await };
         let finished = match flushed {

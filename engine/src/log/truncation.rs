@@ -315,7 +315,7 @@ impl<E: Env> Inner<E> {
             self.remove_indexes(&gone).await?;
             // The oldest of them is the one that is cut.
             self.remove_from_the_end(&gone[1..]).await?;
-            file.truncate(pos)?;
+            file.resize(pos).await?;
             if !self.shared.bounds.has(Mutant::CutUnsynced) {
                 file.sync().await?;
             }
@@ -365,7 +365,7 @@ impl<E: Env> Inner<E> {
             self.remove_indexes(&gone).await?;
             self.remove_from_the_end(&gone).await?;
             self.insist(async || self.store_both(turn, anew.clone()).await).await?;
-            self.insist(async || segment.create(&self.env, &self.dir)).await?;
+            self.insist(async || segment.create(&self.env, &self.dir).await).await?;
             *segment.index.borrow_mut() = Some(Index::new(self.interval()));
             self.sync_names().await
         };
@@ -395,6 +395,7 @@ impl<E: Env> Inner<E> {
         let end = state.end.value();
         state.truncations += 1;
         let watches = [
+            std::mem::replace(&mut state.appended, Watch::new(end)),
             std::mem::replace(&mut state.written, Watch::new(end)),
             std::mem::replace(&mut state.synced, Watch::new(end)),
         ];

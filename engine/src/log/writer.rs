@@ -1,4 +1,5 @@
-//! Batches are put into segments here, and errors of the device are handled.
+//! Batches are put into segments here, by a blocking write or through [`super::write_behind`], and
+//! errors of the device are handled.
 //!
 //! * A failed write or sync is final for the directory ([`super::Disk`]). Whatever completes after
 //!   it counts for nothing: a sync that succeeds after one that failed may have lost data.
@@ -13,11 +14,12 @@ use std::time::Duration;
 
 use zerocopy::IntoBytes;
 
-use super::disk::BLOCK_BYTES;
+use super::disk::blocks_added;
 use super::{AppendError, Durability, Inner, Mutant, State, Status};
 use crate::batch::{Checked, Header, Stamp};
-use crate::env::{Env, File, Queue, Trouble, patiently};
+use crate::env::{Env, File, Open, Queue, Trouble, patiently};
 use crate::epochs::TooManyEpochs;
+use crate::ids::Offset;
 use crate::journal::At;
 use crate::segment::Segment;
 use crate::segment::index::Index;
@@ -30,7 +32,7 @@ const PUT_BYTES_MAX: usize = 256 << 10;
 
 /// A segment goes to the device in steps of so many bytes. A flush writes all that it finds in one go, and
 /// appends wait behind that: `perf/RESULTS.md` has the figures.
-const WRITE_BACK_BYTES: u64 = 2 << 20;
+pub(super) const WRITE_BACK_BYTES: u64 = 2 << 20;
 /// The step where producers wait for the journal, which shares the device. Their p99 at 20 MB/s was 19 ms
 /// with the larger step, and 4 ms with this one.
 pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
@@ -44,7 +46,7 @@ const EMPTY_MARKER_PERCENT: u16 = 60;
 pub(super) const DECISION_PERCENT: u16 = 90;
 
 /// The pause before a step that cannot be given up is tried again on a full volume.
-const FULL_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const FULL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why batches were not put into their segment.
 pub(super) enum PutError {
@@ -86,13 +88,16 @@ impl<E: Env> Inner<E> {
         batches: &[(&Checked<'_>, Stamp)],
     ) -> Result<(), PutError> {
         let now = self.env.wall();
+        if self.write_behind().is_some() {
+            self.shared.disk.expire_look(now);
+        }
         let ages = self.may_roll_for_age() && !self.shared.is_crowded_by(state, now);
         let mut rest = batches;
         while let [(first, at), ..] = rest {
             if state.must_roll(state.active().size.get(), first, at.base_offset, (now, ages)) {
                 // A new segment takes an inode, even if its batch is refused.
                 let kept = state.reserve_percent([*first].into_iter());
-                self.ensure_room(&*self.file_to_write(state.active())?, (0, first.size()), kept)?;
+                self.ensure_room(state.active(), 0, first.size(), kept)?;
                 self.roll(state)?;
             }
             let segment = state.active().clone();
@@ -132,30 +137,29 @@ impl<E: Env> Inner<E> {
         }
         let (last, at) = run.last().expect("there is a first one");
         let end = at.base_offset.plus(u64::from(last.last_offset_delta()) + 1);
-        let file = self.file_to_write(segment)?;
         let kept = state.reserve_percent(run.iter().map(|(batch, _)| *batch));
         let pos = segment.size.get();
-        self.ensure_room(&*file, (pos, len), kept)?;
+        self.ensure_room(segment, pos, len, kept)?;
         // The records go from the request to the page cache. Only their headers are made anew.
         let headers: Vec<Header> = run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
         let stamped = || headers.iter().zip(run.iter().map(|(batch, _)| *batch));
         let parts = || stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
-        let put = file.put_gathered(&mut parts().map(IoSlice::new).collect::<Vec<_>>(), pos);
-        if let Err(error) = put {
-            if file.len()? > pos && !self.shared.bounds.has(Mutant::KeepRefused) {
-                // The remains of this write must not follow the next batch, nor come back.
-                file.truncate(pos)?;
-                segment.dirty.set(true);
-                state.put_bytes += 1;
-                state.stale_until = state.put_bytes;
+        match self.write_behind() {
+            Some((_, journal)) => {
+                self.use_claim();
+                self.enqueue(state, journal, stamped());
             }
-            return Err(error.into());
+            None => {
+                self.write_through(state, segment, &mut Vec::from_iter(parts().map(IoSlice::new)))?
+            }
         }
-        let synced = state.required() == Durability::Synced;
+        let is_journaled = state.required() == Durability::Synced && !self.is_bulk(state, len);
         let mut unjournaled = segment.unjournaled.take();
         let before = unjournaled.before(pos);
         match self.shared.journal().zip(self.place.as_ref()) {
-            Some((journal, place)) if synced && journal.takes(&place.name, before.len() + len) => {
+            Some((journal, place))
+                if is_journaled && journal.takes(&place.name, before.len() + len) =>
+            {
                 let at = At { segment: segment.base, pos: pos - before.len() as u64, end };
                 let own =
                     stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
@@ -163,22 +167,56 @@ impl<E: Env> Inner<E> {
                 journal.put(place, at, state.mark_after(end, len), before.len() + len, parts);
             }
             _ => {
-                state.reached.on_loose(state.end, end);
+                let is_overtaken = self.shared.bounds.has(Mutant::JournalOvertakesBulk);
+                state.reached.on_loose(if is_overtaken { Offset::MAX } else { state.end }, end);
+                state.queue.on_loose(state.put_bytes + len as u64);
                 unjournaled.note(pos, parts());
                 segment.unjournaled.replace(unjournaled);
             }
         }
         stamped().for_each(|(header, batch)| state.note(segment, header, batch, now));
         self.keep_room(state);
+        Ok(())
+    }
+
+    /// Writes at the end of a segment before it returns, all or nothing.
+    fn write_through(
+        &self,
+        state: &mut State<E>,
+        segment: &Segment<E>,
+        parts: &mut [IoSlice<'_>],
+    ) -> io::Result<()> {
+        let file = self.file_to_write(segment)?;
+        let pos = segment.size.get();
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        if let Err(error) = file.put_gathered(parts, pos) {
+            if file.len()? > pos && !self.shared.bounds.has(Mutant::KeepRefused) {
+                // The remains of this write must not follow the next batch, nor come back.
+                file.truncate(pos)?;
+                segment.dirty.set(true);
+                state.put_bytes += 1;
+                state.stale_until = state.put_bytes;
+            }
+            return Err(error);
+        }
+        segment.checked.on_append(pos..pos + len as u64);
+        let synced = state.required() == Durability::Synced;
         file.begin_write_back(if synced { WRITE_BACK_SYNCED_BYTES } else { WRITE_BACK_BYTES });
         Ok(())
     }
 
     /// Fails unless `len` bytes at `pos` leave `kept` percent of the reserve. One byte may begin a block.
-    fn ensure_room(&self, file: &E::File, (pos, len): (u64, usize), kept: u8) -> io::Result<()> {
-        let (blocks, len) = (|end: u64| end.next_multiple_of(BLOCK_BYTES), len as u64);
-        let takes = len.max(blocks(pos + len) - blocks(pos));
-        let fits = kept == 0 || self.shared.disk.has_room(file, &self.dir, takes, kept);
+    fn ensure_room(&self, active: &Segment<E>, pos: u64, len: usize, kept: u8) -> io::Result<()> {
+        let added = blocks_added(pos..pos + len as u64);
+        let has_room = |file: &E::File| {
+            self.shared.disk.has_room(file, &self.dir, added.max(len as u64), kept)
+        };
+        let fits = match self.write_behind() {
+            Some((_, journal)) => (kept == 0 && added == 0) || has_room(journal.file()),
+            None => {
+                kept == 0 || has_room(&*active.file_blocking(&self.env, &self.dir, Open::Write)?)
+            }
+        };
         if fits { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
@@ -188,9 +226,15 @@ impl<E: Env> Inner<E> {
             return Ok(());
         }
         let segment = Segment::new(state.end, 0);
-        segment.create(&self.env, &self.dir)?;
-        // Retention rolls logs that nobody writes to.
-        segment.close();
+        if self.write_behind().is_some() {
+            segment.is_uncreated.set(true);
+            state.queue.push(&segment);
+            state.put_bytes += 1;
+        } else {
+            segment.file_blocking(&self.env, &self.dir, Open::Create)?;
+            // Retention rolls logs that nobody writes to.
+            segment.close();
+        }
         *segment.index.borrow_mut() = Some(Index::new(state.config.index_interval_bytes));
         self.shared.on_closed(state.active());
         state.segments.push_back(segment);
@@ -200,12 +244,16 @@ impl<E: Env> Inner<E> {
 
     /// Wakes the waiters, and ensures that the new batches become as durable as required.
     pub(super) fn on_put(&self, put: Result<(), PutError>) -> Result<(), AppendError> {
-        let (written, end, segment, bytes) = {
+        self.schedule_writes();
+        let (appended, end, segment, bytes) = {
             let state = self.state.borrow();
-            (state.written.clone(), state.end, state.active().clone(), state.put_bytes)
+            (state.appended.clone(), state.end, state.active().clone(), state.put_bytes)
         };
-        if end.value() > written.value() {
-            written.raise(end.value());
+        if end.value() > appended.value() {
+            appended.raise(end.value());
+            if self.write_behind().is_none() {
+                self.state.borrow().written.raise(end.value());
+            }
             self.maybe_sync();
             self.complete_index_soon(&segment);
             if self.checkpoint_due(bytes) {
@@ -242,7 +290,7 @@ impl<E: Env> Inner<E> {
 
     /// The segment's file; waits while the process has no descriptor for it.
     pub(super) async fn patient_file(&self, segment: &Segment<E>) -> io::Result<Rc<E::File>> {
-        self.patiently(async || segment.file(&self.env, &self.dir)).await
+        self.patiently(async || segment.file(&self.env, &self.dir).await).await
     }
 
     /// Makes the names in the log's directory durable; waits likewise.
@@ -317,7 +365,8 @@ impl<E: Env> Inner<E> {
             if state.status != Status::Failed {
                 state.status = status;
             }
-            [&state.written, &state.synced, &self.flushed].map(Watch::clone)
+            [&state.appended, &state.queue.wanted, &state.written, &state.synced, &self.flushed]
+                .map(Watch::clone)
         };
         watches.iter().for_each(Watch::close);
     }
@@ -339,7 +388,6 @@ impl<E: Env> State<E> {
             segment.indexed.set(pos + len);
         }
         self.end = header.next_offset();
-        segment.checked.on_append(pos..pos + len);
         segment.size.set(pos + len);
         segment.dirty.set(true);
         segment.touched.set(true);

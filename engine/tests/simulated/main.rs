@@ -9,3 +9,4 @@ mod owners;
 mod races;
 mod reserve;
 mod setbacks;
+mod write_behind;

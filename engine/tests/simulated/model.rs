@@ -97,7 +97,11 @@ impl World {
             old_files_max: 2,
             ..Bounds::default()
         };
-        let shared = Shared::new(bounds);
+        let shared = Shared::new(bounds).with_write_behind(engine::log::WriteBehind {
+            bulk_bytes: random.between(1_000, 50_000),
+            gathered_bytes: random.between(1, 20_000),
+            delay: Duration::from_millis(random.between(1, 20)),
+        });
         if random.chance(3, 4) {
             let limits = journal::Limits {
                 part_bytes: random.between(1, 20) * 8_192,

@@ -100,7 +100,8 @@ pub async fn work(env: &SimEnv, log: &Log<SimEnv>, random: Random) {
 pub async fn begin(env: &SimEnv, config: &LogConfig) -> (Log<SimEnv>, Shared<SimEnv>) {
     // Compaction splits the longer segments.
     let bounds = Bounds { rewritten_bytes_max: 500, ..Bounds::default() };
-    let (data, shared) = (Path::new("/data"), Shared::new(bounds));
+    let (data, shared) =
+        (Path::new("/data"), Shared::new(bounds).with_write_behind(Default::default()));
     journal::recover(env, data, None).await.expect("a healthy device");
     let limits = Limits { part_bytes: 32 << 10, ..Limits::default() };
     shared.set_journal(Journal::open(env, data, 0, &shared.disk, limits).await.expect("room"));

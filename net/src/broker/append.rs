@@ -477,6 +477,7 @@ fn append<E: NetEnv>(
     guard: Option<Guard>,
 ) -> Result<Ticket, Failure> {
     let acks = call.acks;
+    let batch = &batch.within(call.frame.buffer());
     if let Some(producer) = batch.producer() {
         producers::admit(shard, partition, call.tenant, producer)?;
     }

@@ -35,7 +35,7 @@ fn position(id: TopicPartition) -> u64 {
 }
 
 async fn store(file: &impl File, id: TopicPartition, byte: u8) -> io::Result<()> {
-    file.put(&[byte], position(id))?;
+    file.write_at(vec![byte], position(id)).await?;
     // A failed sync is final, even for lack of space: the page cache may have dropped the write.
     file.sync().await.map_err(io::Error::other)
 }
@@ -47,7 +47,7 @@ async fn open_if_listed<E: Env>(
     id: TopicPartition,
     how: Open,
 ) -> io::Result<Option<E::File>> {
-    let file = match env.open(&path(data, id.topic), how) {
+    let file = match env.open_file(&path(data, id.topic), how).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened?,
     };
@@ -68,13 +68,13 @@ pub(crate) async fn add<E: Env>(env: &E, data: &Path, id: TopicPartition) -> io:
         if space.usable_bytes < space.reserved_bytes() / 2 {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let file = match env.open(&path, Open::Create) {
+        let file = match env.open_file(&path, Open::Create).await {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                env.open(&path, Open::Write)?
+                env.open_file(&path, Open::Write).await?
             }
             created => created?,
         };
-        if file.len()? == 0 {
+        if file.size().await? == 0 {
             env.sync_dir(data).await?;
         }
         store(&file, id, LISTED).await

@@ -144,7 +144,10 @@ impl<E: Env> Stores<E> {
         let (old_files_max, written_files_max) =
             (part(bounds.old_files_max), part(bounds.written_files_max));
         let bounds = Bounds { old_files_max, written_files_max, ..bounds };
-        let on = |dir: &LogDir| Shared::on(Disk::sharing(dir.volume.clone()), bounds);
+        let on = |dir: &LogDir| {
+            Shared::on(Disk::sharing(dir.volume.clone()), bounds)
+                .with_write_behind(Default::default())
+        };
         let shared = dirs.all.iter().map(on).collect();
         Stores {
             may_lack: Cell::new(dirs.lacks || dirs.all.len() > 1),

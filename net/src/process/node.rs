@@ -223,7 +223,7 @@ pub async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
         match journal::recover(shard.env(), &dir.path, mutant).await {
             Ok(replayed) if replayed.lacked_bytes > 0 => {
                 let (dir, bytes) = (dir.path.display(), replayed.lacked_bytes);
-                tracing::info!(%dir, bytes, "restored log data lost in a power cut");
+                tracing::info!(%dir, bytes, "restored log data from the journal");
             }
             Ok(_) => {}
             // A lack of room or descriptors must not brand a sound directory.

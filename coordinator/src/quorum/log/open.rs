@@ -85,7 +85,9 @@ impl<E: Env> Writer<E> {
             // The remains of a torn write must not line up with the entries that replace it.
             let rest = &bytes[position as usize..];
             if let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
-                file.put(&vec![0; last + 1], position).map_err(|error| failed(&path, error))?;
+                file.write_at(vec![0; last + 1], position)
+                    .await
+                    .map_err(|error| failed(&path, error))?;
             }
             // A process that was killed may have left it written and not flushed.
             file.sync_first().await.map_err(|error| failed(&path, error))?;
@@ -123,8 +125,8 @@ async fn names<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<u64>> {
 
 /// Opens a file and reads all of it.
 async fn whole<E: Env>(env: &E, path: &Path) -> io::Result<(E::File, Vec<u8>)> {
-    let file = env.open(path, Open::Write)?;
-    let len = file.len()?;
+    let file = env.open_file(path, Open::Write).await?;
+    let len = file.size().await?;
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < len {
         let piece = file.read_at(bytes.len() as u64, PIECE_BYTES).await?;

@@ -174,7 +174,8 @@ impl<E: Env> Writer<E> {
             return Ok(());
         }
         self.env.remove_if_there(&path).await?;
-        let file = patiently(&self.env, async || self.env.open(&path, Open::Create)).await?;
+        let file =
+            patiently(&self.env, async || self.env.open_file(&path, Open::Create).await).await?;
         let mut segment: Segment<E> = Segment { first, path, file, len: 0, placed: Vec::new() };
         grow(&mut segment, 1).await?;
         segment.file.sync_first().await?;
@@ -210,7 +211,7 @@ impl<E: Env> Writer<E> {
         if let Some(last) = self.segments.back_mut() {
             last.placed.truncate((end - last.first) as usize);
             last.len = last.position();
-            last.file.truncate(last.len)?;
+            last.file.resize(last.len).await?;
             last.file.sync_first().await?;
         }
         self.synced = self.synced.min(end);

@@ -97,7 +97,7 @@ impl<E: Env> Part<E> {
         let path = Anew { base, end: span.end, stage: Stage::Cleaned }.path(&log.dir);
         // An abandoned file may still be there.
         log.env.remove_if_there(&path).await?;
-        let open = log.env.open(&path, Open::Create)?;
+        let open = log.env.open_file(&path, Open::Create).await?;
         let (buffer, index) = (Vec::new(), Index::new(interval));
         Ok(Part { base, end: base, open, buffer, pos: 0, index, first_timestamp: None })
     }
@@ -124,11 +124,10 @@ impl<E: Env> Part<E> {
 
     async fn write(&mut self) -> io::Result<()> {
         let (from, to) = (self.pos, self.bytes());
-        self.open.put(&self.buffer, from)?;
+        self.open.write_at(std::mem::take(&mut self.buffer), from).await?;
         self.open.begin_write_back(WRITE_BACK_SYNCED_BYTES);
-        self.buffer.clear();
         self.pos = to;
-        // Compaction must not outrun the device: too many dirty pages block the whole shard.
+        // Compaction must not outrun the device: too many dirty pages hold up the appends.
         if from / FLUSH_BYTES < to / FLUSH_BYTES {
             self.open.sync().await?;
         }

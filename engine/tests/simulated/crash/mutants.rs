@@ -35,6 +35,9 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::ForgetOpen
         | Mutant::ExpireOpen
         | Mutant::KeepCutMarkers
+        | Mutant::AnswerUnwritten
+        | Mutant::FlushUnwritten
+        | Mutant::JournalOvertakesBulk
         | Mutant::ForgetAborted => |seed, mutant| crash_everywhere(seed, mutant).map(drop),
         Mutant::SwapUnsynced
         | Mutant::SwapForwards

@@ -14,7 +14,9 @@ use engine::env::{Env, Queue};
 use engine::ids::{LeaderEpoch, Offset};
 use engine::journal::{self, Journal};
 use engine::log::recovery::cases::Case;
-use engine::log::{AppendError, Bounds, Limit, Log, Mutant, OpenError, Recovered, Shared};
+use engine::log::{
+    AppendError, Bounds, Limit, Log, Mutant, OpenError, Recovered, Shared, WriteBehind,
+};
 
 use super::promise::{Broken, Invariant, Kept, Shown, TakingBack, ensure, open};
 use crate::model::batches::{Sent, Shape};
@@ -33,6 +35,7 @@ pub struct World {
     pub bounds: Bounds,
     /// `None`: each log flushes its own segments.
     pub journal: Option<journal::Limits>,
+    pub write_behind: Option<WriteBehind>,
     /// Steps of the first life: as many as make some tens of write boundaries.
     pub steps: u64,
     /// Bytes of the map of keys.
@@ -88,6 +91,11 @@ impl World {
             linger: Duration::from_micros(random.below(3) * 500),
             mutant,
         });
+        let write_behind = random.chance(4, 5).then(|| WriteBehind {
+            bulk_bytes: random.between(1_000, 12_000),
+            gathered_bytes: random.between(1, 20_000),
+            delay: Duration::from_micros([300, 3_000, 200_000][random.below(3) as usize]),
+        });
         // Made when a node is set up, not by its logs.
         let env = node.env();
         let made = node.run(async {
@@ -101,6 +109,7 @@ impl World {
             config,
             bounds,
             journal,
+            write_behind,
             steps: 16,
             dedupe_bytes: 0,
             follows: random.chance(1, 2),
@@ -140,6 +149,7 @@ impl World {
     /// The shared state for the logs of a new process, after its start-up work.
     pub async fn shared(&self, env: &SimEnv) -> Result<Shared<SimEnv>, OpenError> {
         let (data, shared) = (Path::new("/data"), Shared::new(self.bounds));
+        let shared = self.write_behind.into_iter().fold(shared, Shared::with_write_behind);
         if let Some(limits) = self.journal {
             journal::recover(env, data, limits.mutant).await?;
             let opened = Journal::open(env, data, 0, &shared.disk, limits).await;
@@ -220,6 +230,9 @@ impl Life {
             }
             7..9 => {
                 let (end, written) = (self.log.end(), self.log.written());
+                if self.random.chance(1, 2) {
+                    self.log.write_soon();
+                }
                 let _ = written.reach(end.value()).await;
             }
             9 => drop(self.log.flush().await),
