@@ -30,6 +30,7 @@ pub mod log;
 pub mod names;
 pub mod properties;
 pub mod settings;
+mod shards;
 pub mod topic;
 pub mod trust;
 
@@ -65,10 +66,14 @@ pub struct BrokerConfig {
     pub data_dir: PathBuf,
     /// The other log directories, which hold only partitions.
     pub more_dirs: Vec<PathBuf>,
-    /// How many shards; `None`: one for every two cores.
+    /// How many shards; `None`: by the listeners ([`crate::process::shards::count`]).
     pub shards: Option<NonZeroUsize>,
     /// The event loop of the shards.
     pub runtime: Runtime,
+    /// Whether epoll serves where io_uring is unavailable.
+    pub may_fall_back: bool,
+    /// Whether each shard is bound to a core.
+    pub pins_shards: bool,
     /// Limits and defaults of the controller: topics, partitions, snapshots.
     pub topics: coordinator::config::Config,
     /// Settings of consumer groups.
@@ -129,7 +134,9 @@ impl Default for BrokerConfig {
             data_dir: PathBuf::from("./ringbolt-data"),
             more_dirs: Vec::new(),
             shards: None,
-            runtime: Runtime::default(),
+            runtime: Runtime::Uring,
+            may_fall_back: true,
+            pins_shards: true,
             topics: coordinator::config::Config::default(),
             groups: GroupConfig::default(),
             consumer_protocol: true,

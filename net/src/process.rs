@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use coordinator::cluster::ClusterId;
 use engine::env::activity::Activity;
-use engine::env::real::{RealEnv, ShardOptions, Shards, start_shards};
+use engine::env::real::{RealEnv, Shards};
 use nix::sys::statvfs::statvfs;
 use security::Security;
 
@@ -28,12 +28,14 @@ use crate::process::checks::{
     keep_identity,
 };
 use crate::process::node::{NodeError, Process};
+use crate::process::shards::EventLoop;
 use crate::process::stop::StopSignals;
 use crate::process::watchdog::Watchdog;
 
 pub mod checks;
 pub mod log_lines;
 pub mod node;
+pub mod shards;
 pub mod stop;
 pub mod watchdog;
 
@@ -60,6 +62,8 @@ pub struct Node {
     pub dirs: Arc<LogDirs>,
     /// The activity of each shard, once they run.
     pub shards: OnceLock<Vec<Arc<Activity>>>,
+    /// Their event loop, likewise.
+    pub event_loop: OnceLock<EventLoop>,
     news: mpsc::Sender<News>,
 }
 
@@ -136,16 +140,14 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
     let began = Instant::now();
     let signals = StopSignals::block()?;
     let config = &mut resolved.config;
-    let cores = std::thread::available_parallelism().map_or(1, |count| count.get());
-    // The other half is for the system's part of the work: the network, the page cache, the device.
-    let shards = config.shards.map_or(cores.div_ceil(2), |count| count.get());
+    let shards = shards::count(config);
     let security = Arc::new(Security::load(&config.security)?);
     security.watch()?;
     if let Some(path) = &config.security.audit_file {
         log_lines::audit_to(path)
             .map_err(|error| format!("audit.log.file {}: {error}", path.display()))?;
     }
-    let notes = checks::machine(shards, config.runtime)?;
+    let (mut event_loop, notes) = EventLoop::choose(config, shards)?;
     let lock = DataLock::take(&config.data_dir)?;
     let data_dir = config.data_dir.clone();
     ensure_first(&data_dir, &config.more_dirs)?;
@@ -182,13 +184,13 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
         security: options.security.clone(),
         dirs: dirs.clone(),
         shards: OnceLock::new(),
+        event_loop: OnceLock::new(),
         news: news_tx.clone(),
     });
     banner.lines.extend(supervisor.starting(&node)?);
     let body = move |env: RealEnv, startup: Startup| run_shard(env, startup, options.clone());
-    let shard_options =
-        ShardOptions { pin: true, runtime: node.config.runtime, ..ShardOptions::default() };
-    let running = start_shards(&shard_options, startups, body)?;
+    let running = event_loop.start(&node.config, startups, body)?;
+    let event_loop = node.event_loop.get_or_init(|| event_loop);
     _ = node.shards.set(running.activities().to_vec());
     wait_for_signal(signals, news_tx)?;
     let directory = RefCell::new(Directory { session, others });
@@ -202,7 +204,7 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
                 keep_identity(&lock, &data_dir, &identity)?;
                 directory.borrow_mut().others.ready(&lock, &identity)?;
             }
-            banner.print(began.elapsed());
+            banner.print(began.elapsed(), event_loop);
             supervisor.ready(&node);
             Ok(())
         },
@@ -471,18 +473,20 @@ impl Banner {
         Banner { lines, addresses, shards }
     }
 
-    fn print(&self, took: Duration) {
+    fn print(&self, took: Duration, event_loop: &EventLoop) {
         let addresses: Vec<_> = self.addresses.iter().map(SocketAddr::to_string).collect();
         let mut out = std::io::stdout().lock();
         // The output may have no reader; the broker serves anyway.
         let _ = writeln!(
             out,
-            "ringbolt {} is ready on {} with {} shard{} after {} ms",
+            "ringbolt {} is ready on {} with {} shard{} after {} ms, using {}{}",
             env!("CARGO_PKG_VERSION"),
             addresses.join(", "),
             self.shards,
             if self.shards == 1 { "" } else { "s" },
             took.as_millis(),
+            event_loop.runtime,
+            event_loop.fallback.as_ref().map_or(String::new(), |why| format!(": {why}")),
         );
         for line in &self.lines {
             let _ = writeln!(out, "  {line}");

@@ -1,4 +1,5 @@
-# An image around the binary that scripts/package leaves. It needs no privilege and no seccomp profile.
+# An image around the binary that scripts/package leaves. It needs no privilege. Under a seccomp profile
+# that forbids io_uring, as Docker's default does, it runs on epoll.
 #
 #   docker build --tag ringbolt:0.1.0 --file operate/package/Dockerfile target/package/root/usr/bin
 #   docker run -p 127.0.0.1:9092:9092 -v ringbolt:/var/lib/ringbolt ringbolt:0.1.0 --advertise 127.0.0.1:9092
@@ -11,6 +12,8 @@ COPY ringbolt /usr/bin/ringbolt
 # A file holds the defaults, so that RINGBOLT_… variables or a mounted file can replace them.
 RUN printf '%s\n' >/etc/ringbolt.properties \
     log.dirs=/var/lib/ringbolt/data listeners=PLAINTEXT://:9092 admin.listener=0.0.0.0:9644
+# Containers cannot see which cores the others have taken.
+RUN echo shards.pin=false >>/etc/ringbolt.properties
 ENV RINGBOLT_CONFIG=/etc/ringbolt.properties
 USER 9092:9092
 VOLUME /var/lib/ringbolt

@@ -100,7 +100,7 @@ pub fn examine(
     is_installed: bool,
 ) -> Vec<Section> {
     let (mut sections, drives) = disks::examine(machine, &probes.dirs, is_installed);
-    let mut findings = system::examine(machine, config.runtime, probes, is_installed);
+    let mut findings = system::examine(machine, config, probes, is_installed);
     findings.extend(processors::examine(machine, probes.shards, &drives));
     findings.extend(start::examine(machine, config, probes));
     sections.push(Section { subject: "machine".into(), findings });

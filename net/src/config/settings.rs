@@ -3,14 +3,12 @@
 //! DescribeConfigs for the broker, and print `ringbolt config --docs`. Settings that a topic may
 //! override are in [`super::log`].
 
-use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use coordinator::group::assignor::Assignor;
 use coordinator::group::consumer::config::Migration;
 use engine::config::Kind;
-use engine::env::real::Runtime;
 use engine::ids::BrokerId;
 
 use super::{BrokerConfig, admin};
@@ -294,18 +292,27 @@ pub static SETTINGS: &[Setting] = &[
     row(
         "shards",
         Values::Text,
-        "half",
+        "auto",
         "cores",
-        "Threads that share the partitions: a number, or one for `all` cores or for `half` of them.",
-        Apply::Text(shards),
+        "Threads that share the partitions: a number, or one for `all` cores or for `half` of them. \
+         `auto` is `half` if every listener is on loopback, and `all` otherwise.",
+        Apply::Text(super::shards::count),
+    ),
+    row(
+        "shards.pin",
+        Values::Flag,
+        "true",
+        "",
+        "Binds each shard to a core of its own. Turn it off in containers that share their cores.",
+        Apply::Flag(|config, pins| config.pins_shards = pins),
     ),
     row(
         "io.runtime",
         Values::Text,
-        "epoll",
+        "auto",
         "",
-        "Event loop of the shards: `epoll`, which every machine has, or `uring` (io_uring).",
-        Apply::Text(runtime),
+        "Event loop of the shards: `uring` (io_uring), `epoll`, or `auto`: io_uring unless it is unavailable.",
+        Apply::Text(super::shards::runtime),
     ),
     row(
         "num.partitions",
@@ -760,32 +767,6 @@ fn log_dirs(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
     }
     config.data_dir = dirs.remove(0);
     config.more_dirs = dirs;
-    Ok(())
-}
-
-/// Most shards of one broker.
-const SHARDS_MAX: usize = 1024;
-
-fn shards(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
-    config.shards = match text {
-        "half" => None,
-        "all" => std::thread::available_parallelism().ok(),
-        _ => {
-            let number = text.parse().ok().filter(|n: &NonZeroUsize| n.get() <= SHARDS_MAX);
-            Some(number.ok_or_else(|| {
-                format!("`{text}` is neither `half`, `all` nor 1 to {SHARDS_MAX}")
-            })?)
-        }
-    };
-    Ok(())
-}
-
-fn runtime(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
-    config.runtime = match text {
-        "epoll" => Runtime::Epoll,
-        "uring" => Runtime::Uring,
-        _ => return Err(format!("`{text}` is neither `epoll` nor `uring`")),
-    };
     Ok(())
 }
 

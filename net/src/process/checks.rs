@@ -31,8 +31,8 @@ const KERNEL_MIN: (u32, u32) = (5, 8);
 /// Locked memory that the executor requires before it creates a ring.
 const MEMLOCK_MIN_BYTES: u64 = 512 << 10;
 
-/// Memory that one shard registers with its three rings, if allowed.
-const MEMLOCK_SHARD_BYTES: u64 = 3 * (256 << 10);
+/// Locked memory of one shard: its ring, and the executor's three with their smallest buffers.
+const MEMLOCK_SHARD_BYTES: u64 = 320 << 10;
 
 /// Below this a broker with many partitions has to close files that it is writing to, and is slow.
 const OPEN_FILES_WANTED: u64 = 65_536;
@@ -195,10 +195,10 @@ pub enum Failed {
 /// A condition under which the broker works less well than it could.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Note {
-    /// Rings without registered memory.
+    /// Little locked memory for the rings.
     #[error(
-        "the limit of locked memory is {limit_kib} KiB: some of {shards} shards read without \
-         registered buffers; raise it to {wanted_kib} with `ulimit -l`"
+        "the limit of locked memory is {limit_kib} KiB: the rings of {shards} shards may not \
+         fit; raise it to {wanted_kib} with `ulimit -l`"
     )]
     Memlock {
         /// The limit.
@@ -349,9 +349,9 @@ mod tests {
         // The executor looks at the limit whether it applies or not.
         assert!(matches!(memlock(64 << 10, 1, true), Err(Failed::Memlock { limit_kib: 64 })));
         assert_eq!(memlock(RLIM_INFINITY, 1_000, false).unwrap(), None);
-        assert_eq!(memlock(8 << 20, 16, true).unwrap(), None);
-        let wanted = Note::Memlock { limit_kib: 8_192, wanted_kib: 12_288, shards: 16 };
-        assert_eq!(memlock(8 << 20, 16, false).unwrap(), Some(wanted));
+        assert_eq!(memlock(8 << 20, 32, true).unwrap(), None);
+        let wanted = Note::Memlock { limit_kib: 8_192, wanted_kib: 10_240, shards: 32 };
+        assert_eq!(memlock(8 << 20, 32, false).unwrap(), Some(wanted));
         assert_eq!(open_files(1_024), Some(Note::OpenFiles { limit: 1_024 }));
         assert_eq!(open_files(1 << 20), None);
     }

@@ -43,8 +43,7 @@ pub(super) struct Dir {
 impl Probes {
     /// Takes about a second for each log directory. It leaves no file, and a node may run meanwhile.
     pub fn take(config: &BrokerConfig) -> Probes {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let shards = config.shards.map_or(cores.div_ceil(2), usize::from);
+        let shards = net::process::shards::count(config);
         let ntp =
             Command::new("timedatectl").args(["show", "--value", "-pNTPSynchronized"]).output();
         let ntp = ntp.ok().filter(|output| output.status.success());

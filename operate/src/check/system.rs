@@ -1,6 +1,7 @@
 //! The checks of the kernel, the clock, the limits and swap.
 
 use engine::env::real::Runtime;
+use net::config::BrokerConfig;
 
 use super::{Finding, Level, Machine, Probes};
 
@@ -12,13 +13,13 @@ const SWAPPINESS_MAX: u32 = 10;
 /// Runs them. `is_installed`: the limits of the package's unit count.
 pub(super) fn examine(
     machine: &Machine,
-    runtime: Runtime,
+    config: &BrokerConfig,
     probes: &Probes,
     is_installed: bool,
 ) -> Vec<Finding> {
     let all = [
         kernel(machine),
-        Some(uring(runtime, probes.uring_error.as_deref())),
+        Some(uring(config, probes.uring_error.as_deref())),
         clock_source(machine),
         Some(time(probes.is_synchronized)),
         open_files(machine, is_installed),
@@ -42,12 +43,15 @@ fn kernel(machine: &Machine) -> Option<Finding> {
     })
 }
 
-fn uring(runtime: Runtime, error: Option<&str>) -> Finding {
+fn uring(config: &BrokerConfig, error: Option<&str>) -> Finding {
     let ok = |text| Finding::new("io_uring", Level::Ok, text);
-    match (runtime, error) {
+    match (config.runtime, error) {
         (Runtime::Uring, None) => ok("It is available, and io.runtime uses it."),
         (Runtime::Epoll, None) => ok("It is available. io.runtime=epoll does not need it."),
         (Runtime::Epoll, Some(_)) => ok("It is unavailable. io.runtime=epoll does not need it."),
+        (Runtime::Uring, Some(error)) if config.may_fall_back => {
+            Finding::new("io_uring", Level::Note, format!("The node runs on epoll: {error}."))
+        }
         (Runtime::Uring, Some(error)) => {
             Finding::new("io_uring", Level::Danger, format!("The node cannot start: {error}."))
                 .remedy("Set io.runtime=epoll.")

@@ -170,10 +170,18 @@ fn other_faults_are_left_to_the_operator() {
 }
 
 #[test]
+fn a_fallback_to_epoll_is_named_with_its_reason() {
+    let mut server = Server::with("");
+    server.probes.uring_error = Some("seccomp".into());
+    server.only(Level::Note, "runs on epoll: seccomp");
+}
+
+#[test]
 fn measurements_become_findings() {
     let after = |change: fn(&mut Probes), level, words| {
         let mut server = Server::with("");
         server.config.runtime = Runtime::Uring;
+        server.config.may_fall_back = false;
         change(&mut server.probes);
         server.only(level, words);
     };

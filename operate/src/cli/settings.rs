@@ -33,7 +33,7 @@ pub struct Flags {
     /// Directory that holds everything [default: ./ringbolt-data]
     #[arg(long, value_name = "DIR")]
     data: Option<String>,
-    /// How many cores to run on [default: half of them]
+    /// How many cores to run on [default: all; half if it listens on loopback only]
     #[arg(long, value_name = "N")]
     shards: Option<String>,
     /// Number of this broker in its cluster [default: 1]

@@ -13,6 +13,7 @@ use engine::ids::BrokerId;
 use net::metrics::survey::Survey;
 use net::metrics::{Metrics, Stage};
 use net::process::Node;
+use net::process::shards::EventLoop;
 
 use super::system::{self, Process};
 use super::text::escape;
@@ -120,6 +121,7 @@ pub type ErrorKey = (&'static str, &'static str);
 
 /// A node at one moment.
 pub struct Snapshot {
+    pub event_loop: Option<EventLoop>,
     pub me: BrokerId,
     pub metrics: Arc<Metrics>,
     pub requests: BTreeMap<(&'static str, Stage), Counted>,
@@ -171,6 +173,7 @@ impl Snapshot {
         let mut flushes = Counted::default();
         DEVICES.flushes.lock().unwrap_or_else(PoisonError::into_inner).add_to(&mut flushes);
         Snapshot {
+            event_loop: node.event_loop.get().cloned(),
             me,
             metrics: metrics.clone(),
             requests: metrics.requests(),

@@ -51,6 +51,7 @@ fn the_largest_page_fits_in_a_mebibyte() {
         }));
         let dir = |n| Dir { path: format!("{n:64}"), has_failed: false, space: Some((BIG, BIG)) };
         let snapshot = Snapshot {
+            event_loop: Some(Default::default()),
             me: BrokerId(1),
             metrics: Metrics::new(256).into(),
             requests: requests.map(|key| (key, counted.clone())).collect(),

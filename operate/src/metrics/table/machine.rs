@@ -215,6 +215,17 @@ pub const PROCESS: &[Metric] = &[
         ..PLAIN
     },
     Metric {
+        name: "ringbolt_io_runtime_info",
+        labels: &["runtime", "fallback_reason"],
+        help: "Always 1. The shards' event loop, and why io.runtime=auto did not get io_uring.",
+        read: |node, out| {
+            if let Some(it) = &node.event_loop {
+                out.put(&[&it.runtime.to_string(), it.fallback.as_deref().unwrap_or_default()], 1);
+            }
+        },
+        ..PLAIN
+    },
+    Metric {
         name: "ringbolt_build_info",
         labels: &["version", "node_id"],
         help: "Always 1.",

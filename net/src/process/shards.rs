@@ -1,0 +1,96 @@
+//! How many shards a node starts, and on which event loop.
+
+use std::future::Future;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use engine::env::real::{RealEnv, Runtime, ShardOptions, Shards, StartError, start_shards};
+
+use super::checks::{self, Failed, Note};
+use super::resolve;
+use crate::config::BrokerConfig;
+
+/// The shards of a broker with these settings, on this machine.
+pub fn count(config: &BrokerConfig) -> usize {
+    count_for(config, std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
+}
+
+fn count_for(config: &BrokerConfig, cores: usize) -> usize {
+    let is_loopback = |host| resolve(host, 0).is_ok_and(|address| address.ip().is_loopback());
+    match config.shards {
+        Some(count) => count.get(),
+        // Its clients run on this machine, and need the other half.
+        None if config.listeners.iter().all(|it| is_loopback(&it.host)) => cores.div_ceil(2),
+        None => cores,
+    }
+}
+
+/// The event loop of a node's shards.
+#[derive(Clone, Debug, Default)]
+pub struct EventLoop {
+    /// The one in use.
+    pub runtime: Runtime,
+    /// Why `io.runtime=auto` did not get io_uring.
+    pub fallback: Option<String>,
+}
+
+impl EventLoop {
+    /// The event loop that the settings ask for and the machine allows, with the notes of its checks.
+    pub(super) fn choose(
+        config: &BrokerConfig,
+        shards: usize,
+    ) -> Result<(EventLoop, Vec<Note>), Failed> {
+        match checks::machine(shards, config.runtime) {
+            Err(reason) if config.may_fall_back => {
+                Ok((EventLoop::fallen_back(&reason), checks::machine(shards, Runtime::Epoll)?))
+            }
+            notes => Ok((EventLoop { runtime: config.runtime, fallback: None }, notes?)),
+        }
+    }
+
+    fn fallen_back(reason: &dyn std::error::Error) -> EventLoop {
+        EventLoop { runtime: Runtime::Epoll, fallback: Some(reason.to_string()) }
+    }
+
+    /// Starts a shard for each of `ends`. A ring may be refused although the checks have passed: the
+    /// user's other processes share the limit of locked memory.
+    pub(super) fn start<S: Send + 'static, Fut: Future<Output = ()> + 'static>(
+        &mut self,
+        config: &BrokerConfig,
+        ends: Vec<S>,
+        body: impl Fn(RealEnv, S) -> Fut + Clone + Send + Sync + 'static,
+    ) -> Result<Shards<()>, StartError> {
+        let ends = Vec::from_iter(ends.into_iter().map(|end| Arc::new(Mutex::new(Some(end)))));
+        let body = move |env, end: Arc<Mutex<Option<S>>>| {
+            let end = end.lock().unwrap_or_else(PoisonError::into_inner).take();
+            body(env, end.expect("a start that fails runs no body"))
+        };
+        loop {
+            let options = ShardOptions {
+                pin: config.pins_shards,
+                runtime: self.runtime,
+                ..ShardOptions::default()
+            };
+            match start_shards(&options, ends.clone(), body.clone()) {
+                Err(error @ StartError::Executor { .. })
+                    if config.may_fall_back && self.runtime == Runtime::Uring =>
+                {
+                    *self = EventLoop::fallen_back(&error);
+                }
+                started => return started,
+            }
+        }
+    }
+}
+
+#[test]
+fn a_broker_for_other_machines_takes_all_cores() {
+    let mut config = BrokerConfig::default();
+    for (host, shards) in [("127.0.0.1", 4), ("::1", 4), ("localhost", 4), ("", 8), ("0.0.0.0", 8)]
+    {
+        config.listeners[0].host = host.into();
+        assert_eq!(count_for(&config, 8), shards, "{host:?}");
+    }
+    config.shards = NonZeroUsize::new(3);
+    assert_eq!(count_for(&config, 8), 3);
+}
