@@ -2,6 +2,7 @@
 //!
 //! * [`append`], [`read`] and [`query`] use a partition. [`errors`] gives each failure Kafka's code.
 //! * [`calls`] bring work to the shard that owns the partition, over the [`mesh`].
+//! * `placement` says which shard that is. `ready_set` tells a consumer or follower which partitions have changed.
 //! * [`queues`], [`shares`] and `producers` keep one client from taking all of the work or of a limit.
 //! * [`roles`] applies the metadata image to partitions, and sends their ISR changes to the controller.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
@@ -27,10 +28,12 @@ pub mod moves;
 pub mod opening;
 pub mod partitions;
 pub mod peers;
+mod placement;
 pub(crate) mod producers;
 pub mod query;
 pub mod queues;
 pub mod read;
+pub(crate) mod ready_set;
 pub mod roles;
 pub mod shard;
 pub mod shares;

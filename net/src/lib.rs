@@ -34,14 +34,14 @@
 //!
 //! ## The way of a Fetch
 //!
-//! `api::fetch` queries the owners → `broker::read` returns a copy of a few batches, or the
+//! `api::fetch` queries the owners of the partitions that have changed → `broker::read` returns a copy of a few batches, or the
 //! location of many in the page cache → the connection's own shard sends them, the latter by
-//! `sendfile`. With too little to send, the Fetch parks on the high watermarks until enough arrives,
+//! `sendfile`. With too little to send, the Fetch parks on its ready set until enough arrives,
 //! it times out, or its client disconnects.
 //!
 //! ## Absent on purpose
 //!
-//! These paths have no polling loop, and a lock only for a client with a quota.
+//! These paths have no polling loop, and a lock only for a reader's ready set and for a client with a quota.
 //! They need no other thread as long as a batch can be
 //! checked in one turn of the shard. There are no JSON schemas and no generated code. Every API in
 //! [`wire::apis::APIS`] works, and ApiVersions answers from that table.

@@ -35,7 +35,7 @@ pub enum Stage {
     Check,
     /// Part of a Produce's local time, for each batch: it goes into the page cache and the journal's frame.
     Write,
-    /// Part of a Fetch's remote time: one look at all its partitions.
+    /// Part of a Fetch's remote time: one read of its partitions that have changed.
     Read,
     /// Part of a Fetch's remote time: one wait for more records.
     Parked,
@@ -92,6 +92,10 @@ pub struct ShardMetrics {
     pub isr_shrinks: AtomicU64,
     /// Replicas that have joined one.
     pub isr_expands: AtomicU64,
+    /// Reads of one partition for a consumer or a follower, with or without batches.
+    pub partition_reads: AtomicU64,
+    /// Calls and notifications to other shards.
+    pub shard_calls: AtomicU64,
     /// Bytes of Produce requests, in the order of [`ACKS`].
     pub produced_bytes: [AtomicU64; 3],
     produced: [Histogram; 3],
@@ -111,6 +115,8 @@ impl Default for ShardMetrics {
             held_bytes: AtomicU64::new(0),
             isr_shrinks: AtomicU64::new(0),
             isr_expands: AtomicU64::new(0),
+            partition_reads: AtomicU64::new(0),
+            shard_calls: AtomicU64::new(0),
             produced_bytes: Default::default(),
             produced: Default::default(),
             errors: Mutex::default(),

@@ -2,7 +2,6 @@
 //! 18, in a stream as [`replication::stream`] defines it).
 //!
 //! * [`leader`]: serves a follower, on a connection to the inter-broker listener.
-//! * `ready_set`: finds the partitions that changed, without checking all of them.
 //! * [`crate::broker::throttle`]: limits the rate for replicas that need not be in sync yet.
 //! * [`follower`]: fetches from each leader, for the partitions of one shard.
 //!
@@ -29,7 +28,6 @@ use crate::wire::{Encoded, ErrorCode, Records, encode_request};
 
 pub mod follower;
 pub mod leader;
-mod ready_set;
 
 /// The version of Fetch that brokers speak with each other.
 pub const VERSION: i16 = 18;

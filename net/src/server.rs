@@ -37,6 +37,7 @@ use futures_lite::{FutureExt, future};
 use security::Principal;
 
 use crate::api::context::{Client, Listener, Policy};
+use crate::api::fetch::KeptTail;
 use crate::api::refusals::Refusals;
 use crate::broker::shard::Shard;
 use crate::broker::shares::{Tenant, host_of};
@@ -94,6 +95,8 @@ pub(crate) struct Connection<E: NetEnv> {
     last_other: Cell<u64>,
     /// The follower's stream, if the peer is a follower.
     follower: RefCell<Option<Rc<Session<E>>>>,
+    /// The partitions that its consumer watches.
+    tail: KeptTail<E>,
     /// The memory that this connection holds on its shard.
     account: Arc<Account>,
     /// Raised to 1 when the client has disconnected, which ends all waits on its behalf.
@@ -176,6 +179,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         answered: Watch::new(0),
         last_other: Cell::new(0),
         follower: RefCell::new(None),
+        tail: KeptTail::default(),
         account,
         left: Watch::new(0),
         times: Times::new(shard.env().now()),

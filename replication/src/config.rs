@@ -13,15 +13,14 @@ pub struct ReplicationConfig {
     /// above any pause of a healthy disk, and bounds how long one slow replica delays producers.
     pub lag_max: Duration,
     /// `replica.fetch.wait.max.ms`: how long a leader holds a fetch when it has nothing new. This
-    /// is only the stream's heartbeat, since any change is sent at once. 500 ms as in Kafka.
+    /// is only the stream's heartbeat, since no change waits for it. 500 ms as in Kafka.
     pub fetch_wait_max: Duration,
     /// `replica.fetch.response.max.bytes`: about how many bytes one response holds. Kafka: 10 MiB.
     pub fetch_bytes_max: usize,
     /// `replica.fetch.max.bytes`: about how many bytes of one partition. Kafka: 1 MiB.
     pub partition_bytes_max: usize,
-    /// Most fetches in flight per stream, at least 2. One waits at the leader, one carries a
-    /// promise, and one follows a response. With a fourth, none has to wait for an earlier
-    /// response.
+    /// Most fetches in flight per stream, at least 2. All but one may wait at the leader, and the last is free
+    /// for a promise. A leader goes by its own value, so no release may have a lower one than another.
     pub in_flight_max: usize,
     /// Pause after the first failed fetch or proposal, doubled with each further one …
     pub back_off_min: Duration,

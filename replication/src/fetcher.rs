@@ -2,9 +2,9 @@
 //! broker, as one pipelined sequence of requests.
 //!
 //! The leader keeps a cursor for each partition, so a request carries only changes: a position
-//! (where to put the cursor), a promise (more has become durable), or a partition that left. One
-//! request always waits at the leader. The follower sends another as soon as it has a change, which
-//! lets the leader answer the previous one. Responses come in request order. After a lost
+//! (where to put the cursor), a promise (more has become durable), or a partition that left. At least one
+//! request always waits at the leader. The follower sends another as soon as it has a change, and
+//! the leader keeps a few for the next batches. Responses come in request order. After a lost
 //! connection the follower sends its full state in a new session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -93,6 +93,11 @@ impl Fetcher {
     /// Whether it fetches none.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
+    }
+
+    /// Whether it fetches this one.
+    pub fn contains(&self, id: TopicPartition) -> bool {
+        self.parts.contains_key(&id)
     }
 
     /// The session of the next request.

@@ -7,6 +7,9 @@
 //! records each read and the response is sent. The cursor advances on the read, not on delivery: a
 //! lost response means a lost connection, which ends the session.
 //!
+//! Waiting requests are credits ([`Stream::holding`]). The request that promises one batch stays to carry a
+//! later one, so a batch costs one exchange, and the next can leave while the follower still syncs.
+//!
 //! When a limit cuts a response short, the partitions that got nothing come first in the next one.
 //! A response has only a part of a wide topic, and of all that one client writes to, because the follower applies
 //! all of it before the next.
@@ -37,6 +40,10 @@ pub struct Stream {
     session: Option<u64>,
     /// Number that the next request must have.
     next_seq: u64,
+    /// How many requests may wait for news.
+    held_max: u64,
+    /// The last request that put a cursor. No earlier one can carry that partition.
+    last_placed: u64,
     cursors: BTreeMap<TopicPartition, Cursor>,
     /// The cursors that are not calm, in serving order. One that returned data moves to the end.
     turns: BTreeMap<u64, TopicPartition>,
@@ -127,11 +134,18 @@ impl Stream {
             broker_epoch,
             session: None,
             next_seq: 0,
+            held_max: 1,
+            last_placed: 0,
             cursors: BTreeMap::new(),
             turns: BTreeMap::new(),
             next_turn: 0,
             troubled: BTreeSet::new(),
         }
+    }
+
+    /// Lets several requests wait, if the follower may have `in_flight_max`. One stays free for its next promise.
+    pub fn holding(self, in_flight_max: usize) -> Stream {
+        Stream { held_max: in_flight_max.max(2) as u64 - 1, ..self }
     }
 
     /// Accepts a request. Pass the returned fetches to the partitions in order, before anything
@@ -140,6 +154,7 @@ impl Stream {
         if ask.seq == 0 && self.session.is_none_or(|known| known != ask.session) {
             self.session = Some(ask.session);
             self.next_seq = 0;
+            self.last_placed = 0;
             self.cursors.clear();
             self.turns.clear();
             self.troubled.clear();
@@ -174,6 +189,7 @@ impl Stream {
         let (next, told, trouble, turn) = (None, None, None, Some(turn));
         let cursor = Cursor { leader_epoch, next, placed: seq, told, trouble, turn, writer: None };
         self.cursors.insert(part.id, cursor);
+        self.last_placed = seq;
     }
 
     /// The last place in the order.
@@ -192,15 +208,23 @@ impl Stream {
         }
     }
 
+    /// Makes a cursor calm although its read had batches: the caller watches the partition from their end.
+    pub fn on_watched(&mut self, id: TopicPartition) {
+        if let Some(turn) = self.cursors.get_mut(&id).and_then(|cursor| cursor.turn.take()) {
+            self.turns.remove(&turn);
+        }
+    }
+
     /// Any partition may have news.
     pub fn stir_all(&mut self) {
         let ids: Vec<TopicPartition> = self.cursors.keys().copied().collect();
         ids.into_iter().for_each(|id| self.stir(id));
     }
 
-    /// Whether a newer request has come: then this one is answered at once, with what there is.
+    /// Whether too many newer requests have come, or one with a position: then this one
+    /// is answered at once, with what there is.
     pub fn is_superseded(&self, seq: u64) -> bool {
-        self.next_seq > seq + 1
+        self.next_seq > seq + self.held_max || self.last_placed > seq
     }
 
     /// Records the partition's verdict on its part of request `seq`.
@@ -224,7 +248,10 @@ impl Stream {
 
     /// Whether there is something to answer to request `seq` before anything is read.
     pub fn has_trouble(&self, seq: u64) -> bool {
-        self.cursors.values().any(|cursor| cursor.placed <= seq && cursor.trouble.is_some())
+        self.troubled
+            .iter()
+            .filter_map(|id| self.cursors.get(id))
+            .any(|cursor| cursor.placed <= seq && cursor.trouble.is_some())
     }
 
     /// The faults of stopped cursors for the response to `seq`. Each is returned once.

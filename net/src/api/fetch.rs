@@ -1,16 +1,13 @@
 //! Fetch returns batches. The request names partitions, or a session that remembers them. The
-//! owning shards read the partitions, hot ones without waiting. The response is sent from where the
-//! bytes are. With too little data, the request waits on the watermarks until `max_wait_ms` is
+//! owning shards read those that have changed (`tail`), hot ones without waiting. The response is sent from
+//! where the bytes are. With too little data, the request waits on its ready set until `max_wait_ms` is
 //! over. Nothing polls.
 //!
 //! Deliberately absent: reads from followers, and replica fetches. Replicas have their own
 //! listener, so a client that claims to be one is refused.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
@@ -19,6 +16,7 @@ use coordinator::image::Image;
 use engine::env::Piece;
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use engine::log::Aborted;
+use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Isolation;
@@ -30,7 +28,8 @@ use crate::broker::errors;
 use crate::broker::fetch_session::{Key, Plan, Reported, TopicKey, Want};
 use crate::broker::partitions::Unavailable;
 use crate::broker::queues::{Place, Work};
-use crate::broker::read::{self, Fault, Found, Growth, ReadPart, ReadSpec};
+use crate::broker::read::{self, Fault, Found, ReadPart, ReadSpec};
+use crate::broker::ready_set::{Urgency, Watcher};
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
@@ -41,6 +40,11 @@ use crate::wire::fetch::{
     ResponseTopic,
 };
 use crate::wire::{Encoded, ErrorCode, Message, Outgoing, Records, RequestHeader, encode_response};
+
+mod tail;
+
+pub(crate) use tail::KeptTail;
+use tail::{Reads, Tail, Targets, WATCH_BYTES};
 
 /// First version whose response names the current leader (KIP-951).
 const LEADERS_VERSION_MIN: i16 = 16;
@@ -73,6 +77,18 @@ pub struct Fetch {
     allowed_at: Offset,
 }
 
+/// One read of the partitions that have changed.
+struct Round {
+    reads: Reads,
+    /// The bytes that it was allowed.
+    room: usize,
+    /// Their memory, until the connection's task has the result.
+    held: Held,
+}
+
+/// The partitions of another shard that have ended a wait, and its read of them.
+type Relayed = (Vec<TopicPartition>, Option<Round>);
+
 /// One partition's outcome.
 struct Part {
     high_watermark: i64,
@@ -82,7 +98,6 @@ struct Part {
     diverging: Option<(LeaderEpoch, Offset)>,
     pieces: Vec<Piece>,
     bytes: usize,
-    next: Option<Offset>,
     aborted: Vec<Aborted>,
     _held: Option<Held>,
 }
@@ -226,10 +241,22 @@ impl Fetch {
     /// Reads, waits if there is too little data, and responds. `account` counts the connection's
     /// memory. `left` is raised to 1 when the client stops waiting.
     pub async fn finish<E: NetEnv>(
-        mut self,
+        self,
         shard: &Shard<E>,
         client: &Client,
         (account, left): (&Arc<Account>, &Watch),
+    ) -> Outgoing {
+        self.serve(shard, client, account, left, &KeptTail::default()).await
+    }
+
+    /// Like [`Fetch::finish`], and skips the partitions that have not changed since the connection's last Fetch.
+    pub(crate) async fn serve<E: NetEnv>(
+        mut self,
+        shard: &Shard<E>,
+        client: &Client,
+        account: &Arc<Account>,
+        left: &Watch,
+        kept: &KeptTail<E>,
     ) -> Outgoing {
         let plan = match std::mem::replace(&mut self.plan, Err((ErrorCode::None, String::new()))) {
             Ok(plan) => plan,
@@ -239,60 +266,105 @@ impl Fetch {
             }
         };
         let deadline = shard.env().now().after(self.max_wait);
+        let mut tail = kept.take().unwrap_or_else(|| Tail::new(shard, self.isolation));
+        let mut watch_memory = account.hold(0);
+        let mut resolved: Option<Arc<Targets>> = None;
+        // Positions to read even if the ready set does not name them.
+        let mut due = Vec::new();
+        let mut relayed: Option<Round> = None;
         loop {
-            let (room, held) = self.room(shard, account, left).await;
-            let begun = shard.env().now();
-            self.authorize_again(shard, client, &plan);
-            let (targets, parts) = self.read(shard, &plan, room).await;
-            drop(held);
-            let bytes: usize = parts.iter().map(|part| part.bytes).sum();
-            // When memory is short, the client may never get as much as it waits for. Batches are
-            // whole, so they rarely fill the reserved memory exactly.
-            let most = if room < self.bytes_max { room / 2 } else { usize::MAX };
-            // A read that stops short of the end counts as a full one: waiting would not make it longer.
-            // Kafka's `DelayedFetch` likewise counts what is there, up to each partition's limit.
-            let counted = |(part, (_, want)): (&Part, &(Key, Want))| match part.next {
-                Some(next) if next.to_wire() < part.end(self.isolation) => {
-                    part.bytes.max(self.bytes_max.min(want.bytes_max.max(0) as usize))
-                }
-                _ => part.bytes,
-            };
-            let enough = parts.iter().zip(&plan.wants).map(counted).sum::<usize>()
-                >= self.min_bytes.min(most)
-                || parts
-                    .iter()
-                    .any(|part| part.error != ErrorCode::None || part.diverging.is_some());
-            let now = shard.took(FetchRequest::KEY, Stage::Read, begun);
-            let over = now >= deadline || left.value() > 0 || shard.0.phase.gate.is_closed();
-            if enough || over || parts.is_empty() {
-                for (id, part) in targets.iter().zip(&parts).filter(|(_, part)| part.bytes > 0) {
-                    if let Some(id) = id {
-                        shard.0.traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
-                            part.bytes as u64;
+            let mut begun = shard.env().now();
+            let round = match relayed.take().filter(|_| tail.is_current(self.isolation, begun)) {
+                Some(round) => round,
+                None => {
+                    let (room, (held, _place)) = self.room(shard, account, left).await;
+                    begun = shard.env().now();
+                    if !tail.is_current(self.isolation, begun) {
+                        tail = Tail::new(shard, self.isolation);
+                        resolved = None;
                     }
+                    let targets = resolved.get_or_insert_with(|| {
+                        let targets = self.resolve(shard, client, &plan);
+                        watch_memory.resize(targets.readable() * WATCH_BYTES);
+                        due = tail.unseen(&targets);
+                        Arc::new(targets)
+                    });
+                    Round { reads: tail.read(targets, self.tenant, due, room).await, room, held }
                 }
+            };
+            let Round { mut reads, room, held } = round;
+            drop(held);
+            let targets = resolved.as_ref().expect("the first round has resolved them");
+            tail.on_read(targets, &reads);
+            let bytes = keep_within(&mut reads, room);
+            let now = shard.took(FetchRequest::KEY, Stage::Read, begun);
+            let over = now >= deadline || left.value() > 0 || shard.0.phase.stopping.value() > 0;
+            if over || self.is_enough(targets, &reads, room) {
+                let parts = all_parts(shard, &tail, targets, reads);
+                kept.put(tail);
                 return self.encode(shard, &client.listener.name, &plan, parts);
             }
-            let seen: Vec<_> = targets
-                .into_iter()
-                .zip(&parts)
-                .filter_map(|(id, part)| Some((id?, Offset::from_wire(part.end(self.isolation))?)))
-                .collect();
             // Free the data while waiting. It is read again, hot, together with the new data.
-            drop(parts);
-            let growth = async {
-                wait_for_growth(shard, self.isolation, seen, deadline.since(now)).await;
-                let pause = LOOK_PAUSE_PER_MIB * (bytes >> 20) as u32;
-                if !pause.is_zero() {
-                    shard.env().sleep_until(shard.env().now().after(pause).min(deadline)).await;
-                }
-            };
-            let left = async {
-                let _ = left.reach(1).await;
-            };
-            future::or(growth, left).await;
+            let has_records =
+                |(at, part): &(usize, ReadPart)| targets.spec(*at).from < part.end(self.isolation);
+            due = reads.into_iter().filter(has_records).map(|(at, _)| at).collect();
+            let read = self.relayed_read(targets, due.is_empty().then(|| account.clone()));
+            let over = sleep_unless_left(shard, deadline, left);
+            if let Some((ready, round)) = tail.ready_set.wait(Urgency::Urgent, over, read).await {
+                tail.on_changed(&ready);
+                due = targets.positions(&ready, due);
+                relayed = round;
+            }
+            let pause = LOOK_PAUSE_PER_MIB * (bytes >> 20) as u32;
+            if !pause.is_zero() {
+                sleep_unless_left(shard, shard.env().now().after(pause).min(deadline), left).await;
+            }
             shard.took(FetchRequest::KEY, Stage::Parked, now);
         }
+    }
+
+    /// The read for another shard to run when its partitions end the wait. Without an `account`, or while memory is
+    /// short, that shard only names them.
+    fn relayed_read<E: NetEnv>(
+        &self,
+        targets: &Arc<Targets>,
+        account: Option<Arc<Account>>,
+    ) -> impl AsyncFnOnce(&Shard<E>, &Arc<Watcher<E>>, Vec<TopicPartition>) -> Relayed + Send + use<E>
+    {
+        let Fetch { tenant, bytes_max, .. } = *self;
+        let targets = targets.clone();
+        async move |shard: &Shard<E>, watcher: &Arc<Watcher<E>>, ready: Vec<TopicPartition>| {
+            let room = account.as_ref().map_or(0, |it| it.left_on_shard() / SHARE_OF_ROOM);
+            let Some(account) = account.filter(|_| room >= ROOM_BYTES_MIN) else {
+                return (ready, None);
+            };
+            let room = room.min(bytes_max);
+            let mut held = account.hold(room);
+            let positions = targets.positions(&ready, Vec::new());
+            let reads = targets.read(shard, watcher, tenant, positions, room).await;
+            held.resize(room.min(reads.iter().map(|(_, part)| part.bytes()).sum()));
+            (ready, Some(Round { reads, room, held }))
+        }
+    }
+
+    /// Whether these reads, of at most `room` bytes, end the wait.
+    fn is_enough(&self, targets: &Targets, reads: &Reads, room: usize) -> bool {
+        if targets.specs.is_empty() || targets.readable() < targets.specs.len() {
+            return true;
+        }
+        let mut total = 0;
+        for (at, part) in reads {
+            let Ok(Found { bytes, next, diverging: None, .. }) = part.read else { return true };
+            // A read that stops short of the end counts as a full one: waiting would not make it longer.
+            // Kafka's `DelayedFetch` likewise counts what is there, up to each partition's limit.
+            total += match next.is_some_and(|next| next < part.end(self.isolation)) {
+                true => bytes.max(self.bytes_max.min(targets.spec(*at).bytes_max)),
+                false => bytes,
+            };
+        }
+        // When memory is short, the client may never get as much as it waits for. Batches are
+        // whole, so they rarely fill the reserved memory exactly.
+        total >= self.min_bytes || (room < self.bytes_max && total >= room / 2)
     }
 
     /// Checks the client's rights again if the metadata has changed. A client decides how long its Fetch
@@ -332,34 +404,15 @@ impl Fetch {
         }
     }
 
-    /// Reads all partitions once. Returns the location and the result of each.
-    async fn read<E: NetEnv>(
-        &self,
-        shard: &Shard<E>,
-        plan: &Plan,
-        bytes_max: usize,
-    ) -> (Vec<Option<TopicPartition>>, Vec<Part>) {
+    /// Finds and authorizes the partitions in the present image.
+    fn resolve<E: NetEnv>(&mut self, shard: &Shard<E>, client: &Client, plan: &Plan) -> Targets {
+        self.authorize_again(shard, client, plan);
         let image = shard.image();
         let find = |(at, (key, want)): (usize, &(Key, Want))| {
             self.allowed.get(at).copied().transpose()?;
             find(&image, shard, key, want, self.isolation)
         };
-        let wanted: Vec<_> = plan.wants.iter().enumerate().map(find).collect();
-        drop(image);
-        let specs: Vec<_> = wanted.iter().flatten().copied().collect();
-        // The owners read at the same time, and the memory was reserved only once.
-        let (tenant, share) = (self.tenant, bytes_max / owners(shard, &specs));
-        let read = async move |shard: &Shard<E>, specs: Vec<ReadSpec>| {
-            read::read(shard, tenant, &specs, share).await
-        };
-        let mut found = shard.scatter(specs, |spec| spec.id, read).await.into_iter();
-        let part = |wanted: Result<ReadSpec, ErrorCode>| match wanted {
-            Ok(spec) => (Some(spec.id), Part::found(found.next().expect("each was read"))),
-            Err(error) => (None, Part::failed(error)),
-        };
-        let (targets, mut parts): (_, Vec<_>) = wanted.into_iter().map(part).unzip();
-        keep_within(&mut parts, bytes_max);
-        (targets, parts)
+        Targets::new(plan.wants.iter().enumerate().map(find).collect())
     }
 
     fn refused(&self, error_code: ErrorCode) -> Encoded {
@@ -458,52 +511,44 @@ fn find<E: NetEnv>(
     })
 }
 
-/// How many shards own these partitions; at least 1.
-fn owners<E: NetEnv>(shard: &Shard<E>, specs: &[ReadSpec]) -> usize {
-    match shard.0.count {
-        1 => 1,
-        _ => BTreeSet::from_iter(specs.iter().map(|spec| shard.owner(spec.id))).len().max(1),
-    }
-}
-
 /// Each shard gives at least one batch, so together they may exceed the limit. Keeps data in request order and
-/// leaves the excess for the next request. The first batches always fit.
-fn keep_within(parts: &mut [Part], bytes_max: usize) {
+/// leaves the excess for the next request. The first batches always fit. Returns the bytes that are kept.
+fn keep_within(reads: &mut Reads, bytes_max: usize) -> usize {
     let mut total = 0;
-    for part in parts {
-        if total > 0 && total + part.bytes > bytes_max {
-            part.pieces.clear();
-            (part.bytes, part.next) = (0, None);
+    for found in reads.iter_mut().filter_map(|(_, part)| part.read.as_mut().ok()) {
+        if total > 0 && total + found.bytes > bytes_max {
+            found.pieces.clear();
+            (found.bytes, found.next) = (0, None);
         }
-        total += part.bytes;
+        total += found.bytes;
     }
+    total
 }
 
-/// Waits until one of the partitions has grown, on whichever shard.
-async fn wait_for_growth<E: NetEnv>(
+/// The outcome of each partition of the request. Counts the batches as sent.
+fn all_parts<E: NetEnv>(
     shard: &Shard<E>,
-    isolation: Isolation,
-    seen: Vec<(TopicPartition, Offset)>,
-    wait_max: Duration,
-) {
-    let mut shares: BTreeMap<usize, Vec<(TopicPartition, Offset)>> = BTreeMap::new();
-    for (id, offset) in seen {
-        shares.entry(shard.owner(id)).or_default().push((id, offset));
+    tail: &Tail<E>,
+    targets: &Targets,
+    reads: Reads,
+) -> Vec<Part> {
+    for (at, part) in reads.iter().filter(|(_, part)| part.bytes() > 0) {
+        let topic = targets.spec(*at).id.topic;
+        shard.0.traffic.borrow_mut().entry(topic).or_default().bytes_out += part.bytes() as u64;
     }
-    let growth = |partitions| Growth { partitions, isolation, wait_max };
-    let own = growth(shares.remove(&shard.0.index).unwrap_or_default());
-    let mut calls: Vec<_> = shares
-        .into_iter()
-        .map(|(owner, partitions)| {
-            let growth = growth(partitions);
-            shard.park(owner, async move |shard| read::grew(shard, &growth).await)
-        })
-        .collect();
-    let elsewhere = poll_fn(|cx| match calls.iter_mut().any(|call| call.poll_answered(cx)) {
-        true => Poll::Ready(()),
-        false => Poll::Pending,
+    let mut reads = reads.into_iter().peekable();
+    let parts = targets.specs.iter().enumerate().map(|(at, spec)| {
+        match (spec, reads.next_if(|(read_at, _)| *read_at == at)) {
+            (_, Some((_, part))) => Part::found(part),
+            (Ok(spec), None) => Part::found(tail.idle(spec.id)),
+            (Err(error), None) => Part::failed(*error),
+        }
     });
-    future::or(read::grew(shard, &own), elsewhere).await;
+    parts.collect()
+}
+
+async fn sleep_unless_left<E: NetEnv>(shard: &Shard<E>, until: Instant, left: &Watch) {
+    future::or(async { _ = left.reach(1).await }, shard.env().sleep_until(until)).await;
 }
 
 impl Part {
@@ -516,23 +561,14 @@ impl Part {
             diverging: None,
             pieces: Vec::new(),
             bytes: 0,
-            next: None,
             aborted: Vec::new(),
             _held: None,
         }
     }
 
-    /// The end of what the client may see.
-    fn end(&self, isolation: Isolation) -> i64 {
-        match isolation {
-            Isolation::Uncommitted => self.high_watermark,
-            Isolation::Committed => self.last_stable,
-        }
-    }
-
     fn found(part: ReadPart) -> Part {
         match part.read {
-            Ok(Found { pieces, bytes, next, diverging, aborted, held }) => Part {
+            Ok(Found { pieces, bytes, diverging, aborted, held, .. }) => Part {
                 high_watermark: part.high_watermark.to_wire(),
                 last_stable: part.last_stable.to_wire(),
                 log_start: part.log_start.to_wire(),
@@ -540,7 +576,6 @@ impl Part {
                 diverging,
                 pieces,
                 bytes,
-                next,
                 aborted,
                 _held: held,
             },

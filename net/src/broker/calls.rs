@@ -14,6 +14,7 @@ use std::pin::{Pin, pin};
 use std::task::Context;
 
 use engine::env::Queue;
+use engine::histogram::raise;
 use engine::ids::TopicPartition;
 use futures_lite::future::{self, BoxedLocal};
 
@@ -105,6 +106,7 @@ impl<E: NetEnv> Shard<E> {
         let call = Call(Box::new(|shard, answering| {
             Box::pin(async { begin(shard, Reply(answering, PhantomData)).await })
         }));
+        raise(&self.metrics().shard_calls, 1);
         Awaited(self.mesh().call(self.env(), to, call), PhantomData)
     }
 
@@ -115,6 +117,12 @@ impl<E: NetEnv> Shard<E> {
         work: impl FnOnce(&Shard<E>) -> T + Send + 'static,
     ) -> Awaited<E, T> {
         self.call_in_order(to, async |shard, reply| reply.send(work(&shard)))
+    }
+
+    /// Runs `work` on another shard, with no message back.
+    pub(crate) fn notify(&self, to: usize, work: impl FnOnce() + Send + 'static) {
+        raise(&self.metrics().shard_calls, 1);
+        self.mesh().notify(self.env(), to, Call(Box::new(|_, _| Box::pin(async { work() }))));
     }
 
     /// Runs `work` on each other shard. The caller may drop the answers.

@@ -138,6 +138,13 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
         Awaited { mesh: self.clone(), to, number, slot }
     }
 
+    /// Sends a call that the other shard does not answer.
+    pub(crate) fn notify(&self, env: &E, to: usize, call: C) {
+        let number = self.0.next.replace(self.0.next.get() + 1);
+        let numbered = Numbered { number, value: Some(call) };
+        Outbox::send(env, &self.0.calls, to, numbered, || self.0.clone(), |i| &i.calls);
+    }
+
     /// Calls of others that are served and can be forgotten.
     pub fn forgettable(&self) -> usize {
         self.0.forgettable.borrow().len()

@@ -1,5 +1,5 @@
 //! Reads partitions for Fetch on the shard that owns them: hot data without waiting, the rest from
-//! the device. Waits for growth without polling.
+//! the device. A read arms its reader's ready set for the partition's next change.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,17 +8,19 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use engine::env::Piece;
+use engine::histogram::raise;
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::log::{Aborted, ReadError, Span};
 use engine::time::Instant;
 use engine::wait;
 use futures_lite::future;
-use replication::Isolation;
 use replication::leader::EpochMismatch;
+use replication::{Isolation, Partition};
 
 use crate::broker::deadline::in_time;
 use crate::broker::partitions::Unavailable;
 use crate::broker::queues::Work;
+use crate::broker::ready_set::{Events, Watcher};
 use crate::broker::shard::Shard;
 use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
@@ -142,20 +144,31 @@ pub async fn read<E: NetEnv>(
     specs: &[ReadSpec],
     bytes_max: usize,
 ) -> Vec<ReadPart> {
+    read_and_watch(shard, None, tenant, specs, bytes_max).await
+}
+
+/// Like [`read`]. The `watcher` learns of each change after the offsets that are returned.
+pub(crate) async fn read_and_watch<E: NetEnv>(
+    shard: &Shard<E>,
+    watcher: Option<&Arc<Watcher<E>>>,
+    tenant: Tenant,
+    specs: &[ReadSpec],
+    bytes_max: usize,
+) -> Vec<ReadPart> {
     // `wasted`: the limits of reads that found only a longer batch. They have cost as much as full ones.
     let (mut taken, mut wasted, mut until) = (0, 0, None);
     let mut parts = Vec::with_capacity(specs.len());
     for spec in specs {
         let left = bytes_max.saturating_sub(taken + wasted);
         let left = left.min(spec.bytes_max);
-        let mut part = read_one(shard, spec, left, None).await;
+        let mut part = read_one(shard, watcher, spec, left, None).await;
         if taken == 0 && part.has_more(spec) {
             let until = *until.get_or_insert_with(|| shard.env().now().after(OVERSIZED_WAIT_MAX));
             part =
                 Box::pin(read_oversized(shard, (tenant, until), spec, left)).await.unwrap_or(part);
         }
         wasted += if part.has_more(spec) { left } else { 0 };
-        taken += part.read.as_ref().map_or(0, |found| found.bytes);
+        taken += part.bytes();
         parts.push(part);
         shard.env().turn().await;
     }
@@ -174,7 +187,7 @@ async fn read_oversized<E: NetEnv>(
         return None;
     }
     let _place = in_time(shard, Some(until), shard.0.queues.enter(tenant, Work::Oversized)).await?;
-    let part = read_one(shard, spec, bytes_max, Some(tenant)).await;
+    let part = read_one(shard, None, spec, bytes_max, Some(tenant)).await;
     shard.env().turn().await;
     Some(part)
 }
@@ -182,6 +195,7 @@ async fn read_oversized<E: NetEnv>(
 /// Gives a batch that is longer than `bytes_max` only if `oversized_for` names who asks for it.
 async fn read_one<E: NetEnv>(
     shard: &Shard<E>,
+    watcher: Option<&Arc<Watcher<E>>>,
     spec: &ReadSpec,
     bytes_max: usize,
     oversized_for: Option<Tenant>,
@@ -194,6 +208,14 @@ async fn read_one<E: NetEnv>(
     let (high_watermark, last_stable) =
         (partition.high_watermark(), partition.last_stable_offset());
     let log_start = partition.log().start();
+    raise(&shard.metrics().partition_reads, 1);
+    if let Some(watcher) = watcher {
+        watcher.watch(shard, spec.id, Some(next_events(&partition, spec.isolation)));
+        // Batches came while nobody watched, and the journal still lingers over them.
+        if partition.log().end() > high_watermark {
+            partition.log().hurry();
+        }
+    }
     let answer = |read| ReadPart { high_watermark, last_stable, log_start, read };
     if let Err(error) = partition.check_epoch(spec.leader_epoch) {
         return answer(Err(error.into()));
@@ -205,7 +227,6 @@ async fn read_one<E: NetEnv>(
         let diverging = Some((end.epoch, end.end));
         return answer(Ok(Found { diverging, ..Found::default() }));
     }
-    // Most partitions of a consumer that keeps up have nothing new.
     if spec.from == partition.log().end() {
         return answer(Ok(Found::default()));
     }
@@ -247,14 +268,34 @@ async fn read_one<E: NetEnv>(
     answer(Ok(Found { next, pieces, bytes: chunk.bytes, diverging: None, aborted, held }))
 }
 
+/// The next changes of a partition that a consumer can see.
+fn next_events<E: NetEnv>(partition: &Partition<E>, isolation: Isolation) -> Events {
+    let growth =
+        |isolation| (partition.watch_for(isolation), partition.bound(isolation).value() + 1);
+    let deletion = (partition.deletions(), partition.deletions().value() + 1);
+    // Records of an open transaction change only the high watermark in the response.
+    let lazy = (isolation == Isolation::Committed).then(|| growth(Isolation::Uncommitted));
+    Events { urgent: [growth(isolation), deletion], lazy }
+}
+
 impl ReadPart {
-    /// Whether nothing was read, although there are records that the client may see.
-    fn has_more(&self, spec: &ReadSpec) -> bool {
-        let end = match spec.isolation {
+    /// The end of what the client may see.
+    pub(crate) fn end(&self, isolation: Isolation) -> Offset {
+        match isolation {
             Isolation::Uncommitted => self.high_watermark,
             Isolation::Committed => self.last_stable,
-        };
-        spec.from < end && matches!(self.read, Ok(Found { bytes: 0, diverging: None, .. }))
+        }
+    }
+
+    /// The length of its batches.
+    pub(crate) fn bytes(&self) -> usize {
+        self.read.as_ref().map_or(0, |found| found.bytes)
+    }
+
+    /// Whether nothing was read, although there are records that the client may see.
+    fn has_more(&self, spec: &ReadSpec) -> bool {
+        spec.from < self.end(spec.isolation)
+            && matches!(self.read, Ok(Found { bytes: 0, diverging: None, .. }))
     }
 
     fn unavailable(why: Unavailable) -> ReadPart {

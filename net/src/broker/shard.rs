@@ -1,5 +1,5 @@
 //! A shard: a whole broker for the partitions that it owns. It runs on one pinned core, without
-//! locks. It shares only the immutable [`Image`] and the mesh with other shards.
+//! locks on its logs. It shares the immutable [`Image`], the mesh and its readers' ready sets with other shards.
 //!
 //! Any shard takes any connection. A request for a partition of another shard costs one message
 //! there and one back, grouped by shard; its own partitions are function calls.
@@ -39,6 +39,7 @@ use crate::broker::moves::Moves;
 use crate::broker::opening::Unopened;
 use crate::broker::partitions::Partitions;
 use crate::broker::peers::Peers;
+use crate::broker::placement::Placement;
 use crate::broker::producers::ProducerShares;
 use crate::broker::query::{self, Query, QueryResult};
 use crate::broker::queues::{Place, Queues, Work};
@@ -201,7 +202,7 @@ pub type Control = Box<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Option<Rep
 pub type QuorumStatus = Box<dyn Fn() -> Status>;
 
 /// Most types of state that higher modules may keep in a shard.
-const STATES_MAX: usize = 16;
+const STATES_MAX: usize = 24;
 
 /// A shard. Cloning shares it; it never leaves its thread.
 pub struct Shard<E: NetEnv>(pub(crate) Rc<Inner<E>>);
@@ -256,6 +257,7 @@ pub(crate) struct Inner<E: NetEnv> {
     pub env: E,
     pub index: usize,
     pub count: usize,
+    placement: Placement,
     pub options: Arc<Options>,
     pub mesh: RefCell<Option<ShardMesh<E>>>,
     pub phase: Phase,
@@ -322,6 +324,7 @@ impl<E: NetEnv> Shard<E> {
             env: env.clone(),
             index,
             count,
+            placement: Placement::new(count),
             phase: Phase::default(),
             metadata: MetadataView {
                 image: RefCell::new(Arc::new(Image::empty())),
@@ -421,9 +424,9 @@ impl<E: NetEnv> Shard<E> {
     }
 
     /// The shard that owns a partition: computed, never stored, so that another number of shards
-    /// is only a restart. FNV-1a over the topic id and the index.
+    /// is only a restart.
     pub fn owner(&self, of: TopicPartition) -> usize {
-        owner(of, self.0.count)
+        self.0.placement.owner(of)
     }
 
     /// Whether this shard owns it.
@@ -629,16 +632,7 @@ impl<E: NetEnv> Shard<E> {
     }
 }
 
-/// The shard, of `count`, that owns a partition.
+/// The shard, of `count`, that owns a partition. Each call builds the table that [`Shard::owner`] keeps.
 pub fn owner(of: TopicPartition, count: usize) -> usize {
-    if count == 1 {
-        return 0;
-    }
-    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-    let index = of.partition.0.to_be_bytes();
-    for &byte in of.topic.bytes().iter().chain(&index) {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-    }
-    // The low bits of FNV mix worst where only the last byte differs.
-    ((hash ^ (hash >> 32)) % count as u64) as usize
+    Placement::new(count).owner(of)
 }

@@ -68,10 +68,12 @@ pub async fn run<E: NetEnv>(shard: Shard<E>) {
     loop {
         let count = shard.0.notices.count();
         let seen = count.value();
-        let noted = shard.0.notices.take();
+        let mut noted = shard.0.notices.take();
         for &id in &noted {
             look(&shard, &upstreams, id);
         }
+        // Only leaders propose, and a follower has a notice with each sync.
+        noted.retain(|&id| shard.0.partitions.opened(id).is_some_and(|it| it.is_leader()));
         if !noted.is_empty() {
             shard.0.isr.asks.borrow_mut().extend(noted);
             shard.0.isr.asking.raise(shard.0.isr.asking.value() + 1);
@@ -94,7 +96,7 @@ fn look<E: NetEnv>(shard: &Shard<E>, upstreams: &Upstreams<E>, id: TopicPartitio
     }
     let followed = partition.as_ref().and_then(|partition| partition.followed());
     for (leader, upstream) in &*upstreams.borrow() {
-        if followed != Some(*leader) {
+        if followed != Some(*leader) && upstream.fetcher.borrow().contains(id) {
             upstream.fetcher.borrow_mut().remove(id);
             upstream.woken();
         }

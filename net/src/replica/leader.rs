@@ -2,15 +2,23 @@
 //!
 //! A request's promises go to the partitions on arrival, in the reader's turn, because producers
 //! may wait for them. The response waits, in the writer's turn, until there is something to send or
-//! a newer request arrives. Nothing polls: growing logs, rising watermarks and new requests wake
-//! it.
+//! the request is superseded. Nothing polls: the stream's ready set wakes it.
+//!
+//! A batch leaves when it is appended, while the leader syncs it, and costs one exchange:
+//!
+//! ```text
+//! leader ── response: batch n, the high watermark so far ──► follower
+//!        ◄─ request: batch n is durable; waits for a later batch ──
+//! ```
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::env::Piece;
+use engine::histogram::raise;
 use engine::ids::{BrokerEpoch, BrokerId, Offset, TopicPartition};
 use engine::time::Instant;
 use engine::wait::{self, Watch};
@@ -20,19 +28,17 @@ use replication::messages::{FetchFault, FetchPart, Outcome, ReplicaFetch};
 use replication::stream::{Head, Read, Stream};
 use replication::{Isolation, Partition};
 
-use super::ready_set::ReadySet;
 use super::{VERSION, decode_ask, encode_part};
-use crate::broker::calls::Awaited;
+use crate::broker::ready_set::{Events, RESCAN_EVERY, ReadySet, Urgency, Watcher};
 use crate::broker::shard::Shard;
 use crate::broker::throttle;
 use crate::env::NetEnv;
 use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
 use crate::wire::{ErrorCode, Outgoing, RESPONSE_BYTES_MAX, encode_response};
 
-/// How often all partitions of a stream are checked, even without a notification.
-const LOOK_AT_ALL: Duration = Duration::from_secs(5);
-/// How often a stream that is too busy to wait renews its waits on other shards.
-const POST_EVERY: Duration = Duration::from_millis(10);
+/// How long a new high watermark waits for batches to travel with, at most twice. No client waits for it: a follower needs
+/// it for retention, compaction and a later leadership. Streams with 40 batches a second never send it alone.
+const WATERMARK_LINGER: Duration = Duration::from_millis(25);
 
 /// One follower's stream. A connection has only one: a follower that begins another stream, or has
 /// registered again, reconnects.
@@ -44,23 +50,18 @@ pub struct Session<E: NetEnv> {
     /// The approximate byte limit per partition, as last requested. A request without partitions
     /// does not change it.
     partition_bytes_max: Cell<usize>,
-    /// Requests that have arrived, over all time.
-    arrived: Watch,
-    /// The partitions of this shard whose cursors are calm.
-    ready_set: RefCell<ReadySet>,
-    /// Those of the other shards, by shard.
-    parked: RefCell<BTreeMap<usize, Parked<E>>>,
-    /// When all partitions were last checked. Retention wakes no task when it moves a start.
-    looked_at_all: Cell<Instant>,
-    /// When the waits were last sent to the other shards.
-    posted_at: Cell<Instant>,
-}
-
-/// The waits on another shard, and the call that waits there. `None`: waits were added since the
-/// last call.
-struct Parked<E: NetEnv> {
-    waits: BTreeMap<TopicPartition, Wait>,
-    call: Option<Awaited<E, ()>>,
+    /// The request whose response is the next to leave.
+    oldest: Cell<u64>,
+    /// Rises when a newer request ends the wait of that one.
+    interrupted: Watch,
+    /// The partitions whose cursors are calm. Made at first use.
+    ready_set: OnceCell<ReadySet<E>>,
+    /// When all partitions are read next.
+    rescan_at: Cell<Instant>,
+    /// From when the high watermarks of calm partitions join a response that leaves anyway.
+    watermarks_join_at: Cell<Instant>,
+    /// From when they get a response of their own.
+    watermarks_due_at: Cell<Instant>,
 }
 
 /// One partition that is waited for: until it reaches beyond `from`, or its head differs.
@@ -114,11 +115,12 @@ impl<E: NetEnv> Session<E> {
                 broker_epoch,
                 id: request.session_id,
                 partition_bytes_max: Cell::new(usize::MAX),
-                arrived: Watch::new(0),
-                ready_set: RefCell::default(),
-                parked: RefCell::default(),
-                looked_at_all: Cell::new(now),
-                posted_at: Cell::new(now),
+                oldest: Cell::new(0),
+                interrupted: Watch::new(0),
+                ready_set: OnceCell::new(),
+                rescan_at: Cell::new(now.after(RESCAN_EVERY)),
+                watermarks_join_at: Cell::new(now),
+                watermarks_due_at: Cell::new(now),
             })
         })
     }
@@ -130,41 +132,23 @@ impl<E: NetEnv> Session<E> {
         follower == (self.follower, self.broker_epoch) && request.session_id == self.id
     }
 
-    /// A partition of another shard is to be waited for.
-    fn park(&self, owner: usize, wait: Wait) {
-        let mut parked = self.parked.borrow_mut();
-        let none = || Parked { waits: BTreeMap::new(), call: None };
-        let parked = parked.entry(owner).or_insert_with(none);
-        if parked.waits.insert(wait.id, wait) != Some(wait) {
-            // An answered call stays: it stirs all waits.
-            parked.call.take_if(|call| !call.is_answered());
-        }
+    fn ready_set(&self, shard: &Shard<E>) -> &ReadySet<E> {
+        self.ready_set.get_or_init(|| ReadySet::new(shard))
     }
 
-    /// Sends each other shard its waits, unless it has them already.
-    fn post(&self, shard: &Shard<E>, wait_max: Duration) {
-        self.posted_at.set(shard.env().now());
-        for (owner, parked) in &mut *self.parked.borrow_mut() {
-            parked.call.get_or_insert_with(|| {
-                let waits: Vec<_> = parked.waits.values().copied().collect();
-                shard.park(*owner, async move |shard| grew(shard, &waits, wait_max).await)
-            });
-        }
-    }
-
-    /// Cursors whose partitions have had news are to be read again.
-    fn stir(&self, now: Instant) {
+    /// Cursors whose partitions have had news are to be read again, for the response to `seq`.
+    fn stir(&self, shard: &Shard<E>, seq: u64, now: Instant) {
+        let ready_set = self.ready_set(shard);
         let mut stream = self.stream.borrow_mut();
-        self.ready_set.borrow_mut().take().into_iter().for_each(|id| stream.stir(id));
-        self.parked.borrow_mut().retain(|_, parked| {
-            let grew = parked.call.as_ref().is_some_and(Awaited::is_answered);
-            if grew {
-                parked.waits.keys().for_each(|&id| stream.stir(id));
-            }
-            !grew
-        });
-        if now >= self.looked_at_all.get().after(LOOK_AT_ALL) {
-            self.looked_at_all.set(now);
+        ready_set.take(Urgency::Urgent).into_iter().for_each(|id| stream.stir(id));
+        if now >= self.watermarks_due_at.get()
+            || (now >= self.watermarks_join_at.get() && stream.has_reads(seq))
+        {
+            self.watermarks_join_at.set(now.after(WATERMARK_LINGER));
+            ready_set.take(Urgency::Lazy).into_iter().for_each(|id| stream.stir(id));
+        }
+        if now >= self.rescan_at.get() {
+            self.rescan_at.set(now.after(RESCAN_EVERY));
             stream.stir_all();
         }
     }
@@ -189,9 +173,13 @@ pub async fn start<E: NetEnv>(
         return started;
     }
     let Some(ask) = decode_ask(request) else { return started };
+    if ask.seq == 0 {
+        let options = shard.options();
+        let in_flight_max =
+            options.broker.replication.in_flight_max.min(options.requests_in_flight_max);
+        session.stream.replace_with(|stream| stream.clone().holding(in_flight_max));
+    }
     let taken = session.stream.borrow_mut().on_request(&ask);
-    // Requests that wait on this connection now get their responses at once.
-    session.arrived.raise(session.arrived.value() + 1);
     match taken {
         Err(error) => {
             tracing::debug!(%error, "a follower's request does not go on");
@@ -205,6 +193,10 @@ pub async fn start<E: NetEnv>(
             }
             started.until = started.until.after(ask.wait_max);
             promise(shard, session, ask.seq, fetches).await;
+            let (stream, oldest) = (session.stream.borrow(), session.oldest.get());
+            if stream.is_superseded(oldest) || stream.has_trouble(oldest) {
+                session.interrupted.raise(session.interrupted.value() + 1);
+            }
         }
     }
     started
@@ -276,16 +268,17 @@ impl<E: NetEnv> ReplicaRequest<E> {
                 return encode_response(&response, VERSION, self.correlation_id).into();
             }
         };
+        self.session.oldest.set(seq);
         loop {
-            let arrived = self.session.arrived.value();
-            self.session.stir(shard.env().now());
+            let interrupted = self.session.interrupted.value();
+            self.session.stir(shard, seq, shard.env().now());
             let parts = self.compose(shard, seq).await;
             let superseded = self.session.stream.borrow().is_superseded(seq);
             let now = shard.env().now();
             let stopping = shard.0.phase.stopping.value() > 0;
             if !parts.is_empty() || superseded || now >= self.until || stopping {
-                if !parts.is_empty() && now >= self.session.posted_at.get().after(POST_EVERY) {
-                    self.session.post(shard, LOOK_AT_ALL);
+                if parts.iter().any(|part| !part.pieces.is_empty()) {
+                    self.session.watermarks_due_at.set(now.after(WATERMARK_LINGER));
                 }
                 return self.encode(parts);
             }
@@ -293,12 +286,12 @@ impl<E: NetEnv> ReplicaRequest<E> {
             let has_more = self.session.stream.borrow().has_reads(seq);
             match has_more {
                 true => shard.env().turn().await,
-                false => self.wait(shard, arrived, self.until.since(now)).await,
+                false => self.wait(shard, interrupted, now).await,
             }
         }
     }
 
-    /// The parts that can be sent now. Partitions with nothing to send are watched.
+    /// The parts that can be sent now. Each partition that is read is watched.
     ///
     /// Each shard reads at least one batch, however long. So batches that find the response full wait for
     /// the next one, except those of the shard whose partition has waited longest. So do very long ones: two
@@ -326,29 +319,22 @@ impl<E: NetEnv> ReplicaRequest<E> {
             partition_bytes_max: self.session.partition_bytes_max.get(),
         };
         let own = shares.remove(&shard.0.index).unwrap_or_default();
+        let ready_set = self.session.ready_set(shard);
         let mut calls = Vec::new();
         for (owner, reads) in shares {
-            let asked = call(reads.clone());
-            calls.push((
-                owner,
-                reads,
-                shard.call(owner, async move |shard| read(shard, &asked).await),
-            ));
+            let (asked, watcher) = (call(reads), ready_set.watcher_on(owner));
+            let read = async move |shard: &Shard<E>| read_and_watch(shard, &watcher, asked).await;
+            calls.push((owner, shard.call(owner, read)));
         }
         let mut parts = Vec::new();
-        let found = read(shard, &call(own.clone())).await;
-        for (read, found) in own.iter().zip(found).filter(|(_, it)| fits(shard.0.index, it)) {
-            if let Some(wait) = self.enter(read, found, &mut parts) {
-                self.session.ready_set.borrow_mut().post(wait.id, watches(shard, &wait));
-            }
-        }
-        for (owner, reads, call) in calls {
-            let found = call.answer().await;
-            for (read, found) in reads.iter().zip(found).filter(|(_, it)| fits(owner, it)) {
-                if let Some(wait) = self.enter(read, found, &mut parts) {
-                    self.session.park(owner, wait);
-                }
-            }
+        let mut enter = |owner, found: Vec<(Read, ReadOne)>| {
+            let fitting = found.into_iter().filter(|(_, found)| fits(owner, found));
+            parts.extend(fitting.filter_map(|(read, found)| self.enter(&read, found)));
+        };
+        let watcher = ready_set.watcher_on(shard.0.index);
+        enter(shard.0.index, read_and_watch(shard, &watcher, call(own)).await);
+        for (owner, call) in calls {
+            enter(owner, call.answer().await);
         }
         for (id, trouble) in self.session.stream.borrow_mut().take_troubles(seq) {
             let outcome = trouble.into();
@@ -357,8 +343,8 @@ impl<E: NetEnv> ReplicaRequest<E> {
         parts
     }
 
-    /// Records the result of a read. Returns a wait if there were no batches.
-    fn enter(&self, read: &Read, found: ReadOne, parts: &mut Vec<Part>) -> Option<Wait> {
+    /// Records the result of a read. Returns its part of the response, if it has one.
+    fn enter(&self, read: &Read, found: ReadOne) -> Option<Part> {
         let mut stream = self.session.stream.borrow_mut();
         match found {
             Err(fault) => {
@@ -367,40 +353,28 @@ impl<E: NetEnv> ReplicaRequest<E> {
             }
             Ok((pieces, next, head, writer)) => {
                 stream.on_writer(read.id, writer);
-                if stream.on_read(read, next, head) {
+                stream.on_read(read, next, head).then(|| {
+                    stream.on_watched(read.id);
                     let len: usize = pieces.iter().map(Piece::size).sum();
                     let outcome = Outcome::Records((len > 0).then_some(len));
-                    parts.push(Part { id: read.id, head, outcome, pieces });
-                }
-                let replica = self.session.follower;
-                let wait = Wait { id: read.id, from: next, told: head, replica };
-                (next == read.from).then_some(wait)
+                    Part { id: read.id, head, outcome, pieces }
+                })
             }
         }
     }
 
-    /// Waits until one of the partitions has news, another request has come, or the time is up.
-    async fn wait(&self, shard: &Shard<E>, arrived: u64, wait_max: Duration) {
+    /// Waits until one of the partitions has news, a newer request interrupts, or the time is up.
+    async fn wait(&self, shard: &Shard<E>, interrupted: u64, now: Instant) {
         let session = &self.session;
-        session.post(shard, wait_max);
-        let elsewhere = std::future::poll_fn(|cx| {
-            let mut parked = session.parked.borrow_mut();
-            let mut calls = parked.values_mut().filter_map(|parked| parked.call.as_mut());
-            match calls.any(|call| call.poll_answered(cx)) {
-                true => std::task::Poll::Ready(()),
-                false => std::task::Poll::Pending,
-            }
-        });
-        let newer = async {
-            let _ = session.arrived.reach(arrived + 1).await;
+        let (least, until) = match session.watermarks_due_at.get() {
+            due_at if now < due_at => (Urgency::Urgent, due_at.min(self.until)),
+            _ => (Urgency::Lazy, self.until),
         };
-        let stopping = async {
-            let _ = shard.0.phase.stopping.reach(1).await;
-        };
-        let late = shard.env().sleep_until(shard.env().now().after(wait_max));
-        let heard = session.ready_set.borrow().heard();
-        let here = future::or(future::or(heard, stopping), late);
-        future::or(newer, future::or(here, elsewhere)).await;
+        let newer = async { _ = session.interrupted.reach(interrupted + 1).await };
+        let over = future::or(newer, shard.env().sleep_until(until));
+        // The cursors are here, so another shard only names its partitions.
+        let named = session.ready_set(shard).wait(least, over, async |_, _, ids| ids).await;
+        named.into_iter().flatten().for_each(|id| session.stream.borrow_mut().stir(id));
     }
 
     fn encode(&self, mut parts: Vec<Part>) -> Outgoing {
@@ -426,6 +400,22 @@ impl<E: NetEnv> ReplicaRequest<E> {
         };
         encode_response(&response, VERSION, self.correlation_id).with_records(records)
     }
+}
+
+/// Reads, and watches each partition from where its read has ended.
+async fn read_and_watch<E: NetEnv>(
+    shard: &Shard<E>,
+    watcher: &Arc<Watcher<E>>,
+    call: ReplicaRead,
+) -> Vec<(Read, ReadOne)> {
+    let found = read(shard, &call).await;
+    for (read, found) in call.reads.iter().zip(&found) {
+        if let Ok((_, from, told, _)) = *found {
+            let wait = Wait { id: read.id, from, told, replica: call.replica };
+            watcher.watch(shard, read.id, next_events(shard, &wait));
+        }
+    }
+    call.reads.into_iter().zip(found).collect()
 }
 
 /// Reads for a follower on the shard that owns the partitions. Stops when the byte limit is spent;
@@ -472,7 +462,8 @@ async fn read_one<E: NetEnv>(
 ) -> ReadOne {
     let (epoch, from) = (read.leader_epoch, read.from);
     partition.may_show(replica, epoch)?;
-    if bytes_max == 0 {
+    raise(&shard.metrics().partition_reads, 1);
+    if bytes_max == 0 || from == partition.log().end() {
         return Ok((Vec::new(), from, partition.head(), partition.writer()));
     }
     // Only a replica that catches up gets a span: batches above the high watermark may be truncated.
@@ -491,20 +482,18 @@ async fn read_one<E: NetEnv>(
 }
 
 /// The watches that signal a partition's next change; `None` if it has already changed.
-fn watches<E: NetEnv>(shard: &Shard<E>, wait: &Wait) -> Option<[(Watch, u64); 3]> {
+fn next_events<E: NetEnv>(shard: &Shard<E>, wait: &Wait) -> Option<Events> {
     let partition = shard.0.partitions.opened(wait.id)?;
     if let Some(refilled) = throttle::wait(shard, &partition, wait.id, wait.replica) {
         let next = refilled.value() + 1;
-        return Some([(); 3].map(|()| (refilled.clone(), next)));
+        return Some(Events { urgent: [(); 2].map(|()| (refilled.clone(), next)), lazy: None });
     }
-    (partition.head() == wait.told).then(|| {
-        let told = wait.told.high_watermark.value();
-        let (deletions, next) = (partition.deletions(), partition.deletions().value() + 1);
-        [
-            (partition.growth(), wait.from.value() + 1),
-            (partition.watch(), told + 1),
-            (deletions, next),
-        ]
+    let high_watermark = wait.told.high_watermark;
+    (Head { high_watermark, ..partition.head() } == wait.told).then(|| {
+        let growth = (partition.growth(), wait.from.value() + 1);
+        let deletion = (partition.deletions(), partition.deletions().value() + 1);
+        let lazy = Some((partition.watch(), high_watermark.value() + 1));
+        Events { urgent: [growth, deletion], lazy }
     })
 }
 
@@ -512,8 +501,8 @@ fn watches<E: NetEnv>(shard: &Shard<E>, wait: &Wait) -> Option<[(Watch, u64); 3]
 pub async fn grew<E: NetEnv>(shard: &Shard<E>, waits: &[Wait], wait_max: Duration) {
     let mut all = vec![(shard.0.phase.stopping.clone(), 1)];
     for wait in waits {
-        match watches(shard, wait) {
-            Some(watches) => all.extend(watches),
+        match next_events(shard, wait) {
+            Some(Events { urgent, lazy }) => all.extend(urgent.into_iter().chain(lazy)),
             None => return,
         }
     }

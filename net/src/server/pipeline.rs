@@ -12,8 +12,8 @@
 //!
 //! The quota comes before the authorizer, so that denied requests count, too.
 //!
-//! When a client hangs up, its reader raises `Connection::left`. A parked Fetch then cancels its calls
-//! to other shards, reads once more and answers. A waiting JoinGroup is dropped without a response,
+//! When a client hangs up, its reader raises `Connection::left`. A parked Fetch then
+//! answers with what there is. A waiting JoinGroup is dropped without a response,
 //! and so is a request that still waits in its queue. DeleteRecords stops waiting for followers.
 
 use std::cell::Cell;
@@ -370,7 +370,8 @@ impl<E: NetEnv> Connection<E> {
                     if let Some(at) = expires_at {
                         fetch.limit_wait(at.after(EXPIRED_WAIT_MAX).since(shard.env().now()));
                     }
-                    let finish = pin!(fetch.finish(shard, &client, (&self.account, &self.left)));
+                    let finish =
+                        pin!(fetch.serve(shard, &client, &self.account, &self.left, &self.tail));
                     let finish = pin!(self.shard.metered(quotas.time(), finish));
                     Some(self.paced_in_steps(wide, finish).await)
                 }

@@ -223,6 +223,11 @@ impl Account {
         self.user.get().unwrap_or(&self.host).load(Ordering::Relaxed)
     }
 
+    /// [`Budget::left`] of the connection's shard, for a task on another one.
+    pub(crate) fn left_on_shard(&self) -> usize {
+        self.shard.bytes_max.saturating_sub(self.shard.held.load(Ordering::Relaxed))
+    }
+
     /// Counts `bytes` more as held.
     pub fn hold(self: &Arc<Account>, bytes: usize) -> Held {
         let is_of_user = self.user.get().is_some();

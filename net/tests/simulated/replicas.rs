@@ -22,6 +22,8 @@ use replication::Partition;
 
 #[path = "replicas/blockers.rs"]
 mod blockers;
+#[path = "replicas/costs.rs"]
+mod costs;
 #[path = "replicas/journals.rs"]
 mod journals;
 #[path = "replicas/log_dirs.rs"]

@@ -14,9 +14,20 @@ use super::*;
 
 /// Creates a topic that the first broker leads.
 fn create(world: &World, name: &str, count: i32, owner: i64) -> Vec<TopicPartition> {
+    create_on(world, &BROKERS, name, count, owner)
+}
+
+/// Creates a topic that the first of `brokers` leads.
+pub fn create_on(
+    world: &World,
+    brokers: &[BrokerId],
+    name: &str,
+    count: i32,
+    owner: i64,
+) -> Vec<TopicPartition> {
     let all = (0..count).map(PartitionIndex);
     let assignments =
-        all.clone().map(|partition| Assignment { partition, replicas: BROKERS.into() }).collect();
+        all.clone().map(|partition| Assignment { partition, replicas: brokers.into() }).collect();
     let topic = NewTopic {
         name: name.into(),
         partitions: -1,

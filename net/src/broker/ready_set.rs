@@ -1,0 +1,325 @@
+//! Tells one reader, a consumer or a follower, which of its partitions have changed, on any shard.
+//!
+//! It works like one-shot epoll. The owner of a partition arms its watches while it reads it
+//! ([`Watcher::watch`]). Each partition has its own waker, so an event costs the same however many are watched.
+//! The waker puts the partition on a list that the shards share. The reader therefore knows of each change
+//! that was acknowledged to anybody, without asking another shard, and starts a wait without waking one.
+//!
+//! A waiting reader leaves its next read with the list. The first other shard with an event runs it:
+//!
+//! ```text
+//! reader's shard   wait(read) ·············· sleeps ··············► has the batches
+//! owner's shard                commit ─► waker ─► relay runs `read` ─┘ one message
+//! ```
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use engine::ids::TopicPartition;
+use engine::wait::{self, Watch};
+use futures_lite::future::{self, BoxedLocal};
+
+use crate::broker::calls::Awaited;
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// How often a reader reads all its partitions anyway. Retention and compaction raise no watch.
+pub const RESCAN_EVERY: Duration = Duration::from_secs(5);
+
+/// The next events of a partition: a watch reaches its value, or closes.
+pub struct Events {
+    /// These wake the reader.
+    pub urgent: [(Watch, u64); 2],
+    /// This one is only recorded, unless the reader waits for [`Urgency::Lazy`].
+    pub lazy: Option<(Watch, u64)>,
+}
+
+/// The class of an event. As an argument: the lowest class that counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    Lazy,
+    Urgent,
+}
+
+/// The reader's end. Dropping it disarms the watches on all shards.
+pub struct ReadySet<E: NetEnv> {
+    armed: Disarm<E>,
+    /// The [`relay`] on each other shard.
+    relays: RefCell<BTreeMap<usize, Awaited<E, ()>>>,
+}
+
+/// The owners' end.
+pub struct Watcher<E: NetEnv> {
+    /// The reader's shard.
+    home: usize,
+    /// The number of the set there.
+    number: u64,
+    /// Locked for a few list operations at a time, and only for this reader.
+    state: Mutex<State<E>>,
+}
+
+struct State<E: NetEnv> {
+    /// With their shards, in the order of their events.
+    urgent: Vec<(usize, TopicPartition)>,
+    lazy: BTreeSet<TopicPartition>,
+    reader: Reader<E>,
+    /// Of the reader and the relays, by shard. Each shard touches only its own.
+    wakers: BTreeMap<usize, Waker>,
+}
+
+type Erased = Box<dyn Any + Send>;
+type Read<E> = Box<dyn FnOnce(Shard<E>, Vec<TopicPartition>) -> BoxedLocal<Erased> + Send>;
+
+enum Reader<E: NetEnv> {
+    Awake,
+    Parked(Urgency, Read<E>),
+    /// This shard has had the first event, and its relay is woken.
+    Claimed(usize, Read<E>),
+    /// The relay runs the read.
+    Reading,
+    Served(Erased),
+    Gone,
+}
+
+/// The armed watches on one shard, by the home and the number of their set.
+#[derive(Default)]
+struct Armed {
+    sets: RefCell<BTreeMap<(usize, u64), Waits>>,
+    next_number: Cell<u64>,
+}
+
+/// Futures that were polled once, with a [`PartitionWaker`].
+type Waits = BTreeMap<TopicPartition, [Option<BoxedLocal<()>>; 2]>;
+
+/// Removes a set's watches from one shard when it is dropped.
+struct Disarm<E: NetEnv> {
+    shard: Shard<E>,
+    watcher: Arc<Watcher<E>>,
+}
+
+struct PartitionWaker<E: NetEnv> {
+    watcher: Arc<Watcher<E>>,
+    owner: usize,
+    id: TopicPartition,
+    urgency: Urgency,
+}
+
+impl<E: NetEnv> ReadySet<E> {
+    /// An empty set for a reader on `shard`.
+    pub fn new(shard: &Shard<E>) -> ReadySet<E> {
+        let next = &shard.state::<Armed>().next_number;
+        let number = next.replace(next.get() + 1);
+        let state = Mutex::new(State {
+            urgent: Vec::new(),
+            lazy: BTreeSet::new(),
+            reader: Reader::Awake,
+            wakers: BTreeMap::new(),
+        });
+        let watcher = Arc::new(Watcher { home: shard.0.index, number, state });
+        ReadySet { armed: Disarm { shard: shard.clone(), watcher }, relays: RefCell::default() }
+    }
+
+    /// The end for a read on the shard `owner`.
+    pub fn watcher_on(&self, owner: usize) -> Arc<Watcher<E>> {
+        let Disarm { shard, watcher } = &self.armed;
+        if owner != watcher.home {
+            self.relays.borrow_mut().entry(owner).or_insert_with(|| {
+                let watcher = watcher.clone();
+                shard.park(owner, async move |shard| relay(shard, watcher).await)
+            });
+        }
+        watcher.clone()
+    }
+
+    /// The partitions that have had an event since the last call. One may be named twice.
+    pub fn take(&self, least: Urgency) -> Vec<TopicPartition> {
+        let mut state = self.armed.watcher.lock();
+        let mut ids: Vec<_> = state.urgent.drain(..).map(|(_, id)| id).collect();
+        if least == Urgency::Lazy {
+            ids.extend(std::mem::take(&mut state.lazy));
+        }
+        ids
+    }
+
+    /// Waits for an event, or for `over`. If the event is on another shard, that shard takes its urgent
+    /// partitions off the list and runs `read` with them. A read that has begun is always awaited.
+    pub async fn wait<T: Send + 'static>(
+        &self,
+        least: Urgency,
+        over: impl Future<Output = ()>,
+        read: impl AsyncFnOnce(&Shard<E>, &Arc<Watcher<E>>, Vec<TopicPartition>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let Disarm { shard, watcher } = &self.armed;
+        let its_watcher = watcher.clone();
+        let read: Read<E> = Box::new(move |shard, ids| {
+            Box::pin(async move { Box::new(read(&shard, &its_watcher, ids).await) as Erased })
+        });
+        if !watcher.lock().park(least, read) {
+            return None;
+        }
+        let woken = |state: &mut State<E>| {
+            matches!(state.reader, Reader::Awake | Reader::Served(_)).then_some(())
+        };
+        let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+        future::or(watcher.until(watcher.home, woken), future::or(stopping, over)).await;
+        let served = watcher.until(watcher.home, State::unpark).await?;
+        Some(*served.downcast().expect("it is the result of this read"))
+    }
+}
+
+impl<E: NetEnv> Drop for ReadySet<E> {
+    fn drop(&mut self) {
+        self.armed.watcher.lock().reader = Reader::Gone;
+    }
+}
+
+impl<E: NetEnv> Drop for Disarm<E> {
+    fn drop(&mut self) {
+        let Disarm { shard, watcher } = self;
+        shard.state::<Armed>().sets.borrow_mut().remove(&(watcher.home, watcher.number));
+        // Dropped after the lock is released.
+        let _waker = watcher.lock().wakers.remove(&shard.0.index);
+    }
+}
+
+/// Runs the reads that this shard claims, for as long as the set lives.
+async fn relay<E: NetEnv>(shard: &Shard<E>, watcher: Arc<Watcher<E>>) {
+    let _disarm = Disarm { shard: shard.clone(), watcher: watcher.clone() };
+    let owner = shard.0.index;
+    loop {
+        let (read, ids) = watcher.until(owner, |state| state.begin_read(owner)).await;
+        let result = read(shard.clone(), ids).await;
+        if let reader @ Reader::Reading = &mut watcher.lock().reader {
+            *reader = Reader::Served(result);
+        }
+        let watcher = watcher.clone();
+        shard.notify(watcher.home, move || watcher.wake_on(watcher.home));
+    }
+}
+
+impl<E: NetEnv> Watcher<E> {
+    /// Watches a partition of `shard`, in place of its earlier watches. `None`: it is ready already.
+    pub fn watch(self: &Arc<Self>, shard: &Shard<E>, id: TopicPartition, events: Option<Events>) {
+        {
+            let mut state = self.lock();
+            if matches!(state.reader, Reader::Gone) {
+                return;
+            }
+            state.lazy.remove(&id);
+        }
+        let owner = shard.0.index;
+        let waker = |urgency| {
+            Waker::from(Arc::new(PartitionWaker { watcher: self.clone(), owner, id, urgency }))
+        };
+        let Some(Events { urgent, lazy }) = events else { return waker(Urgency::Urgent).wake() };
+        let waits = [
+            arm(urgent, waker(Urgency::Urgent)),
+            lazy.and_then(|lazy| arm([lazy], waker(Urgency::Lazy))),
+        ];
+        let mut sets = shard.state::<Armed>().sets.borrow_mut();
+        sets.entry((self.home, self.number)).or_default().insert(id, waits);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State<E>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits, on the shard `here`, until `check` gives a value.
+    async fn until<T>(&self, here: usize, check: impl Fn(&mut State<E>) -> Option<T>) -> T {
+        poll_fn(|cx| {
+            let mut state = self.lock();
+            if let Some(value) = check(&mut state) {
+                return Poll::Ready(value);
+            }
+            state.wakers.insert(here, cx.waker().clone());
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn wake_on(&self, here: usize) {
+        let waker = self.lock().wakers.remove(&here);
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+/// Registers `waker` with the watches for as long as the result lives, or wakes it at once.
+fn arm<const N: usize>(watches: [(Watch, u64); N], waker: Waker) -> Option<BoxedLocal<()>> {
+    let mut any: BoxedLocal<()> = Box::pin(async move { wait::any(&watches).await });
+    if any.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
+        return Some(any);
+    }
+    waker.wake();
+    None
+}
+
+impl<E: NetEnv> Wake for PartitionWaker<E> {
+    fn wake(self: Arc<Self>) {
+        let ends_wait = self.watcher.lock().on_event(&self);
+        if ends_wait {
+            self.watcher.wake_on(self.owner);
+        }
+    }
+}
+
+impl<E: NetEnv> State<E> {
+    /// Parks the reader, unless it has an event to take.
+    fn park(&mut self, least: Urgency, read: Read<E>) -> bool {
+        assert!(matches!(self.reader, Reader::Awake), "each wait runs to its end");
+        let parks = self.urgent.is_empty() && (least == Urgency::Urgent || self.lazy.is_empty());
+        if parks {
+            self.reader = Reader::Parked(least, read);
+        }
+        parks
+    }
+
+    /// Records an event. Returns whether it ends the reader's wait.
+    fn on_event(&mut self, event: &PartitionWaker<E>) -> bool {
+        match event.urgency {
+            Urgency::Urgent => self.urgent.push((event.owner, event.id)),
+            Urgency::Lazy => _ = self.lazy.insert(event.id),
+        }
+        match std::mem::replace(&mut self.reader, Reader::Awake) {
+            Reader::Parked(least, read) if event.urgency >= least => {
+                if event.owner != event.watcher.home {
+                    self.reader = Reader::Claimed(event.owner, read);
+                }
+                true
+            }
+            other => {
+                self.reader = other;
+                false
+            }
+        }
+    }
+
+    /// The read that `owner` has claimed, with its urgent partitions.
+    fn begin_read(&mut self, owner: usize) -> Option<(Read<E>, Vec<TopicPartition>)> {
+        match std::mem::replace(&mut self.reader, Reader::Reading) {
+            Reader::Claimed(by, read) if by == owner => {
+                let own = self.urgent.extract_if(.., |(shard, _)| *shard == owner);
+                Some((read, own.map(|(_, id)| id).collect()))
+            }
+            other => {
+                self.reader = other;
+                None
+            }
+        }
+    }
+
+    /// Ends the wait, with the result of a relay's read if there is one. `None`: that read still runs.
+    fn unpark(&mut self) -> Option<Option<Erased>> {
+        if matches!(self.reader, Reader::Reading) {
+            return None;
+        }
+        match std::mem::replace(&mut self.reader, Reader::Awake) {
+            Reader::Served(result) => Some(Some(result)),
+            _ => Some(None),
+        }
+    }
+}
