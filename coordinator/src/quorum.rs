@@ -44,8 +44,9 @@ use receive::Receiving;
 use runtime::{Lock, World};
 use snapshots::{Snapshots, end_of};
 use storage::Storage;
-use types::{CommittedLeader, Decided, FOUNDER, Types, Voter, term_of};
+use types::{CommittedLeader, Decided, FOUNDER, Membership, Types, Voter, term_of};
 
+mod change;
 mod facts;
 mod greeting;
 pub(crate) mod layout;
@@ -65,10 +66,10 @@ mod storage;
 pub mod types;
 mod wire;
 
+pub use change::ChangeError;
 pub use facts::FactsError as IdentityError;
 pub use layout::SealError;
 pub use log::LogError as EntriesError;
-pub use members::ChangeError;
 pub use memory::{LazySnapshot, Memory};
 pub use mutant::Mutant;
 pub use status::{Progress, Status};
@@ -219,6 +220,8 @@ struct Inner<E: Env, S: Memory> {
     outbox: Outbox,
     /// The right to propose entries; one task holds it at a time.
     turn: Lock<()>,
+    /// Held for all steps of a change of the voters.
+    changing: Lock<()>,
     /// Closed when this ends.
     ended: Watch,
     /// The reason, if it stopped unexpectedly.
@@ -339,6 +342,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             state: state.clone(),
             outbox,
             turn: Lock::new(()),
+            changing: Lock::new(()),
             ended: Watch::new(0),
             why: RefCell::default(),
             photographed: Cell::new(log.record_bytes() - opened.replayed_bytes),
@@ -394,8 +398,12 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     /// Whether this node is the only voter.
     pub fn is_alone(&self) -> bool {
         let newest = self.0.peers.newest();
-        let mut voters = newest.voter_ids();
-        voters.next() == Some(self.0.options.me) && voters.next().is_none()
+        newest.voter_ids().eq([self.me()]) && self.is_member_of(&newest)
+    }
+
+    /// Whether a membership names this node, by id and directory.
+    fn is_member_of(&self, membership: &Membership) -> bool {
+        membership.get_node(&self.me()).is_some_and(|member| self.0.peers.is_me(member))
     }
 
     /// The response to another controller's message. Never fails: a refusal is a response too.
@@ -541,7 +549,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     }
 
     /// Takes a snapshot when the log has grown enough, and purges entries that two snapshots cover.
-    /// No clock ticks while this node leads only itself.
+    /// No clock ticks while this node leads only itself, and only a member stands for election.
     async fn keep_short(self) {
         let inner = &self.0;
         let mut metrics = inner.raft.metrics();
@@ -549,7 +557,9 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         loop {
             let (snapshot, ended, alone) = {
                 let metrics = metrics.borrow_and_update();
-                let nodes = metrics.membership_config.membership().nodes().count();
+                let membership = metrics.membership_config.membership();
+                inner.raft.runtime_config().elect(self.is_member_of(membership));
+                let nodes = membership.nodes().count();
                 let alone = metrics.state.is_leader() && nodes == 1;
                 (metrics.snapshot, metrics.running_state.is_err(), alone)
             };
@@ -655,6 +665,10 @@ fn config(options: &Options) -> openraft::Config {
         snapshot_policy: SnapshotPolicy::Never,
         // `keep_short` does it, because an older snapshot is worth nothing without its log.
         max_in_snapshot_log_to_keep: u64::MAX,
+        // Openraft knows a voter only by its id. A new node that replays the log would take the vote
+        // of the one that it replaces, and lead a second quorum if that was once the only voter.
+        // `keep_short` enables elections when the log names this directory.
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // State is in memory: a leader that comes back must learn what is committed.
         enable_leader_restore: Some(false),

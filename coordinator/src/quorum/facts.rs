@@ -325,9 +325,16 @@ impl<E: Env> Facts<E> {
         self.0.now.borrow().cluster.clone()
     }
 
+    /// The first directory that was met under this id.
+    pub fn first_directory(&self, id: BrokerId) -> Option<Directory> {
+        let now = self.0.now.borrow();
+        now.peers.iter().find(|peer| peer.id == id.0).map(|peer| Directory(peer.directory))
+    }
+
     /// A peer, as it was last met.
-    pub fn peer(&self, id: BrokerId) -> Option<PeerV2> {
-        self.0.now.borrow().peers.iter().find(|peer| peer.id == id.0).cloned()
+    pub fn peer(&self, id: BrokerId, directory: Directory) -> Option<PeerV2> {
+        let now = self.0.now.borrow();
+        now.peers.iter().find(|peer| peer.id == id.0 && peer.directory == directory.0).cloned()
     }
 
     /// Saves a peer. Beyond `max` peers, first evicts those for which `stays` is false.
@@ -335,12 +342,16 @@ impl<E: Env> Facts<E> {
         &self,
         peer: PeerV2,
         max: usize,
-        stays: impl Fn(BrokerId) -> bool,
+        stays: impl Fn(&PeerV2) -> bool,
     ) -> io::Result<()> {
         self.update(|facts| {
-            facts.peers.retain(|known| known.id != peer.id);
+            let is_same = |known: &PeerV2| known.id == peer.id && known.directory == peer.directory;
+            if let Some(at) = facts.peers.iter().position(is_same) {
+                facts.peers[at] = peer;
+                return;
+            }
             while facts.peers.len() >= max {
-                let gone = facts.peers.iter().position(|known| !stays(BrokerId(known.id)));
+                let gone = facts.peers.iter().position(|known| !stays(known));
                 facts.peers.remove(gone.unwrap_or(0));
             }
             facts.peers.push(peer);

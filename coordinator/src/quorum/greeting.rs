@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
+use std::time::Duration;
 
 use engine::env::Env;
 use engine::ids::BrokerId;
@@ -23,7 +24,7 @@ use super::memory::Memory;
 use super::types::{
     Directory, Entry, FOUNDER, Membership, NUMBER_MAX, Payload, Vote, Voter, first_term, log_id,
 };
-use super::wire::{AskBodyV1, Refusal, RefusalV1, ReplyBodyV1, ReplyV1};
+use super::wire::{AskBodyV1, AskV1, Refusal, RefusalV1, ReplyBodyV1, ReplyV1};
 use super::{Mutant, OpenError, Quorum};
 
 /// How much longer the pause between greetings without an answer may get, in election timeouts.
@@ -95,24 +96,27 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     ) -> Option<Met> {
         let inner = &self.0;
         let body = AskBodyV1::Greeting { run, words, endpoint: inner.peers.own_endpoint() };
-        let message = inner.peers.ask(id, body).encode();
-        let answer = inner.outbox.put(id, &endpoint, message);
-        let late = async {
-            inner.env.sleep_until(inner.env.now().after(inner.options.election_timeout)).await;
-            None
-        };
-        let bytes = future::or(async { answer.await.ok() }, late).await?;
-        let reply = ReplyV1::decode(&bytes).ok()?;
+        // For whichever directory listens there: this node's log may name a former one.
+        let ask = AskV1 { to_directory: None, ..inner.peers.ask(id, body) };
+        let reply = self.call(&endpoint, &ask, inner.options.election_timeout).await?;
         let directory = Directory(reply.directory);
         if let ReplyBodyV1::Refused(RefusalV1::Unreadable(_)) = reply.body {
             // An older release, which remembers nothing.
-            inner.peers.welcomed_by(id);
+            inner.peers.welcomed_by(id, directory);
             return None;
         }
         match inner.peers.check(id, &reply).await {
             Ok(Ok(())) => {}
             Ok(Err(refusal @ Refusal::OldCopy)) => {
                 self.end(refusal.to_string()).await;
+                return None;
+            }
+            // It may be a replacement. It may also be an empty directory that would welcome any
+            // copy, so this run does not count as known.
+            Ok(Err(Refusal::OtherDirectory(_)))
+                if matches!(reply.body, ReplyBodyV1::Welcome { .. }) =>
+            {
+                inner.peers.welcomed_by(id, directory);
                 return None;
             }
             Ok(Err(_)) => return None,
@@ -126,8 +130,25 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             self.end(error.to_string()).await;
             return None;
         }
-        inner.peers.welcomed_by(id);
+        inner.peers.welcomed_by(id, directory);
         Some(Met { id, directory, has_log, number, named: named.into_iter().collect() })
+    }
+
+    /// Sends one request outside of openraft; `None`: no readable response came in time.
+    pub(super) async fn call(
+        &self,
+        endpoint: &str,
+        ask: &AskV1,
+        timeout: Duration,
+    ) -> Option<ReplyV1> {
+        let inner = &self.0;
+        let answer = inner.outbox.put(BrokerId(ask.to), endpoint, ask.encode());
+        let late = async {
+            inner.env.sleep_until(inner.env.now().after(timeout)).await;
+            None
+        };
+        let bytes = future::or(async { answer.await.ok() }, late).await?;
+        ReplyV1::decode(&bytes).ok()
     }
 
     /// The voters with which this node should begin a quorum now, if it should.
@@ -202,7 +223,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let Some(one) = met.iter().find(|met| met.has_log) else { return false };
         tracing::warn!(
             "node {} belongs to a quorum in which this node has no vote, whatever \
-             controller.quorum.voters names: let it in with `ringbolt quorum add {}`",
+             controller.quorum.voters names: let it in with `ringbolt quorum add {}`, and with \
+             `--remove ID` if it replaces a voter",
             one.id,
             self.0.peers.own_endpoint(),
         );

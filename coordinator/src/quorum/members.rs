@@ -9,9 +9,12 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 
+use super::change::{ChangeError, Plan};
+use super::layout::VoteV1;
 use super::memory::Memory;
-use super::types::{Types, Voter};
-use super::{ProposeError, Quorum, Refusal, wrong_number};
+use super::types::{Types, Vote, Voter};
+use super::wire::{AskBodyV1, AskV1, RefusalV1, ReplyBodyV1, VoteAskV1};
+use super::{Progress, ProposeError, Quorum, Refusal};
 
 /// How often the progress of a new voter is looked at.
 const LOOK: Duration = Duration::from_millis(10);
@@ -19,43 +22,11 @@ const LOOK: Duration = Duration::from_millis(10);
 const CATCH_UP: Duration = Duration::from_secs(60);
 /// A new voter has caught up when it lacks no more entries than this.
 const LAG_MAX: u64 = 16;
-
-/// Why the members were not changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeError {
-    /// Another leads, or the quorum has ended here.
-    #[error(transparent)]
-    Propose(#[from] ProposeError),
-    /// An unsuitable number of voters.
-    #[error("{count} voters: {why}")]
-    Voters {
-        /// How many there would be.
-        count: usize,
-        /// Why that number is unsuitable.
-        why: &'static str,
-    },
-    /// It votes already.
-    #[error("node {0} is a voter already")]
-    Member(BrokerId),
-    /// It is no voter.
-    #[error("node {0} is not a voter")]
-    NotMember(BrokerId),
-    /// The node's directory must be given: a voter is its id and its directory.
-    #[error("the directory of node {0} is not known")]
-    NoDirectory(BrokerId),
-    /// Not every voter has been heard of since the quorum began.
-    #[error("voter {0} has not been heard of yet")]
-    NotIntroduced(BrokerId),
-    /// A new voter does not listen to this quorum; it was taken out again.
-    #[error("node {0} cannot be added: {1}")]
-    Unwilling(BrokerId, Refusal),
-    /// A new voter does not catch up; it was taken out again.
-    #[error("node {0} did not catch up in time")]
-    Slow(BrokerId),
-    /// Another change is under way.
-    #[error("not now: {0}")]
-    Busy(String),
-}
+/// A node counts as down after so many election timeouts of silence. It may spend one of them
+/// waiting for the answer to its greeting.
+const SILENT_TIMEOUTS: u32 = 4;
+/// Attempts to reach a new voter. The first may use a connection to the node that it replaces.
+const PROBES_MAX: usize = 3;
 
 type Answer<T> = Result<T, RaftError<Types, ClientWriteError<Types>>>;
 
@@ -65,46 +36,116 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     ///
     /// A node in both lists has lost its directory and returns with a new one. It is removed first,
     /// because its acknowledged entries are gone. Until it has caught up there is one voter less.
+    ///
+    /// Nothing changes unless the new nodes respond, and a majority at each step. A change that fails
+    /// later can be repeated, on any leader.
     pub async fn change_voters(
         &self,
         add: &[(BrokerId, Voter)],
         remove: &[BrokerId],
     ) -> Result<(), ChangeError> {
-        if self.leading()?.is_none() {
-            return Err(ProposeError::NotLeader { leader: self.leader() }.into());
+        let _changing = self.0.changing.lock().await;
+        let term = self.leader_term()?;
+        if self.is_joint() {
+            self.commit_change(term, leave_joint()).await?;
         }
-        self.check_change(add, remove)?;
-        let back = |id: &BrokerId| add.iter().any(|(added, _)| added == id);
-        let (first, remove): (Vec<BrokerId>, Vec<BrokerId>) =
-            remove.iter().copied().partition(back);
-        if !first.is_empty() {
-            let _turn = self.turn().await;
-            let out = ChangeMembers::RemoveVoters(first.into_iter().collect());
-            let out = self.0.raft.change_membership(out, false);
-            self.settle(self.0.world.within(out).await)?;
+        let plan = Plan::new(&self.0.peers.newest(), add, remove)?;
+        for (id, voter) in &plan.learners {
+            self.probe(term, *id, voter).await?;
         }
-        for (id, voter) in add {
-            let _turn = self.turn().await;
-            let learn = self.0.raft.add_learner(*id, voter.clone(), false);
-            self.settle(self.0.world.within(learn).await)?;
+        self.check_majority(&plan.interim_voters, &plan).await?;
+        self.check_majority(&plan.voters, &plan).await?;
+        if !plan.stale_learners.is_empty() {
+            self.commit_change(term, ChangeMembers::RemoveNodes(plan.stale_learners)).await?;
         }
-        for (id, _) in add {
-            if let Err(why) = self.has_caught_up(*id).await {
-                let learners = add.iter().map(|(id, _)| *id).collect();
-                let _turn = self.turn().await;
-                let out = ChangeMembers::RemoveNodes(learners);
-                let out = self.0.raft.change_membership(out, false);
-                self.settle(self.0.world.within(out).await)?;
-                return Err(why);
+        if !plan.learners.is_empty() {
+            let learners: BTreeSet<BrokerId> = plan.learners.keys().copied().collect();
+            self.commit_change(term, ChangeMembers::ReplaceAllVoters(plan.interim_voters)).await?;
+            self.commit_change(term, ChangeMembers::AddNodes(plan.learners)).await?;
+            for id in learners.clone() {
+                if let Err(why) = self.has_caught_up(id).await {
+                    // Without a majority the learners stay, for the next attempt.
+                    self.leader_term()?;
+                    self.commit_change(term, ChangeMembers::RemoveNodes(learners)).await?;
+                    return Err(why);
+                }
             }
         }
-        let change = ChangeMembers::Batch(vec![
-            ChangeMembers::AddVoterIds(add.iter().map(|(id, _)| *id).collect()),
-            ChangeMembers::RemoveVoters(remove.into_iter().collect()),
-        ]);
+        self.commit_change(term, ChangeMembers::ReplaceAllVoters(plan.voters)).await
+    }
+
+    fn leader_term(&self) -> Result<u64, ProposeError> {
+        self.leading()?.ok_or_else(|| ProposeError::NotLeader { leader: self.leader() })
+    }
+
+    /// Commits one step of a change that was planned in `term`. In a later term the plan may be stale.
+    async fn commit_change(
+        &self,
+        term: u64,
+        change: ChangeMembers<BrokerId, Voter>,
+    ) -> Result<(), ChangeError> {
         let _turn = self.turn().await;
+        if self.0.raft.metrics().borrow_watched().current_term != term {
+            return Err(ProposeError::NotLeader { leader: self.leader() }.into());
+        }
         let changed = self.0.raft.change_membership(change, false);
         self.settle(self.0.world.within(changed).await)
+    }
+
+    /// Checks that a new voter listens at its endpoint, and would follow this quorum. The probe is a
+    /// pre-vote, which passes all checks of identity and changes nothing.
+    async fn probe(&self, term: u64, id: BrokerId, voter: &Voter) -> Result<(), ChangeError> {
+        let vote = VoteV1::from(&Vote::new(term, self.me()));
+        let body = AskBodyV1::PreVote(VoteAskV1 { vote, last: None, transfer: false });
+        let to_directory = voter.directory.map(|directory| directory.0);
+        let ask = AskV1 { to_directory, ..self.0.peers.ask(id, body) };
+        let timeout = self.0.options.election_timeout * SILENT_TIMEOUTS;
+        for _ in 0..PROBES_MAX {
+            let Some(reply) = self.call(&voter.endpoint, &ask, timeout).await else { continue };
+            // These two refusals end when the node gets the log.
+            if let ReplyBodyV1::Refused(refusal) = reply.body
+                && !matches!(refusal, RefusalV1::Stranger(_) | RefusalV1::Unmet)
+            {
+                return Err(ChangeError::Unwilling(id, refusal.into()));
+            }
+            self.0.peers.clear_trouble(id);
+            return Ok(());
+        }
+        let endpoint = &voter.endpoint;
+        Err(ChangeError::Busy(format!(
+            "the active controller cannot reach node {id} at {endpoint}"
+        )))
+    }
+
+    /// Checks that most of `voters` respond. Otherwise the quorum could neither commit the change
+    /// nor undo it.
+    async fn check_majority(
+        &self,
+        voters: &BTreeSet<BrokerId>,
+        plan: &Plan,
+    ) -> Result<(), ChangeError> {
+        let began = self.0.env.now();
+        loop {
+            let waited = self.0.env.now().since(began);
+            let is_silent = |voter: &&Progress| {
+                voters.contains(&voter.id)
+                    && voter.id != self.me()
+                    && !plan.learners.contains_key(&voter.id)
+                    && voter.heard.is_none_or(|ago| ago > waited)
+            };
+            let status = self.status();
+            let silent = Vec::from_iter(status.voters.iter().filter(is_silent).map(|it| it.id.0));
+            if silent.len() * 2 < voters.len() {
+                return Ok(());
+            }
+            if waited >= self.0.options.election_timeout * SILENT_TIMEOUTS {
+                self.leader_term()?;
+                let why =
+                    format!("no majority would be left, since voters {silent:?} do not respond");
+                return Err(ChangeError::Busy(why));
+            }
+            self.0.env.sleep_until(self.0.env.now().after(LOOK)).await;
+        }
     }
 
     /// Adds one voter. Refused where that leaves an even number, with the reason: see
@@ -120,9 +161,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
 
     /// Hands the lead to another voter; ready when this node does not lead any more.
     pub async fn transfer(&self, to: BrokerId) -> Result<(), ChangeError> {
-        let Some(term) = self.leading()? else {
-            return Err(ProposeError::NotLeader { leader: self.leader() }.into());
-        };
+        let term = self.leader_term()?;
         let voters = self.status().voters;
         if !voters.iter().any(|voter| voter.id == to) {
             return Err(ChangeError::NotMember(to));
@@ -146,14 +185,16 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         Ok(())
     }
 
-    /// Whether this node is given the log: it votes, or is on its way to a vote.
+    /// Whether this node is sure to be given the log. A learner is not told when it is removed.
     fn belongs(&self) -> bool {
-        let (me, newest) = (self.0.options.me, self.0.peers.newest());
-        let sets = newest.get_joint_config();
-        let votes = |set: &BTreeSet<BrokerId>| set.contains(&me);
+        let newest = self.0.peers.newest();
         // While the voters change, the last set is the new one.
-        let learns = newest.get_node(&me).is_some() && !sets.iter().any(votes);
-        sets.last().is_some_and(votes) || learns
+        let votes = newest.get_joint_config().last().is_some_and(|set| set.contains(&self.me()));
+        votes && self.is_member_of(&newest)
+    }
+
+    fn is_joint(&self) -> bool {
+        self.0.peers.newest().get_joint_config().len() > 1
     }
 
     /// Whether this node gets new entries: it is given the log, and its device has room for them.
@@ -161,22 +202,24 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         self.belongs() && (!self.0.receiving.is_full.get() || self.leader() == Some(self.me()))
     }
 
-    /// Whether directories became known that do not stand in the membership yet.
+    /// Whether [`Quorum::introduce`] has something to write.
     pub fn has_to_introduce(&self) -> bool {
-        !self.0.peers.to_introduce().is_empty()
+        self.is_joint() || !self.0.peers.to_introduce().is_empty()
     }
 
-    /// Writes newly learned directories into the membership, if this node leads. Returns whether it
-    /// did. The caller must hold the turn.
+    /// Writes newly learned directories into the membership, or completes the joint consensus that a
+    /// former leader began, if this node leads. Returns whether it did. The caller must hold the turn.
     pub async fn introduce(&self) -> Result<bool, ProposeError> {
         if self.leading_unintroduced()?.is_none() {
             return Ok(false);
         }
         let met = self.0.peers.to_introduce();
-        if met.is_empty() {
-            return Ok(false);
-        }
-        let introduced = self.0.raft.change_membership(ChangeMembers::SetNodes(met), true);
+        let change = match self.is_joint() {
+            true => leave_joint(),
+            false if met.is_empty() => return Ok(false),
+            false => ChangeMembers::SetNodes(met),
+        };
+        let introduced = self.0.raft.change_membership(change, false);
         match self.settle(self.0.world.within(introduced).await) {
             Ok(()) => Ok(true),
             Err(ChangeError::Propose(error)) => Err(error),
@@ -184,40 +227,10 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         }
     }
 
-    fn check_change(
-        &self,
-        add: &[(BrokerId, Voter)],
-        remove: &[BrokerId],
-    ) -> Result<(), ChangeError> {
-        let status = self.status();
-        let mut voters: BTreeSet<BrokerId> = status.voters.iter().map(|voter| voter.id).collect();
-        for voter in &status.voters {
-            if voter.directory.is_none() {
-                return Err(ChangeError::NotIntroduced(voter.id));
-            }
-        }
-        for id in remove {
-            if !voters.remove(id) {
-                return Err(ChangeError::NotMember(*id));
-            }
-        }
-        for (id, voter) in add {
-            if voter.directory.is_none() {
-                return Err(ChangeError::NoDirectory(*id));
-            }
-            if !voters.insert(*id) {
-                return Err(ChangeError::Member(*id));
-            }
-        }
-        match wrong_number(voters.len()) {
-            Some(why) => Err(ChangeError::Voters { count: voters.len(), why }),
-            None => Ok(()),
-        }
-    }
-
-    /// Waits until a learner has nearly caught up with the leader.
+    /// Waits until a learner has nearly caught up with the leader, and has the entry that added it.
     async fn has_caught_up(&self, id: BrokerId) -> Result<(), ChangeError> {
         let patience = self.0.env.now().after(CATCH_UP);
+        let added = self.0.log.end();
         loop {
             let matched = {
                 let metrics = self.0.raft.metrics();
@@ -225,14 +238,15 @@ impl<E: Env, S: Memory> Quorum<E, S> {
                 metrics.replication.as_ref().and_then(|all| all.get(&id).copied().flatten())
             };
             let end = matched.map_or(0, |matched| matched.index + 1);
-            if end > 0 && end + LAG_MAX >= self.0.log.end() {
+            if end >= added && end + LAG_MAX >= self.0.log.end() {
                 return Ok(());
             }
             let trouble = self.0.peers.trouble().remove(&id);
             if let Some(refusal @ (Refusal::OtherQuorum | Refusal::OtherCluster(_))) = trouble {
                 return Err(ChangeError::Unwilling(id, refusal));
             }
-            if self.0.env.now() >= patience || !matches!(self.leading(), Ok(Some(_))) {
+            self.leader_term()?;
+            if self.0.env.now() >= patience {
                 return Err(ChangeError::Slow(id));
             }
             self.0.env.sleep_until(self.0.env.now().after(LOOK)).await;
@@ -251,4 +265,9 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             Err(RaftError::Fatal(fatal)) => Err(ProposeError::Ended(fatal.to_string()).into()),
         }
     }
+}
+
+/// The empty change, with which openraft goes from a joint consensus to its new voters.
+fn leave_joint() -> ChangeMembers<BrokerId, Voter> {
+    ChangeMembers::AddVoterIds(BTreeSet::new())
 }

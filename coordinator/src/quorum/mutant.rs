@@ -28,14 +28,20 @@ pub enum Mutant {
     ObeyStrangers,
     /// Nodes do not remember their peers' runs, so they trust a copy of a directory.
     BelieveCopies,
+    /// A node whose log is behind refuses a replaced voter, which it knows by its former directory.
+    RefuseReplacements,
+    /// A new node that replays the log stands for election as the former voter with its id.
+    CampaignAsPredecessor,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Mutant; 10] = [
+    pub const ALL: [Mutant; 12] = [
         Mutant::FoundUnasked,
         Mutant::ObeyStrangers,
         Mutant::BelieveCopies,
+        Mutant::RefuseReplacements,
+        Mutant::CampaignAsPredecessor,
         Mutant::VoteUnsynced,
         Mutant::VoteForgotten,
         Mutant::AcknowledgeEarly,

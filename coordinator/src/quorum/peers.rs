@@ -6,11 +6,15 @@
 //! any other decision, and sends no decisions to a voter whose directory is missing.) So no node
 //! trusts a voter that returns with an empty directory.
 //!
+//! This node's membership may be out of date: it was down while a voter was replaced, or it is new
+//! and replays the log. So another directory is admitted if its log is ahead of this node's. A node
+//! cannot get there by itself, since it stands for election only once the log names its directory.
+//!
 //! A voter that returns with an older state of its directory is detected by its run: see
 //! [`super::greeting`].
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
@@ -23,7 +27,7 @@ use futures_lite::future;
 use super::facts::{Facts, PeerV2};
 use super::log::Entries;
 use super::memory::State;
-use super::types::{Directory, Membership, Voter, number_of, term_of};
+use super::types::{Directory, LogId, Membership, Voter, number_of, term_of};
 use super::wire::{AskBodyV1, AskV1, Refusal, RefusalV1, ReplyBodyV1, ReplyV1};
 use super::{Mutant, Options};
 
@@ -49,13 +53,17 @@ struct Inner<E: Env> {
     /// Peers that cannot be worked with, and why.
     trouble: RefCell<BTreeMap<BrokerId, Refusal>>,
     /// The controllers that have welcomed this run of this node.
-    welcomed: RefCell<BTreeSet<BrokerId>>,
+    welcomed: RefCell<BTreeMap<BrokerId, Directory>>,
     /// Rises with each of them.
     welcomes: Watch,
     /// Rises when there is a reason to greet at once.
     stir: Watch,
     /// Where others say that they listen.
-    endpoints: RefCell<BTreeMap<BrokerId, String>>,
+    endpoints: RefCell<BTreeMap<BrokerId, (Directory, String)>>,
+    /// Directories that have replaced a member of this node's log, and have yet to be greeted.
+    replacements: RefCell<BTreeMap<BrokerId, Directory>>,
+    /// Whether the operator was told that the quorum knows this id with another directory.
+    has_warned: Cell<bool>,
     /// When each follower last said that it has room; `None`: it is short of space.
     room: RefCell<BTreeMap<BrokerId, Option<Instant>>>,
     /// Whether a peer knows this run.
@@ -95,6 +103,8 @@ impl<E: Env> Peers<E> {
             welcomes: Watch::new(0),
             stir: Watch::new(0),
             endpoints: RefCell::default(),
+            replacements: RefCell::default(),
+            has_warned: Cell::new(false),
             room: RefCell::default(),
             is_known: Cell::new(false),
             answering: Gate::default(),
@@ -110,9 +120,18 @@ impl<E: Env> Peers<E> {
 
     /// The number of the quorum whose log this node has, or in which it voted; 0 without one.
     pub fn number(&self) -> u32 {
-        let last = self.0.log.last().or(*self.0.state.last.borrow());
         let voted = || self.0.facts.vote().map_or(0, |vote| number_of(vote.leader_id.term));
-        last.map_or_else(voted, |last| number_of(term_of(&last)))
+        self.last().map_or_else(voted, |last| number_of(term_of(&last)))
+    }
+
+    fn last(&self) -> Option<LogId> {
+        self.0.log.last().max(*self.0.state.last.borrow())
+    }
+
+    /// Whether a member with this node's id is this node, and not one that it replaces.
+    pub fn is_me(&self, member: &Voter) -> bool {
+        member.directory.is_none_or(|directory| directory == self.0.facts.directory())
+            || engine::mutants::armed(self.0.options.mutant) == Some(Mutant::CampaignAsPredecessor)
     }
 
     /// Whether this node has the lowest id of several configured voters.
@@ -122,16 +141,26 @@ impl<E: Env> Peers<E> {
         named.len() > 1 && first == Some(self.0.me)
     }
 
-    /// Where this node listens, if its settings say so.
+    /// Where this node listens, if its settings or the membership say so.
     pub fn own_endpoint(&self) -> String {
         let own = self.0.options.voters.iter().find(|(id, _)| *id == self.0.me);
-        own.map(|(_, endpoint)| endpoint.clone()).unwrap_or_default()
+        let as_member = || {
+            let member = self.newest().get_node(&self.0.me).cloned()?;
+            self.is_me(&member).then_some(member.endpoint)
+        };
+        own.map(|(_, endpoint)| endpoint.clone()).or_else(as_member).unwrap_or_default()
     }
 
     /// Where a node listens, as the newest membership says.
     pub fn endpoint(&self, id: BrokerId) -> Option<String> {
         let endpoint = self.newest().get_node(&id).map(|voter| voter.endpoint.clone());
         endpoint.filter(|endpoint| !endpoint.is_empty())
+    }
+
+    /// Where a node listens, as its greeting said.
+    fn announced_endpoint(&self, id: BrokerId, directory: Directory) -> Option<String> {
+        let (of, endpoint) = self.0.endpoints.borrow().get(&id).cloned()?;
+        (of == directory).then_some(endpoint)
     }
 
     /// This node's possible peers and their addresses: the members and the configured voters.
@@ -141,6 +170,9 @@ impl<E: Env> Peers<E> {
         let newest = self.newest();
         let members = newest.nodes().filter(|(_, voter)| !voter.endpoint.is_empty());
         others.extend(members.map(|(id, voter)| (*id, voter.endpoint.clone())));
+        for (&id, &directory) in self.0.replacements.borrow().iter() {
+            others.extend(self.announced_endpoint(id, directory).map(|endpoint| (id, endpoint)));
+        }
         others.remove(&self.0.me);
         others
     }
@@ -150,7 +182,7 @@ impl<E: Env> Peers<E> {
         let mut others = self.others();
         if self.has_log() || !self.is_first() {
             let welcomed = self.0.welcomed.borrow();
-            others.retain(|id, _| !welcomed.contains(id));
+            others.retain(|id, _| !welcomed.contains_key(id));
         }
         others
     }
@@ -170,8 +202,9 @@ impl<E: Env> Peers<E> {
     }
 
     /// Notes that a peer has welcomed this run.
-    pub fn welcomed_by(&self, id: BrokerId) {
-        if self.0.welcomed.borrow_mut().insert(id) {
+    pub fn welcomed_by(&self, id: BrokerId, directory: Directory) {
+        self.0.replacements.borrow_mut().remove(&id);
+        if self.0.welcomed.borrow_mut().insert(id, directory).is_none() {
             self.0.welcomes.raise(self.0.welcomes.value() + 1);
         }
     }
@@ -189,7 +222,7 @@ impl<E: Env> Peers<E> {
     pub async fn welcome(&self, id: BrokerId) {
         loop {
             let seen = self.0.welcomes.value();
-            if self.0.welcomed.borrow().contains(&id) || !self.others().contains_key(&id) {
+            if self.0.welcomed.borrow().contains_key(&id) || !self.others().contains_key(&id) {
                 return;
             }
             self.stir();
@@ -241,7 +274,7 @@ impl<E: Env> Peers<E> {
         let (id, directory) = from;
         let word = words.last().copied().unwrap_or(0);
         let new = PeerV2 { id: id.0, directory: directory.0, run, word };
-        let known = self.0.facts.peer(id).filter(|known| known.directory == directory.0);
+        let known = self.0.facts.peer(id, directory);
         let is_newest = known.as_ref().is_none_or(|known| {
             known.run < run || (known.run == run && words.contains(&known.word))
         });
@@ -250,19 +283,27 @@ impl<E: Env> Peers<E> {
             return Ok(ReplyBodyV1::Refused(RefusalV1::OldCopy));
         }
         if known.as_ref() != Some(&new) {
-            let newest = self.newest();
-            let stays = |id: BrokerId| newest.get_node(&id).is_some();
-            self.0.facts.save_peer(new, PEERS_MAX, stays).await?;
+            self.save(new).await?;
         }
         if !endpoint.is_empty() {
-            self.0.endpoints.borrow_mut().insert(id, endpoint);
+            self.0.endpoints.borrow_mut().insert(id, (directory, endpoint));
         }
-        if !self.0.welcomed.borrow().contains(&id) {
+        if !self.0.welcomed.borrow().contains_key(&id) {
             // The peer is up now.
             self.stir();
         }
         let named = self.0.options.voters.iter().map(|(id, _)| id.0).collect();
         Ok(ReplyBodyV1::Welcome { has_log: self.has_log(), number: self.number(), named })
+    }
+
+    /// Remembers a peer, if need be at the cost of one that is no member.
+    async fn save(&self, peer: PeerV2) -> io::Result<()> {
+        let newest = self.newest();
+        let stays = |known: &PeerV2| {
+            let member = newest.get_node(&BrokerId(known.id));
+            member.is_some_and(|it| it.directory.is_none_or(|its| its.0 == known.directory))
+        };
+        self.0.facts.save_peer(peer, PEERS_MAX, stays).await
     }
 
     /// The newest membership that this node has heard of, committed or not.
@@ -280,7 +321,7 @@ impl<E: Env> Peers<E> {
     }
 
     fn met(&self, id: BrokerId) -> Option<Directory> {
-        self.0.facts.peer(id).map(|peer| Directory(peer.directory))
+        self.0.facts.first_directory(id)
     }
 
     /// Whether a node's directory stands in the membership.
@@ -307,16 +348,17 @@ impl<E: Env> Peers<E> {
         let changed = newest.nodes().filter_map(|(id, voter)| {
             let is_me = *id == self.0.me;
             let met = || if is_me { Some(self.0.facts.directory()) } else { self.met(*id) };
+            let directory = voter.directory.or_else(met)?;
             let endpoint = match is_me {
                 true => Some(self.own_endpoint()),
-                false => self.0.endpoints.borrow().get(id).cloned(),
+                false => self.announced_endpoint(*id, directory),
             };
             let endpoint = endpoint.filter(|endpoint| !endpoint.is_empty());
             let now = Voter {
-                directory: voter.directory.or_else(met),
+                directory: Some(directory),
                 endpoint: endpoint.unwrap_or_else(|| voter.endpoint.clone()),
             };
-            (now.directory.is_some() && now != *voter).then_some((*id, now))
+            (now != *voter).then_some((*id, now))
         });
         changed.collect()
     }
@@ -324,6 +366,11 @@ impl<E: Env> Peers<E> {
     /// The nodes that cannot be worked with, and why.
     pub fn trouble(&self) -> BTreeMap<BrokerId, Refusal> {
         self.0.trouble.borrow().clone()
+    }
+
+    /// Forgets why a node could not be worked with.
+    pub fn clear_trouble(&self, id: BrokerId) {
+        self.0.trouble.borrow_mut().remove(&id);
     }
 
     /// A request that carries this node's identity.
@@ -376,9 +423,42 @@ impl<E: Env> Peers<E> {
         }
         let mine = facts.directory().0;
         if ask.to_directory.is_some_and(|meant| meant != mine) {
+            if !self.has_log() && !self.0.has_warned.replace(true) {
+                tracing::warn!(
+                    "the quorum knows this node's id with another directory; if that one is gone, \
+                     let this node vote with `ringbolt quorum add HOST:PORT --remove {}`",
+                    self.0.me
+                );
+            }
             return Ok(Err(RefusalV1::OtherDirectory(mine)));
         }
-        self.meet(BrokerId(ask.from), Directory(ask.from_directory)).await
+        let from = BrokerId(ask.from);
+        let directory = Directory(ask.from_directory);
+        // A greeting grants nothing, so any directory may send one.
+        if let Err(stranger) = self.meet(from, directory).await?
+            && let Some(number) = ask.body.number()
+        {
+            if number != self.number() {
+                return Ok(Err(RefusalV1::OtherQuorum));
+            }
+            let is_replacement = ask.to_directory.is_some() && ask.body.is_ahead_of(self.last());
+            if !is_replacement
+                || engine::mutants::armed(self.0.options.mutant) == Some(Mutant::RefuseReplacements)
+            {
+                return Ok(Err(stranger));
+            }
+            if self.0.welcomed.borrow().get(&from) != Some(&directory) {
+                // It may listen elsewhere than this node's log says. It answers this refusal with
+                // a greeting, which has its address.
+                self.0.welcomed.borrow_mut().remove(&from);
+                self.0.replacements.borrow_mut().insert(from, directory);
+                self.stir();
+                return Ok(Err(RefusalV1::Unmet));
+            }
+        }
+        // A welcome counts only for the directory that gave it.
+        self.0.welcomed.borrow_mut().retain(|id, by| *id != from || *by == directory);
+        Ok(Ok(()))
     }
 
     /// Checks that a response is from the node that was asked.
@@ -391,9 +471,12 @@ impl<E: Env> Peers<E> {
             return Ok(Err(self.note(asked, Refusal::OtherDirectory(directory))));
         }
         if let ReplyBodyV1::Refused(refusal) = &reply.body {
+            if *refusal == RefusalV1::Unmet {
+                self.0.welcomed.borrow_mut().remove(&asked);
+            }
             return Ok(Err(self.note(asked, refusal.clone().into())));
         }
-        self.0.trouble.borrow_mut().remove(&asked);
+        self.clear_trouble(asked);
         Ok(Ok(()))
     }
 
@@ -402,11 +485,8 @@ impl<E: Env> Peers<E> {
             Some(known) if known == directory => Ok(Ok(())),
             Some(known) => Ok(Err(RefusalV1::Stranger(known.0))),
             None => {
-                let membership = self.newest();
-                if membership.get_node(&id).is_some() {
-                    let peer = PeerV2 { id: id.0, directory: directory.0, run: 0, word: 0 };
-                    let stays = |id: BrokerId| membership.get_node(&id).is_some();
-                    self.0.facts.save_peer(peer, PEERS_MAX, stays).await?;
+                if self.newest().get_node(&id).is_some() {
+                    self.save(PeerV2 { id: id.0, directory: directory.0, run: 0, word: 0 }).await?;
                 }
                 Ok(Ok(()))
             }

@@ -11,7 +11,7 @@ use engine::ids::BrokerId;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::layout::{EntryV1, LogIdV1, SealError, SnapshotMetaV1, VoteV1, seal, unseal};
-use super::types::Directory;
+use super::types::{Directory, LogId, Vote, term_of};
 
 const ASK_MAGIC: &[u8; 4] = b"RBqa";
 const REPLY_MAGIC: &[u8; 4] = b"RBqr";
@@ -151,6 +151,20 @@ impl AskBodyV1 {
             AskBodyV1::Greeting { .. } => return None,
         };
         Some(vote.number())
+    }
+
+    /// Whether the sender's log supersedes one that ends with `last`: it was elected in that term
+    /// or a later one, or it is a candidate with a newer log.
+    pub fn is_ahead_of(&self, last: Option<LogId>) -> bool {
+        match self {
+            AskBodyV1::PreVote(ask) | AskBodyV1::Vote(ask) => ask.last.map(LogId::from) > last,
+            AskBodyV1::Append { vote, .. }
+            | AskBodyV1::Snapshot { vote, .. }
+            | AskBodyV1::Transfer { leader: vote, .. } => {
+                last.is_none_or(|last| Vote::from(*vote).leader_id.term >= term_of(&last))
+            }
+            AskBodyV1::Greeting { .. } => false,
+        }
     }
 }
 

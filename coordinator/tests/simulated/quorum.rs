@@ -5,6 +5,7 @@
 
 mod checker;
 mod cluster;
+mod replacements;
 mod upkeep;
 
 use std::time::Duration;
@@ -247,6 +248,8 @@ fn mutants_are_caught() {
             Mutant::FoundUnasked => upkeep::grown(seed, active),
             Mutant::ObeyStrangers => upkeep::claimed(seed, active),
             Mutant::BelieveCopies => upkeep::restored(seed, active),
+            Mutant::RefuseReplacements => replacements::missed(seed, active),
+            Mutant::CampaignAsPredecessor => replacements::founder(seed, active),
             _ => {
                 storm(seed, 3, active);
                 apart(seed, 3, active);

@@ -349,7 +349,8 @@ impl<E: NetEnv> Server<E> {
         let remove: Vec<BrokerId> = request.remove.iter().map(BrokerId).collect();
         let status = self.metadata.status();
         let stays = |voter: &&Progress| !remove.contains(&voter.id);
-        let changed = match status.voters.iter().find(stays) {
+        let silence = |voter: &&Progress| voter.heard.unwrap_or(Duration::MAX);
+        let changed = match status.voters.iter().filter(stays).min_by_key(silence) {
             // A leader hands over before it goes; the new leader is asked again.
             Some(other) if status.leader == Some(status.me) && remove.contains(&status.me) => {
                 let leader = Some(other.id);
@@ -359,7 +360,7 @@ impl<E: NetEnv> Server<E> {
             _ => self.metadata.change_voters(&add, &remove).await,
         };
         if let Err(error) = &changed {
-            tracing::info!(%error, ?remove, "the voters stay as they are");
+            tracing::info!(%error, ?remove, "the change of the voters was not completed");
         }
         let error_code = changed.as_ref().err().map_or(ErrorCode::None, errors::of_quorum_change);
         QuorumChangeResponse {

@@ -18,8 +18,8 @@ use net::wire::quorum_change::{NewVoter, QuorumChangeRequest};
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// How long a change may take: a new voter is given the whole log first.
 const CHANGE_MAX: Duration = Duration::from_secs(90);
-/// Most attempts when the leader keeps changing.
-const LEADERS_MAX: usize = 10;
+/// Most attempts to find the leader. They outlast the election after the loss of a node.
+const LEADERS_MAX: usize = 50;
 /// Pause before the next try.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -47,7 +47,9 @@ pub enum QuorumToolError {
     #[error("{0}")]
     Refused(String),
     /// The leader did not respond. The change may have taken effect.
-    #[error("the active controller did not respond ({0}): look at the status")]
+    #[error(
+        "the active controller did not respond ({0}): look at the status, or repeat the command"
+    )]
     Unknown(ClientError),
 }
 
@@ -60,6 +62,14 @@ struct View {
     term: i32,
     committed: i64,
     members: Vec<Member>,
+}
+
+impl View {
+    /// The node whose view this is. Only a leader knows the log end of others.
+    fn responder(&self) -> Option<&Member> {
+        let mut known = self.members.iter().filter(|member| member.end >= 0);
+        known.clone().find(|member| member.id == self.leader).or_else(|| known.next())
+    }
 }
 
 #[derive(Debug)]
@@ -86,7 +96,7 @@ enum Verb {
         flags: Flags,
     },
     /// Add running controllers as voters. Add two at once, or replace one, so that the number of
-    /// voters stays odd.
+    /// voters stays odd. If the command fails, it can be repeated.
     Add {
         /// The controller listener of each new voter.
         #[arg(required = true, value_name = "HOST:PORT")]
@@ -208,21 +218,14 @@ fn change(
     for endpoint in add {
         let failed = |error| QuorumToolError::Newcomer { endpoint: endpoint.clone(), error };
         let view = view(way, endpoint).map_err(failed)?;
-        // A controller that waits to join lists only itself.
-        let member = match &view.members[..] {
-            [member] if !member.votes => member,
-            members => {
-                let has_vote = members.iter().any(|member| member.votes && members.len() == 1);
-                let why = match has_vote {
-                    true => {
-                        "has a quorum of its own, which it would lose: start it with an empty \
-                             directory"
-                    }
-                    false => "belongs to a quorum already",
-                };
-                return Err(QuorumToolError::Refused(format!("{endpoint} {why}")));
-            }
-        };
+        let refused = |why| QuorumToolError::Refused(format!("{endpoint} {why}"));
+        let member = view.responder().ok_or_else(|| refused("does not say which node it is"))?;
+        // The leader checks all other nodes: one that has a log may have it from an earlier attempt.
+        if view.members.len() == 1 && view.leader == member.id {
+            return Err(refused(
+                "has a quorum of its own, which it would lose: start it with an empty directory",
+            ));
+        }
         newcomers.push((member.id, endpoint.as_str(), member.directory));
     }
     let add: Vec<NewVoter<'_>> = newcomers
@@ -232,7 +235,7 @@ fn change(
     let request = QuorumChangeRequest { add: (&add[..]).into(), remove: remove.into() };
     for _ in 0..LEADERS_MAX {
         let view = leaders_view(way, voters)?;
-        let leader = view.members.iter().find(|member| member.id == view.leader);
+        let leader = view.members.iter().find(|it| it.id == view.leader && it.heard >= 0);
         let Some(endpoint) = leader.and_then(|leader| leader.endpoint.clone()) else {
             std::thread::sleep(PAUSE);
             continue;

@@ -89,9 +89,17 @@ pub struct Net {
     random: Random,
     pub cut: RefCell<BTreeSet<(i32, i32)>>,
     pub slow: Cell<u64>,
+    /// The nodes that have got another address, once for each time.
+    pub moved: RefCell<Vec<BrokerId>>,
 }
 
 impl Net {
+    /// Where a node listens now.
+    pub fn endpoint(&self, id: BrokerId) -> String {
+        let moves = self.moved.borrow().iter().filter(|moved| **moved == id).count();
+        format!("host-{}{}", id.0, "-new".repeat(moves))
+    }
+
     fn passes(&self, from: BrokerId, to: BrokerId) -> bool {
         !self.cut.borrow().contains(&(from.0, to.0))
     }
@@ -115,8 +123,12 @@ impl Cluster {
             })
         };
         let places = ids.iter().map(place).collect();
-        let net =
-            Rc::new(Net { random: sim.workload(1), cut: RefCell::default(), slow: Cell::new(0) });
+        let net = Rc::new(Net {
+            random: sim.workload(1),
+            cut: RefCell::default(),
+            slow: Cell::new(0),
+            moved: RefCell::default(),
+        });
         let options = Options {
             cluster: Some("simulated".into()),
             election_timeout: Duration::from_millis(150),
@@ -153,6 +165,10 @@ impl Cluster {
         let env = place.node.env();
         let first = self.voters.iter().any(|(id, _)| *id == place.id);
         let mut voters = if first { self.voters.clone() } else { Vec::new() };
+        // The files of the other nodes keep the former address.
+        if let Some((_, own)) = voters.iter_mut().find(|(id, _)| *id == place.id) {
+            *own = self.net.endpoint(place.id);
+        }
         let mut truth = self.truth.clone();
         if self.apart.get() == Some(at) {
             voters = vec![(place.id, format!("host-{}", place.id.0))];
@@ -495,8 +511,13 @@ async fn deliver(
     let transfer = Duration::from_millis(500) * (message.message.len() >> 20) as u32;
     env.sleep_until(env.now().after(net.delay() + transfer)).await;
     let Some(place) = places.iter().find(|place| place.id == message.to) else { return };
-    assert!(message.endpoint == format!("host-{}", message.to.0), "{}", message.endpoint);
-    if !net.passes(from, message.to) {
+    let endpoint = net.endpoint(message.to);
+    assert!(
+        message.endpoint.starts_with(&format!("host-{}", message.to.0)),
+        "{}",
+        message.endpoint
+    );
+    if message.endpoint != endpoint || !net.passes(from, message.to) {
         // Silence, not an error.
         env.sleep_until(env.now().after(Duration::from_secs(5))).await;
         return;

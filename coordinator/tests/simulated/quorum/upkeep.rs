@@ -11,9 +11,9 @@ use super::cluster::Cluster;
 use crate::kit;
 
 /// The node of a place as a new voter.
-fn newcomer(cluster: &Cluster, at: usize) -> (engine::ids::BrokerId, Voter) {
+pub fn newcomer(cluster: &Cluster, at: usize) -> (engine::ids::BrokerId, Voter) {
     let status = cluster.voter(at).expect("it runs").status();
-    let endpoint = format!("host-{}", status.me.0);
+    let endpoint = cluster.net.endpoint(status.me);
     (status.me, Voter { directory: Some(status.directory), endpoint })
 }
 
