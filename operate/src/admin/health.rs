@@ -10,6 +10,8 @@ use super::{
 };
 use crate::units;
 
+mod redundancy;
+
 /// Most use of a volume without a warning, in percent.
 pub const USED_PERCENT_MAX: u64 = 85;
 /// Longest silence of a voter without a warning, in milliseconds.
@@ -36,6 +38,8 @@ pub struct Snapshot {
     pub min_isr: BTreeMap<String, usize>,
     /// The moves between brokers. They are asked for only if a replica is out of sync.
     pub reassignments: Vec<Reassignment>,
+    /// The numbers of voters and of internal replicas that the brokers are configured with, by setting.
+    pub redundancy: BTreeMap<String, usize>,
 }
 
 /// The weight of a finding.
@@ -54,7 +58,8 @@ pub struct Finding {
     /// Its weight.
     pub severity: Severity,
     /// `no-controller`, `voter-silent`, `broker-down`, `dir-offline`, `dir-full`, `dir-nearly-full`,
-    /// `offline`, `under-min-isr`, `under-replicated` or `skew`.
+    /// `offline`, `under-min-isr`, `under-replicated`, `skew`, `voters-missing`, `voters-even` or
+    /// `too-few-replicas`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
     pub incident: &'static str,
@@ -110,7 +115,20 @@ impl Admin {
         let reassignments =
             if may_move { self.reassignments().unwrap_or_default() } else { Vec::new() };
         let is_of_one_topic = topic.is_some();
-        Ok(Snapshot { cluster, quorum, topics, is_of_one_topic, dirs, min_isr, reassignments })
+        let matters = !is_of_one_topic || topics.iter().any(|it| it.internal);
+        let reached = dirs.iter().filter(|(_, dirs)| matters && dirs.is_ok());
+        let reached = Vec::from_iter(reached.map(|(id, _)| Resource::Broker(*id)));
+        let redundancy = redundancy::configured(self, &reached);
+        Ok(Snapshot {
+            cluster,
+            quorum,
+            topics,
+            is_of_one_topic,
+            dirs,
+            min_isr,
+            reassignments,
+            redundancy,
+        })
     }
 }
 
@@ -135,6 +153,7 @@ impl Snapshot {
 /// The findings, the worst first, and causes before their effects. A topic has one of each kind at most.
 pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
     let mut found = snapshot.quorum.as_ref().map(of_quorum).unwrap_or_default();
+    found.extend(redundancy::of_voters(snapshot));
     let partitions = snapshot.topics.iter().flat_map(|topic| &topic.partitions);
     let mut brokers = BTreeSet::from_iter(partitions.flat_map(|it| &it.replicas));
     brokers.extend(snapshot.cluster.brokers.iter().map(|broker| &broker.id));
@@ -164,7 +183,8 @@ pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
             Finding { partitions, ..Finding::new(severity, kind, incident, text) }
         });
         found.extend(
-            hurt.chain(skew(topic, &sizes))
+            hurt.chain(redundancy::of_topic(snapshot, topic))
+                .chain(skew(topic, &sizes))
                 .map(|it| Finding { topic: Some(topic.name.clone()), ..it }),
         );
     }

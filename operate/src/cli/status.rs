@@ -11,6 +11,9 @@ use crate::units::{bytes, count, plural};
 
 /// Most findings in the output for people.
 const FINDINGS_MAX: usize = 20;
+/// The warnings that fail `--check`: with them, the loss of one more node may stop clients.
+const FAILING_WARNINGS: [&str; 5] =
+    ["under-replicated", "too-few-replicas", "voter-silent", "voters-missing", "voters-even"];
 
 pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
     let mut admin = connection.admin()?;
@@ -113,7 +116,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
     });
     connection.show(&value, text.join("\n\n"))?;
     let is_critical = found.iter().any(|it| it.severity == Severity::Critical);
-    let is_behind = found.iter().any(|it| ["under-replicated", "voter-silent"].contains(&it.kind));
+    let is_behind = found.iter().any(|it| FAILING_WARNINGS.contains(&it.kind));
     if check && (is_critical || is_behind) { Err(Exit(1).into()) } else { Ok(()) }
 }
 

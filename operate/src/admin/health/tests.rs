@@ -79,3 +79,30 @@ fn a_leader_needs_a_majority() {
         ["", "voter-silent", "no-controller"]
     );
 }
+
+#[test]
+fn voters_are_odd_and_as_many_as_configured() {
+    let voting = |(count, named)| {
+        kinds(|snapshot, _| {
+            let voters = vec![Voter { silent_ms: Some(0), ..Voter::default() }; count];
+            snapshot.quorum = Some(Quorum { leader: Some(0), epoch: 1, voters });
+            snapshot.redundancy.insert("controller.quorum.voters".into(), named);
+        })
+    };
+    assert_eq!(
+        [(3, 3), (3, 1), (0, 3), (1, 3), (2, 3), (2, 1)].map(voting),
+        ["", "", "", "voters-missing", "voters-missing", "voters-even"]
+    );
+}
+
+#[test]
+fn an_internal_topic_has_its_factor_if_there_are_enough_brokers() {
+    let with = |(brokers, factor)| {
+        kinds(|snapshot, _| {
+            snapshot.topics[0].name = "__transaction_state".into();
+            snapshot.cluster.brokers.resize(brokers, Broker::default());
+            snapshot.redundancy.insert("transaction.state.log.replication.factor".into(), factor);
+        })
+    };
+    assert_eq!([(2, 3), (3, 2), (3, 3)].map(with), ["", "", "too-few-replicas"]);
+}
