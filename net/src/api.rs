@@ -30,6 +30,7 @@ pub mod group_offsets;
 pub mod groups;
 pub mod leaders;
 pub mod log_dirs;
+mod loggers;
 pub mod metadata;
 pub mod offsets;
 pub mod produce;

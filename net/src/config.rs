@@ -21,12 +21,14 @@ use replication::config::ReplicationConfig;
 use security::zeroize::Zeroizing;
 
 pub mod admin;
+mod bootstrap;
 pub mod cluster;
 pub mod connections;
 pub mod dynamic;
 pub mod internal;
 pub mod listeners;
 pub mod log;
+pub mod loggers;
 pub mod names;
 pub mod properties;
 pub mod settings;
@@ -60,6 +62,8 @@ pub struct BrokerConfig {
     pub heartbeat: Duration,
     /// How long the active controller may be silent.
     pub election_timeout: Duration,
+    /// A mutant of the quorum, for testing the simulation; `None` everywhere else.
+    pub quorum_mutant: Option<coordinator::quorum::Mutant>,
     /// Replication settings.
     pub replication: ReplicationConfig,
     /// The first of its log directories, which also has its metadata.
@@ -130,6 +134,7 @@ impl Default for BrokerConfig {
             cluster: None,
             heartbeat: Duration::from_millis(300),
             election_timeout: Duration::from_millis(300),
+            quorum_mutant: None,
             replication: ReplicationConfig::default(),
             data_dir: PathBuf::from("./ringbolt-data"),
             more_dirs: Vec::new(),
@@ -410,6 +415,7 @@ impl Layers {
         }
         self.finish_groups(&mut config);
         self.finish_listeners(&mut config, hostname);
+        self.finish_heartbeat(&mut config);
         let trust = self.finish_trust(&mut config);
         config.log = log::resolve(&self.given, &mut self.problems);
         self.finish_warnings();
@@ -433,6 +439,36 @@ impl Layers {
         config.topics.group_times = config.groups.consumer.times;
     }
 
+    /// Shortens a heartbeat interval with which the broker would be fenced. The session is the active
+    /// controller's setting, so a node without that role counts on no more than the default.
+    fn finish_heartbeat(&mut self, config: &mut BrokerConfig) {
+        const NAME: &str = "broker.heartbeat.interval.ms";
+        /// With three, a session outlasts one heartbeat that is lost and one that is late.
+        const HEARTBEATS_PER_SESSION: u32 = 3;
+        let Some(cluster) = config.cluster.as_ref().filter(|cluster| cluster.serves) else {
+            return;
+        };
+        let mut session = config.topics.session_timeout;
+        if !cluster.votes {
+            session = session.min(coordinator::config::Config::default().session_timeout);
+        }
+        let Some(session) = session else { return };
+        let millis_max = (session / HEARTBEATS_PER_SESSION).as_millis() as u64;
+        if config.heartbeat <= Duration::from_millis(millis_max) {
+            return;
+        }
+        config.heartbeat = Duration::from_millis(millis_max);
+        let source = self.given.get(NAME).map_or(Source::Default, |given| given.source.clone());
+        if source != Source::Default {
+            self.warnings.push(format!(
+                "{source}: {NAME} is lowered to {millis_max}, because a controller may fence this \
+                 broker after {} ms (broker.session.timeout.ms)",
+                session.as_millis()
+            ));
+        }
+        self.given.insert(NAME, Given { text: millis_max.to_string(), source });
+    }
+
     /// A setting's text, or its default.
     fn text(&self, name: &str) -> &str {
         let default = settings::find(name).map_or("", |row| row.default);
@@ -450,10 +486,18 @@ impl Layers {
             Ok(resolved) => resolved,
             Err(wrong) => return self.wrong(wrong.setting, &wrong.reason),
         };
+        let advertised = listeners::parse(text("advertised.listeners")).unwrap_or_default();
+        let own_hosts = Vec::from_iter(advertised.iter().map(|it| &*it.host).chain([hostname]));
+        let servers =
+            match bootstrap::parse(text(bootstrap::SETTING), &resolved.control, &own_hosts) {
+                Ok(servers) => servers,
+                Err(why) => return self.wrong(bootstrap::SETTING, &why),
+            };
         let place = cluster::resolve(&cluster::Given {
             me: config.node_id,
             roles: text("process.roles"),
             voters: text("controller.quorum.voters"),
+            bootstrap: &servers,
             id: text("cluster.id"),
             peer_listener: text("inter.broker.listener.name"),
             bound: &resolved.bound,
@@ -468,10 +512,16 @@ impl Layers {
                     let name = &listener.name;
                     format!(
                         "listener {name} is not opened: this node is the whole cluster; with \
-                         cluster.id other nodes can join"
+                         cluster.id and controller.quorum.voters other nodes can join"
                     )
                 };
                 self.warnings.extend(resolved.control.iter().map(unopened));
+                if !self.text("cluster.id").trim().is_empty() {
+                    // Under that id it could later pass for a member of a cluster that it never joined.
+                    self.warnings.push(
+                        "cluster.id is not used: this node is the whole cluster, with an id of its own".into(),
+                    );
+                }
             }
             Ok(Some(place)) => {
                 if place.serves && resolved.bound.is_empty() {

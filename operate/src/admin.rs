@@ -326,7 +326,7 @@ impl Key for Resource {
     fn name_bytes(&self) -> usize {
         match self {
             Resource::Topic(name) | Resource::Group(name) => name.len(),
-            Resource::Broker(_) | Resource::Cluster => 0,
+            Resource::Broker(_) | Resource::Loggers(_) | Resource::Cluster => 0,
         }
     }
 }

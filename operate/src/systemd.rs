@@ -16,7 +16,11 @@ static HAS_REPORTED: Mutex<bool> = Mutex::new(false);
 /// The settings are valid and the ports are bound. Fails if no thread can be started.
 pub fn starting(config: &BrokerConfig) -> std::io::Result<()> {
     let Some(cluster) = &config.cluster else { return Ok(()) };
-    let voters: Vec<_> = cluster.voters.iter().map(|(id, at)| format!("{id}@{at}")).collect();
+    let voters: Vec<_> = cluster
+        .voters
+        .iter()
+        .map(|(id, at)| if id.0 < 0 { at.clone() } else { format!("{id}@{at}") })
+        .collect();
     let status = format!(
         "Not serving yet: joining the quorum of {}. A new cluster needs all of them, an old one most.",
         voters.join(", ")

@@ -15,6 +15,7 @@ use engine::ids::BrokerId;
 
 use super::context::RequestContext;
 use super::describe_configs::authorize;
+use super::loggers;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
@@ -24,7 +25,9 @@ use crate::wire::alter_configs::{
     APPEND, AlterConfigsRequest, AlterConfigsResponse, ChangedEntry, DELETE,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, Outcome, SET, SUBTRACT,
 };
-use crate::wire::describe_configs::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::wire::describe_configs::{
+    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_GROUP, RESOURCE_TOPIC,
+};
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// How long the handler waits for the controller. These requests have no timeout of their own.
@@ -98,8 +101,8 @@ fn edit(entry: ChangedEntry<'_>) -> Result<(String, Edit), Refused> {
     Ok((entry.name.to_owned(), edit))
 }
 
-/// Lets the controller decide about topics, groups and brokers, and refuses the rest; one outcome for
-/// each resource that was named, in that order.
+/// Lets the controller decide about topics, groups and brokers, sets log levels, and refuses the rest;
+/// one outcome for each resource that was named, in that order.
 async fn alter<'a, E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -117,6 +120,15 @@ async fn alter<'a, E: NetEnv>(
         let outcome = if mentions[&(kind, name)] > 1 {
             let message = "Each resource must appear at most once.".to_owned();
             Some(Err((ErrorCode::InvalidRequest, message)))
+        } else if kind == RESOURCE_BROKER_LOGGER {
+            let allowed = authorize(context, Operation::AlterConfigs, kind, name);
+            Some(allowed.and(one.change).and_then(|change| {
+                loggers::alter(shard.options().me, name, &change, validate_only)?;
+                if !validate_only {
+                    audit(context, &format!("the loggers of broker {name}"), &change);
+                }
+                Ok(())
+            }))
         } else {
             let allowed = authorize(context, Operation::AlterConfigs, kind, name);
             match allowed.and(one.change).and_then(|change| to_decide(shard, kind, name, change)) {

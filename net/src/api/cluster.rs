@@ -104,7 +104,7 @@ fn of_endpoint_type(endpoint_type: i8) -> Option<(ErrorCode, String)> {
     }
 }
 
-/// Kinds of resources that may be listed. Topics, brokers and groups have settings here.
+/// Kinds of resources that may be listed. All but client metrics have settings here.
 const RESOURCES: [i8; 5] = [
     RESOURCE_TOPIC,
     RESOURCE_BROKER,
@@ -143,10 +143,12 @@ pub fn list_config_resources<E: NetEnv>(
             resource_type: RESOURCE_TOPIC,
         }));
     }
-    if listed(RESOURCE_BROKER) {
+    for resource_type in
+        [RESOURCE_BROKER, RESOURCE_BROKER_LOGGER].into_iter().filter(|it| listed(*it))
+    {
         resources.extend(image.brokers().map(|broker| ConfigResource {
             resource_name: Cow::Owned(broker.id.to_string()),
-            resource_type: RESOURCE_BROKER,
+            resource_type,
         }));
     }
     if listed(RESOURCE_GROUP) {

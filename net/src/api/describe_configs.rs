@@ -2,7 +2,7 @@
 //! synonyms and documentation.
 //!
 //! Topics and the broker have the same settings under different names: the engine's table knows
-//! both. Deliberately absent: resources without settings here (client metrics, loggers).
+//! both. Deliberately absent: resources without settings here (client metrics).
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -14,6 +14,7 @@ use coordinator::group::consumer::times::{self, Own};
 use engine::config::{Kind, SETTINGS, Setting, Valid};
 
 use super::context::RequestContext;
+use super::loggers;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::config::dynamic::{self, Dynamic};
@@ -21,9 +22,10 @@ use crate::config::topic as topic_config;
 use crate::config::{Shown, Source, log, settings, trust};
 use crate::env::NetEnv;
 use crate::wire::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResponse, Entry, RESOURCE_BROKER, RESOURCE_GROUP,
-    RESOURCE_TOPIC, RequestResource, ResponseResource, SOURCE_DEFAULT, SOURCE_DYNAMIC_BROKER,
-    SOURCE_DYNAMIC_DEFAULT_BROKER, SOURCE_GROUP, SOURCE_STATIC_BROKER, SOURCE_TOPIC, Synonym,
+    DescribeConfigsRequest, DescribeConfigsResponse, Entry, RESOURCE_BROKER,
+    RESOURCE_BROKER_LOGGER, RESOURCE_GROUP, RESOURCE_TOPIC, RequestResource, ResponseResource,
+    SOURCE_DEFAULT, SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT_BROKER, SOURCE_GROUP,
+    SOURCE_STATIC_BROKER, SOURCE_TOPIC, Synonym,
 };
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
@@ -268,13 +270,17 @@ pub async fn describe_configs<E: NetEnv>(
         let allowed = authorize(context, Operation::DescribeConfigs, kind, name);
         let found = allowed.and_then(|()| {
             let room = left.ok_or_else(too_large)?;
-            let found = find(shard, &resource)?;
             let wanted = wanted(&resource);
-            let entries: Vec<Entry<'_>> = found
-                .into_iter()
-                .filter(|told| wanted.as_ref().is_none_or(|wanted| wanted.contains(told.name)))
-                .map(|told| entry(told, &request))
-                .collect();
+            let entries: Vec<Entry<'_>> = match kind {
+                RESOURCE_BROKER_LOGGER => {
+                    loggers::describe(shard.options().me, name, wanted.as_ref())?
+                }
+                _ => find(shard, &resource)?
+                    .into_iter()
+                    .filter(|told| wanted.as_ref().is_none_or(|wanted| wanted.contains(told.name)))
+                    .map(|told| entry(told, &request))
+                    .collect(),
+            };
             let least = if seen.insert((kind, name)) { 0 } else { ANSWER_BYTES_MAX / REPEATS_MAX };
             left = room.checked_sub(least.max(entries.iter().map(bytes_of).sum()));
             left.map(|_| entries).ok_or_else(too_large)

@@ -35,6 +35,8 @@ const PARTITIONS_MAX: usize = 10_000;
 const FORWARD_MAX: Duration = Duration::from_millis(400);
 /// The pause after a search that found no leader.
 const SEARCH_PAUSE: Duration = Duration::from_millis(20);
+/// The first version whose response has the addresses of the voters.
+const NODES_VERSION: i16 = 2;
 /// Stands for an unknown value.
 const UNKNOWN: i64 = -1;
 
@@ -100,26 +102,40 @@ async fn forward<E: NetEnv>(
     };
     let forwarding = shard.state::<Forwarding<E>>();
     let _turn = forwarding.turns.take().await;
-    let ask = async |id: BrokerId, mut link: Link<E>| {
-        let frame = link.call(request, context.version, FORWARD_MAX).await.ok()?;
-        let response = frame.decode::<DescribeQuorumResponse<'_>>(context.version).ok()?;
-        (response.topics.first()?.partitions.first()?.leader_id == id.0).then(|| {
-            forwarding.link.set(Some((id, link)));
-            context.encode(&response)
-        })
+    // The error is the leader's address, if another controller answers and knows it.
+    let ask = async |mut link: Link<E>| {
+        let frame = link.call(request, NODES_VERSION, FORWARD_MAX).await.map_err(|_| None)?;
+        let response =
+            frame.decode::<DescribeQuorumResponse<'_>>(NODES_VERSION).map_err(|_| None)?;
+        let log = response.topics.first().and_then(|topic| topic.partitions.first()).ok_or(None)?;
+        // Only the leader has heard of itself.
+        let leader = log.current_voters.iter().find(|it| it.replica_id == log.leader_id);
+        if leader.is_some_and(|it| it.last_fetch_timestamp != UNKNOWN) {
+            forwarding.link.set(Some((BrokerId(log.leader_id), link)));
+            return Ok(context.encode(&response));
+        }
+        let node = response.nodes.iter().find(|node| node.node_id == log.leader_id);
+        Err(node.and_then(|node| Some(node.listeners.first()?.address())))
     };
     if let Some((id, link)) = forwarding.link.take()
-        && candidates.iter().any(|(candidate, _)| *candidate == id)
+        && own.is_none_or(|own| own.leader == Some(id))
         && link.is_quiet().await
-        && let Some(response) = ask(id, link).await
+        && let Ok(response) = ask(link).await
     {
         return Some(response);
     }
     let connector = options.security.to_controllers();
-    for (id, endpoint) in candidates {
-        if let Ok(link) = Link::connect(shard.env(), &connector, &endpoint, FORWARD_MAX).await
-            && let Some(response) = ask(id, link).await
-        {
+    let ask_at = async |endpoint: &str| {
+        let link = Link::connect(shard.env(), &connector, endpoint, FORWARD_MAX).await;
+        ask(link.map_err(|_| None)?).await
+    };
+    for (_, endpoint) in candidates {
+        // The settings need not name the leader.
+        let answer = match ask_at(&endpoint).await {
+            Err(Some(leader)) => ask_at(&leader).await,
+            answer => answer,
+        };
+        if let Ok(response) = answer {
             return Some(response);
         }
     }

@@ -109,7 +109,14 @@ impl<E: NetEnv> Controllers<E> {
                     self.idle.borrow_mut().retain(|(of, ..)| *of != at);
                     self.voters.borrow_mut()[at].1 = address;
                 }
-                None => self.voters.borrow_mut().push((id, address)),
+                None => {
+                    // A bootstrap server has a negative id until its real one is known.
+                    let mut voters = self.voters.borrow_mut();
+                    match voters.iter_mut().find(|(known, at)| known.0 < 0 && *at == address) {
+                        Some((known, _)) => *known = id,
+                        None => voters.push((id, address)),
+                    }
+                }
             }
         }
         Ok(())

@@ -206,7 +206,7 @@ fn voter_options(
         election_timeout,
         heartbeat: election_timeout / 5,
         snapshot_bytes,
-        mutant: None,
+        mutant: options.broker.quorum_mutant,
     }
 }
 

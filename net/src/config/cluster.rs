@@ -1,10 +1,11 @@
 //! A node's place in its cluster, under Kafka's names: `process.roles`, `controller.quorum.voters`,
 //! `cluster.id` and the listeners between nodes. Without voters, or as the only voter, the node is
 //! the whole cluster and needs none of these. Other nodes can join it if `cluster.id` and
-//! `controller.listener.names` are also set.
+//! `controller.listener.names` are also set. For Kafka 4's way to name a quorum, see `bootstrap`.
 
 use engine::ids::BrokerId;
 
+use super::bootstrap::{self, Server};
 use super::listeners::{Listener, is_wildcard};
 
 /// Longest cluster id, in bytes: Kafka's are 22.
@@ -20,7 +21,7 @@ pub struct ClusterConfig {
     pub votes: bool,
     /// Whether this node is a broker.
     pub serves: bool,
-    /// The controllers: node id and `host:port`.
+    /// The controllers: node id and `host:port`. The ids are negative if the settings give none.
     pub voters: Vec<(BrokerId, String)>,
     /// The listener on which this node serves other nodes as a controller; set if it votes.
     pub control: Option<Listener>,
@@ -33,6 +34,7 @@ pub(super) struct Given<'a> {
     pub me: BrokerId,
     pub roles: &'a str,
     pub voters: &'a str,
+    pub bootstrap: &'a [Server],
     pub id: &'a str,
     pub peer_listener: &'a str,
     /// Listeners for clients and brokers, and those for controllers.
@@ -45,8 +47,20 @@ type Wrong = (&'static str, String);
 
 /// Puts the settings together; `None`: this node is the whole cluster.
 pub(super) fn resolve(given: &Given<'_>) -> Result<Option<ClusterConfig>, Wrong> {
-    let voters = voters(given.voters).map_err(|why| ("controller.quorum.voters", why))?;
+    let mut voters = voters(given.voters).map_err(|why| ("controller.quorum.voters", why))?;
     let (serves, votes) = roles(given.roles, given.me, &voters)?;
+    let named = voters.len();
+    let is_told_of_others = given.bootstrap.iter().any(|server| {
+        !server.is_me && !voters.iter().any(|(_, address)| *address == server.address)
+    });
+    if is_told_of_others && voters.iter().all(|(id, _)| *id == given.me) {
+        if votes || named > 0 || given.bootstrap.iter().any(|server| server.is_me) {
+            return Err((bootstrap::SETTING, bootstrap::missing_voters(given.me, given.bootstrap)));
+        }
+        voters = bootstrap::contacts(given.bootstrap);
+    } else if named == 0 && !serves {
+        voters.extend(given.bootstrap.first().map(|own| (given.me, own.address.clone())));
+    }
     let me = voters.iter().any(|(id, _)| *id == given.me);
     let alone = voters.len() == 1 && me && serves;
     let lets_others_in = !given.id.trim().is_empty() && !given.control.is_empty();
@@ -60,7 +74,7 @@ pub(super) fn resolve(given: &Given<'_>) -> Result<Option<ClusterConfig>, Wrong>
         let why = format!("node {} is a voter but lacks the role controller", given.me);
         return Err(("controller.quorum.voters", why));
     }
-    if voters.len().is_multiple_of(2) {
+    if named > 0 && named.is_multiple_of(2) {
         let why = format!(
             "{} voters survive no more losses than {}; take an odd number",
             voters.len(),
@@ -169,6 +183,7 @@ mod tests {
             me: BrokerId(me),
             roles,
             voters,
+            bootstrap: &[],
             id,
             peer_listener: "replication",
             bound: &bound,

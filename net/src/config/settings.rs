@@ -220,6 +220,14 @@ pub static SETTINGS: &[Setting] = &[
         Apply::Together,
     ),
     row(
+        "controller.quorum.bootstrap.servers",
+        Values::List,
+        "",
+        "",
+        "Controllers, each HOST:PORT, that a broker without controller.quorum.voters asks first.",
+        Apply::Together,
+    ),
+    row(
         "cluster.id",
         Values::Text,
         "",
@@ -241,7 +249,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(10, I32_MAX),
         "300",
         "milliseconds",
-        "How often a broker sends a heartbeat to the controller.",
+        "How often a broker sends a heartbeat to the controller; at least thrice a session.",
         Apply::Number(|config, n| config.heartbeat = Duration::from_millis(n as u64)),
     ),
     row(

@@ -302,3 +302,61 @@ fn one_round_of_compaction_has_room_for_two_million_keys() {
         assert!(options.limits.dedupe_bytes >= KeyMap::bytes_for(2_000_000), "{shards} shards");
     }
 }
+
+/// Node 1 of a cluster, on the machine `box`, with more settings separated by blanks.
+fn node(roles: &str, more: &str) -> Inputs {
+    let control = if roles == "broker" { "" } else { ",C://:9093" };
+    file(&format!(
+        "process.roles={roles}\ncluster.id=c\nlisteners=A://:9092,R://:9094{control}\n\
+         inter.broker.listener.name=R\ncontroller.listener.names=C\n{}",
+        more.replace(' ', "\n")
+    ))
+}
+
+#[test]
+fn a_node_that_was_told_of_others_never_starts_alone() {
+    let with = |roles, servers: &str| node(roles, &format!("{}={servers}", bootstrap::SETTING));
+    for roles in ["", "controller", "broker,controller"] {
+        for voters in ["", "controller.quorum.voters=1@box:9093"] {
+            let why = complaints(with(roles, &format!("a:9093,box:9093,[::2]:1 {voters}")));
+            assert!(
+                why.contains("controller.quorum.voters=ID@a:9093,1@box:9093,ID@[::2]:1"),
+                "{why}"
+            );
+        }
+    }
+    for other in ["a:9093", "box:9099"] {
+        assert!(complaints(with("broker,controller", other)).contains("a cluster of its own"));
+    }
+    for bad in ["a", "a:0", ":1", "1@a:1"] {
+        assert!(complaints(with("broker", bad)).contains(&format!("`{bad}`")), "{bad}");
+    }
+    let ids = |roles, servers| {
+        let cluster = resolve(with(roles, servers)).unwrap().config.cluster;
+        cluster.map(|it| Vec::from_iter(it.voters.iter().map(|(id, _)| id.0)))
+    };
+    assert_eq!(ids("broker", "a:1,b:1"), Some(vec![-2, -3]));
+    assert_eq!(ids("controller", "box:9093"), Some(vec![1]));
+    assert_eq!(ids("broker,controller", "localhost:9093"), None);
+    let both = "a:1 controller.quorum.voters=1@box:9093,2@a:1,3@b:1";
+    assert_eq!(ids("broker,controller", both), Some(vec![1, 2, 3]));
+}
+
+#[test]
+fn three_heartbeats_fit_into_a_session() {
+    let kafka = "broker.heartbeat.interval.ms=2000 broker.session.timeout.ms=9000";
+    for (roles, more, millis, warns) in [
+        ("broker,controller", "broker.heartbeat.interval.ms=2000", 500, true),
+        ("broker,controller", "broker.heartbeat.interval.ms=500", 500, false),
+        ("broker,controller", "broker.session.timeout.ms=200", 66, false),
+        ("broker,controller", kafka, 2000, false),
+        ("broker", kafka, 500, true),
+    ] {
+        let resolved =
+            resolve(node(roles, &format!("controller.quorum.voters=2@a:1 {more}"))).unwrap();
+        assert_eq!(resolved.config.heartbeat, Duration::from_millis(millis), "{more}");
+        assert_eq!(resolved.warnings.iter().any(|it| it.contains("is lowered")), warns, "{more}");
+        let shown = resolved.shown().find(|it| it.name == "broker.heartbeat.interval.ms");
+        assert_eq!(shown.unwrap().value, Some(millis.to_string()));
+    }
+}

@@ -6,16 +6,17 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tracing::{Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
-use tracing_subscriber::{EnvFilter, Layer, fmt};
+use tracing_subscriber::{EnvFilter, Layer, fmt, reload};
 
 use crate::api::authorizer::{AUDIT_CHANGE, AUDIT_CONSOLE, AUDIT_DENIED};
+use crate::config::loggers::{self, DEFAULT_FILTER, Loggers};
 
 /// Longest line, in bytes. The rest is cut off.
 const LINE_BYTES_MAX: usize = 4 << 10;
@@ -26,22 +27,26 @@ const STEADY_LINES_MAX: u64 = 200;
 /// A longer line counts once for each so many bytes.
 const COUNTED_BYTES: usize = 256;
 
-static AUDIT_FILE: OnceLock<File> = OnceLock::new();
-
-/// openraft warns of each late message, many times a second.
-const FILTER: &str = "info,openraft=error";
+static AUDIT_FILE: Mutex<Option<File>> = Mutex::new(None);
 
 /// Sends the log to standard error. `RINGBOLT_LOG_FILTER` chooses its lines, but not those of the audit
 /// trail. Errors, other lines and each audit target have their own rate limit; that of changes is the authorizer's.
 pub fn init() {
-    let wanted = std::env::var("RINGBOLT_LOG_FILTER").unwrap_or_else(|_| FILTER.into());
+    let wanted = std::env::var("RINGBOLT_LOG_FILTER").unwrap_or_else(|_| DEFAULT_FILTER.into());
     // Colours are for people, not for a file, a pipe or the journal.
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let has_colours = io::stderr().is_terminal() && !plain;
     let lines = || Arc::new(Lines { has_colours, ..Lines::new(io::stderr()) });
     let writer = lines().with_max_level(Level::ERROR).or_else(lines());
     let log = fmt::layer().with_ansi(has_colours).with_writer(writer);
-    let log = log.with_filter(EnvFilter::new(format!("{wanted},audit=off")));
+    let parse = |filter: &str| EnvFilter::new(format!("{filter},audit=off"));
+    let (filter, handle) = reload::Layer::new(parse(&wanted));
+    *loggers::of_process() = Loggers::new(&wanted, move |filter| {
+        if let Err(error) = handle.reload(parse(filter)) {
+            tracing::error!(%error, "the log levels stay as they are");
+        }
+    });
+    let log = log.with_filter(filter);
     tracing_subscriber::registry()
         .with(log)
         .with(audit(AUDIT_DENIED, Lines::new(AuditTrail)))
@@ -61,7 +66,8 @@ fn audit<S: Subscriber + for<'s> LookupSpan<'s>>(
 /// Appends the audit trail to a file from now on. Only its owner can read a new file.
 pub fn audit_to(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
-    AUDIT_FILE.set(file).map_err(|_| io::ErrorKind::AlreadyExists.into())
+    *AUDIT_FILE.lock().unwrap_or_else(PoisonError::into_inner) = Some(file);
+    Ok(())
 }
 
 /// The audit file, or standard error if there is none or it takes no more.
@@ -69,7 +75,8 @@ struct AuditTrail;
 
 impl Write for AuditTrail {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let written = AUDIT_FILE.get().and_then(|mut file| file.write(line).ok());
+        let file = AUDIT_FILE.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = file.as_ref().and_then(|mut file| file.write(line).ok());
         written.map_or_else(|| io::stderr().write(line), Ok)
     }
 

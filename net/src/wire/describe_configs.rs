@@ -30,6 +30,8 @@ pub const SOURCE_DYNAMIC_DEFAULT_BROKER: i8 = 3;
 pub const SOURCE_STATIC_BROKER: i8 = 4;
 /// Source: the default.
 pub const SOURCE_DEFAULT: i8 = 5;
+/// Source: the log levels of a running broker.
+pub const SOURCE_DYNAMIC_BROKER_LOGGER: i8 = 6;
 /// Source: the group itself.
 pub const SOURCE_GROUP: i8 = 8;
 

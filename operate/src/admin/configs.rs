@@ -19,6 +19,8 @@ pub enum Resource {
     Cluster,
     /// A group (KIP-848).
     Group(String),
+    /// The log levels of one broker (KIP-412).
+    Loggers(i32),
 }
 
 impl Resource {
@@ -26,13 +28,18 @@ impl Resource {
         match self {
             Resource::Topic(name) => (wire::RESOURCE_TOPIC, name.clone()),
             Resource::Broker(id) => (wire::RESOURCE_BROKER, id.to_string()),
+            Resource::Loggers(id) => (wire::RESOURCE_BROKER_LOGGER, id.to_string()),
             Resource::Cluster => (wire::RESOURCE_BROKER, String::new()),
             Resource::Group(name) => (wire::RESOURCE_GROUP, name.clone()),
         }
     }
 
     fn to(&self) -> To {
-        if let Resource::Broker(id) = self { To::Broker(*id) } else { To::Any }
+        if let Resource::Broker(id) | Resource::Loggers(id) = self {
+            To::Broker(*id)
+        } else {
+            To::Any
+        }
     }
 }
 
@@ -41,6 +48,7 @@ impl fmt::Display for Resource {
         match self {
             Resource::Topic(name) => write!(f, "topic {name}"),
             Resource::Broker(id) => write!(f, "broker {id}"),
+            Resource::Loggers(id) => write!(f, "the loggers of broker {id}"),
             Resource::Cluster => write!(f, "all brokers"),
             Resource::Group(name) => write!(f, "group {name}"),
         }
@@ -154,7 +162,7 @@ fn read(entry: wire::Entry<'_>) -> Config {
         source: match entry.config_source {
             wire::SOURCE_TOPIC => "topic",
             wire::SOURCE_GROUP => "group",
-            wire::SOURCE_DYNAMIC_BROKER => "broker",
+            wire::SOURCE_DYNAMIC_BROKER | wire::SOURCE_DYNAMIC_BROKER_LOGGER => "broker",
             wire::SOURCE_DYNAMIC_DEFAULT_BROKER => "cluster",
             wire::SOURCE_STATIC_BROKER => "static",
             wire::SOURCE_DEFAULT => "default",

@@ -69,6 +69,9 @@ struct Subject {
     /// The settings of this broker
     #[arg(long, group = "of", value_name = "ID")]
     broker: Option<i32>,
+    /// The log levels of this broker, such as root=debug; they last until it stops
+    #[arg(long, group = "of", value_name = "ID")]
+    loggers: Option<i32>,
     /// The settings that all brokers share
     #[arg(long, group = "of")]
     cluster: bool,
@@ -109,7 +112,10 @@ impl Subject {
     fn resource(&self) -> Resource {
         let named =
             self.topic.clone().map(Resource::Topic).or(self.group.clone().map(Resource::Group));
-        named.or(self.broker.map(Resource::Broker)).unwrap_or(Resource::Cluster)
+        named
+            .or(self.broker.map(Resource::Broker))
+            .or(self.loggers.map(Resource::Loggers))
+            .unwrap_or(Resource::Cluster)
     }
 
     fn alter(&self, done: &str, values: BTreeMap<&str, Option<&str>>) -> Outcome {
