@@ -35,6 +35,7 @@ use crate::process::watchdog::Watchdog;
 pub mod checks;
 pub mod log_lines;
 pub mod node;
+mod reload;
 pub mod shards;
 pub mod stop;
 pub mod watchdog;
@@ -138,11 +139,13 @@ pub type Stopped = Box<dyn std::error::Error>;
 
 fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stopped> {
     let began = Instant::now();
+    let hangup = reload::ReloadSignal::block()?;
     let signals = StopSignals::block()?;
     let config = &mut resolved.config;
     let shards = shards::count(config);
     let security = Arc::new(Security::load(&config.security)?);
     security.watch()?;
+    hangup.handle(security.clone(), config.security.audit_file.clone())?;
     if let Some(path) = &config.security.audit_file {
         log_lines::audit_to(path)
             .map_err(|error| format!("audit.log.file {}: {error}", path.display()))?;

@@ -59,6 +59,11 @@ impl Security {
         Ok(())
     }
 
+    /// Reloads the files that have changed, without waiting for the next look at them.
+    pub fn reload_now(&self) {
+        self.reload(Instant::now());
+    }
+
     pub(crate) fn reload(&self, now: Instant) {
         self.to_brokers.tls.iter().chain(&self.to_controllers.tls).for_each(Watched::reload);
         self.acceptors.values().flat_map(|it| &it.tls).for_each(Watched::reload);

@@ -708,7 +708,9 @@ impl<E: NetEnv> Partitions<E> {
                 }
             }
         });
-        bounded(shard.env(), Queue::Storage, CLOSING_MAX, each).await;
+        // Each opens files for its checkpoint, so a low limit of descriptors allows fewer at a time.
+        let closing_max = shard.options().bounds.old_files_max.clamp(1, CLOSING_MAX);
+        bounded(shard.env(), Queue::Storage, closing_max, each).await;
         failed.get()
     }
 }
