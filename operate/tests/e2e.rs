@@ -52,6 +52,10 @@ mod lives;
 mod log_dirs;
 #[path = "e2e/paths.rs"]
 mod paths;
+#[path = "e2e/quorum.rs"]
+mod quorum;
+#[path = "e2e/running.rs"]
+mod running;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

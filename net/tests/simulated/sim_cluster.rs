@@ -54,6 +54,8 @@ mod operator;
 mod oracle;
 #[path = "sim_cluster/producer.rs"]
 mod producer;
+#[path = "sim_cluster/replacements.rs"]
+mod replacements;
 #[path = "sim_cluster/scenarios.rs"]
 mod scenarios;
 #[path = "sim_cluster/single.rs"]
@@ -74,6 +76,7 @@ pub enum Mutant {
     Log(engine::log::Mutant),
     Replication(replication::mutant::Mutant),
     Controller(coordinator::controller::Mutant),
+    Quorum(coordinator::quorum::Mutant),
     Groups(coordinator::group::Mutant),
     Consumers(coordinator::group::consumer::Mutant),
     Runtime(coordinator::runtime::Mutant),
@@ -92,6 +95,8 @@ pub struct Setup {
     identities: bool,
     /// A client deletes records. No seed draws that.
     deletions: bool,
+    /// So many controllers are replaced by empty nodes. No seed draws that.
+    replacements: usize,
     /// Brokers have different numbers of shards, and another number after each start. No seed draws that.
     uneven: bool,
     /// Disks have setbacks instead of failures. No seed draws that.
@@ -163,6 +168,12 @@ fn deleted_records_stay_deleted() {
 }
 
 #[test]
+fn controllers_are_replaced_amid_faults() {
+    let runs = run_seeds(Setup { replacements: 4, ..Setup::default() }, 6, &[]);
+    assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+}
+
+#[test]
 fn shards_may_be_uneven_and_change() {
     let runs = run_seeds(Setup { uneven: true, ..Setup::default() }, 12, &[]);
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
@@ -230,6 +241,12 @@ fn group_mutants_are_caught() {
     catch(with_groups(), Mutant::Groups, &known);
     catch(Setup { loses_id: true, ..with_groups() }, Mutant::Groups, &[PendingForever]);
     catch(with_groups(), Mutant::Consumers, &[UnreleasedGivenEarly, RevocationNotAwaited]);
+}
+
+#[test]
+fn quorum_mutants_are_caught() {
+    let setup = Setup { replacements: 4, ..Setup::default() };
+    catch(setup, Mutant::Quorum, &[coordinator::quorum::Mutant::RefuseReplacements]);
 }
 
 #[test]

@@ -246,6 +246,7 @@ impl Machine {
         let broker = &mut options.broker;
         match mutant {
             Mutant::Authorizer(mutant) => mutant.apply(self, &mut broker.security),
+            Mutant::Quorum(mutant) => broker.quorum_mutant = Some(mutant),
             Mutant::Groups(mutant) => broker.groups.mutant = Some(mutant),
             Mutant::Consumers(mutant) => broker.groups.consumer.mutant = Some(mutant),
             Mutant::Runtime(mutant) => broker.groups.runtime_mutant = Some(mutant),

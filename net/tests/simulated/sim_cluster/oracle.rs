@@ -52,6 +52,8 @@ pub enum Invariant {
     DeletedStaysDeleted,
     /// In a cluster: every broker goes by the settings that all have agreed on.
     SettingsAreInForce,
+    /// In a cluster: an empty node gets the vote of the controller that it replaces.
+    NodesCanBeReplaced,
     /// In a group: a partition has at most one owner at a time.
     OneOwnerPerGeneration,
     /// In a group: an acknowledged offset is returned until another one is committed.

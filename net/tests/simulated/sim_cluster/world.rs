@@ -118,6 +118,8 @@ pub struct World {
     /// The client that deletes records of the operator's topic, and how often that was acknowledged.
     pub deleter: Option<Operator>,
     pub deletions: Cell<u64>,
+    /// How many controllers are to be replaced.
+    replacements: usize,
     /// The client without ACLs. There is one exactly if the listeners authenticate.
     pub intruder: Option<Intruder>,
     /// The faults and restarts so far, one a line.
@@ -225,6 +227,7 @@ impl World {
             operator: None,
             deleter: None,
             deletions: Cell::new(0),
+            replacements: setup.replacements,
             intruder: is_secure.then(|| Intruder::new(sim.node())),
             faults: RefCell::default(),
             has_setbacks: setup.setbacks,
@@ -338,16 +341,20 @@ impl World {
             }
             Ok(())
         };
-        future::or(
-            async {
-                future::or(async { _ = faults.await }, self.delete_records()).await;
-                Ok(())
-            },
-            creating,
-        )
-        .await?;
-        self.heal();
-        calm.raise(1);
+        let faulty = async {
+            future::or(
+                async {
+                    future::or(async { _ = faults.await }, self.delete_records()).await;
+                    Ok(())
+                },
+                creating,
+            )
+            .await?;
+            self.heal();
+            calm.raise(1);
+            Ok(())
+        };
+        future::try_zip(faulty, self.replace_controllers(self.replacements)).await?;
         self.unthrottle().await?;
         self.all_done(&produced, PRODUCERS, "producers").await?;
         self.settle().await?;
