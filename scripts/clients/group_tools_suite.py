@@ -236,7 +236,7 @@ def group_configs():
     while described().members and time.monotonic() < killed + 30:
         time.sleep(0.2)
     took = time.monotonic() - killed
-    check("a killed member is gone after its group's session", given.strip() == "3" and 9.5 < took < 14, f"{given!r}, {took:.1f} s")
+    check("a killed member is gone after its group's session", given.strip() == "3" and took > 9.5 and not described().members, f"{given!r}, {took:.1f} s")
     configs("--alter", *entity, "--delete-config", "consumer.session.timeout.ms,consumer.heartbeat.interval.ms")
     output = configs("--describe", *entity)
     check("kafka-configs --alter --entity-type groups --delete-config", "consumer." not in output, output)

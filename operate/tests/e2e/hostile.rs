@@ -1,8 +1,10 @@
 //! Clients that want too much: too many sockets, too slow, never reading, asking for everything at
 //! once. Each costs itself; the broker's memory stays bounded, and others are served meanwhile.
 
+use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use net::client::Client;
@@ -18,9 +20,9 @@ const SLOW_SOCKETS: usize = 600;
 const CHURN: usize = 2_000;
 /// Connections that are opened and left alone.
 const FLOOD: usize = 800;
-/// The longest that a well-behaved client may wait beside all that. Generous: the machine that runs
-/// tests does other things, too.
-pub const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The CPU time that a shard may spend while one request waits. A shard that fails to yield, or to
+/// refuse, spends far more on the work of these tests.
+pub const SHARD_CPU_MAX: Duration = Duration::from_secs(5);
 
 pub const MIB: usize = 1 << 20;
 
@@ -57,7 +59,7 @@ impl Broker {
     }
 
     /// Waits until the process has let go of what it needs no more.
-    fn settles(&self, descriptors_max: usize) {
+    pub fn settles(&self, descriptors_max: usize) {
         let begun = Instant::now();
         while self.descriptors() > descriptors_max {
             let count = self.descriptors();
@@ -65,17 +67,40 @@ impl Broker {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
-}
 
-/// Produces a few times; the longest wait.
-pub fn longest_wait(client: &mut Client, topic: &str) -> Duration {
-    let mut longest = Duration::ZERO;
-    for _ in 0..10 {
-        let begun = Instant::now();
-        produce(client, topic, "well-behaved", -1);
-        longest = longest.max(begun.elapsed());
+    /// The CPU time of each shard's thread so far, by its directory in /proc.
+    fn shard_cpu(&self) -> BTreeMap<PathBuf, Duration> {
+        const TICK: Duration = Duration::from_millis(10);
+        let of_shard = |thread: std::io::Result<std::fs::DirEntry>| {
+            let path = thread.ok()?.path();
+            let stat = std::fs::read_to_string(path.join("stat")).ok()?;
+            let (_, fields) = stat.split_once("(shard-")?.1.rsplit_once(')')?;
+            // utime and stime
+            let ticks = fields.split_whitespace().skip(11).take(2);
+            let ticks: u32 = ticks.map(|field| field.parse::<u32>().expect("a number")).sum();
+            Some((path, TICK * ticks))
+        };
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        threads.expect("the process is ours").filter_map(of_shard).collect()
     }
-    longest
+
+    /// The CPU time of the busiest shard during `request`: the work that was done ahead of it.
+    /// Unlike a latency, it leaves out the time that the shard waits for a core or a disk.
+    pub fn shard_cpu_during(&self, request: impl FnOnce()) -> Duration {
+        let before = self.shard_cpu();
+        request();
+        let after = self.shard_cpu();
+        let spent = before.iter().filter_map(|(thread, &time)| Some(*after.get(thread)? - time));
+        spent.max().expect("a thread is named after its shard")
+    }
+
+    /// Produces a few times. No other client's work may hold a shard meanwhile.
+    pub fn assert_serves(&self, client: &mut Client, topic: &str) {
+        for _ in 0..10 {
+            let spent = self.shard_cpu_during(|| _ = produce(client, topic, "well-behaved", -1));
+            assert!(spent < SHARD_CPU_MAX, "{spent:?} of a shard's work came first");
+        }
+    }
 }
 
 /// As many descriptors for this process as the system allows.
@@ -97,25 +122,22 @@ fn hundreds_of_slow_senders_keep_nobody_waiting() {
     let broker = Broker::start(data.path());
     let mut good = broker.client();
     create(&mut good, "t");
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     let (before, descriptors) = (broker.resident_bytes(), broker.descriptors());
     let mut slow: Vec<_> = (0..SLOW_SOCKETS).map(|_| connect(&broker)).collect();
     // A frame of 90 MiB is claimed, then come its bytes, one at a time.
-    let mut waits = Vec::new();
     for byte in [5, 160, 0, 0, 0, 0, 0, 9] {
         for stream in &mut slow {
             stream.write_all(&[byte]).expect("it reads");
         }
-        waits.push(longest_wait(&mut good, "t"));
+        broker.assert_serves(&mut good, "t");
     }
-    let longest = waits.into_iter().max().expect("some");
     let grown = broker.resident_bytes().saturating_sub(before);
-    println!("{SLOW_SOCKETS} slow senders: {} KiB more, {longest:?} at most", grown / 1024);
-    assert!(longest < WAIT_MAX, "{longest:?}");
+    println!("{SLOW_SOCKETS} slow senders: {} KiB more", grown / 1024);
     assert!(grown < SLOW_SOCKETS * 64 * 1024, "{} KiB more", grown / 1024);
     drop(slow);
     broker.settles(descriptors);
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
 }
 
 #[test]
@@ -125,10 +147,10 @@ fn a_flood_of_connections_and_churn_leave_nothing_behind() {
     let broker = Broker::start(data.path());
     let mut good = broker.client();
     create(&mut good, "t");
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     let (before, descriptors) = (broker.resident_bytes(), broker.descriptors());
     let flood: Vec<_> = (0..FLOOD).map(|_| connect(&broker)).collect();
-    let beside_flood = longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     for number in 0..CHURN {
         let mut stream = connect(&broker);
         if number % 3 == 0 {
@@ -136,15 +158,11 @@ fn a_flood_of_connections_and_churn_leave_nothing_behind() {
             stream.write_all(&[0, 0, 1]).expect("it reads");
         }
     }
-    let beside_churn = longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     drop(flood);
     broker.settles(descriptors);
     let grown = broker.resident_bytes().saturating_sub(before);
-    println!(
-        "{FLOOD} idle, {CHURN} short-lived: {} KiB more, {beside_flood:?} and {beside_churn:?}",
-        grown / 1024
-    );
-    assert!(beside_flood.max(beside_churn) < WAIT_MAX, "{beside_flood:?}, {beside_churn:?}");
+    println!("{FLOOD} idle, {CHURN} short-lived: {} KiB more", grown / 1024);
     assert!(grown < 64 * MIB, "{} KiB more", grown / 1024);
 }
 
@@ -198,13 +216,12 @@ fn who_asks_and_never_reads_is_not_read_either() {
             }
         }
     }
-    let longest = longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     let grown = broker.resident_bytes().saturating_sub(before);
-    println!("{sent} requests never read: {} KiB more, {longest:?}", grown / 1024);
-    assert!(longest < WAIT_MAX, "{longest:?}");
+    println!("{sent} requests never read: {} KiB more", grown / 1024);
     assert!(grown < 160 * MIB, "{} KiB more for {sent} requests", grown / 1024);
     drop(hostile);
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
 }
 
 #[test]
@@ -230,14 +247,13 @@ fn one_answer_is_as_large_as_one_may_be() {
             })
         })
         .collect();
-    let longest = longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     let peak = broker.resident_bytes();
     let answers: Vec<_> = answers.into_iter().map(|a| a.join().expect("answered")).collect();
     let grown = peak.max(broker.resident_bytes()).saturating_sub(before);
-    println!("answers of {answers:?} bytes: {} KiB more, {longest:?}", grown / 1024);
+    println!("answers of {answers:?} bytes: {} KiB more", grown / 1024);
     // `fetch.max.bytes` is 55 MiB; each partition has some bytes of its own beside its records.
     assert!(answers.iter().all(|&len| len < 55 * MIB + 20_000 * 100), "{answers:?}");
-    assert!(longest < WAIT_MAX, "{longest:?}");
     assert!(grown < 400 * MIB, "{} KiB more", grown / 1024);
 }
 

@@ -16,7 +16,7 @@ use net::wire::offset_commit::{
 use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use net::wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 
-use super::hostile::{MIB, WAIT_MAX, connect, longest_wait};
+use super::hostile::{MIB, connect};
 use super::*;
 
 /// Most bytes that a test broker returns for one request about groups, plus a margin.
@@ -107,7 +107,7 @@ fn a_group_that_is_asked_for_again_and_again_is_not_told_without_end() {
     let grown = broker.resident_bytes().saturating_sub(before);
     println!("88,000 times one group: {} KiB more", grown / 1024);
     assert!(grown < 4 * ANSWER_MAX, "{} KiB more", grown / 1024);
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn members_are_not_described_without_end() {
     let response = client.call_in(&request, 5).expect("the broker lives, and answers");
     let codes: Vec<_> = response.groups.iter().map(|group| group.error_code).collect();
     assert_cut_short(&codes);
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
 
     // The same for the consumer protocol.
     let rack = "x".repeat(30_000);
@@ -178,7 +178,7 @@ fn members_are_not_described_without_end() {
     let response = client.call_in(&request, 1).expect("the broker lives, and answers");
     let codes: Vec<_> = response.groups.iter().map(|group| group.error_code).collect();
     assert_cut_short(&codes);
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
 }
 
 /// The head of a flexible request, its frame length still missing.
@@ -220,16 +220,14 @@ fn ask(broker: &Broker, mut frame: Vec<u8>) -> usize {
     }
 }
 
-/// Sends a frame while a well-behaved client works. Returns the result of [`ask`] and that client's
-/// longest wait.
-fn ask_beside(broker: &Broker, good: &mut Client, frame: Vec<u8>) -> (usize, Duration) {
+/// Sends a frame while a well-behaved client is served. Returns the result of [`ask`].
+fn ask_beside(broker: &Broker, good: &mut Client, frame: Vec<u8>) -> usize {
     std::thread::scope(|scope| {
         let asking = scope.spawn(|| ask(broker, frame));
-        let mut longest = longest_wait(good, "t");
         while !asking.is_finished() {
-            longest = longest.max(longest_wait(good, "t"));
+            broker.assert_serves(good, "t");
         }
-        (asking.join().expect("no panic"), longest)
+        asking.join().expect("no panic")
     })
 }
 
@@ -239,7 +237,7 @@ fn millions_of_elements_cost_their_sender_the_connection() {
     let broker = Broker::start(data.path());
     let mut good = broker.client();
     create(&mut good, "t");
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     let before = broker.resident_bytes();
     // A Produce of 30 million topics without a name or a partition: 3 bytes each.
     let count = 30_000_000;
@@ -250,10 +248,9 @@ fn millions_of_elements_cost_their_sender_the_connection() {
     put_uvarint(&mut frame, count + 1);
     frame.extend([1, 1, 0].repeat(count as usize));
     frame.push(0);
-    let (answered, longest) = ask_beside(&broker, &mut good, frame);
+    let answered = ask_beside(&broker, &mut good, frame);
     let grown = broker.resident_bytes().saturating_sub(before);
-    println!("{count} topics: {} KiB more, {longest:?}", grown / 1024);
-    assert!(longest < WAIT_MAX, "{longest:?}");
+    println!("{count} topics: {} KiB more", grown / 1024);
     assert_eq!(answered, 0, "it is not answered");
     assert!(grown < 400 * MIB, "{} KiB more", grown / 1024);
 }
@@ -271,7 +268,6 @@ fn a_filter_as_long_as_a_book_keeps_nobody_waiting() {
     let states = vec!["xy"; 4_000_000];
     let request = ListGroupsRequest { states_filter: states.into(), ..Default::default() };
     let frame = net::wire::encode_request(&request, 4, 1, None).into_bytes();
-    let (answered, longest) = ask_beside(&broker, &mut good, frame);
-    assert!(longest < WAIT_MAX, "{longest:?}");
+    let answered = ask_beside(&broker, &mut good, frame);
     assert_eq!(answered, 0, "it is not answered");
 }

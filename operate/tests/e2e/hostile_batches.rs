@@ -1,12 +1,10 @@
 //! Batches that are small on the wire and large when decompressed.
 
-use std::time::Instant;
-
 use engine::batch::{Codec, Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
 use net::wire::encode_request;
 
-use super::hostile::{MIB, WAIT_MAX, connect, longest_wait};
+use super::hostile::{MIB, connect};
 use super::hostile_answers::create_with;
 use super::*;
 
@@ -72,9 +70,7 @@ fn batches_that_inflate_keep_nobody_waiting() {
     for stream in &mut hostile {
         stream.write_all(&frame).expect("it reads");
     }
-    let longest = longest_wait(&mut good, "good");
-    println!("beside {} bombs: {longest:?}", 4 * 2_000);
-    assert!(longest < WAIT_MAX, "{longest:?}");
+    broker.assert_serves(&mut good, "good");
 }
 
 #[test]
@@ -203,22 +199,18 @@ fn a_short_batch_of_millions_of_headers_is_scanned_beside_ordinary_ones() {
     let (slow, ordinary) = (batch(3_200), batch(engine::batch::IN_TURN_BYTES_MAX / 20_000 + 1));
     let data = tempfile::tempdir().expect("a directory");
     let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
-    let (mut hostile, mut good) = (broker.client(), broker.client());
+    let mut good = broker.client();
     create_with(&mut good, "t", 2);
-    let took = |client: &mut _, index, batch: &[u8]| {
-        let begun = Instant::now();
-        assert_eq!(write_to(client, index, batch).0, ErrorCode::None);
-        begun.elapsed()
-    };
-    let is_beside = |_| {
-        std::thread::scope(|scope| {
-            let (long, mut longest) =
-                (scope.spawn(|| took(&mut hostile, 0, &slow)), Duration::ZERO);
-            while !long.is_finished() {
-                longest = longest.max(took(&mut good, 1, &ordinary));
-            }
-            longest < long.join().expect("no panic") / 2
-        })
-    };
-    assert!((0..3).any(is_beside));
+    let mut hostile = connect(&broker);
+    hostile.write_all(&super::hostile_crowds::produce_frame(0..1, &slow, 1)).expect("it reads");
+    hostile.set_nonblocking(true).expect("it can be set");
+    let mut overtaking = 0;
+    while hostile.peek(&mut [0]).is_err() {
+        assert_eq!(write_to(&mut good, 1, &ordinary).0, ErrorCode::None);
+        overtaking += 1;
+    }
+    println!("{overtaking} batches overtook the slow one");
+    // In a single queue, one could come before it and one after it.
+    assert!(overtaking > 2);
+    assert_eq!(produce(&mut good, "t", "next", 1), 3_200, "the slow one was appended");
 }

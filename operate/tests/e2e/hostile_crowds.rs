@@ -281,12 +281,11 @@ fn a_connection_counts_for_as_long_as_it_keeps_its_descriptor() {
 fn refused_connections_do_not_use_up_the_rate_of_the_broker() {
     let data = tempfile::tempdir().expect("a directory");
     let variables =
-        [("RINGBOLT_MAX_CONNECTION_CREATION_RATE", "10"), ("RINGBOLT_MAX_CONNECTIONS_PER_IP", "2")];
+        [("RINGBOLT_MAX_CONNECTION_CREATION_RATE", "4"), ("RINGBOLT_MAX_CONNECTIONS_PER_IP", "2")];
     let broker = Broker::start_with(data.path(), &variables);
     let _crowd: Vec<_> = (0..200).map(|_| connect(&broker)).collect();
-    let begun = std::time::Instant::now();
+    // If the crowd counted, this would wait for 50 seconds, and time out.
     broker.client_elsewhere();
-    assert!(begun.elapsed() < Duration::from_secs(5));
 }
 
 #[test]

@@ -2,14 +2,13 @@
 //! cost no more than the bytes that it sends.
 
 use std::io::Write;
-use std::time::Instant;
 
 use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest};
 use net::wire::describe_transactions::DescribeTransactionsRequest;
 use net::wire::encode_request;
 use net::wire::list_transactions::ListTransactionsRequest;
 
-use super::hostile::{WAIT_MAX, connect, longest_wait};
+use super::hostile::connect;
 use super::*;
 
 /// `resource_type` of a topic, and the operation that adds to a list.
@@ -38,7 +37,7 @@ fn long_lists_keep_nobody_waiting() {
     let frame = encode_request(&request, 1, 1, Some("hostile")).into_bytes();
     let mut hostile = connect(&broker);
     hostile.write_all(&frame).expect("it reads");
-    assert!(longest_wait(&mut good, "t") < WAIT_MAX);
+    broker.assert_serves(&mut good, "t");
 
     let states = vec!["x"; 99_000];
     let request = ListTransactionsRequest { state_filters: states.into(), ..Default::default() };
@@ -63,11 +62,7 @@ fn a_segment_for_each_batch_is_no_descriptor_for_each() {
     for at in 1..=400 {
         produce_at(&mut client, "t", Timestamp(at * 8 * 86_400_000));
     }
-    let begun = Instant::now();
-    while broker.descriptors() > before + 50 {
-        assert!(begun.elapsed() < Duration::from_secs(10), "{} are open", broker.descriptors());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    broker.settles(before + 50);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Instant;
 use net::wire::describe_configs::{DescribeConfigsRequest, RESOURCE_TOPIC, RequestResource};
 use net::wire::encode_request;
 
-use super::hostile::{MIB, WAIT_MAX, connect, fetch, fill, longest_wait};
+use super::hostile::{MIB, SHARD_CPU_MAX, connect, fetch, fill};
 use super::*;
 
 /// Memory that one shard may hold for its connections in these tests, in MiB.
@@ -36,7 +36,7 @@ fn answers_that_nobody_reads_are_bounded_together() {
         .collect();
     let mut peak = 0;
     for _ in 0..20 {
-        longest_wait(&mut good, "t");
+        broker.assert_serves(&mut good, "t");
         peak = peak.max(broker.resident_bytes());
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -59,7 +59,7 @@ fn requests_that_do_not_end_are_bounded_together() {
     let broker = start(data.path());
     let mut good = broker.client();
     create(&mut good, "t");
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     let before = broker.resident_bytes();
     let mut part = (96i32 << 20).to_be_bytes().to_vec();
     part.resize(95 << 20, 0);
@@ -76,7 +76,7 @@ fn requests_that_do_not_end_are_bounded_together() {
     println!("12 requests of 95 MiB, never ended: {} MiB more", grown / MIB);
     // On each shard one request of any permitted length goes on beyond the limit.
     assert!(grown < SHARDS * (SHARD_MIB + 100) * MIB + 100 * MIB, "{} MiB more", grown / MIB);
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     // Large requests of others get through, too: those that do not end make room.
     let begun = Instant::now();
     for _ in 0..4 {
@@ -92,7 +92,7 @@ fn long_answers_that_nobody_reads_are_not_made_again_and_again() {
     let broker = start(data.path());
     let mut good = broker.client();
     create(&mut good, "t");
-    longest_wait(&mut good, "t");
+    broker.assert_serves(&mut good, "t");
     let before = broker.resident_bytes();
     // All settings of a topic with their documentation, again and again: about 30 MiB.
     let topic =
@@ -110,19 +110,17 @@ fn long_answers_that_nobody_reads_are_not_made_again_and_again() {
             stream
         })
         .collect();
-    let (mut peak, mut longest) = (0, Duration::ZERO);
+    let mut peak = 0;
     for _ in 0..20 {
-        let begun = Instant::now();
         // Metadata needs no room.
-        create(&mut good, "t");
-        longest = longest.max(begun.elapsed());
+        let spent = broker.shard_cpu_during(|| create(&mut good, "t"));
+        assert!(spent < SHARD_CPU_MAX, "{spent:?}");
         peak = peak.max(broker.resident_bytes());
         std::thread::sleep(Duration::from_millis(200));
     }
     let grown = peak.saturating_sub(before);
-    println!("40 long answers, never read: {} MiB more; metadata {longest:?}", grown / MIB);
+    println!("40 long answers, never read: {} MiB more", grown / MIB);
     assert!(grown < (2 * SHARDS * SHARD_MIB + 200) * MIB, "{} MiB more", grown / MIB);
-    assert!(longest < WAIT_MAX, "{longest:?}");
     drop(hostile);
 }
 

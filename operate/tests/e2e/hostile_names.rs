@@ -1,14 +1,12 @@
 //! Topic names as long as a string can be, and partitions that are named again and again.
 
-use std::time::Instant;
-
 use net::wire::describe_log_dirs::{self, DescribeLogDirsRequest};
 use net::wire::describe_producers::{self, DescribeProducersRequest};
 use net::wire::fetch::{self, FetchRequest};
 use net::wire::list_offsets::{self, ListOffsetsRequest};
 use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 
-use super::hostile::{MIB, WAIT_MAX};
+use super::hostile::{MIB, SHARD_CPU_MAX};
 use super::hostile_answers::{commit, find_groups};
 use super::*;
 
@@ -50,20 +48,20 @@ fn a_long_name_is_not_compared_for_each_partition() {
     let name = "x".repeat(NAME_BYTES);
     // The first is answered, the second costs the connection.
     for (count, is_answered) in [(90_000, true), (3_000_000, false)] {
-        let begun = Instant::now();
-        let partition_indexes = shuffled(count).into();
-        let topics = vec![OffsetFetchRequestTopic { name: &name, partition_indexes }];
-        let topics = Some(topics.into());
-        let request = OffsetFetchRequest { group_id: "g", topics, ..Default::default() };
-        assert_eq!(broker.client().call_in(&request, 5).is_ok(), is_answered);
+        let spent = broker.shard_cpu_during(|| {
+            let partition_indexes = shuffled(count).into();
+            let topics = vec![OffsetFetchRequestTopic { name: &name, partition_indexes }];
+            let topics = Some(topics.into());
+            let request = OffsetFetchRequest { group_id: "g", topics, ..Default::default() };
+            assert_eq!(broker.client().call_in(&request, 5).is_ok(), is_answered);
 
-        let partitions = shuffled(count).into();
-        let topics = vec![describe_log_dirs::RequestTopic { topic: &name, partitions }];
-        let request = DescribeLogDirsRequest { topics: Some(topics.into()) };
-        assert_eq!(broker.client().call_in(&request, 1).is_ok(), is_answered);
-        let took = begun.elapsed();
-        println!("{count} partitions: {took:?}");
-        assert!(took < WAIT_MAX, "{took:?}");
+            let partitions = shuffled(count).into();
+            let topics = vec![describe_log_dirs::RequestTopic { topic: &name, partitions }];
+            let request = DescribeLogDirsRequest { topics: Some(topics.into()) };
+            assert_eq!(broker.client().call_in(&request, 1).is_ok(), is_answered);
+        });
+        println!("{count} partitions: {spent:?}");
+        assert!(spent < SHARD_CPU_MAX, "{spent:?}");
     }
 }
 

@@ -21,28 +21,23 @@ use super::hostile_answers::{create_with, find_groups};
 use super::hostile_crowds::{produce_frame, zeros};
 use super::*;
 
-/// How long a client may typically wait beside all that. A shard is one thread, and everybody's
-/// heartbeats are answered there.
-const TYPICAL_WAIT_MAX: Duration = Duration::from_millis(50);
+/// The CPU time that a shard may typically spend ahead of a heartbeat. A shard is one thread, and
+/// everybody's heartbeats are answered there.
+const MEDIAN_SHARD_CPU_MAX: Duration = Duration::from_millis(50);
 /// Clients that send slow work.
 const HOSTILE: usize = 4;
 /// Partitions that one request names.
 const PARTITIONS: i32 = 8;
 
-/// Sends heartbeats for a second. Returns the median wait.
-fn typical_wait(client: &mut Client) -> Duration {
+/// Samples for a second how much work a shard does ahead of a heartbeat.
+fn assert_shards_yield(broker: &Broker, client: &mut Client) {
     let request = HeartbeatRequest { group_id: "g", member_id: "m", ..Default::default() };
-    let mut waits: Vec<Duration> = (0..31)
-        .map(|_| {
-            std::thread::sleep(Duration::from_millis(30));
-            let begun = std::time::Instant::now();
-            client.call_in(&request, 4).expect("an answer");
-            begun.elapsed()
-        })
-        .collect();
-    waits.sort_unstable();
-    println!("{:?} typically, {:?} at most", waits[15], waits[30]);
-    waits[15]
+    let mut spent = [(); 31].map(|()| {
+        std::thread::sleep(Duration::from_millis(30));
+        broker.shard_cpu_during(|| _ = client.call_in(&request, 4).expect("an answer"))
+    });
+    spent.sort_unstable();
+    assert!(spent[spent.len() / 2] <= MEDIAN_SHARD_CPU_MAX, "{spent:?}");
 }
 
 /// Some clients send these frames, one after the other, for as long as the broker lives, and never
@@ -112,8 +107,7 @@ fn batches_of_nothing_but_records_keep_nobody_waiting() {
     let (broker, mut good) = begin(data.path());
     let frame = produce_to_all("t", &empty_records(650_000));
     hammer(&broker, move |_| frame.clone());
-    let wait = typical_wait(&mut good);
-    assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+    assert_shards_yield(&broker, &mut good);
 }
 
 #[test]
@@ -147,8 +141,7 @@ fn looking_for_a_time_among_them_keeps_nobody_waiting() {
     assert_eq!((found.error_code, found.offset), (ErrorCode::None, COUNT as i64 - 1));
     let frame = encode_request(&request, 7, 1, Some("hostile")).into_bytes();
     hammer(&broker, move |_| frame.clone());
-    let wait = typical_wait(&mut good);
-    assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+    assert_shards_yield(&broker, &mut good);
 }
 
 /// Makes topic `t` recompress its batches. Returns a batch for which that takes long.
@@ -182,8 +175,7 @@ fn records_that_are_compressed_anew_keep_nobody_waiting() {
     let (broker, mut good) = begin(data.path());
     let frame = produce_to_all("t", &hard_to_compress(&mut good));
     hammer(&broker, move |_| frame.clone());
-    let wait = typical_wait(&mut good);
-    assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+    assert_shards_yield(&broker, &mut good);
 }
 
 fn create_long_names(client: &mut Client, count: usize) {
@@ -220,8 +212,7 @@ fn expressions_that_are_hard_to_compare_keep_nobody_waiting() {
         let (group, pattern) = (format!("g{number}"), format!("(a?){{250}}(.*a){{90}}b{number}"));
         encode_request(&subscription(&group, &pattern), 1, 1, Some("hostile")).into_bytes()
     });
-    let wait = typical_wait(&mut good);
-    assert!(wait < TYPICAL_WAIT_MAX, "{wait:?}");
+    assert_shards_yield(&broker, &mut good);
 }
 
 #[test]

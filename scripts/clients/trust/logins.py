@@ -195,9 +195,9 @@ def trial_sessions():
     assert idle.lifetime_ms == 4000 and 0 < by_token.lifetime_ms <= 4000
     equal(outcome(changed.handshake, "OAUTHBEARER"), ILLEGAL_STATE)
     equal(outcome(changed.plain, "admin"), LOGIN_FAILED)
-    time.sleep(3)
+    time.sleep(2)
     renewed.plain("alice")
-    time.sleep(1.1)
+    time.sleep(2.1)
     equal([outcome(client.produce, "t") for client in (renewed, idle, changed, by_token)], [0, CLOSED, CLOSED, CLOSED])
     yield "a session expires unless the same user logs in again"
 
