@@ -3,27 +3,31 @@
 //!
 //! Measurements run in turns of a second or two, in random order, so noise on the machine affects
 //! all of them. First each system runs at its maximum with each promise. Then all run at one rate
-//! that all can sustain, and each runs at fractions of its own maximum.
+//! that all can sustain, and each runs at fractions of its own maximum. Last come the batch sizes.
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use indicatif::ProgressBar;
+
+use crate::device::budget::Budget;
 use crate::error::{PerfError, named};
-use crate::latency::median;
+use crate::latency::{SAMPLES_FOR_P999, median};
 use crate::machine;
 use crate::produce::{Acks, LoadArgs};
-use crate::recording::{Load, Point, PromiseFacts, Recording, SCHEMA, SystemFacts};
+use crate::recording::{Load, Point, PromiseFacts, Recording, SCHEMA};
 use crate::report::{Report, progress};
 use crate::schedule::shuffled;
 use crate::summary::{STOLEN_MAX, cells};
 use crate::tables::sheets;
 use crate::template::marked_batch;
 use crate::units::{self, Rate};
-use promise::{PROMISES, Promise};
+use promise::Promise;
 use system::{System, Wanted, Ways};
-use turns::Bench;
+use turns::{Bench, Plan, describe};
 
+mod batches;
 mod files;
 mod kafka;
 mod kill;
@@ -33,6 +37,8 @@ mod ringbolt;
 mod stages;
 pub mod system;
 mod turns;
+mod variant;
+mod warm_up;
 
 /// Steps of a system's maximum at which it is measured, in percent.
 const LADDER: [u32; 7] = [10, 25, 50, 70, 80, 90, 95];
@@ -40,6 +46,12 @@ const LADDER: [u32; 7] = [10, 25, 50, 70, 80, 90, 95];
 const LADDER_ROUNDS: usize = 2;
 /// The common rate in records per second, if every system can do twice that.
 const EQUAL_RATE: f64 = 20_000.0;
+/// The default of `--rounds`.
+const ROUNDS: usize = 5;
+/// The default of `--batches`.
+const BATCHES: [usize; 3] = [1 << 10, 16 << 10, 256 << 10];
+/// A turn is not lengthened beyond this for samples: at a very low rate that would take hours.
+const LENGTHENED_SECONDS_MAX: f64 = 30.0;
 
 /// Options of `perf acks`.
 #[derive(clap::Args, Debug)]
@@ -47,6 +59,9 @@ const EQUAL_RATE: f64 = 20_000.0;
 #[command(mut_arg("warm_up", |arg| arg.default_value("0.3")))]
 pub struct Args {
     /// Systems to measure: ringbolt, kafka, or NAME=COMMAND LINE with {port} and {data} in it
+    ///
+    /// ringbolt:NAME=VALUE:… is a variant with other nodes, shards, broker (its binary) or broker
+    /// settings, as in `ringbolt,ringbolt:shards=2,ringbolt:nodes=3`.
     #[arg(long, value_name = "SYSTEM,…", value_delimiter = ',', value_parser = system::parse)]
     against: Vec<Wanted>,
     /// Measure the running broker at this address instead
@@ -64,9 +79,26 @@ pub struct Args {
     /// Common rate in records per second [default: 20,000, or half the slowest system's maximum]
     #[arg(long, value_parser = units::parse_rate)]
     rate: Option<Rate>,
-    /// Number of measurements at the maximum and at the common rate
-    #[arg(long, default_value_t = 5)]
-    rounds: usize,
+    /// Number of measurements at the maximum and at the common rate [default: 5]
+    #[arg(long)]
+    rounds: Option<usize>,
+    /// Lengthen the turns at the common rate, up to 30 s, to this many requests over all rounds
+    /// [default: the 10000 that p99.9 needs, or 0 with --rounds]
+    #[arg(long, value_name = "N")]
+    samples: Option<u64>,
+    /// Batch sizes for peak throughput at the brokers' defaults, beside the device's own limit
+    /// [default: 1k,16k,256k, or none with --promises]
+    #[arg(long, value_name = "SIZE,…", value_delimiter = ',', value_parser = units::parse_size)]
+    batches: Vec<usize>,
+    /// Also write the largest batches for this long in one turn, to outlast the page cache
+    #[arg(long, value_name = "SECONDS", value_parser = units::parse_seconds)]
+    sustain: Option<Duration>,
+    /// Disk space for a turn, at most two thirds of what is free; long turns get retention.bytes
+    #[arg(long, value_name = "SIZE", default_value = "10g", value_parser = units::parse_size)]
+    disk_budget: usize,
+    /// Longest warm-up of a system; one whose cost per request has not settled gets no ratios
+    #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = units::parse_seconds)]
+    warm_up_max: Duration,
     /// Skip the measurements at fractions of each system's maximum
     #[arg(long)]
     no_ladder: bool,
@@ -90,10 +122,43 @@ impl Args {
         self.load.check()?;
         match self.rate {
             _ if ![1, 3].contains(&self.nodes) => Err(PerfError::Usage("--nodes is 1 or 3".into())),
-            _ if self.rounds == 0 => Err(PerfError::Usage("--rounds is at least 1".into())),
+            _ if self.rounds() == 0 => Err(PerfError::Usage("--rounds is at least 1".into())),
+            _ if self.load.seconds.is_zero() || self.sustain == Some(Duration::ZERO) => {
+                Err(PerfError::Usage("--seconds and --sustain are above 0".into()))
+            }
+            _ if self.batches.iter().any(|size| !(self.load.size..=1 << 30).contains(size)) => {
+                Err(PerfError::Usage("--batches are between --size and 1g".into()))
+            }
+            _ if self.disk_budget < 64 << 20 => {
+                Err(PerfError::Usage("--disk-budget is at least 64m".into()))
+            }
             Some(Rate::Max) => Err(PerfError::Usage("--rate is a number here".into())),
             _ => Ok(()),
         }
+    }
+
+    fn rounds(&self) -> usize {
+        self.rounds.unwrap_or(ROUNDS)
+    }
+
+    fn batches(&self) -> &[usize] {
+        if self.batches.is_empty() && self.promises.is_empty() { &BATCHES } else { &self.batches }
+    }
+
+    fn rate(&self) -> Option<f64> {
+        match self.rate? {
+            Rate::PerSecond(rate) => Some(rate),
+            Rate::Max => None,
+        }
+    }
+
+    /// The length of a turn at the common `rate`, so that all rounds together have the samples.
+    fn seconds_at(&self, rate: f64) -> Duration {
+        let default = if self.rounds.is_none() { SAMPLES_FOR_P999 } else { 0 };
+        // The margin is four standard deviations of 10,000 Poisson arrivals.
+        let requests = self.samples.unwrap_or(default) as f64 * 1.04 / self.rounds() as f64;
+        let seconds = requests * self.load.batch as f64 / rate;
+        self.load.seconds.max(Duration::from_secs_f64(seconds.min(LENGTHENED_SECONDS_MAX)))
     }
 
     fn wanted(&self) -> Vec<Wanted> {
@@ -138,93 +203,74 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     let directory = systems[0].directory();
     let subjects: Vec<u32> = systems.iter().flat_map(|one| one.pids()).copied().collect();
     let report = Report::begin(&directory, &subjects);
-    let promises = if args.promises.is_empty() { PROMISES.to_vec() } else { args.promises.clone() };
+    let promises =
+        if args.promises.is_empty() { promise::all().collect() } else { args.promises.clone() };
     let machine = machine::describe(&directory);
     let recording = Recording {
         schema: SCHEMA,
         began,
         machine: machine.into_iter().map(|(key, text)| (key.to_owned(), text)).collect(),
         load: load(&args.load, args.nodes),
-        systems: systems.iter().map(facts).collect(),
+        systems: systems.iter().map(System::facts).collect::<Result<_, _>>()?,
         promises: promises.iter().map(|promise| promised(promise, args.nodes)).collect(),
         turns: Vec::new(),
         kills: Vec::new(),
         foreign: Vec::new(),
+        sweeps: Vec::new(),
+        generator: crate::load::VERSION,
     };
     let load = args.load.clone();
     let (kafka, compared) = (args.ways.kafka.clone(), promises.clone());
-    let mut bench = Bench { load, systems, subjects, kafka, promises: compared, recording };
-    measure(args, &mut bench)?;
+    let budget = Budget::within(&directory, args.disk_budget as u64)?;
+    let mut bench = Bench { load, budget, systems, subjects, kafka, promises: compared, recording };
+    // The turns before a failure are still reported.
+    let measured = measure(args, &mut bench);
+    if bench.recording.turns.is_empty() {
+        return measured;
+    }
     let Bench { systems, recording, .. } = bench;
     // Running systems keep using the machine.
     drop(systems);
-    for sheet in sheets(&recording, &cells(&recording)?) {
+    for sheet in sheets(&recording, &cells(&recording)?)? {
         report.table(&sheet.title, &sheet.header, sheet.rows);
+        report.note(&format!("{}\n", sheet.note));
     }
     for promise in &recording.promises {
-        report.note(&format!("{:<17}survives: {}", promise.name, promise.survives));
+        report.note(&format!("{:<19}survives: {}", promise.name, promise.survives));
     }
     files::write(&args.out, &recording)?;
     report.note(&format!("\nreport   {}", args.out.join("report.html").display()));
     report.end();
-    Ok(())
+    measured
 }
 
 fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
     let each = bench.systems.len() * bench.promises.len();
     let steps = if args.no_ladder { 0 } else { LADDER.len() * LADDER_ROUNDS };
     let kills = if args.kill { each } else { 0 };
-    let progress = progress(each * (2 * args.rounds + steps) + kills);
+    let batches = args.batches().len() * args.rounds() + usize::from(args.sustain.is_some());
+    let progress =
+        progress(each * (2 * args.rounds() + steps) + bench.systems.len() * batches + kills);
     for system in 0..bench.systems.len() {
         progress.set_message(format!("{}: warming up", bench.systems[system].name));
-        bench.warm_up(system)?;
+        let rate = args.rate().unwrap_or(EQUAL_RATE);
+        let warm_up = warm_up::run(bench, system, rate, args.warm_up_max)?;
+        bench.recording.systems[system].warm_up = Some(warm_up);
     }
-    let mut random = args.load.seed;
-    let mut take = |bench: &mut Bench, points: Vec<Planned>| {
-        for (system, promise, point, rate) in shuffled(points, &mut random) {
-            let mut said = bench.turn(system, promise, point, rate)?;
-            // The summary leaves such a turn out, and p99.9 needs the samples of all rounds.
-            let is_stolen = bench.recording.turns.last().is_some_and(|it| it.stolen > STOLEN_MAX);
-            if is_stolen && point == Point::Equal {
-                said = bench.turn(system, promise, point, rate)?;
-            }
-            progress.set_message(said);
-            progress.inc(1);
-        }
-        Ok::<(), PerfError>(())
-    };
-    for _ in 0..args.rounds {
-        take(bench, every(bench, |_, _| vec![(Point::Max, Rate::Max)]))?;
+    compare_promises(args, bench, &progress)?;
+    if !args.batches().is_empty() {
+        batches::sweep(bench, args.batches(), args.rounds(), args.load.seconds, &progress)?;
     }
-    let most = |bench: &Bench, system: usize, promise: usize| {
-        let (system, promise) = (&bench.systems[system].name, bench.promises[promise].name);
-        let turns = bench.recording.turns.iter();
-        let turns = turns.filter(|turn| turn.system == *system && turn.promise == promise);
-        median(&turns.filter(|t| t.point == Point::Max).map(|t| t.achieved).collect::<Vec<_>>())
-    };
-    let all = every(bench, |_, _| vec![(Point::Max, Rate::Max)]);
-    let slowest = all.iter().map(|&(s, p, ..)| most(bench, s, p)).fold(f64::MAX, f64::min);
-    let equal = args.rate.unwrap_or(Rate::PerSecond(EQUAL_RATE.min((slowest / 2.0).round())));
-    for _ in 0..args.rounds {
-        take(bench, every(bench, |_, _| vec![(Point::Equal, equal)]))?;
+    if let Some(seconds) = args.sustain {
+        let [.., default] = BATCHES;
+        let largest = args.batches.iter().copied().max().unwrap_or(default);
+        batches::sweep(bench, &[largest], 1, seconds, &progress)?;
     }
-    // Most turns are the ladder's: at full length one system would take more than five minutes.
-    bench.load.seconds /= 2;
-    for _ in 0..if args.no_ladder { 0 } else { LADDER_ROUNDS } {
-        let step = |most: f64| {
-            move |percent| {
-                let rate = most * f64::from(percent) / 100.0;
-                (Point::Percent(percent), Rate::PerSecond(rate))
-            }
-        };
-        let points = every(bench, |s, p| LADDER.map(step(most(bench, s, p))).to_vec());
-        take(bench, points)?;
-    }
-    bench.load.seconds = args.load.seconds;
     if args.kill {
-        for (system, promise, ..) in all {
-            progress.set_message(format!("{}: SIGKILL under load", bench.systems[system].name));
-            kill::audit(bench, system, promise)?;
+        for plan in peaks(bench) {
+            let name = &bench.systems[plan.system].name;
+            progress.set_message(format!("{name}: SIGKILL under load"));
+            kill::audit(bench, plan.system, plan.promise)?;
             progress.inc(1);
         }
     }
@@ -240,16 +286,63 @@ fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
     Ok(())
 }
 
-/// Number of a system and of a promise, and how hard to drive it.
-type Planned = (usize, usize, Point, Rate);
+/// Measures each system with each promise: at its peak, at the common rate, and up the ladder.
+fn compare_promises(
+    args: &Args,
+    bench: &mut Bench,
+    progress: &ProgressBar,
+) -> Result<(), PerfError> {
+    let mut random = args.load.seed;
+    let mut take = |bench: &mut Bench, plans: Vec<Plan>, rounds: usize, seconds: Duration| {
+        let load = LoadArgs { seconds, ..args.load.clone() };
+        for plan in (0..rounds).flat_map(|_| shuffled(plans.clone(), &mut random)) {
+            let mut turn = bench.turn(&load, &plan)?;
+            // The summary leaves such a turn out, and p99.9 needs the samples of all rounds.
+            if turn.stolen > STOLEN_MAX && plan.point == Point::Equal {
+                bench.recording.turns.push(turn);
+                turn = bench.turn(&load, &plan)?;
+            }
+            progress.set_message(describe(&turn));
+            progress.inc(1);
+            bench.recording.turns.push(turn);
+        }
+        Ok::<(), PerfError>(())
+    };
+    let plans = peaks(bench);
+    take(bench, plans.clone(), args.rounds(), args.load.seconds)?;
+    let peak = |plan: &Plan| {
+        let system = &bench.systems[plan.system].name;
+        let turns = bench.recording.turns.iter();
+        let own = turns.filter(|turn| turn.system == *system && turn.promise == plan.promise.name);
+        // A stall may outlast a short turn, and a schedule needs a rate above 0.
+        median(&Vec::from_iter(own.map(|turn| turn.achieved))).max(args.load.batch as f64)
+    };
+    let peaks: Vec<f64> = plans.iter().map(peak).collect();
+    let slowest = peaks.iter().copied().fold(f64::MAX, f64::min);
+    let rate = args.rate().unwrap_or(EQUAL_RATE.min((slowest / 2.0).round()));
+    let equal = |plan: &Plan| Plan { point: Point::Equal, rate: Rate::PerSecond(rate), ..*plan };
+    take(bench, plans.iter().map(equal).collect(), args.rounds(), args.seconds_at(rate))?;
+    if args.no_ladder {
+        return Ok(());
+    }
+    let ladder = plans.iter().zip(peaks).flat_map(|(plan, peak)| {
+        LADDER.map(|percent| Plan {
+            point: Point::Percent(percent),
+            rate: Rate::PerSecond(peak * f64::from(percent) / 100.0),
+            ..*plan
+        })
+    });
+    // Most turns are the ladder's: at full length one system would take more than five minutes.
+    take(bench, ladder.collect(), LADDER_ROUNDS, args.load.seconds / 2)
+}
 
-/// The points that `of` names for each system and promise.
-fn every(bench: &Bench, of: impl Fn(usize, usize) -> Vec<(Point, Rate)>) -> Vec<Planned> {
-    let promises = 0..bench.promises.len();
-    let pairs = (0..bench.systems.len()).flat_map(|s| promises.clone().map(move |p| (s, p)));
-    pairs
-        .flat_map(|(s, p)| of(s, p).into_iter().map(move |(point, rate)| (s, p, point, rate)))
-        .collect()
+/// A turn at peak throughput for each system and promise.
+fn peaks(bench: &Bench) -> Vec<Plan> {
+    let of = |system| {
+        let plan = move |&promise| Plan { system, promise, point: Point::Max, rate: Rate::Max };
+        bench.promises.iter().map(plan)
+    };
+    (0..bench.systems.len()).flat_map(of).collect()
 }
 
 fn load(load: &LoadArgs, replicas: usize) -> Load {
@@ -264,12 +357,10 @@ fn load(load: &LoadArgs, replicas: usize) -> Load {
     }
 }
 
-fn facts(system: &System) -> SystemFacts {
-    SystemFacts { name: system.name.clone(), about: system.about.clone() }
-}
-
 fn promised(promise: &Promise, replicas: usize) -> PromiseFacts {
-    let settings = promise.settings().map(|(name, value)| format!("{name}={value}")).join(", ");
+    let settings = promise.settings().into_iter().map(|(name, value)| format!("{name}={value}"));
+    let settings = settings.reduce(|all, one| format!("{all}, {one}"));
+    let settings = settings.unwrap_or("the broker's defaults".into());
     let (name, mut survives) = (promise.name.to_owned(), promise.survives.to_owned());
     if replicas > 1 && promise.acks == Acks::All {
         survives += "; the loss of a node";

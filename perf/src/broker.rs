@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two attempts to connect to a broker that starts.
 const RETRY: Duration = Duration::from_micros(500);
 /// How long a response may take before the run is given up.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Name by which brokers know this client.
 pub const CLIENT_ID: &str = "ringbolt-perf";
@@ -142,6 +142,7 @@ pub struct Launcher {
     binary: PathBuf,
     args: OwnArgs,
     data: DataDir,
+    more_log_dirs: Vec<PathBuf>,
 }
 
 /// A broker that was started here; killed when dropped.
@@ -156,12 +157,22 @@ impl Launcher {
     /// Finds the binary and makes the data directory.
     pub fn new(args: &OwnArgs) -> Result<Launcher, PerfError> {
         let data = DataDir::new(args.data.as_deref())?;
-        Ok(Launcher { binary: binary(args.broker.as_deref())?, args: args.clone(), data })
+        Ok(Launcher {
+            binary: binary(args.broker.as_deref())?,
+            args: args.clone(),
+            data,
+            more_log_dirs: Vec::new(),
+        })
     }
 
     /// Where the broker's data is.
     pub fn data(&self) -> PathBuf {
         self.data.path().join("data")
+    }
+
+    /// Gives the broker a further log directory.
+    pub fn add_log_dir(&mut self, dir: &Path) {
+        self.more_log_dirs.push(dir.to_owned());
     }
 
     /// Removes the broker's data.
@@ -182,7 +193,12 @@ impl Launcher {
         let log = File::create(&output).map_err(system("making a file"))?;
         let both = log.try_clone().map_err(system("making a file"))?;
         let mut command = Command::new(&self.binary);
-        command.args(["broker", "--listen", &address, "--data"]).arg(self.data());
+        let mut log_dirs = self.data().into_os_string();
+        for dir in &self.more_log_dirs {
+            log_dirs.push(",");
+            log_dirs.push(dir);
+        }
+        command.args(["broker", "--listen", &address, "--data"]).arg(log_dirs);
         if let Some(shards) = self.args.shards {
             command.args(["--shards", &shards.to_string()]);
         }

@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use net::client::Client;
+use net::wire::ErrorCode;
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 
 use crate::broker::connect;
@@ -112,6 +113,8 @@ struct Consumer {
     topic: Topic,
     route: Route,
     next: BTreeMap<i32, i64>,
+    /// Index in `next` of the partition that a fetch names first.
+    first: usize,
     clock: Clock,
     window: std::ops::Range<u64>,
     /// Last sequence of each partition and connection.
@@ -134,6 +137,7 @@ impl Consumer {
             isolation_level: 0,
             topic: topic.clone(),
             next: route.partitions.iter().map(|&p| (p, from[p as usize])).collect(),
+            first: 0,
             route,
             clock,
             window,
@@ -171,7 +175,10 @@ impl Consumer {
             partition_max_bytes: ANSWER_BYTES,
             ..Default::default()
         };
-        let partitions = self.next.iter().map(partition).collect();
+        // Brokers fill a response in request order, which would starve the last partitions.
+        self.first = (self.first + 1) % self.next.len();
+        let rotated = self.next.iter().cycle().skip(self.first).take(self.next.len());
+        let partitions = rotated.map(partition).collect();
         let (topic, topic_id) = (self.topic.name.as_str(), self.topic.id);
         let topics = vec![fetch::RequestTopic { topic, topic_id, partitions }].into();
         let (min_bytes, max_bytes) = (1, ANSWER_BYTES);
@@ -189,8 +196,9 @@ impl Consumer {
         let mut scratch = Vec::new();
         for topic in &response.topics {
             for partition in &topic.partitions {
-                let what = || format!("fetching from {:?}", self.route);
-                accepted(what(), partition.error_code)?;
+                if partition.error_code != ErrorCode::None {
+                    accepted(format!("fetching from {:?}", self.route), partition.error_code)?;
+                }
                 let number = partition.partition_index;
                 let bytes = partition.records.map_or(&[][..], |records| records.bytes());
                 for (header, mark) in marks(bytes, &mut scratch) {

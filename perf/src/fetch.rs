@@ -105,7 +105,9 @@ fn paced(args: &Args, target: &Target, report: &Report) -> Result<(), PerfError>
     let lanes = lanes(&topic, &ranges, args.connections, args.size)?;
     let (warm_up, time, pids) = (args.warm_up, args.seconds, target.pids().to_vec());
     let run = Run { pace, warm_up, time, answered: true, pids };
-    let outcome = load::run(&run, load::clock(), lanes)?;
+    // Consumers copy each byte and the broker does not, so they need every core.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let outcome = load::run_on(cores, &run, load::clock(), lanes)?;
     let per_second = |count: u64| count as f64 / outcome.elapsed.as_secs_f64();
     let core = outcome.cost.cpu.map(|cpu| cpu.as_secs_f64() / (outcome.bytes as f64 / 1e9));
     report.table(
@@ -194,7 +196,7 @@ fn lanes(
             }
         }
         if !ask.positions.is_empty() {
-            lanes.push(Lane { client, ask: Box::new(ask), take: Box::new(FetchTake { version }) });
+            lanes.push(Lane::new(&client, Box::new(ask), Box::new(FetchTake { version }))?);
         }
     }
     match lanes.is_empty() {
@@ -250,6 +252,10 @@ impl Ask for FetchAsk {
         let request = request(&self.topic, partition, at, self.size);
         self.frame = encode_request(&request, self.version, 0, Some(CLIENT_ID)).into_bytes();
         &mut self.frame
+    }
+
+    fn current(&self) -> &[u8] {
+        &self.frame
     }
 }
 

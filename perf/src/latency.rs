@@ -12,7 +12,7 @@ const LONGEST: u64 = 3_600_000_000_000;
 /// Samples below which p99.99 says nothing and is not shown.
 const SAMPLES_FOR_P9999: u64 = 100_000;
 /// Samples below which p99.9 is not shown.
-const SAMPLES_FOR_P999: u64 = 10_000;
+pub const SAMPLES_FOR_P999: u64 = 10_000;
 
 /// A histogram of nanoseconds, three significant digits.
 #[derive(Clone, Debug)]
@@ -56,6 +56,11 @@ impl Latencies {
     /// The `percent` percentile in ns, 0 without samples.
     pub fn percentile(&self, percent: f64) -> u64 {
         if self.0.is_empty() { 0 } else { self.0.value_at_percentile(percent) }
+    }
+
+    /// p99.9 in ns, if there are enough samples for it.
+    pub fn p999(&self) -> Option<u64> {
+        (self.count() >= SAMPLES_FOR_P999).then(|| self.percentile(99.9))
     }
 
     /// The largest, in ns.

@@ -1,27 +1,35 @@
 //! Load generation: connections that send on a schedule, and their results.
 //!
-//! Each connection is two threads: one sends what is due, whatever the responses do, the other
-//! takes the responses. A request that cannot go out in time, because this thread was late or the
+//! A few threads each poll their share of the connections, so the generator's cost follows the
+//! requests and not the connections. It sends what is due, whatever the responses do.
+//!
+//! A request that cannot go out in time, because this thread was late or the
 //! socket was full, goes out as soon as it can and keeps the time at which it was due; its latency
 //! counts from there. At [`Pace::Max`] there is no schedule: a connection keeps a fixed number of
 //! requests in flight, which measures throughput, and latency only as what that queue costs.
 
-use std::sync::mpsc::{self, Receiver as Queue, SyncSender};
+use std::io;
+use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::{Answer, Client, ClientError, Receiver, Sender};
+use net::client::{Answer, Client, ClientError};
+use nix::errno::Errno;
+use nix::poll::{PollFlags, ppoll};
 
-use crate::error::PerfError;
+use crate::broker::ANSWER_TIMEOUT;
+use crate::error::{PerfError, system};
 use crate::latency::{Seconds, Timings};
 use crate::machine;
-use crate::schedule::{Arrivals, Schedule};
+use crate::schedule::Arrivals;
 use crate::template::Mark;
 use crate::watch::{Cost, Meter};
+use connection::Connection;
 
-/// Requests that may be on their way on one connection of a scheduled run; the schedule is kept
-/// beyond this, too, but late.
-const OUTSTANDING_MAX: usize = 16 << 10;
+mod connection;
+
+/// Raised when the generator's CPU time per request changes, which `perf compare` divides by.
+pub const VERSION: u32 = 1;
 /// Time for all threads to stand ready.
 const START: Duration = Duration::from_millis(50);
 
@@ -63,6 +71,9 @@ pub struct Run {
 pub trait Ask: Send {
     /// The frame of the next; its correlation id is overwritten.
     fn next(&mut self, mark: Mark) -> &mut [u8];
+
+    /// The frame that `next` returned last.
+    fn current(&self) -> &[u8];
 }
 
 /// Looks at a connection's responses.
@@ -73,12 +84,27 @@ pub trait Take: Send {
 
 /// One connection with what it does.
 pub struct Lane {
-    /// The connection.
-    pub client: Client,
+    /// The connection, which does not block.
+    pub socket: TcpStream,
     /// Its requests.
     pub ask: Box<dyn Ask>,
     /// Its responses.
     pub take: Box<dyn Take>,
+}
+
+impl Lane {
+    /// A new connection to the broker with which `client` has agreed on versions.
+    pub fn new(client: &Client, ask: Box<dyn Ask>, take: Box<dyn Take>) -> Result<Lane, PerfError> {
+        let lane = client.peer().and_then(|broker| Lane::open(broker, ask, take));
+        Ok(lane.map_err(ClientError::from)?)
+    }
+
+    fn open(broker: SocketAddr, ask: Box<dyn Ask>, take: Box<dyn Take>) -> io::Result<Lane> {
+        let socket = TcpStream::connect_timeout(&broker, ANSWER_TIMEOUT)?;
+        socket.set_nodelay(true)?;
+        socket.set_nonblocking(true)?;
+        Ok(Lane { socket, ask, take })
+    }
 }
 
 /// The results of a run.
@@ -128,13 +154,7 @@ impl Clock {
     }
 }
 
-/// A request on its way.
-struct Sent {
-    due: u64,
-    begun: u64,
-}
-
-/// The counts of one thread of a connection.
+/// The counts of one thread.
 struct Part {
     timings: Timings,
     due: u64,
@@ -150,6 +170,12 @@ impl Part {
         let (timings, seconds) = (Timings::new(), Seconds::default());
         Part { timings, due: 0, done: 0, bytes: 0, last: 0, sent: 0, seconds }
     }
+
+    fn record(&mut self, due: u64, begun: u64, over: u64) {
+        self.timings.record(due, begun, over);
+        self.done += 1;
+        self.last = over;
+    }
 }
 
 /// The measured time, in ns of the run's clock.
@@ -160,6 +186,11 @@ struct Window {
 }
 
 impl Window {
+    fn of(run: &Run) -> Window {
+        let from = run.warm_up.as_nanos() as u64;
+        Window { from, to: from + run.time.as_nanos() as u64 }
+    }
+
     fn has(&self, at: u64) -> bool {
         (self.from..self.to).contains(&at)
     }
@@ -170,34 +201,28 @@ pub fn clock() -> Clock {
     Clock::starting(START)
 }
 
-/// Runs all lanes to their end.
+/// Runs all lanes to their end, on half of the cores: the broker needs the others.
 pub fn run(run: &Run, clock: Clock, lanes: Vec<Lane>) -> Result<Outcome, PerfError> {
-    let from = run.warm_up.as_nanos() as u64;
-    let window = Window { from, to: from + run.time.as_nanos() as u64 };
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    run_on(cores.div_ceil(2), run, clock, lanes)
+}
+
+/// The same on at most so many `threads`.
+pub fn run_on(
+    threads: usize,
+    run: &Run,
+    clock: Clock,
+    lanes: Vec<Lane>,
+) -> Result<Outcome, PerfError> {
+    let window = Window::of(run);
     let count = lanes.len();
+    let mut shares: Vec<Vec<Connection>> = (0..threads.min(count)).map(|_| Vec::new()).collect();
+    for (number, lane) in lanes.into_iter().enumerate() {
+        shares[number % threads].push(Connection::new(lane, number, count, run, clock));
+    }
     let (parts, costs) = thread::scope(|scope| {
-        let mut threads = Vec::new();
-        for (number, lane) in lanes.into_iter().enumerate() {
-            let (sender, receiver) = lane.client.split();
-            let (on_way, answers_due) = mpsc::sync_channel(OUTSTANDING_MAX);
-            let (permits, permitted) = permits(run);
-            let schedule = match run.pace {
-                Pace::Open { per_second, arrivals, seed } => {
-                    Some(Schedule::new(arrivals, per_second, number, count, seed))
-                }
-                Pace::Max { .. } => None,
-            };
-            let scheduled = schedule.is_some();
-            let connection = number as u32;
-            let place = Place { connection, window, clock, answered: run.answered, scheduled };
-            let (ask, take) = (lane.ask, lane.take);
-            threads
-                .push(scope.spawn(move || send(place, sender, ask, schedule, permitted, on_way)));
-            if run.answered {
-                let receiving = move || receive(place, receiver, take, answers_due, permits);
-                threads.push(scope.spawn(receiving));
-            }
-        }
+        let spawn = |share| scope.spawn(move || event_loop(share, clock));
+        let threads: Vec<_> = shares.into_iter().map(spawn).collect();
         clock.sleep_until(window.from);
         let (mut meter, client) = (Meter::begin(&run.pids), machine::this_cpu());
         clock.sleep_until(window.to);
@@ -212,20 +237,6 @@ pub fn run(run: &Run, clock: Clock, lanes: Vec<Lane>) -> Result<Outcome, PerfErr
         (parts, (cost, now.saturating_sub(client)))
     });
     gather(parts, costs, window)
-}
-
-/// Limits one connection's requests in flight: each takes a permit, and its response returns it. A
-/// scheduled run uses no permits.
-fn permits(run: &Run) -> (SyncSender<()>, Queue<()>) {
-    let in_flight = match run.pace {
-        Pace::Max { in_flight } => in_flight.max(1),
-        Pace::Open { .. } => 0,
-    };
-    let (permits, permitted) = mpsc::sync_channel(in_flight);
-    for _ in 0..in_flight {
-        permits.send(()).expect("the other end is in the next line");
-    }
-    (permits, permitted)
 }
 
 fn gather(
@@ -257,92 +268,45 @@ fn gather(
     })
 }
 
-/// Where a thread stands in its run.
-#[derive(Clone, Copy)]
-struct Place {
-    connection: u32,
-    window: Window,
-    clock: Clock,
-    answered: bool,
-    scheduled: bool,
-}
-
-/// The sending half of a connection.
-fn send(
-    place: Place,
-    mut sender: Sender,
-    mut ask: Box<dyn Ask>,
-    mut schedule: Option<Schedule>,
-    permitted: Queue<()>,
-    on_way: SyncSender<Sent>,
-) -> Result<Part, PerfError> {
+/// Drives `connections` until all their requests are finished.
+fn event_loop(mut connections: Vec<Connection>, clock: Clock) -> Result<Part, PerfError> {
     machine::sharpen_timers();
-    let (clock, window) = (place.clock, place.window);
     let mut part = Part::new();
+    // Only connections with unfinished requests are polled: the kernel's cost is per descriptor.
+    let mut waiting = Vec::new();
     clock.sleep_until(0);
     loop {
-        // A receiver that is gone has failed, and says why.
-        if !place.scheduled && place.answered && permitted.recv().is_err() {
-            break;
-        }
         let now = clock.now();
-        let due = schedule.as_mut().and_then(Schedule::next).unwrap_or(now);
-        if due >= window.to {
-            break;
+        let mut wake_at = u64::MAX;
+        waiting.clear();
+        for (at, connection) in connections.iter_mut().enumerate() {
+            connection.send_due(now, &mut part)?;
+            wake_at = wake_at.min(connection.next_send().unwrap_or(u64::MAX));
+            if let Some(since) = connection.waiting_since() {
+                let deadline = since + ANSWER_TIMEOUT.as_nanos() as u64;
+                if deadline <= now {
+                    return Err(PerfError::Broker(format!("no response in {ANSWER_TIMEOUT:?}")));
+                }
+                wake_at = wake_at.min(deadline);
+                waiting.push(at);
+            }
         }
-        clock.sleep_until(due);
-        let begun = clock.now();
-        if place.answered && on_way.send(Sent { due, begun }).is_err() {
-            break;
+        if wake_at == u64::MAX {
+            return Ok(part);
         }
-        let (sequence, connection) = (part.sent, place.connection);
-        sender.send_frame(ask.next(Mark { due, sequence, connection }))?;
-        part.sent += 1;
-        let counts = window.has(due);
-        part.due += u64::from(counts && place.scheduled);
-        if !place.answered && counts {
-            let over = clock.now();
-            part.timings.record(due, begun, over);
-            part.done += 1;
-            part.last = over;
+        let mut polled = Vec::from_iter(waiting.iter().map(|&at| connections[at].interest()));
+        let timeout = Duration::from_nanos(wake_at.saturating_sub(clock.now()));
+        match ppoll(&mut polled, Some(timeout.into()), None) {
+            Ok(0) | Err(Errno::EINTR) => continue,
+            Ok(_) => {}
+            Err(errno) => return Err(system("polling the connections")(errno.into())),
+        }
+        let events = polled.iter().map(|fd| fd.revents().unwrap_or(PollFlags::POLLERR));
+        for (&at, events) in waiting.iter().zip(Vec::from_iter(events)) {
+            connections[at].on_ready(events, &mut part)?;
         }
     }
-    Ok(part)
 }
 
-/// The answering half. Without a schedule a request is due when it is sent.
-fn receive(
-    place: Place,
-    mut receiver: Receiver,
-    mut take: Box<dyn Take>,
-    on_way: Queue<Sent>,
-    permits: SyncSender<()>,
-) -> Result<Part, PerfError> {
-    let (clock, window) = (place.clock, place.window);
-    let mut part = Part::new();
-    let mut want = None;
-    for sent in on_way {
-        let answer = receiver.receive()?;
-        let over = clock.now();
-        let (got, due) = (answer.correlation_id, want.unwrap_or(answer.correlation_id));
-        if got != due {
-            return Err(ClientError::Correlation { want: due, got }.into());
-        }
-        want = Some(due.wrapping_add(1));
-        let bytes = take.take(answer)?;
-        if !place.scheduled {
-            // The sender takes no more permits once the time is up.
-            let _ = permits.try_send(());
-        }
-        if window.has(if place.scheduled { sent.due } else { over }) {
-            part.timings.record(sent.due, sent.begun, over);
-            // The few responses behind the end make no second of their own.
-            let at = over.min(window.to - 1) - window.from;
-            part.seconds.record(at, over.saturating_sub(sent.due));
-            part.done += 1;
-            part.bytes += bytes;
-            part.last = over;
-        }
-    }
-    Ok(part)
-}
+#[cfg(test)]
+mod tests;

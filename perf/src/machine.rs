@@ -134,6 +134,8 @@ pub fn step_back() {
 }
 
 /// Processor time that a process has used, user and system, its ended threads included.
+/// io_uring's workers (`iou-wrk`) are threads of the process, so they count. The kernel's shared
+/// write-back threads do not.
 pub fn process_cpu(pid: u32) -> io::Result<Duration> {
     let clock = clock_getcpuclockid(Pid::from_raw(pid as i32))?;
     Ok(clock.now()?.into())
@@ -143,6 +145,18 @@ pub fn process_cpu(pid: u32) -> io::Result<Duration> {
 pub fn cpu_of(pids: &[u32]) -> Option<Duration> {
     let all: Option<Duration> = pids.iter().map(|pid| process_cpu(*pid).ok()).sum();
     all.filter(|_| !pids.is_empty())
+}
+
+/// CPU time of HotSpot's JIT compiler threads in `pids`; `None` if there are no such threads.
+pub fn jit_cpu(pids: &[u32]) -> Option<Duration> {
+    let compiler_ticks = |thread: i32| {
+        let stat = fs::read_to_string(format!("/proc/{thread}/task/{thread}/stat")).ok()?;
+        // The kernel cuts "C2 CompilerThread0" short. Fields 14 and 15 are utime and stime.
+        let (_, fields) = stat.split_once(" CompilerThre) ")?;
+        fields.split(' ').skip(11).take(2).map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()
+    };
+    let all = pids.iter().flat_map(|pid| threads(*pid)).filter_map(compiler_ticks);
+    all.reduce(|sum, more| sum + more).map(ticks)
 }
 
 /// The threads of a process; none if it does not exist.

@@ -11,7 +11,7 @@
 //!   is not shown ([`latency`]).
 //! * Every report begins with the machine, and ends with what else kept it busy ([`machine`]).
 //!
-//! Load is made by plain threads on blocking sockets: this crate is outside the product.
+//! Load is made by plain threads and `poll`: this crate is outside the product.
 
 use std::process::ExitCode;
 
@@ -23,6 +23,7 @@ mod broker;
 mod cluster;
 mod coordinator;
 mod deliver;
+mod device;
 mod engine_log;
 mod error;
 mod fetch;
@@ -74,8 +75,8 @@ enum Command {
     Produce(produce::Args),
     /// Fetch at a rate; or the newest data as fast as possible, against a raw loopback stream
     Fetch(fetch::Args),
-    /// Compare acks 0, 1 and all, also with Apache Kafka, and write a report
-    Acks(acks::Args),
+    /// Compare acks 0, 1 and all and batch sizes, also with Apache Kafka, and write a report
+    Acks(Box<acks::Args>),
     /// Write the report of an `acks` run again, from its run.json
     Report(acks::ReportArgs),
     /// Compare two `acks` runs; exit with 1 if the second is worse beyond noise

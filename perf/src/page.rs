@@ -5,8 +5,8 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use crate::error::PerfError;
 use crate::latency::{Latencies, Second, median};
-use crate::recording::{Point, Recording, Turn};
-use crate::summary::{Cell, STOLEN_MAX, cells};
+use crate::recording::{Point, Recording, Sweep, Turn};
+use crate::summary::{Cell, STOLEN_MAX, batch_cells, cells, device_limit};
 use crate::tables::{Sheet, find, rate_for_all, sheets};
 use crate::units;
 use chart::{Axis, Chart, Line};
@@ -26,9 +26,9 @@ const BEYOND_MIN: f64 = 10.0;
 /// The page for a run.
 pub fn render(run: &Recording) -> Result<String, PerfError> {
     let cells = cells(run)?;
-    let sheets = sheets(run, &cells);
+    let sheets = sheets(run, &cells)?;
     let names: Vec<&str> = run.systems.iter().map(|system| system.name.as_str()).collect();
-    let title = format!("What an acknowledgement costs: {}", names.join(" and "));
+    let title = format!("Produce throughput, latency and CPU time: {}", names.join(" and "));
     let (foreign, stolen) = disturbance(run);
     let markup = html! {
         (DOCTYPE)
@@ -46,7 +46,14 @@ pub fn render(run: &Recording) -> Result<String, PerfError> {
                     (legend(&panels(run)[0]))
                 }
                 main {
+                    @for name in names.iter().filter(|name| !run.is_warm(name)) {
+                        p.warning {
+                            (name) " was not warm: its cost per request had not settled. Its figures may \
+                            understate it, and no ratio is shown."
+                        }
+                    }
                     (costs(run, &cells))
+                    @for sweep in &run.sweeps { (throughput(run, sweep)?) }
                     (drawn(
                         "Write and end-to-end latency",
                         &format!(
@@ -57,13 +64,13 @@ pub fn render(run: &Recording) -> Result<String, PerfError> {
                         &percentile_curves(run, &cells),
                     ))
                     (drawn(
-                        "How latency grows with the load",
-                        "p99 at steps of each system's own maximum. Further right and lower is better.",
+                        "Latency against throughput",
+                        "p99 at steps of each system's peak throughput. Further right and lower is better.",
                         &load_curves(run, &cells),
                     ))
                     (drawn(
                         "Second by second",
-                        "The slowest answer of each second at the equal rate, in the order of the turns.",
+                        "The max latency of each second at the fixed rate, in the order of the turns.",
                         &series(run),
                     ))
                     @for sheet in &sheets { (table(sheet)) }
@@ -81,7 +88,7 @@ pub fn plots(run: &Recording) -> Result<Vec<(String, String)>, PerfError> {
     let mut plots = Vec::new();
     for charts in [percentile_curves(run, &cells), load_curves(run, &cells)] {
         for chart in charts {
-            let name = chart.title.replace(": ", "-").replace([' ', '='], "-");
+            let name = chart.title.replace(": ", "-").replace([' ', '=', ':', '/'], "-");
             plots.push((format!("{name}.svg"), chart.file(CHART_STYLE)));
         }
     }
@@ -122,7 +129,7 @@ fn costs(run: &Recording, cells: &[Cell<'_>]) -> Markup {
     }
     html! {
         section {
-            h2 { "Processor time of the broker for a request" }
+            h2 { "Broker CPU time per request" }
             p {
                 "µs for " (run.load.batch_records) " records of " (units::size(run.load.record_bytes as u64))
                 ", at " (units::count(rate_for_all(cells))) " records/s, a consumer's fetches included. Shorter is \
@@ -133,15 +140,53 @@ fn costs(run: &Recording, cells: &[Cell<'_>]) -> Markup {
                     h3 { (panel.title) }
                     @for (number, (name, system, promise)) in panel.lines.iter().enumerate() {
                         @if let Some(cost) = find(cells, system, promise, Point::Equal).and_then(cost) {
-                            div.bar {
-                                span class=(format!("fill s{}", number % chart::COLORS))
-                                    style=(format!("width:{:.1}%", cost / most * 70.0)) {}
-                                span.value { (units::three_digits(cost)) " " (name) }
-                            }
+                            (bar(Some(number), cost / most, &units::three_digits(cost), name))
                         }
                     }
                 }
             }
+        }
+    }
+}
+
+/// Bars of peak throughput by batch size, and of the device's own limit.
+fn throughput(run: &Recording, sweep: &Sweep) -> Result<Markup, PerfError> {
+    let limit = device_limit(sweep);
+    let mut groups = Vec::new();
+    for batch in &sweep.batches {
+        let cells = batch_cells(run, batch)?.into_iter();
+        let rates = cells.map(|cell| (cell.system, cell.rate().median * batch.bytes_per_record()));
+        groups.push((batch.records * run.load.record_bytes, Vec::from_iter(rates)));
+    }
+    let rates = groups.iter().flat_map(|(_, rates)| rates).map(|(_, rate)| *rate);
+    let most = rates.chain(limit).fold(1.0, f64::max);
+    Ok(html! {
+        section {
+            h2 { "Peak throughput at default durability, in turns of " (sweep.seconds) " s" }
+            p { "MB/s with acks=all and no consumer. Longer is better." }
+            div.bars {
+                @for (bytes, rates) in &groups {
+                    h3 { "Batches of " (units::size(*bytes as u64)) }
+                    @for (number, (name, rate)) in rates.iter().enumerate() {
+                        (bar(Some(number), rate / most, &units::megabytes(*rate), name))
+                    }
+                }
+                @if let Some(limit) = limit {
+                    h3 { "Buffered writes with fdatasync" }
+                    (bar(None, limit / most, &units::megabytes(limit), "device"))
+                }
+            }
+        }
+    })
+}
+
+/// A bar with `share` of the longest one's length. It is grey without a `color`.
+fn bar(color: Option<usize>, share: f64, value: &str, name: &str) -> Markup {
+    let class = color.map_or("fill".into(), |color| format!("fill s{}", color % chart::COLORS));
+    html! {
+        div.bar {
+            span class=(class) style=(format!("width:{:.1}%", share * 70.0)) {}
+            span.value { (value) " " (name) }
         }
     }
 }
@@ -244,7 +289,7 @@ fn load_curves(run: &Recording, cells: &[Cell<'_>]) -> Vec<Chart> {
 fn series(run: &Recording) -> Vec<Chart> {
     charts(
         run,
-        "slowest answer",
+        "max latency",
         || Axis::linear("second"),
         |system, promise| {
             let turns = run.turns.iter().filter(|turn| {
@@ -294,7 +339,7 @@ fn conditions(run: &Recording, foreign: f64, stolen: f64) -> Markup {
             }
             p {
                 "Load and brokers share the machine. Every system had the same requests from the same program, in \
-                 turns in random order. Before each turn that flushes, data that others had left in memory was written to \
+                 turns in random order. Before each turn, data that others had left in memory was written to \
                  the device. A latency counts from when its request was due, so that a stall \
                  delays every request that was due during it. run.json beside this page has every figure."
             }

@@ -236,7 +236,7 @@ pub fn lanes(
         let frames = route.partitions.iter().map(frame).collect();
         let ask = Box::new(ProduceAsk { frames, next: 0 });
         let take = Box::new(ProduceTake { version, bytes: batch.len() as u64 });
-        lanes.push(Lane { client, ask, take });
+        lanes.push(Lane::new(&client, ask, take)?);
     }
     Ok(lanes)
 }
@@ -277,6 +277,10 @@ impl Ask for ProduceAsk {
         let frame = &mut self.frames[turn];
         frame.stamp(mark);
         &mut frame.bytes
+    }
+
+    fn current(&self) -> &[u8] {
+        &self.frames[self.next.checked_sub(1).unwrap_or(self.frames.len() - 1)].bytes
     }
 }
 

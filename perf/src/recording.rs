@@ -34,6 +34,78 @@ pub struct Recording {
     pub kills: Vec<Kill>,
     /// The results of Kafka's own tools, if requested.
     pub foreign: Vec<Foreign>,
+    /// Peak throughput by batch size: in short turns, and sustained if requested.
+    #[serde(default)]
+    pub sweeps: Vec<Sweep>,
+    /// The version of the load generator.
+    #[serde(default)]
+    pub generator: u32,
+}
+
+/// Peak throughput by batch size, at the brokers' default durability and without a consumer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Sweep {
+    /// The length of a turn.
+    pub seconds: f64,
+    /// The batch sizes.
+    pub batches: Vec<BatchRun>,
+    /// The device alone, once in each round.
+    pub baselines: Vec<Baseline>,
+}
+
+/// The turns with one batch size.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BatchRun {
+    /// Records in a batch.
+    pub records: usize,
+    /// Bytes of a batch.
+    pub bytes: usize,
+    /// The turns of all systems.
+    pub turns: Vec<Turn>,
+}
+
+impl BatchRun {
+    /// Bytes of a record, with its share of the batch's header.
+    pub fn bytes_per_record(&self) -> f64 {
+        self.bytes as f64 / self.records as f64
+    }
+}
+
+/// Buffered appends with `fdatasync`, without a broker.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Baseline {
+    /// Files written at once.
+    pub files: usize,
+    /// Bytes between two syncs of a file.
+    pub write_bytes: usize,
+    /// The duration.
+    pub seconds: f64,
+    /// The throughput of all files.
+    pub bytes_per_second: f64,
+    /// The time of a write and its sync.
+    pub latencies: Encoded,
+    /// See [`Turn::device_stall_nanos`].
+    pub stall_nanos: Option<u64>,
+}
+
+/// The warm-up of a system.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WarmUp {
+    /// The duration.
+    pub seconds: f64,
+    /// Whether the cost per request had settled at its end.
+    pub settled: bool,
+    /// The cost over time.
+    pub steps: Vec<WarmUpStep>,
+}
+
+/// One measurement during a warm-up.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct WarmUpStep {
+    /// CPU time per request in µs, or the median latency if the broker's process is unknown.
+    pub micros: f64,
+    /// See [`Turn::jit_share`].
+    pub jit_share: Option<f64>,
 }
 
 /// The load.
@@ -62,6 +134,12 @@ pub struct SystemFacts {
     pub name: String,
     /// Its version, and how it was started.
     pub about: String,
+    /// The shards of a node, if it reports them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards: Option<usize>,
+    /// Its warm-up, if that was recorded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warm_up: Option<WarmUp>,
 }
 
 /// A promise.
@@ -134,6 +212,14 @@ pub struct Turn {
     pub foreign: f64,
     /// Share that the hypervisor took.
     pub stolen: f64,
+    /// The JIT compiler's share of a JVM's CPU time, from 0 to 1.
+    pub jit_share: Option<f64>,
+    /// The highest RSS of any node since its start.
+    pub peak_resident_bytes: Option<u64>,
+    /// Bytes written to the device for each byte produced, by all replicas together.
+    pub write_amplification: Option<f64>,
+    /// The longest time in which the device had requests in flight and completed none.
+    pub device_stall_nanos: Option<u64>,
 }
 
 /// The acknowledged writes that survived a SIGKILL under load.
@@ -196,6 +282,18 @@ impl Recording {
     pub fn write(&self, path: &Path) -> Result<(), PerfError> {
         let text = serde_json::to_vec_pretty(self).expect("its keys are texts");
         fs::write(path, text).map_err(system(format!("writing {}", path.display())))
+    }
+
+    /// Whether ratios may be shown for `system`: not if its warm-up is known to be incomplete.
+    pub fn is_warm(&self, system: &str) -> bool {
+        let facts = self.systems.iter().find(|facts| facts.name == system);
+        facts.and_then(|facts| facts.warm_up.as_ref()).is_none_or(|warm_up| warm_up.settled)
+    }
+
+    /// Its turns, those of the sweeps included.
+    pub fn all_turns(&self) -> impl Iterator<Item = &Turn> {
+        let batches = self.sweeps.iter().flat_map(|sweep| &sweep.batches);
+        self.turns.iter().chain(batches.flat_map(|batch| &batch.turns))
     }
 
     /// The entry `key` of the machine's description.

@@ -2,7 +2,8 @@
 //!
 //! Times on a shared machine differ by a third from hour to hour, whatever the broker does. So the
 //! metric is the broker's processor time per request ÷ that of the client, which did the same work
-//! in the same seconds on the same cores. All loads are evaluated together.
+//! in the same seconds on the same cores. All loads are evaluated together. Runs of different
+//! versions of the load generator are compared by the broker's time alone.
 
 use std::path::PathBuf;
 
@@ -38,7 +39,10 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         _ if growth.is_empty() => {
             Err(PerfError::Usage("the two runs have no system, promise and load in common".into()))
         }
-        _ => evaluate(&growth),
+        _ if before.generator == after.generator => {
+            evaluate("Broker's processor time ÷ client's", &growth)
+        }
+        _ => evaluate("Broker's CPU µs per request (the load generators differ)", &growth),
     }
 }
 
@@ -53,12 +57,16 @@ struct Growth {
 }
 
 fn compare(before: &Recording, after: &Recording) -> Result<Vec<Growth>, PerfError> {
+    let cost: fn(&Cell<'_>) -> Option<f64> = match before.generator == after.generator {
+        true => relative,
+        false => |cell| Some(cell.broker_micros()?.median),
+    };
     let (before, after) = (cells(before)?, cells(after)?);
     let mut all = Vec::new();
     for old in &before {
         let Some(new) = find(&after, old.system, old.promise, old.point) else { continue };
         let both = [old, new];
-        let [Some(was), Some(is)] = both.map(relative) else { continue };
+        let [Some(was), Some(is)] = both.map(cost) else { continue };
         all.push(Growth {
             name: format!("{}, {}, {}", old.system, old.promise, name(old.point)),
             cost: [was, is],
@@ -84,7 +92,7 @@ fn relative(cell: &Cell<'_>) -> Option<f64> {
     all.map(|all| median(&all)).filter(|middle| *middle > 0.0)
 }
 
-fn evaluate(all: &[Growth]) -> Result<(), PerfError> {
+fn evaluate(title: &str, all: &[Growth]) -> Result<(), PerfError> {
     let ratio = |[was, is]: [f64; 2]| is / was;
     let percent = |ratio: f64| format!("{:+.0} %", (ratio - 1.0) * 100.0);
     let row = |one: &Growth| {
@@ -102,7 +110,7 @@ fn evaluate(all: &[Growth]) -> Result<(), PerfError> {
         ]
     };
     let header = ["load", "before", "after", "processor time", "records/s", "p99"];
-    Report::print("Broker's processor time ÷ client's", &header, all.iter().map(row).collect());
+    Report::print(title, &header, all.iter().map(row).collect());
     // The middle of the ratios: a single load may have met a noisy minute.
     let growth = median(&all.iter().map(|one| ratio(one.cost)).collect::<Vec<_>>()) - 1.0;
     let said = format!("processor time for a request: {}", percent(growth + 1.0));

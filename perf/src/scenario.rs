@@ -9,12 +9,15 @@ use clap::ValueEnum;
 
 use crate::broker::OwnArgs;
 use crate::cluster::nodes::NodeArgs;
-use crate::error::PerfError;
+use crate::error::{PerfError, named};
 use crate::latency::Latencies;
 use crate::report::Report;
+use crate::tables::stall;
 use crate::{row, units};
 
 mod cluster;
+mod frozen;
+mod loop_disk;
 mod single;
 
 /// The scenarios.
@@ -40,12 +43,14 @@ pub enum Name {
     KilledLeader,
     /// Each broker is shut down cleanly and restarted, one after the other.
     RollingRestart,
+    /// The second of two log directories, on a loop device, is frozen for 5 s. Needs root.
+    FrozenDisk,
 }
 
 /// Options of `perf scenario`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Scenarios to run [default: all]
+    /// Scenarios to run [default: all but frozen-disk]
     #[arg(value_enum)]
     names: Vec<Name>,
     /// Records of 1 KiB per second; three brokers get a twentieth, each record a request of its own
@@ -63,6 +68,26 @@ pub struct Felt {
     name: Name,
     calm: Latencies,
     disturbed: Latencies,
+    /// The part of `disturbed` before a request was sent.
+    send_delay: Latencies,
+    /// The device's longest stall in the disturbed phase, in ns.
+    device_stall: Option<u64>,
+    peak_resident_bytes: Option<u64>,
+    note: Option<String>,
+}
+
+impl Felt {
+    fn new(name: Name) -> Felt {
+        Felt {
+            name,
+            calm: Latencies::new(),
+            disturbed: Latencies::new(),
+            send_delay: Latencies::new(),
+            device_stall: None,
+            peak_resident_bytes: None,
+            note: None,
+        }
+    }
 }
 
 /// Runs the command.
@@ -72,17 +97,26 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     }
     let names = if args.names.is_empty() { Name::value_variants() } else { &args.names };
     let on_three = [Name::SlowFollower, Name::KilledLeader, Name::RollingRestart];
-    let (three, one): (Vec<Name>, Vec<Name>) =
-        names.iter().partition(|name| on_three.contains(name));
+    let (three, one): (Vec<Name>, Vec<Name>) = names
+        .iter()
+        .filter(|name| **name != Name::FrozenDisk)
+        .partition(|name| on_three.contains(name));
     let report = Report::begin(&std::env::temp_dir(), &[]);
     let mut felt = Vec::new();
+    let config = tempfile::NamedTempFile::new().map_err(named("making", &std::env::temp_dir()))?;
+    let text = format!("{}{}\n", single::SETTINGS, args.nodes.settings.join("\n"));
+    std::fs::write(config.path(), text).map_err(named("writing", config.path()))?;
+    let own = OwnArgs {
+        broker: args.nodes.broker.clone(),
+        data: args.nodes.data.clone(),
+        config: Some(config.path().to_owned()),
+        shards: None,
+    };
     if !one.is_empty() {
-        let own = OwnArgs {
-            broker: args.nodes.broker.clone(),
-            data: args.nodes.data.clone(),
-            ..OwnArgs::default()
-        };
         felt.extend(single::run(args, &own, &one)?);
+    }
+    if args.names.contains(&Name::FrozenDisk) {
+        felt.push(frozen::run(args, &own)?);
     }
     if !three.is_empty() {
         felt.extend(cluster::run(args, &three)?);
@@ -102,11 +136,28 @@ fn print(report: &Report, felt: &[Felt]) {
             units::time(disturbed),
             units::three_digits(disturbed as f64 / calm.max(1) as f64),
             units::time(one.disturbed.max()),
+            match one.send_delay.count() {
+                0 => "–".into(),
+                _ => units::time(one.send_delay.percentile(99.0)),
+            },
+            stall(one.device_stall),
+            one.peak_resident_bytes.map_or("–".into(), units::size),
         ]
     };
     report.table(
         "acks=all, from when a write was due until it was acknowledged",
-        &["scenario", "calm p99", "disturbed p99", "disturbed ÷ calm", "longest"],
+        &[
+            "scenario",
+            "calm p99",
+            "disturbed p99",
+            "disturbed ÷ calm",
+            "max",
+            "send delay p99",
+            "device stall",
+            "peak RSS",
+        ],
         felt.iter().map(row).collect(),
     );
+    report.note("send delay: the load generator was late, or the broker had stopped reading.");
+    felt.iter().filter_map(|one| one.note.as_deref()).for_each(|note| report.note(note));
 }

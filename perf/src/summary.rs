@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::error::PerfError;
 use crate::latency::{Latencies, median};
-use crate::recording::{Point, Recording, Turn};
+use crate::recording::{BatchRun, Point, Recording, Sweep, SystemFacts, Turn};
 use crate::schedule::split_mix;
 
 /// Number of bootstrap resamples for an interval.
@@ -27,7 +27,7 @@ pub struct Cell<'r> {
     pub acknowledged: Latencies,
     /// From due to consumed.
     pub consumed: Latencies,
-    /// The 90 % bootstrap interval of the p99 of `acknowledged`, in ns.
+    /// The 90 % bootstrap interval of the p99 of `acknowledged`, in ns; only at the fixed rate.
     pub p99: (u64, u64),
 }
 
@@ -67,6 +67,11 @@ impl Cell<'_> {
         Spread::of(&values?)
     }
 
+    /// The device's longest stall, in ns.
+    pub fn device_stall(&self) -> Option<u64> {
+        self.turns.iter().filter_map(|turn| turn.device_stall_nanos).max()
+    }
+
     /// Whether it could not keep the rate in half of its turns or more.
     pub fn saturated(&self) -> bool {
         self.turns.iter().filter(|turn| turn.saturated()).count() * 2 >= self.turns.len()
@@ -89,6 +94,20 @@ pub fn cells(run: &Recording) -> Result<Vec<Cell<'_>>, PerfError> {
     turns.into_values().map(quiet).map(cell).collect()
 }
 
+/// The cells of one batch size, in the order of the run's systems.
+pub fn batch_cells<'r>(run: &Recording, batch: &'r BatchRun) -> Result<Vec<Cell<'r>>, PerfError> {
+    let turns = |system: &SystemFacts| {
+        Vec::from_iter(batch.turns.iter().filter(|turn| turn.system == system.name))
+    };
+    run.systems.iter().map(turns).filter(|turns| !turns.is_empty()).map(quiet).map(cell).collect()
+}
+
+/// The median throughput of the device alone, in bytes per second.
+pub fn device_limit(sweep: &Sweep) -> Option<f64> {
+    let rates = Vec::from_iter(sweep.baselines.iter().map(|one| one.bytes_per_second));
+    Spread::of(&rates).map(|rates| rates.median)
+}
+
 /// Those of `turns` that count.
 fn quiet(turns: Vec<&Turn>) -> Vec<&Turn> {
     let quiet: Vec<_> = turns.iter().copied().filter(|turn| turn.stolen <= STOLEN_MAX).collect();
@@ -107,7 +126,7 @@ fn cell(turns: Vec<&Turn>) -> Result<Cell<'_>, PerfError> {
     let mut acknowledged = Latencies::new();
     each.iter().for_each(|latencies| acknowledged.merge(latencies));
     let Turn { system, promise, point, .. } = turns[0];
-    let p99 = interval(&each, 0.99);
+    let p99 = interval(if *point == Point::Equal { &each } else { &[] }, 0.99);
     Ok(Cell { system, promise, point: *point, turns, acknowledged, consumed, p99 })
 }
 
@@ -194,6 +213,10 @@ mod tests {
             seconds: Vec::new(),
             foreign: 0.0,
             stolen,
+            jit_share: None,
+            peak_resident_bytes: None,
+            write_amplification: None,
+            device_stall_nanos: None,
         };
         let (calm, loud, louder) = (turn(0.04), turn(0.06), turn(0.5));
         assert_eq!(quiet(vec![&loud, &calm, &louder]).len(), 1);

@@ -1,10 +1,16 @@
 //! The tables of a run of `perf acks`: the same in the terminal and in the report.
 
+use crate::error::PerfError;
 use crate::latency::Latencies;
 use crate::recording::{Point, Recording, Turn};
 use crate::row;
 use crate::summary::{Cell, Spread};
 use crate::units;
+
+mod batches;
+mod systems;
+#[cfg(test)]
+mod tests;
 
 /// A table. All columns but the first two are numbers.
 pub struct Sheet {
@@ -19,13 +25,17 @@ pub struct Sheet {
 }
 
 /// All tables of a run.
-pub fn sheets(run: &Recording, cells: &[Cell<'_>]) -> Vec<Sheet> {
+pub fn sheets(run: &Recording, cells: &[Cell<'_>]) -> Result<Vec<Sheet>, PerfError> {
     let mut sheets = vec![maxima(run, cells), equal_rate(run, cells)];
-    sheets.extend((run.systems.len() > 1).then(|| ratios(run, cells)));
+    sheets.extend((run.systems.len() > 1).then(|| systems::ratios(run, cells)));
+    for sweep in &run.sweeps {
+        sheets.push(batches::sheet(run, sweep)?);
+    }
+    sheets.extend(systems::states(run));
     sheets.extend(run.turns.iter().any(|turn| !turn.stages.is_empty()).then(|| stages(cells)));
     sheets.extend((!run.kills.is_empty()).then(|| kills(run)));
     sheets.extend((!run.foreign.is_empty()).then(|| foreign(run)));
-    sheets
+    Ok(sheets)
 }
 
 /// The cell of a system, a promise and a load.
@@ -50,6 +60,20 @@ fn digits(value: Option<Spread>) -> String {
     value.map_or("–".into(), |spread| units::three_digits(spread.median))
 }
 
+fn quotient(dividend: Option<f64>, divisor: Option<f64>) -> String {
+    let ratio = dividend.zip(divisor).map(|(dividend, divisor)| dividend / divisor);
+    ratio.filter(|ratio| ratio.is_normal()).map_or("–".into(), units::three_digits)
+}
+
+/// A device's longest stall, as text.
+pub fn stall(nanos: Option<u64>) -> String {
+    match nanos {
+        None => "–".into(),
+        Some(0) => "none".into(),
+        Some(nanos) => units::time(nanos),
+    }
+}
+
 fn time(latencies: &Latencies, percent: f64) -> String {
     match latencies.count() {
         0 => "–".into(),
@@ -71,14 +95,16 @@ fn maxima(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
             format!("{}–{}", units::count(rate.min), units::count(rate.max)),
             units::megabytes(rate.median * per_record),
             digits(cost),
+            digits(cell.spread(|turn| turn.write_amplification)),
             time(&cell.acknowledged, 50.0),
             time(&cell.acknowledged, 99.0),
             time(&cell.acknowledged, 100.0),
+            stall(cell.device_stall()),
         ]
     };
     Sheet {
         title: format!(
-            "As fast as answers come: {} connections, {} requests of {} in flight on each",
+            "Peak throughput: {} connections, {} requests of {} in flight on each",
             run.load.connections,
             run.load.in_flight,
             units::size(run.load.batch_bytes as u64),
@@ -87,25 +113,24 @@ fn maxima(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
             "promise",
             "system",
             "records/s",
-            "least–most",
+            "min–max",
             "MB/s",
             "core-s/GB",
-            "sent → ack p50",
+            "write amp.",
+            "ack p50",
             "p99",
-            "longest",
+            "max",
+            "device stall",
         ],
         rows: cells.iter().filter(|cell| cell.point == Point::Max).map(row).collect(),
-        note: "core-s/GB is processor time of the broker, with the fetches of one consumer along.",
+        note: "core-s/GB: the broker's CPU time, one consumer's fetches included. write amp.: device bytes per produced \
+               byte. device stall: the longest time with I/O in flight and no completion, sampled every 20 ms.",
     }
 }
 
 fn equal_rate(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
     let row = |cell: &Cell<'_>| {
-        let p999 = if cell.acknowledged.count() < 10_000 {
-            "–".into()
-        } else {
-            time(&cell.acknowledged, 99.9)
-        };
+        let p999 = cell.acknowledged.p999().map_or("–".into(), units::time);
         let interval = match cell.acknowledged.count() {
             0 => "–".into(),
             _ => format!("{}–{}", units::time(cell.p99.0), units::time(cell.p99.1)),
@@ -123,11 +148,12 @@ fn equal_rate(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
             p999,
             time(&cell.consumed, 50.0),
             time(&cell.consumed, 99.0),
+            stall(cell.device_stall()),
         ]
     };
     Sheet {
         title: format!(
-            "At {} records/s each, {} to a request: cost of a request, and latency from when it was due",
+            "Fixed rate of {} records/s, {} per request: cost per request, and latency from the intended send time",
             units::count(rate_for_all(cells)),
             run.load.batch_records,
         ),
@@ -136,76 +162,27 @@ fn equal_rate(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
             "system",
             "broker µs",
             "client µs",
-            "calls",
+            "syscalls",
             "ack p50",
             "p99",
-            "from–to",
+            "p99 CI",
             "p99.9",
-            "read p50",
+            "e2e p50",
             "p99",
+            "device stall",
         ],
         rows: cells.iter().filter(|cell| cell.point == Point::Equal).map(row).collect(),
-        note: "broker µs: processor time of the broker for a request, its consumer's fetches included. \
-               from–to: the 90 % bootstrap interval of p99, from resampling the same turns.",
-    }
-}
-
-/// How many times better the first system is than each other.
-fn ratios(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
-    let (first, others) = run.systems.split_first().expect("a run has a system");
-    let mut rows = Vec::new();
-    for promise in &run.promises {
-        for other in others {
-            let pair = |point| {
-                let cell = |system: &str| find(cells, system, &promise.name, point);
-                Some((cell(&first.name)?, cell(&other.name)?))
-            };
-            let ratio = |point, of: &dyn Fn(&Cell<'_>) -> f64, more: bool| {
-                let (ours, theirs) = pair(point)?;
-                let (ours, theirs) = (of(ours), of(theirs));
-                let ratio = if more { ours / theirs } else { theirs / ours };
-                (ratio.is_finite() && ratio > 0.0).then(|| units::three_digits(ratio))
-            };
-            let cpu = |cell: &Cell<'_>| cell.broker_micros().map_or(0.0, |cost| cost.median);
-            let tail =
-                |of: fn(&Latencies) -> u64| move |cell: &Cell<'_>| of(&cell.acknowledged) as f64;
-            let consumed = |cell: &Cell<'_>| cell.consumed.percentile(99.0) as f64;
-            let cells = [
-                ratio(Point::Max, &|cell| cell.rate().median, true),
-                ratio(Point::Max, &cpu, false),
-                ratio(Point::Max, &tail(Latencies::max), false),
-                ratio(Point::Equal, &cpu, false),
-                ratio(Point::Equal, &tail(|all| all.percentile(50.0)), false),
-                ratio(Point::Equal, &tail(|all| all.percentile(99.0)), false),
-                ratio(Point::Equal, &consumed, false),
-            ];
-            let mut row = row![promise.name, other.name];
-            row.extend(cells.map(|cell| cell.unwrap_or("–".into())));
-            rows.push(row);
-        }
-    }
-    Sheet {
-        title: format!("How many times better {} is; below 1 it is behind", first.name),
-        header: vec![
-            "promise",
-            "than",
-            "max: records/s",
-            "processor time",
-            "longest wait",
-            "equal rate: processor time",
-            "ack p50",
-            "ack p99",
-            "consumed p99",
-        ],
-        rows,
-        note: "Ratios of the figures above, all from this run.",
+        note: "broker µs: CPU time per request, io_uring workers and one consumer's fetches included. \
+               p99 CI: the 90 % bootstrap interval of p99, from resampling the same turns.",
     }
 }
 
 /// Inside of the broker, as it times itself.
 fn stages(cells: &[Cell<'_>]) -> Sheet {
     let mut rows = Vec::new();
-    for cell in cells.iter().filter(|cell| cell.point == Point::Equal) {
+    let first = cells.iter().find(|cell| !cell.turns[0].stages.is_empty());
+    let system = first.map_or("ringbolt", |cell| cell.system);
+    for cell in cells.iter().filter(|cell| cell.point == Point::Equal && cell.system == system) {
         for known in &cell.turns[0].stages {
             let of = |turn: &Turn| turn.stages.iter().find(|one| one.stage == known.stage).cloned();
             // Stages also count the warm-up, so the requests have to come from the same histograms.
@@ -222,8 +199,8 @@ fn stages(cells: &[Cell<'_>]) -> Sheet {
         }
     }
     Sheet {
-        title: "Where the time goes inside of Ringbolt, at the equal rate".into(),
-        header: vec!["promise", "stage", "for each request", "µs on average", "99 % take at most"],
+        title: format!("Latency by stage in {system}, at the fixed rate"),
+        header: vec!["promise", "stage", "per request", "mean µs", "p99 µs"],
         rows,
         note: "The broker's own histograms (admin.listener), warm-up included. Several requests share a write of \
                the journal.",

@@ -1,15 +1,21 @@
 //! Batches to send: built once, then stamped in place for each request, so that making load costs
-//! a CRC and no copy.
+//! neither a copy nor a pass over the batch.
+//!
+//! A stamp is a mark followed by the mark's own CRC-32C. Any two such stamps differ by a multiple of
+//! the CRC's polynomial, so one can replace the other without changing the CRC of the batch.
 
 use engine::batch::{BatchBuilder, HEADER_BYTES, Header, NewRecord, batches};
 use engine::time::Timestamp;
 
 use crate::schedule::split_mix;
 
-/// The prefix of a stamped value.
-const MAGIC: &[u8; 8] = b"ringperf";
+/// The beginning of a value that can be stamped, long enough to be found in a frame.
+const MAGIC: &[u8; 8] = b"\xf5rb\xc1perf";
+/// The part of it that stays before the stamp. No UTF-8 text begins so.
+const PREFIX_BYTES: usize = 4;
+const MARK_BYTES: usize = 8 + 8 + 4;
 /// Smallest value that a stamp fits in, in bytes.
-pub const VALUE_BYTES_MIN: usize = MAGIC.len() + 8 + 8 + 4;
+pub const VALUE_BYTES_MIN: usize = PREFIX_BYTES + MARK_BYTES + 4;
 /// Where a batch's CRC stands, and what it covers (see `engine::batch`).
 const CRC_AT: std::ops::Range<usize> = 17..21;
 /// Records of a foreign batch are not decompressed beyond this many bytes.
@@ -31,7 +37,6 @@ pub struct Mark {
 pub struct Template {
     /// All the bytes.
     pub bytes: Vec<u8>,
-    batch: std::ops::Range<usize>,
     mark: usize,
 }
 
@@ -42,18 +47,21 @@ impl Template {
         let in_batch = find(batch).expect("a marked batch has its mark");
         let mark = find(&bytes).expect("the batch is in these bytes");
         let start = mark - in_batch;
-        Template { bytes, batch: start..start + batch.len(), mark: mark + MAGIC.len() }
+        let mut template = Template { bytes, mark: mark + PREFIX_BYTES };
+        template.stamp(Mark { due: 0, sequence: 0, connection: 0 });
+        let batch = &mut template.bytes[start..start + batch.len()];
+        let crc = crc32c::crc32c(&batch[CRC_AT.end..]);
+        batch[CRC_AT].copy_from_slice(&crc.to_be_bytes());
+        template
     }
 
-    /// Writes a mark, and the CRC that it makes.
+    /// Writes a mark. The batch's CRC stays valid.
     pub fn stamp(&mut self, mark: Mark) {
-        let to = &mut self.bytes[self.mark..self.mark + 20];
+        let (to, behind) = self.bytes[self.mark..].split_at_mut(MARK_BYTES);
         to[..8].copy_from_slice(&mark.due.to_be_bytes());
         to[8..16].copy_from_slice(&mark.sequence.to_be_bytes());
         to[16..].copy_from_slice(&mark.connection.to_be_bytes());
-        let batch = &mut self.bytes[self.batch.clone()];
-        let crc = crc32c::crc32c(&batch[CRC_AT.end..]);
-        batch[CRC_AT].copy_from_slice(&crc.to_be_bytes());
+        behind[..4].copy_from_slice(&crc32c::crc32c(to).to_le_bytes());
     }
 }
 
@@ -99,7 +107,8 @@ pub fn batch_of(size: usize) -> Option<Vec<u8>> {
     None
 }
 
-fn random_bytes(into: &mut [u8], state: &mut u64) {
+/// Fills `into` with bytes that do not compress.
+pub fn random_bytes(into: &mut [u8], state: &mut u64) {
     for chunk in into.chunks_mut(8) {
         let random = split_mix(state).to_le_bytes();
         chunk.copy_from_slice(&random[..chunk.len()]);
@@ -127,7 +136,7 @@ pub fn marks<'a>(
 }
 
 fn parse(value: &[u8]) -> Option<Mark> {
-    let rest = value.strip_prefix(MAGIC)?;
+    let rest = value.strip_prefix(&MAGIC[..PREFIX_BYTES])?;
     let number = |at: usize| Some(u64::from_be_bytes(rest.get(at..at + 8)?.try_into().ok()?));
     let connection = u32::from_be_bytes(rest.get(16..20)?.try_into().ok()?);
     Some(Mark { due: number(0)?, sequence: number(8)?, connection })
@@ -140,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_stamped_batch_is_valid_and_tells_its_mark() {
-        let batch = marked_batch(5, 40, 9);
+        let batch = marked_batch(5, VALUE_BYTES_MIN, 9);
         let frame = [&b"head"[..], &batch, b"tail"].concat();
         let mut template = Template::new(frame, &batch);
         for sequence in [0, 1, u64::MAX] {

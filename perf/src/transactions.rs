@@ -19,7 +19,6 @@ use crate::coordinator;
 use crate::error::{PerfError, accepted, named};
 use crate::machine::{self, Noise};
 use crate::produce::Acks;
-use crate::recording::SystemFacts;
 use crate::report::{Report, progress};
 use crate::schedule::shuffled;
 use crate::template::VALUE_BYTES_MIN;
@@ -86,6 +85,9 @@ impl Args {
             _ if self.promises.iter().any(|promise| promise.acks != Acks::All) => {
                 refuse("a transaction waits for all replicas: --promises have acks=all")
             }
+            _ if self.promises.iter().any(|promise| promise.settings().is_empty()) => {
+                refuse("only `perf acks` compares the brokers' defaults")
+            }
             _ => Ok(()),
         }
     }
@@ -134,11 +136,10 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     let subjects: Vec<u32> = systems.iter().flat_map(|one| one.pids()).copied().collect();
     let directory = systems[0].directory();
     let report = Report::begin(&directory, &subjects);
-    let facts = |one: &System| SystemFacts { name: one.name.clone(), about: one.about.clone() };
     let run = Run {
         began,
         machine: machine::describe(&directory),
-        systems: systems.iter().map(facts).collect(),
+        systems: systems.iter().map(System::facts).collect::<Result<_, _>>()?,
         record_bytes: args.size,
         transaction_records: args.records_per_transaction,
         copies: Vec::new(),
@@ -217,11 +218,11 @@ fn keep_state(system: &System, promise: &Promise) -> Result<(), PerfError> {
     coordinator::find(&mut client, GROUP, copies::GROUP)?;
     coordinator::find(&mut client, TRANSACTION, copies::GROUP)?;
     let entry = |(name, value)| ChangedEntry { name, config_operation: SET, value: Some(value) };
-    let entries = promise.settings().map(entry);
+    let entries = Vec::from_iter(promise.settings().into_iter().map(entry));
     let change = |resource_name| Change {
         resource_type: RESOURCE_TOPIC,
         resource_name,
-        configs: (&entries).into(),
+        configs: entries.clone().into(),
     };
     let resources = STATE.map(change);
     let request =

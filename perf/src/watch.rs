@@ -2,6 +2,7 @@
 //! system calls.
 
 use std::fs;
+use std::io;
 use std::time::Duration;
 
 use perf_event::events::Tracepoint;
@@ -20,12 +21,22 @@ pub struct Cost {
     /// Their system calls; `None` where the kernel does not let this program count them (it needs
     /// root and a mounted `tracefs`).
     pub calls: Option<u64>,
+    /// The part of `cpu` that a JVM spent compiling.
+    pub jit: Option<Duration>,
+}
+
+impl Cost {
+    /// The JIT compiler's share of the CPU time, from 0 to 1.
+    pub fn jit_share(&self) -> Option<f64> {
+        Some(self.jit?.div_duration_f64(self.cpu.filter(|cpu| !cpu.is_zero())?))
+    }
 }
 
 /// Watches processes.
 pub struct Meter {
     pids: Vec<u32>,
     cpu: Option<Duration>,
+    jit: Option<Duration>,
     /// One counter per initial thread. It includes the threads that this thread starts.
     calls: Option<Vec<Counter>>,
 }
@@ -34,7 +45,12 @@ impl Meter {
     /// Begins to watch the processes `pids`.
     pub fn begin(pids: &[u32]) -> Meter {
         let calls = count_calls(pids);
-        Meter { pids: pids.to_vec(), cpu: machine::cpu_of(pids), calls }
+        Meter {
+            pids: pids.to_vec(),
+            cpu: machine::cpu_of(pids),
+            jit: machine::jit_cpu(pids),
+            calls,
+        }
     }
 
     /// The processes' resource use so far.
@@ -45,23 +61,32 @@ impl Meter {
             .calls
             .as_mut()
             .and_then(|counters| counters.iter_mut().map(|counter| counter.read().ok()).sum());
-        Cost { cpu, calls }
+        let jit =
+            self.jit.and_then(|begin| Some(machine::jit_cpu(&self.pids)?.saturating_sub(begin)));
+        Cost { cpu, calls, jit }
     }
 }
 
 fn count_calls(pids: &[u32]) -> Option<Vec<Counter>> {
     let id = fs::read_to_string(SYSTEM_CALLS).ok()?.trim().parse().ok()?;
     let threads = pids.iter().flat_map(|pid| machine::threads(*pid));
-    let counters: Vec<Counter> =
-        threads.map(|thread| counter(id, thread)).collect::<Option<_>>()?;
+    let mut counters = Vec::new();
+    for thread in threads {
+        match counter(id, thread) {
+            Ok(counter) => counters.push(counter),
+            // io_uring's workers come and go.
+            Err(error) if error.raw_os_error() == Some(nix::libc::ESRCH) => {}
+            Err(_) => return None,
+        }
+    }
     (!counters.is_empty()).then_some(counters)
 }
 
-fn counter(id: u64, thread: i32) -> Option<Counter> {
+fn counter(id: u64, thread: i32) -> io::Result<Counter> {
     let mut builder = Builder::new(Tracepoint::with_id(id));
-    let mut counter = builder.observe_pid(thread).inherit(true).include_kernel().build().ok()?;
-    counter.enable().ok()?;
-    Some(counter)
+    let mut counter = builder.observe_pid(thread).inherit(true).include_kernel().build()?;
+    counter.enable()?;
+    Ok(counter)
 }
 
 #[cfg(test)]

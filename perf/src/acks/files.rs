@@ -25,7 +25,7 @@ pub fn write(dir: &Path, run: &Recording) -> Result<(), PerfError> {
     let cells = cells(run)?;
     let mut intervals = Vec::new();
     for cell in &cells {
-        let name = format!("{}-{}", cell.system, cell.promise.replace([' ', '='], "-"));
+        let name = format!("{}-{}", cell.system, cell.promise).replace([' ', '=', ':', '/'], "-");
         let point = match cell.point {
             Point::Max => "max".to_owned(),
             Point::Equal => "equal".to_owned(),

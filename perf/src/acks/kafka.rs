@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::system::Prepared;
+use super::system::{Prepared, RETENTION_CHECK_MS};
 use crate::error::{PerfError, system};
 
 /// JVM options: those of `kafka-server-start.sh`, except for the size of the log.
@@ -43,7 +43,8 @@ pub fn prepare(
              default.replication.factor={replicas}\nmin.insync.replicas={in_sync}\n\
              offsets.topic.replication.factor={replicas}\n\
              transaction.state.log.replication.factor={replicas}\n\
-             transaction.state.log.min.isr={in_sync}\nlog.segment.delete.delay.ms=1000\nlog.dirs={}\n",
+             transaction.state.log.min.isr={in_sync}\nlog.segment.delete.delay.ms=100\n\
+             log.initial.task.delay.ms=0\nlog.retention.check.interval.ms={RETENTION_CHECK_MS}\nlog.dirs={}\n",
             id + 1,
             dir.join(format!("data-{}", id + 1)).display()
         );
@@ -53,7 +54,10 @@ pub fn prepare(
         line.push(settings.into());
         lines.push(line);
     }
-    let about = format!("Apache Kafka {}, G1, 1 GiB of heap, as it comes", version(&jars));
+    let about = format!(
+        "Apache Kafka {}, G1, 1 GiB of heap, default settings except for prompt deletion",
+        version(&jars)
+    );
     Ok(Prepared { about, lines })
 }
 

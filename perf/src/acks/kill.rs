@@ -6,7 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use net::client::Client;
+
+use super::promise::Promise;
 use super::turns::Bench;
+use crate::broker::connect;
 use crate::deliver::read_all;
 use crate::error::PerfError;
 use crate::load::Lane;
@@ -20,23 +24,25 @@ const BEFORE: Duration = Duration::from_secs(1);
 
 /// Kills a system under load and records the writes that survived. A promise without
 /// acknowledgements has nothing to check.
-pub fn audit(bench: &mut Bench, system: usize, promise: usize) -> Result<(), PerfError> {
-    let promise = bench.promises[promise];
+pub fn audit(bench: &mut Bench, system: usize, promise: Promise) -> Result<(), PerfError> {
     if promise.acks == Acks::None {
         return Ok(());
     }
     let (_, topic) = bench.topic(system, &promise)?;
     let batch = marked_batch(bench.load.batch, bench.load.size, bench.load.seed);
     let lanes = lanes(&bench.load, &topic, promise.acks, &batch)?;
+    let routes = topic.routes(bench.load.connections);
+    let clients =
+        routes.iter().map(|route| connect(&route.leader)).collect::<Result<Vec<_>, _>>()?;
     let killed = AtomicBool::new(false);
     let acknowledged = thread::scope(|scope| {
-        let write = |(number, lane)| {
+        let write = |(number, (lane, client))| {
             scope.spawn({
                 let killed = &killed;
-                move || write(number as u32, lane, killed)
+                move || write(number as u32, lane, client, killed)
             })
         };
-        let threads: Vec<_> = lanes.into_iter().enumerate().map(write).collect();
+        let threads: Vec<_> = lanes.into_iter().zip(clients).enumerate().map(write).collect();
         thread::sleep(BEFORE);
         killed.store(true, Ordering::Release);
         bench.systems[system].kill()?;
@@ -64,8 +70,13 @@ pub fn audit(bench: &mut Bench, system: usize, promise: usize) -> Result<(), Per
 }
 
 /// Writes one batch after the other until the broker is gone; returns how many it acknowledged.
-fn write(connection: u32, lane: Lane, killed: &AtomicBool) -> Result<u64, PerfError> {
-    let Lane { client, mut ask, mut take } = lane;
+fn write(
+    connection: u32,
+    lane: Lane,
+    client: Client,
+    killed: &AtomicBool,
+) -> Result<u64, PerfError> {
+    let Lane { mut ask, mut take, .. } = lane;
     let (mut sender, mut receiver) = client.split();
     let mut sequence = 0;
     loop {

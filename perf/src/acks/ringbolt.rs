@@ -44,5 +44,5 @@ pub fn prepare(ways: &Ways, dir: &Path, ports: &[[u16; 3]]) -> Result<Prepared, 
         }
         lines.push(line);
     }
-    Ok(Prepared { about: format!("{version}, as it comes"), lines })
+    Ok(Prepared { about: format!("{version}, default settings except for prompt deletion"), lines })
 }

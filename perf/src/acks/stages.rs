@@ -56,6 +56,11 @@ impl Scrape {
         Scrape(page.lines().filter(|line| !line.starts_with('#')).filter_map(series).collect())
     }
 
+    /// The shards of a node.
+    pub fn shards(&self) -> usize {
+        self.0.keys().filter(|it| it.starts_with("ringbolt_shard_cpu_seconds_total{")).count()
+    }
+
     fn number(&self, series: &str) -> f64 {
         self.0.get(series).copied().unwrap_or(0.0)
     }

@@ -11,11 +11,18 @@ use net::client::Client;
 use net::wire::metadata::MetadataRequest;
 
 use super::stages::Scrape;
+use super::variant::Variant;
 use super::{kafka, ringbolt};
 use crate::broker::{DataDir, connect, free_ports};
+use crate::device::Device;
 use crate::error::{PerfError, system};
+use crate::machine;
+use crate::recording::SystemFacts;
 use crate::summary::Spread;
+use crate::topic::{self, Topic};
 
+/// `log.retention.check.interval.ms`. In the default five minutes a bulk load fills a disk.
+pub const RETENTION_CHECK_MS: u32 = 1_000;
 /// How long a system may take until it accepts connections.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Poll interval while a system starts.
@@ -32,6 +39,8 @@ const WARM_SECONDS_MAX: usize = if cfg!(debug_assertions) { WARM_SECONDS } else 
 pub enum Wanted {
     /// This broker.
     Ringbolt,
+    /// This broker with other settings.
+    Variant(Variant),
     /// Apache Kafka.
     Kafka,
     /// Any command line that starts a broker; `{port}` and `{data}` in it are replaced.
@@ -50,7 +59,7 @@ pub enum Wanted {
     },
 }
 
-/// Reads `ringbolt`, `kafka` or `NAME=COMMAND LINE`.
+/// Reads `ringbolt`, `ringbolt:NAME=VALUE:…`, `kafka` or `NAME=COMMAND LINE`.
 pub fn parse(text: &str) -> Result<Wanted, String> {
     match (text, text.split_once('=')) {
         ("ringbolt", _) => Ok(Wanted::Ringbolt),
@@ -58,7 +67,10 @@ pub fn parse(text: &str) -> Result<Wanted, String> {
         (_, Some((name, line))) if !name.is_empty() && line.contains("{port}") => {
             Ok(Wanted::Line { name: name.to_owned(), line: line.to_owned() })
         }
-        _ => Err("neither ringbolt, kafka, nor NAME=COMMAND LINE with {port} in it".into()),
+        _ => match text.strip_prefix("ringbolt:") {
+            Some(options) => Variant::parse(options).map(Wanted::Variant),
+            None => Err("neither ringbolt, kafka, nor NAME=COMMAND LINE with {port} in it".into()),
+        },
     }
 }
 
@@ -100,6 +112,8 @@ pub struct System {
     /// The nodes that this program started.
     nodes: Vec<Process>,
     pids: Vec<u32>,
+    /// Whether it is set up to remove a deleted topic's files at once.
+    deletes_promptly: bool,
     // After the process, so that it ends before its data goes.
     data: Option<DataDir>,
 }
@@ -107,7 +121,7 @@ pub struct System {
 /// A process that can be started again.
 struct Process {
     line: Vec<OsString>,
-    environment: Vec<(&'static str, String)>,
+    environment: Vec<(String, String)>,
     output: PathBuf,
     child: Child,
 }
@@ -115,7 +129,7 @@ struct Process {
 impl Process {
     fn start(
         line: Vec<OsString>,
-        environment: Vec<(&'static str, String)>,
+        environment: Vec<(String, String)>,
         output: PathBuf,
     ) -> Result<Process, PerfError> {
         let child = spawn(&line, &environment, &output)?;
@@ -137,7 +151,7 @@ impl Drop for Process {
 
 fn spawn(
     line: &[OsString],
-    environment: &[(&'static str, String)],
+    environment: &[(String, String)],
     output: &Path,
 ) -> Result<Child, PerfError> {
     let log = File::options().create(true).append(true).open(output);
@@ -156,8 +170,21 @@ impl System {
             let (name, about) = ("broker".to_owned(), format!("runs already at {address}"));
             let (addresses, pids) = (vec![address.clone()], pids.clone());
             let (admins, nodes, data) = (Vec::new(), Vec::new(), None);
-            return Ok(System { name, about, addresses, admins, nodes, pids, data });
+            return Ok(System {
+                name,
+                about,
+                addresses,
+                admins,
+                nodes,
+                pids,
+                deletes_promptly: false,
+                data,
+            });
         }
+        let nodes = match wanted {
+            Wanted::Variant(variant) => variant.nodes.unwrap_or(nodes),
+            _ => nodes,
+        };
         let data = DataDir::new(ways.data.as_deref())?;
         let dir = data.path();
         let ports = free_ports(4 * nodes)?;
@@ -179,6 +206,17 @@ impl System {
                 let lines = vec![line.split_whitespace().map(word).collect()];
                 (name.clone(), Prepared { about: line.clone(), lines })
             }
+            Wanted::Variant(variant) => {
+                let ways = Ways {
+                    ringbolt: variant.binary.clone().or(ways.ringbolt.clone()),
+                    shards: variant.shards.or(ways.shards),
+                    ..ways.clone()
+                };
+                let ports: Vec<_> = ports.iter().map(|p| [p[0], p[1], p[2]]).collect();
+                let mut prepared = ringbolt::prepare(&ways, dir, &ports)?;
+                prepared.about += &format!(" and {}", variant.options);
+                (format!("ringbolt:{}", variant.options), prepared)
+            }
             _ => {
                 let ports: Vec<_> = ports.iter().map(|p| [p[0], p[1], p[2]]).collect();
                 ("ringbolt".to_owned(), ringbolt::prepare(ways, dir, &ports)?)
@@ -189,9 +227,14 @@ impl System {
         let (mut processes, mut admins) = (Vec::new(), Vec::new());
         for (number, (line, ports)) in prepared.lines.into_iter().zip(&ports).enumerate() {
             let mut environment = Vec::new();
-            if *wanted == Wanted::Ringbolt {
+            if matches!(wanted, Wanted::Ringbolt | Wanted::Variant(_)) {
                 admins.push(address(&ports[3]));
-                environment.push(("RINGBOLT_ADMIN_LISTENER", address(&ports[3])));
+                environment.push(("RINGBOLT_ADMIN_LISTENER".into(), address(&ports[3])));
+                let interval = RETENTION_CHECK_MS.to_string();
+                environment.push(("RINGBOLT_LOG_RETENTION_CHECK_INTERVAL_MS".into(), interval));
+            }
+            if let Wanted::Variant(variant) = wanted {
+                environment.extend_from_slice(&variant.environment);
             }
             let output = dir.join(format!("output-{}.log", number + 1));
             processes.push(Process::start(line, environment, output)?);
@@ -202,7 +245,9 @@ impl System {
         };
         let pids = processes.iter().map(|node| node.child.id()).collect();
         let (nodes, data) = (processes, Some(data));
-        let mut system = System { name, about, addresses, admins, nodes, pids, data };
+        let deletes_promptly = !matches!(wanted, Wanted::Line { .. });
+        let mut system =
+            System { name, about, addresses, admins, nodes, pids, deletes_promptly, data };
         system.wait()?;
         Ok(system)
     }
@@ -223,6 +268,41 @@ impl System {
             [] => Ok(None),
             admins => Scrape::of(admins).map(Some),
         }
+    }
+
+    /// Its description for a recording.
+    pub fn facts(&self) -> Result<SystemFacts, PerfError> {
+        let shards = self.scrape()?.map(|metrics| metrics.shards()).filter(|count| *count > 0);
+        Ok(SystemFacts {
+            name: self.name.clone(),
+            about: self.about.clone(),
+            shards,
+            warm_up: None,
+        })
+    }
+
+    /// The number of its nodes, each with a replica of every partition.
+    pub fn nodes(&self) -> usize {
+        self.addresses.len()
+    }
+
+    /// The device of its data, if it was started here.
+    pub fn device(&self) -> Option<Device> {
+        self.data.as_ref().map(|data| Device::under(data.path()))
+    }
+
+    /// The highest RSS that any of its nodes has had.
+    pub fn peak_resident_bytes(&self) -> Option<u64> {
+        self.pids.iter().filter_map(|pid| machine::process_memory(*pid, "VmHWM")).max()
+    }
+
+    /// Deletes its only topic, and waits for the files to go, so that the next turn does not pay.
+    pub fn delete(&self, client: &mut Client, topic: &Topic) -> Result<(), PerfError> {
+        topic::delete(client, topic)?;
+        if let Some(device) = self.device().filter(|_| self.deletes_promptly) {
+            device.wait_for_deletion();
+        }
+        Ok(())
     }
 
     /// Its processes, as far as they are known.

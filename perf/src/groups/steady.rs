@@ -43,7 +43,7 @@ pub fn lane(group: &Arc<Group>, member: &Member, turns: &[Turn]) -> Result<Lane,
     };
     let ask = Box::new(Asks { frames: turns.iter().map(frame).collect(), next: 0 });
     let take = Box::new(Takes { versions: turns.iter().map(version).collect(), next: 0 });
-    Ok(Lane { client, ask, take })
+    Lane::new(&client, ask, take)
 }
 
 fn commit_frame(group: &Group, member: &Member, partitions: i32, version: i16) -> Vec<u8> {
@@ -111,6 +111,10 @@ impl Ask for Asks {
         let frame = &mut self.frames[turn];
         frame.stamp(mark.sequence);
         &mut frame.bytes
+    }
+
+    fn current(&self) -> &[u8] {
+        &self.frames[self.next.checked_sub(1).unwrap_or(self.frames.len() - 1)].bytes
     }
 }
 

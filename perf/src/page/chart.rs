@@ -5,7 +5,7 @@ use maud::{Markup, PreEscaped, html};
 use crate::units;
 
 /// Colours that the style knows.
-pub const COLORS: usize = 5;
+pub const COLORS: usize = 6;
 const WIDTH: f64 = 360.0;
 const HEIGHT: f64 = 230.0;
 const LEFT: f64 = 44.0;

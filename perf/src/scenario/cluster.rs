@@ -41,7 +41,7 @@ fn scenario(args: &Args, name: Name) -> Result<Felt, PerfError> {
     let writers: Vec<Writer> =
         (0..CLIENTS).map(|n| Writer::new(&nodes, &topic, n as i32, BROKERS[0])).collect();
     let rate = args.rate / 20.0;
-    let mut felt = Felt { name, calm: Latencies::new(), disturbed: Latencies::new() };
+    let mut felt = Felt::new(name);
     thread::scope(|scope| {
         let client = |(number, writer)| {
             let phase = &phase;

@@ -7,15 +7,19 @@ use std::time::Duration;
 use super::{Args, Felt, Name};
 use crate::broker::{Broker, Launcher, OwnArgs};
 use crate::deliver::read_all;
-use crate::error::{PerfError, named};
+use crate::device::Device;
+use crate::error::PerfError;
 use crate::fetch;
-use crate::latency::Latencies;
+use crate::latency::Timings;
+use crate::machine;
 use crate::produce::{Acks, LoadArgs, measure};
 use crate::schedule::Arrivals;
 use crate::template::now;
 use crate::topic::{self, Topic};
 use crate::units::Rate;
 
+/// The broker's settings: retention acts within a phase.
+pub const SETTINGS: &str = "log.retention.check.interval.ms=200\nlog.segment.delete.delay.ms=0\n";
 /// Bytes of the backlog that is read.
 const BACKLOG: usize = 512 << 20;
 /// A full topic keeps this much of each partition, in segments of an eighth: a few are deleted each
@@ -24,17 +28,19 @@ const RETENTION: [(&str, &str); 2] = [("retention.bytes", "8388608"), ("segment.
 
 /// Runs them on a broker of its own.
 pub fn run(args: &Args, own: &OwnArgs, names: &[Name]) -> Result<Vec<Felt>, PerfError> {
-    let settings =
-        tempfile::NamedTempFile::new().map_err(named("making", &std::env::temp_dir()))?;
-    let text = "log.retention.check.interval.ms=200\nlog.segment.delete.delay.ms=0\n";
-    std::fs::write(settings.path(), text).map_err(named("writing", settings.path()))?;
-    let own = OwnArgs { config: Some(settings.path().to_owned()), ..own.clone() };
-    let launcher = Launcher::new(&own)?;
+    let launcher = Launcher::new(own)?;
     let mut broker = launcher.start()?;
-    names.iter().map(|name| scenario(args, &mut broker, *name)).collect()
+    broker.connect()?;
+    let device = Device::under(&launcher.data());
+    names.iter().map(|name| scenario(args, &mut broker, &device, *name)).collect()
 }
 
-fn scenario(args: &Args, broker: &mut Broker, name: Name) -> Result<Felt, PerfError> {
+fn scenario(
+    args: &Args,
+    broker: &mut Broker,
+    device: &Device,
+    name: Name,
+) -> Result<Felt, PerfError> {
     let calm = load(args);
     let disturbed = match name {
         Name::Producers50 => LoadArgs { connections: 50, ..calm.clone() },
@@ -56,21 +62,24 @@ fn scenario(args: &Args, broker: &mut Broker, name: Name) -> Result<Felt, PerfEr
         }
     };
     let retention = if name == Name::Retention { &RETENTION[..] } else { &[] };
-    let mut felt = Felt { name, calm: Latencies::new(), disturbed: Latencies::new() };
+    let mut felt = Felt::new(name);
     // Run each twice, in turns, so that drift affects both.
     for _ in 0..2 {
-        felt.calm.merge(&phase(args, broker, &calm, &[])?);
+        felt.calm.merge(&phase(args, broker, device, &calm, &[])?.0.response);
         let stop = AtomicBool::new(false);
-        let latencies = thread::scope(|scope| {
+        let (timings, stall) = thread::scope(|scope| {
             for topic in backlog.iter().flat_map(|topic| vec![topic; readers]) {
                 scope.spawn(|| read_again_and_again(topic, &stop));
             }
-            let latencies = phase(args, broker, &disturbed, retention);
+            let result = phase(args, broker, device, &disturbed, retention);
             stop.store(true, Ordering::Release);
-            latencies
+            result
         })?;
-        felt.disturbed.merge(&latencies);
+        felt.disturbed.merge(&timings.response);
+        felt.send_delay.merge(&timings.delay);
+        felt.device_stall = felt.device_stall.max(stall);
     }
+    felt.peak_resident_bytes = machine::process_memory(broker.pid(), "VmHWM");
     if let Some(topic) = &backlog {
         topic::delete(&mut broker.connect()?, topic)?;
     }
@@ -81,7 +90,8 @@ fn title(what: &str) -> String {
     format!("perf-scenario-{what}-{}", now().0)
 }
 
-fn load(args: &Args) -> LoadArgs {
+/// The load of a calm phase.
+pub fn load(args: &Args) -> LoadArgs {
     LoadArgs {
         size: 1 << 10,
         batch: 16,
@@ -96,19 +106,22 @@ fn load(args: &Args) -> LoadArgs {
     }
 }
 
-/// Puts the load on a new topic.
+/// Puts the load on a new topic. Also returns the device's longest stall.
 fn phase(
     args: &Args,
     broker: &mut Broker,
+    device: &Device,
     load: &LoadArgs,
     configs: &[(&str, &str)],
-) -> Result<Latencies, PerfError> {
+) -> Result<(Timings, Option<u64>), PerfError> {
     let mut client = broker.connect()?;
     let topic = topic::create(&mut client, &title("load"), load.partitions, configs)?;
     let rate = Rate::PerSecond(args.rate);
-    let measured = measure(load, &topic, rate, Acks::All, false, &[])?;
+    device.quiesce()?;
+    let (measured, stall) = device.watch(|| measure(load, &topic, rate, Acks::All, false, &[]));
+    let timings = measured?.outcome.timings;
     topic::delete(&mut client, &topic)?;
-    Ok(measured.outcome.timings.response)
+    Ok((timings, stall))
 }
 
 /// A consumer that begins anew whenever it has read everything.

@@ -23,7 +23,7 @@ const OTHERS: i32 = 2;
 
 /// How many records per second are written with a promise.
 pub fn rate(promise: &Promise) -> f64 {
-    if promise.flushed { FLUSHED_RATE } else { RATE }
+    if promise.flushed() { FLUSHED_RATE } else { RATE }
 }
 
 /// Writes to some partitions of a new topic, and returns how long each record took from when it was

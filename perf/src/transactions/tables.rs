@@ -236,7 +236,12 @@ mod tests {
 
     #[test]
     fn goals_are_evaluated_by_medians_at_the_maximum_and_percentiles_at_the_equal_rate() {
-        let fact = |name: &str| SystemFacts { name: name.into(), about: "a test's".into() };
+        let fact = |name: &str| SystemFacts {
+            name: name.into(),
+            about: "a test's".into(),
+            shards: None,
+            warm_up: None,
+        };
         let ours = [900.0, 1_000.0, 5.0].map(|rate| turn("ringbolt", None, rate, 9));
         let theirs = [300.0, 500.0, 300.0].map(|rate| turn("kafka", None, rate, 1));
         let equal = [turn("ringbolt", Some(210.0), 210.0, 2), turn("kafka", Some(210.0), 100.0, 3)];

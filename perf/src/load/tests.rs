@@ -1,0 +1,69 @@
+//! The load generator over real sockets, against a server that echoes each request's payload.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
+use super::*;
+
+struct Payload(Vec<u8>);
+
+impl Ask for Payload {
+    fn next(&mut self, _: Mark) -> &mut [u8] {
+        &mut self.0
+    }
+
+    fn current(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Take for Payload {
+    fn take(&mut self, answer: Answer<'_>) -> Result<u64, PerfError> {
+        assert!(answer.frame[4..] == self.0[12..], "the payload was changed");
+        Ok(1)
+    }
+}
+
+/// Twelve requests of `bytes` on two connections. The server reads a connection's six before it
+/// answers any, which only an open loop allows, and closes after `answers`.
+fn echo(bytes: usize, answers: usize) -> Result<Outcome, PerfError> {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let frame = Vec::from_iter(0..251).repeat(bytes / 251 + 1)[..bytes].to_vec();
+    let lane = |_| {
+        let payload = || Box::new(Payload(frame.clone()));
+        let lane = Lane::open(listener.local_addr().expect("bound"), payload(), payload());
+        let (mut socket, _) = listener.accept().expect("a client");
+        thread::spawn(move || {
+            let mut requests = vec![0; 6 * bytes];
+            socket.read_exact(&mut requests)?;
+            requests.chunks(bytes).take(answers).try_for_each(|request| {
+                socket.write_all(&(bytes as i32 - 8).to_be_bytes())?;
+                socket.write_all(&request[8..])
+            })
+        });
+        lane.expect("a connection")
+    };
+    let plan = Run {
+        pace: Pace::Open { per_second: 1e3, arrivals: Arrivals::Uniform, seed: 1 },
+        warm_up: Duration::from_millis(2),
+        time: Duration::from_millis(10),
+        answered: true,
+        pids: Vec::new(),
+    };
+    run_on(1, &plan, clock(), (0..2).map(lane).collect())
+}
+
+#[test]
+fn frames_of_any_size_arrive_whole_and_count_once() {
+    // The largest exceeds a socket's buffer.
+    for bytes in [12, 4_099, 5 << 20] {
+        let outcome = echo(bytes, 6).expect("all are answered");
+        assert_eq!([outcome.sent, outcome.due, outcome.done, outcome.bytes], [12, 10, 10, 10]);
+        assert_eq!(outcome.timings.response.count(), 10);
+    }
+}
+
+#[test]
+fn a_closed_connection_ends_the_run() {
+    assert!(matches!(echo(100, 5), Err(PerfError::Client(ClientError::Closed))));
+}
