@@ -70,6 +70,7 @@ pub use change::ChangeError;
 pub use facts::FactsError as IdentityError;
 pub use layout::SealError;
 pub use log::LogError as EntriesError;
+pub use log::offline;
 pub use memory::{LazySnapshot, Memory};
 pub use mutant::Mutant;
 pub use status::{Progress, Status};

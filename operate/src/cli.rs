@@ -18,6 +18,7 @@ mod consume;
 mod drain;
 mod group;
 mod incidents;
+mod log;
 mod manual;
 mod produce;
 mod quorum;
@@ -82,6 +83,8 @@ enum Command {
     Bench(bench::Line),
     /// Show or change the metadata quorum, through the controllers named in the settings.
     Quorum(quorum::Line),
+    /// List, verify and dump the files of a stopped broker.
+    Log(log::Line),
     /// Examine this machine and its drives, and say what to change. A danger gives exit code 1.
     Check(check::Line),
     /// Print a shell's completion script, as for `source <(ringbolt completion bash)`.
@@ -131,6 +134,7 @@ pub fn main() -> ExitCode {
         Command::Incidents(line) => line.run(),
         Command::Metrics(document) => output::say(document.text().trim_end()),
         Command::Quorum(line) => line.run(),
+        Command::Log(line) => line.run(),
         Command::Check(line) => line.run(),
     };
     let Err(error) = outcome else { return ExitCode::SUCCESS };

@@ -10,6 +10,7 @@
 //! | [`node`], [`systemd`] | the threads beside the shards, and the notices to the init system |
 //! | [`http`], [`metrics`], [`console`](mod@console), [`lag`] | the admin listener and its pages |
 //! | [`balance`] | a pure planner, and the executor of its plans |
+//! | [`inspect`] | a reader of a stopped broker's files |
 //! | [`check`] | the examination of a machine and its settings |
 //!
 //! `incidents.md` is the runbook. `../package` has the unit, the container recipe and the StatefulSet.
@@ -20,6 +21,7 @@ pub mod check;
 pub mod cli;
 pub mod console;
 pub mod http;
+pub mod inspect;
 pub mod lag;
 pub mod metrics;
 pub mod node;

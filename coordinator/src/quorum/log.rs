@@ -33,6 +33,7 @@ use super::types::{Entry, LogId, Membership, Payload, Types};
 use writer::Writer;
 
 mod frame;
+pub mod offline;
 mod open;
 mod writer;
 

@@ -240,7 +240,7 @@ fn encode(meta: &SnapshotMeta, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Result<Snapshot, SealError> {
+pub(super) fn decode(bytes: &[u8]) -> Result<Snapshot, SealError> {
     let corrupt = |reason: &str| SealError::Corrupt(reason.to_string());
     if bytes.len() < HEADER_BYTES || &bytes[..8] != MAGIC {
         return Err(SealError::Foreign);

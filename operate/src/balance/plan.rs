@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use super::layout::{Disk, Layout, Partition, Replica};
 use super::scales::Scales;
 
+mod factor;
+
 /// Sizes matter less where the average broker holds fewer bytes than this.
 const BYTES_FLOOR: f64 = (64 << 20) as f64;
 /// Loads matter less where the average broker leads fewer records per second than this.

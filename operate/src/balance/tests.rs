@@ -239,3 +239,57 @@ fn throttles_of_an_operator_survive_ours() {
     }
     assert_eq!(throttle::listed(&(throttle::listed("", &ours) + ",7:7"), &[]), "7:7");
 }
+
+#[test]
+fn a_new_replication_factor_keeps_leaders_racks_and_room() {
+    let mut planned = 0;
+    for seed in 0..300 {
+        let factor = 1 + seed as usize % 3;
+        let mut plan = Plan::new(drawn(seed));
+        if plan.set_replication_factor("t", factor).is_err() {
+            assert!(factor > 1, "seed {seed}: removing replicas needs no room");
+            continue;
+        }
+        planned += usize::from(factor > 1);
+        let mut peak = plan.before.clone();
+        for it in &plan.after.partitions {
+            assert_eq!(BTreeSet::from_iter(it.brokers()).len(), factor, "seed {seed}");
+            assert_eq!(it.replicas.first(), plan.before.find(it).unwrap().replicas.first());
+        }
+        for step in plan.moves() {
+            assert_eq!(step.copies().count(), factor.saturating_sub(step.from.replicas.len()));
+            for copy in step.copies() {
+                assert!(peak.is_open(copy.broker), "seed {seed}: onto a drained broker");
+                let disk =
+                    &mut peak.brokers.get_mut(&copy.broker).unwrap().disks[copy.disk.unwrap()];
+                disk.used += step.to.bytes;
+                assert!(disk.used * 100 <= disk.total * 85, "seed {seed}: {disk:?}");
+            }
+        }
+    }
+    assert!(planned > 50, "{planned}");
+
+    let mut layout = brokers(6);
+    layout.brokers.iter_mut().for_each(|(id, it)| it.rack = Some((id / 2).to_string()));
+    (0..60).for_each(|index| add(&mut layout, &[index % 6], GIB, 0));
+    for factor in [3, 5, 3, 2] {
+        let mut plan = Plan::new(layout);
+        plan.set_replication_factor("t", factor).unwrap();
+        layout = plan.after;
+        let racks =
+            |it: &Partition| BTreeSet::from_iter(it.brokers().iter().map(|id| id / 2)).len();
+        assert!(layout.partitions.iter().all(|it| racks(it) == factor.min(3)));
+        let counts = Vec::from_iter((0..6).map(|id| layout.share(id).replicas));
+        assert!(counts.iter().all(|count| count.abs_diff(10 * factor) <= 2), "{counts:?}");
+    }
+}
+
+#[test]
+fn a_lower_replication_factor_drops_the_replica_that_is_behind() {
+    let mut layout = brokers(3);
+    add(&mut layout, &[0, 1, 2], GIB, 0);
+    layout.partitions[0].isr = vec![0, 2];
+    let mut plan = Plan::new(layout);
+    plan.set_replication_factor("t", 2).unwrap();
+    assert_eq!(plan.after.partitions[0].brokers(), [0, 2]);
+}

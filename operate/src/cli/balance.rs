@@ -1,4 +1,4 @@
-//! `ringbolt cluster balance` and `move`, and the steps that they share with `drain`.
+//! `ringbolt cluster balance` and `move`, and the steps that they share with `drain` and `topic alter`.
 
 use std::time::{Duration, Instant};
 
@@ -127,7 +127,7 @@ impl Pace {
     }
 
     /// Waits for the wave of an interrupted run, and takes back its throttles.
-    fn resume(&self, admin: &mut Admin) -> Outcome<Layout> {
+    pub fn resume(&self, admin: &mut Admin) -> Outcome<Layout> {
         let (began, mut has_told) = (Instant::now(), false);
         output::progress("waiting", |_| {
             loop {
@@ -146,7 +146,8 @@ impl Pace {
         })
     }
 
-    fn offer(
+    /// Shows a plan, asks, and executes it.
+    pub fn offer(
         &self,
         connection: &Connection,
         admin: &mut Admin,

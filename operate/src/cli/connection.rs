@@ -58,6 +58,11 @@ impl Connection {
         Ok(Admin::new(target))
     }
 
+    /// Whether a flag or a variable names a cluster.
+    pub(super) fn names_cluster(&self) -> bool {
+        self.bootstrap_server.is_some() || self.command_config.is_some()
+    }
+
     /// Prints `value` as JSON, or `text` for people.
     pub fn show(&self, value: &impl Serialize, text: impl std::fmt::Display) -> Outcome {
         let text = match self.format {

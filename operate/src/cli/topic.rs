@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use net::wire::ErrorCode;
-use net::wire::create_partitions::{self, CreatePartitionsRequest};
 use net::wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
 use net::wire::delete_topics::DeleteTopicsRequest;
 use serde_json::json;
@@ -13,6 +12,7 @@ use super::{Connection, Outcome, config};
 use crate::admin::{self, Admin, OffsetSpec, Topic, TopicPartition, all, check};
 use crate::units::{self, count, plural};
 
+mod alter;
 mod show;
 
 #[derive(clap::Args, Debug)]
@@ -50,16 +50,8 @@ enum Verb {
         #[arg(long)]
         if_not_exists: bool,
     },
-    /// Add partitions. For settings, see `ringbolt config set --topic`.
-    Alter {
-        /// The topic
-        topic: String,
-        /// How many partitions it shall have in all
-        #[arg(short, long, value_name = "N")]
-        partitions: i32,
-        #[command(flatten)]
-        confirm: Confirm,
-    },
+    /// Add partitions, or change the replication factor. For settings, see `ringbolt config set --topic`.
+    Alter(alter::Alter),
     /// Delete the oldest records of a topic.
     Trim(Trim),
     /// Delete topics with all their records.
@@ -125,38 +117,7 @@ impl Line {
                 let topic = settled(admin, &topic, 1)?;
                 connection.show(&topic, format!("{done} topic {}.", show::outline(&topic)))
             }
-            Verb::Alter { topic, partitions, confirm } => {
-                let has = find(admin, &topic)?.partitions.len();
-                if partitions <= has as i32 {
-                    return Err(format!(
-                        "{topic} has {}, and that number can only grow",
-                        plural(has, "partition")
-                    )
-                    .into());
-                }
-                confirm.ask(format!("Grow {topic} from {has} to {partitions} partitions for good? Most keys will go to another partition."))?;
-                let topics = vec![create_partitions::RequestTopic {
-                    name: &topic,
-                    count: partitions,
-                    assignments: None,
-                }]
-                .into();
-                let request = CreatePartitionsRequest {
-                    topics,
-                    timeout_ms: admin.timeout_ms(),
-                    validate_only: false,
-                };
-                progress("Adding partitions", |_| {
-                    admin.change(&request, ErrorCode::InvalidPartitions, |response| {
-                        response
-                            .topics
-                            .iter()
-                            .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
-                    })
-                })?;
-                let topic = settled(admin, &topic, partitions as usize)?;
-                connection.show(&topic, format!("Grew topic {}.", show::outline(&topic)))
-            }
+            Verb::Alter(alter) => alter.run(connection, admin),
             Verb::Trim(trim) => trim.run(connection, admin),
             Verb::Delete { topics, confirm } => {
                 topics.iter().try_for_each(|name| find(admin, name).map(drop))?;
