@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use net::config::admin::HTTPS_LISTENER;
 use net::process::{self, Node, Stopped, Supervisor, checks};
 
 use crate::console::Console;
@@ -17,10 +18,16 @@ impl Supervisor for Operated {
         let address = process::resolve(host, *port)?;
         let (node, console) = (node.clone(), Console::new(node, address));
         let has_console = console.is_some();
-        let served = http::serve(address, move |it| routes::answer(&node, console.as_ref(), it));
+        let (scheme, acceptor) = match node.config.admin.has_tls {
+            true => ("https", node.security.acceptor(HTTPS_LISTENER)),
+            false => ("http", Arc::default()),
+        };
+        let served = http::serve_with(address, acceptor, move |it| {
+            routes::answer(&node, console.as_ref(), it)
+        });
         let served = served.map_err(|error| checks::port(address, error))?;
-        let console = has_console.then(|| format!("console at http://{served}/"));
-        Ok(console.into_iter().chain([format!("metrics at http://{served}/metrics")]).collect())
+        let console = has_console.then(|| format!("console at {scheme}://{served}/"));
+        Ok(console.into_iter().chain([format!("metrics at {scheme}://{served}/metrics")]).collect())
     }
 
     fn ready(&self, node: &Arc<Node>) {

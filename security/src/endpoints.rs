@@ -132,6 +132,11 @@ impl Acceptor {
         Ok(Some(ServerConnection::new(tls.current()).map_err(io::Error::other)?.into()))
     }
 
+    /// The current configuration, for a library that creates its TLS sessions itself.
+    pub fn tls_config(&self) -> Option<Arc<ServerConfig>> {
+        self.tls.as_ref().map(Watched::current)
+    }
+
     /// The principal of a finished handshake; anonymous if the client showed no certificate.
     pub fn principal_of(&self, tls: &Connection) -> Result<Principal, String> {
         if tls.is_handshaking() {

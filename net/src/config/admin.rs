@@ -6,11 +6,16 @@ use std::time::Duration;
 use super::BrokerConfig;
 use super::settings::{self, Apply, Setting, Values, row};
 
+/// The name of an admin listener with TLS among the listeners, as in `listener.name.https.ssl.*`.
+pub const HTTPS_LISTENER: &str = "HTTPS";
+
 /// `admin.*` and `metrics.*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AdminConfig {
     /// Host and port for HTTP; `None`: disabled.
     pub listener: Option<(String, u16)>,
+    /// Whether that port speaks HTTPS.
+    pub has_tls: bool,
     /// How much the console allows.
     pub console: Console,
     /// A client's properties, with which the node's tools connect to the cluster.
@@ -29,7 +34,7 @@ pub enum Console {
     Off,
     /// It shows, and changes nothing.
     Read,
-    /// It also resets groups.
+    /// It also produces records, changes topics and resets groups.
     Write,
 }
 
@@ -96,9 +101,11 @@ pub(super) const LISTENER: Setting = row(
     Values::Text,
     "",
     "",
-    "HOST:PORT of the console, /metrics, /healthz and /readyz; empty: disabled.",
+    "[https://]HOST:PORT of the console, /metrics, /healthz and /readyz; empty: disabled.",
     Apply::Text(|config, text| {
-        let parts = text.rsplit_once(':');
+        let (scheme, address) = text.split_once("://").unwrap_or(("http", text));
+        config.admin.has_tls = choice(scheme, &[("http", false), ("https", true)])?;
+        let parts = address.rsplit_once(':');
         config.admin.listener = parts.and_then(|(host, port)| {
             Some((host.trim_matches(['[', ']']).into(), port.parse().ok()?))
         });
@@ -114,7 +121,7 @@ pub(super) const CONSOLE: Setting = row(
     Values::Text,
     "auto",
     "",
-    "The web console: off, read, write (it also resets groups), or auto (write on loopback, else off).",
+    "The web console: off, read, write (topics, records, offsets), or auto (write on loopback, else off).",
     Apply::Text(|config, text| {
         use Console::{Auto, Off, Read, Write};
         let all = [("auto", Auto), ("off", Off), ("read", Read), ("write", Write)];

@@ -8,6 +8,7 @@ use security::sasl::Mechanism;
 use security::settings::{Inbound, Outbound, Properties, Wrong};
 use security::{Protocol, Secret};
 
+use super::admin::HTTPS_LISTENER;
 use super::settings::Setting;
 use super::{BrokerConfig, Layers, Shown, Source, listeners, names, nearest, variable_name};
 
@@ -84,6 +85,12 @@ impl Layers {
         let mut known = listeners::names(self.text("controller.listener.names"));
         known.extend(config.listeners.iter().map(|listener| listener.name.clone()));
         known.extend(map.keys().cloned());
+        if config.admin.has_tls {
+            if known.iter().any(|name| name == HTTPS_LISTENER) {
+                self.wrong("admin.listener", "with https://, no other listener may be named HTTPS");
+            }
+            known.push(HTTPS_LISTENER.into());
+        }
         let values = self.values(&known);
         let has_providers = self.ignored.iter().any(|name| name == "config.providers");
         for (key, (row, text, source)) in &values {
@@ -135,7 +142,11 @@ impl Layers {
         map: &BTreeMap<String, Protocol>,
         values: &Values,
     ) {
-        let all: Properties = values.iter().map(|(key, it)| (key.clone(), it.1.clone())).collect();
+        let mut all: Properties =
+            values.iter().map(|(key, it)| (key.clone(), it.1.clone())).collect();
+        if config.admin.has_tls {
+            self.finish_https(config, &mut all);
+        }
         // A listener that the map has forgotten must not stand open beside protected ones.
         let is_plain = !all.keys().any(|key| key.contains("ssl.") || key.contains("sasl."));
         let protocol = |name: &str| {
@@ -181,6 +192,18 @@ impl Layers {
                 format!("{key}: {why} (listener {name})"),
             );
         }
+    }
+
+    /// Reads the admin listener's TLS, and takes the settings that are only for it out of `all`.
+    fn finish_https(&mut self, config: &mut BrokerConfig, all: &mut Properties) {
+        let prefix = format!("{PREFIX}{HTTPS_LISTENER}.").to_lowercase();
+        // Browsers and probes rarely have a certificate, so this counts only with the prefix.
+        all.entry(format!("{prefix}ssl.client.auth")).or_insert_with(|| "none".into());
+        match Inbound::parse(all, HTTPS_LISTENER, Protocol::Ssl) {
+            Ok(inbound) => drop(config.security.listeners.insert(HTTPS_LISTENER.into(), inbound)),
+            Err(Wrong { key, why }) => self.wrong("admin.listener", &format!("{key}: {why}")),
+        }
+        all.retain(|key, _| !key.starts_with(&prefix));
     }
 
     /// Notes the settings for TLS or SASL that no listener can use, as in a file that all nodes share.

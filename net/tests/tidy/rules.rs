@@ -267,7 +267,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         name: "the runtime is named by environment files and process start only",
         applies: |path| {
-            let environment = ["engine/src/env/", "net/src/env/"];
+            // The admin listener runs beside the shards, on a runtime of its own.
+            let environment = ["engine/src/env/", "net/src/env/", "operate/src/http/server.rs"];
             !environment.iter().any(|prefix| path.starts_with(prefix)) && path != "net/src/main.rs"
         },
         find: |source| lines_with_any(source, &[&["glommio"], &["tokio"]]),

@@ -11,7 +11,7 @@ use security::settings::{Inbound, Outbound};
 use security::tls::{ClientAuth, TlsSettings};
 use security::{Principal, Security, Settings};
 
-use net::config::admin::Console;
+use net::config::admin::{Console, HTTPS_LISTENER};
 use net::config::{BrokerConfig, Resolved, Source, trust};
 
 use crate::console::access::{self, Identity};
@@ -73,9 +73,17 @@ pub fn run(resolved: &Resolved, now: i64) -> Report {
     }
     if let Some((host, port)) = &config.admin.listener {
         let address = &format!("{host}:{port}");
-        report.head(&format!("Metrics and console: HTTP on {address}"));
+        let https = settings.listeners.get(HTTPS_LISTENER).filter(|_| config.admin.has_tls);
+        let tls = https.and_then(|it| it.tls.as_ref());
+        let protocol = if tls.is_some() { "HTTPS" } else { "HTTP" };
+        report.head(&format!("Metrics and console: {protocol} on {address}"));
+        tls.iter().for_each(|tls| report.certificates(tls, now));
         match is_local(host_of(address)) {
             true => report.say("Only this machine can connect."),
+            false if tls.is_some_and(|it| it.client_auth == ClientAuth::Required) => {
+                report.say("Only clients with a trusted certificate can connect.")
+            }
+            false if tls.is_some() => report.warn("Anybody who can connect reads the metrics."),
             false => {
                 report.warn("Anybody who can connect reads the metrics, without TLS or a login.")
             }
@@ -162,7 +170,9 @@ impl Report {
     fn console(&mut self, config: &BrokerConfig, is_local: bool) {
         let does = match access::mode(config, is_local) {
             Console::Read => "reads records and settings",
-            Console::Write => "reads records and settings and resets groups",
+            Console::Write => {
+                "reads and produces records, changes and deletes topics and resets groups"
+            }
             _ => return self.say("The console is off."),
         };
         let anybody = |who| format!("Anybody who opens the console {does}, as {who}.");
@@ -178,8 +188,8 @@ impl Report {
             }
             Identity::Anonymous(_) => self.find(!is_local, &anybody("User:ANONYMOUS")),
         }
-        if !is_local {
-            self.find(true, "The console is plain HTTP: records and passwords travel in clear text. Keep it on loopback, behind SSH or a TLS proxy.");
+        if !is_local && !config.admin.has_tls {
+            self.find(true, "The console is plain HTTP: records and passwords travel in clear text. Set admin.listener=https://HOST:PORT, or keep it on loopback.");
         }
     }
 
@@ -334,6 +344,7 @@ mod tests {
             ("admin.listener=:4", 0, "reads the metrics"),
             ("admin.listener=:4\nadmin.console=read", 0, "shows nothing"),
             ("admin.listener=:4\nadmin.console=read\nadmin.client.config=f", 2, "is plain HTTP"),
+            ("admin.listener=https://:4\nadmin.console=read\nadmin.client.config=f", 1, "HTTPS on"),
             ("admin.listener=[::1]:4\nadmin.client.config=f", 0, "resets groups, as the client"),
         ] {
             let report = check(flaw, YEAR_2040);

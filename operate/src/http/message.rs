@@ -3,12 +3,29 @@
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 
+use hyper::StatusCode;
+use hyper::header::{HeaderName, HeaderValue};
+
 /// Longest head of a request, in bytes.
-const HEAD_BYTES_MAX: usize = 16 << 10;
+pub const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Most header lines.
-const HEADERS_MAX: usize = 64;
+pub const HEADERS_MAX: usize = 64;
 /// Longest body of a request, in bytes. The reset of 10,000 partitions fits.
 const BODY_BYTES_MAX: usize = 256 << 10;
+
+pub fn check_method(method: &str) -> Result<(), Response> {
+    match method {
+        "GET" | "HEAD" | "POST" => Ok(()),
+        _ => Err(Response::wrong_method("GET, HEAD, POST")),
+    }
+}
+
+pub fn check_body_length(bytes: usize) -> Result<(), Response> {
+    match bytes {
+        ..=BODY_BYTES_MAX => Ok(()),
+        _ => Err(Response::text(413, "the form is too large; use the command line")),
+    }
+}
 
 /// A whole request.
 pub struct Request {
@@ -25,7 +42,26 @@ pub struct Request {
 }
 
 impl Request {
-    /// Reads the bytes received so far; `None`: more must come. An error is the refusal to send.
+    pub(super) fn new<'h>(
+        method: &str,
+        target: &str,
+        headers: impl Iterator<Item = (&'h str, &'h [u8])>,
+        body: &[u8],
+        peer: SocketAddr,
+    ) -> Request {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        Request {
+            method: method.into(),
+            path: path.into(),
+            peer,
+            headers: headers.map(|(name, value)| (name.into(), value.into())).collect(),
+            form: if method == "POST" { body } else { query.as_bytes() }.to_vec(),
+            fields: OnceLock::new(),
+        }
+    }
+
+    /// Builds a request from its bytes, for a caller without a listener; `None`: more must come.
+    /// An error is the refusal to send.
     pub fn parse(bytes: &[u8], peer: SocketAddr) -> Result<Option<Request>, Response> {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut head = httparse::Request::new(&mut headers);
@@ -37,25 +73,18 @@ impl Request {
             }
             Err(_) => return Err(Response::text(400, "this port speaks plain HTTP")),
         };
-        let Some(method @ ("GET" | "HEAD" | "POST")) = head.method else {
-            return Err(Response::wrong_method("GET, HEAD, POST"));
-        };
+        let method = head.method.unwrap_or_default();
+        check_method(method)?;
         let header = |name| head.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name));
         let length = header("content-length").map_or(&b"0"[..], |it| it.value);
         let length = str::from_utf8(length).ok().and_then(|it| it.parse::<usize>().ok());
         let (Some(length), None) = (length, header("transfer-encoding")) else {
             return Err(Response::text(411, "send a valid Content-Length"));
         };
-        if length > BODY_BYTES_MAX {
-            return Err(Response::text(413, "the form is too large; use the command line"));
-        }
+        check_body_length(length)?;
         let Some(body) = body.get(..length) else { return Ok(None) };
-        let target = head.path.unwrap_or_default();
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let form = if method == "POST" { body } else { query.as_bytes() }.to_vec();
-        let headers = head.headers.iter().map(|it| (it.name.into(), it.value.into())).collect();
-        let (method, path) = (method.into(), path.into());
-        Ok(Some(Request { method, path, peer, headers, form, fields: OnceLock::new() }))
+        let headers = head.headers.iter().map(|it| (it.name, it.value));
+        Ok(Some(Request::new(method, head.path.unwrap_or_default(), headers, body, peer)))
     }
 
     /// The first header of this name, in any case. A value that is no UTF-8 reads as U+FFFD.
@@ -79,14 +108,14 @@ impl Request {
 #[derive(Debug)]
 pub struct Response {
     status: u16,
-    headers: String,
+    headers: Vec<(HeaderName, HeaderValue)>,
     body: String,
 }
 
 impl Response {
     /// A response whose body has the content type `kind`.
     pub fn new(status: u16, kind: &str, body: impl Into<String>) -> Response {
-        Response { status, headers: String::new(), body: body.into() }.with("Content-Type", kind)
+        Response { status, headers: Vec::new(), body: body.into() }.with("Content-Type", kind)
     }
 
     /// One line of plain text.
@@ -101,24 +130,18 @@ impl Response {
 
     /// Adds a header. The value loses its control characters.
     pub fn with(mut self, name: &str, value: &str) -> Response {
-        self.headers += &format!("{name}: {}\r\n", value.replace(char::is_control, ""));
+        let value = HeaderValue::try_from(value.replace(char::is_control, ""));
+        self.headers.extend(HeaderName::try_from(name).ok().zip(value.ok()));
         self
     }
 
-    pub(super) fn encode(&self, with_body: bool) -> Vec<u8> {
-        let (Response { status, headers, body }, length) = (self, self.body.len());
-        let reason = match status {
-            ..300 => "OK",
-            300..400 => "See Other",
-            400..500 => "Refused",
-            _ => "Service Unavailable",
-        };
-        let body = if with_body { body.as_str() } else { "" };
-        let text = format!(
-            "HTTP/1.1 {status} {reason}\r\n{headers}X-Content-Type-Options: nosniff\r\n\
-             Content-Length: {length}\r\nConnection: close\r\n\r\n{body}"
-        );
-        text.into_bytes()
+    pub(super) fn into_hyper(self) -> hyper::Response<String> {
+        let Response { status, headers, body } = self.with("X-Content-Type-Options", "nosniff");
+        let mut response = hyper::Response::new(body);
+        *response.status_mut() =
+            StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        response.headers_mut().extend(headers);
+        response
     }
 }
 
