@@ -13,7 +13,7 @@ mod balance;
 mod bench;
 mod check;
 mod cluster;
-mod config;
+pub(crate) mod config;
 mod consume;
 mod drain;
 mod group;

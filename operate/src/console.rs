@@ -24,17 +24,22 @@ pub mod access;
 mod brokers;
 mod charts;
 mod configs;
+mod consumers;
 mod groups;
+mod lifecycle;
 mod messages;
 mod overview;
 mod payload;
+mod produce;
 mod reset;
 mod runbook;
 mod search;
+mod tail;
 mod topics;
 mod traffic;
 mod turns;
 mod view;
+mod write;
 
 /// The time for a broker to greet, and for the retries of a call.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,7 +59,7 @@ pub struct Console {
     /// The names by which a browser may call this node.
     hosts: Vec<String>,
     started: Instant,
-    traffic: Mutex<traffic::Traffic>,
+    traffic: Arc<Mutex<traffic::Traffic>>,
     turns: turns::Turns,
 }
 
@@ -65,8 +70,13 @@ struct Visit<'v> {
     admin: Admin,
     /// The visitor's name in the audit trail.
     principal: String,
+    /// The reason why the form that is shown again has failed.
+    refusal: Option<Error>,
     _turn: turns::Turn<'v>,
 }
+
+/// The function behind a path.
+type Route<T> = fn(&mut Visit<'_>) -> Result<T>;
 
 impl Console {
     /// The console for a listener on `address`; `None`: it is off.
@@ -76,13 +86,13 @@ impl Console {
         hosts.extend(node.config.admin.listener.iter().map(|it| it.0.clone()));
         hosts.extend(node.config.advertised.iter().map(|it| it.host.clone()));
         hosts.extend(nix::unistd::gethostname().ok().and_then(|it| it.into_string().ok()));
-        let (node, may_write, started) = (node.clone(), mode == Mode::Write, Instant::now());
+        let started = Instant::now();
         (mode != Mode::Off).then(|| Console {
-            node,
-            may_write,
+            node: node.clone(),
+            may_write: mode == Mode::Write,
             hosts,
             started,
-            traffic: Mutex::default(),
+            traffic: traffic::record(node, started),
             turns: turns::Turns::default(),
         })
     }
@@ -107,18 +117,7 @@ impl Console {
             return Ok(Response::text(400, "No group or topic has so long a name."));
         }
         if request.method == "POST" {
-            return Ok(if request.path != "/groups/reset" {
-                Response::wrong_method("GET, HEAD")
-            } else if !access::is_same_origin(request) {
-                Response::text(
-                    403,
-                    "This form does not come from the console: see its Origin header.",
-                )
-            } else if !self.may_write {
-                Response::text(403, "This console only reads. Set admin.console=write.")
-            } else {
-                reset::confirm(&mut self.admit(request)?)?
-            });
+            return self.post(request);
         }
         let asset = |kind, text| Ok(Response::new(200, &format!("{kind}; charset=utf-8"), text));
         let page = match request.path.as_str() {
@@ -136,6 +135,11 @@ impl Console {
             "/topics/partitions" => topics::partitions,
             "/topics/messages" => messages::page,
             "/topics/configs" => configs::of_topic,
+            "/topics/tail" => tail::page,
+            "/topics/consumers" => consumers::page,
+            "/topics/produce" => produce::form,
+            "/topics/create" => lifecycle::create_form,
+            "/topics/delete" => lifecycle::delete_form,
             "/groups" => groups::list,
             "/groups/offsets" => groups::offsets,
             "/groups/members" => groups::members,
@@ -147,18 +151,45 @@ impl Console {
         Ok(self.show(request, 200, Some(&visit.principal), &page))
     }
 
+    /// Makes a change. If that fails, its form comes back with the visitor's input.
+    fn post(&self, request: &Request) -> Result<Response> {
+        let (change, form): (Route<Response>, Option<Route<Page>>) = match request.path.as_str() {
+            "/groups/reset" => (reset::confirm, None),
+            "/topics/configs" => (configs::alter, Some(configs::of_topic)),
+            "/topics/create" => (lifecycle::create, Some(lifecycle::create_form)),
+            "/topics/delete" => (lifecycle::delete, Some(lifecycle::delete_form)),
+            "/topics/produce" => (produce::submit, Some(produce::form)),
+            _ => return Ok(Response::wrong_method("GET, HEAD")),
+        };
+        if !access::is_same_origin(request) {
+            let why = "This form does not come from the console: see its Origin header.";
+            return Ok(Response::text(403, why));
+        } else if !self.may_write {
+            return Ok(Response::text(403, "This console only reads. Set admin.console=write."));
+        }
+        let mut visit = self.admit(request)?;
+        change(&mut visit).or_else(|error| {
+            visit.refusal = Some(error.clone());
+            let (status, ..) = explain(&error);
+            let page = form.and_then(|form| form(&mut visit).ok()).ok_or(error)?;
+            Ok(self.show(request, status, Some(&visit.principal), &page))
+        })
+    }
+
     /// Logs in to the cluster. No page is made before the cluster has accepted that.
     fn admit<'v>(&'v self, request: &'v Request) -> Result<Visit<'v>> {
         let config = &self.node.config;
+        // A change waits for a commit, and may have to outlast an election.
+        let timeout = if request.method == "POST" { PATIENCE } else { TIMEOUT };
         let visit = |target: Target, principal: &str| {
-            let target =
-                Target { client_id: "ringbolt-console".into(), timeout: TIMEOUT, ..target };
+            let target = Target { client_id: "ringbolt-console".into(), timeout, ..target };
             let mut admin = Admin::short_lived(target, PATIENCE).frugal();
             admin.cluster().map(|_| Visit {
                 console: self,
                 request,
                 admin,
                 principal: principal.into(),
+                refusal: None,
                 _turn: self.turns.take(principal, request.peer.ip()),
             })
         };
@@ -205,24 +236,7 @@ impl Console {
                     .refuse(request, 401, "Log in", advice)
                     .with("WWW-Authenticate", challenge);
             }
-            Some(ErrorCode::SaslAuthenticationFailed) => {
-                (403, "Not allowed", "Check `admin.client.config`.")
-            }
-            Some(code) if code.name().ends_with("AUTHORIZATION_FAILED") => (403, "Not allowed", ""),
-            Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound) => {
-                (404, "Not found", "")
-            }
-            Some(ErrorCode::UnknownMemberId) => {
-                (409, "Nothing was reset", "Stop its consumers first.")
-            }
-            _ if matches!(error, Error::NoBroker(_)) => (
-                503,
-                "This broker does not serve",
-                "A broker that starts waits for the controllers: see Lost quorum in the runbook. With \
-                 TLS, `ssl.truststore.location` must trust the brokers' certificates.",
-            ),
-            _ if error.is_retriable() => (503, "No answer", "The overview shows what is down."),
-            _ => (400, "That did not work", ""),
+            _ => explain(error),
         };
         self.refuse(request, status, title, &format!("{error}. {advice}"))
     }
@@ -249,5 +263,27 @@ impl Console {
         ];
         let who = Vec::from_iter(who.into_iter().flatten()).join(" · ");
         Response::new(status, "text/html; charset=utf-8", view::frame(&request.path, &who, page))
+    }
+}
+
+/// The status, the title and the advice for an error.
+fn explain(error: &Error) -> (u16, &'static str, &'static str) {
+    match error.code() {
+        Some(ErrorCode::SaslAuthenticationFailed) => {
+            (403, "Not allowed", "Check `admin.client.config`.")
+        }
+        Some(code) if code.name().ends_with("AUTHORIZATION_FAILED") => (403, "Not allowed", ""),
+        Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound) => {
+            (404, "Not found", "")
+        }
+        Some(ErrorCode::UnknownMemberId) => (409, "Nothing was reset", "Stop its consumers first."),
+        _ if matches!(error, Error::NoBroker(_)) => (
+            503,
+            "This broker does not serve",
+            "A broker that starts waits for the controllers: see Lost quorum in the runbook. With \
+                 TLS, `ssl.truststore.location` must trust the brokers' certificates.",
+        ),
+        _ if error.is_retriable() => (503, "No answer", "The overview shows what is down."),
+        _ => (400, "That did not work", ""),
     }
 }

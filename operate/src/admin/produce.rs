@@ -29,6 +29,7 @@ pub struct Producer {
     waiting: BTreeMap<i32, BatchBuilder>,
     waiting_bytes: usize,
     batch_bytes_max: usize,
+    last_batch: Option<(i32, i64)>,
     /// How many records the cluster has acknowledged.
     pub acknowledged: u64,
 }
@@ -67,6 +68,7 @@ impl Producer {
             waiting,
             waiting_bytes,
             batch_bytes_max,
+            last_batch: None,
             acknowledged,
         })
     }
@@ -99,6 +101,12 @@ impl Producer {
         Ok(())
     }
 
+    /// The partition and base offset of the last acknowledged batch. The offset is -1 if the broker
+    /// only knew the batch as a duplicate.
+    pub fn last_batch(&self) -> Option<(i32, i64)> {
+        self.last_batch
+    }
+
     /// Sends all that waits, and repeats the same bytes until they are acknowledged or the timeout ends.
     pub fn flush(&mut self) -> Result<()> {
         let mut batches = BTreeMap::new();
@@ -117,7 +125,9 @@ impl Producer {
             })?;
             let done = each.iter().filter(|it| it.1.is_ok()).filter_map(|it| batches.remove(it.0));
             self.acknowledged += done.map(|(_, records)| u64::from(records)).sum::<u64>();
-            all(each).map(drop)
+            let last = all(each)?.pop_last().map(|(id, offset)| (id.partition, offset));
+            self.last_batch = last.or(self.last_batch);
+            Ok(())
         })
     }
 }
@@ -126,7 +136,7 @@ impl Admin {
     fn produce(
         &mut self,
         batches: &BTreeMap<TopicPartition, (Vec<u8>, u32)>,
-    ) -> Result<Each<TopicPartition, ()>> {
+    ) -> Result<Each<TopicPartition, i64>> {
         self.scatter(batches.keys().cloned(), Admin::leaders_of, |admin, to, share| {
             let partitions = share.iter().map(|id| {
                 (
@@ -156,6 +166,7 @@ impl Admin {
                             ErrorCode::DuplicateSequenceNumber => Ok(()),
                             code => check_leader(code, it.error_message.as_deref()),
                         };
+                        let outcome = outcome.map(|()| it.base_offset);
                         each.insert(TopicPartition::new(&topic.name, it.index), outcome);
                     }
                 }

@@ -77,7 +77,7 @@ impl Line {
         self.layout.create(admin, &id.topic, Some(1))?;
         note(format!("If you interrupt this, run `ringbolt topic delete {}`.", id.topic));
         let compared = self.compare(admin, &id);
-        let deleted = topic::delete(admin, &id.topic);
+        let deleted = admin.delete_topic(&id.topic);
         compared.and(deleted.map_err(Into::into))
     }
 

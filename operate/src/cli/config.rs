@@ -140,7 +140,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 /// Reads `NAME=VALUE`, and turns a time or size with a unit into Kafka's number.
-pub(super) fn setting(text: &str) -> Result<(String, String), String> {
+pub(crate) fn setting(text: &str) -> Result<(String, String), String> {
     let (name, value) = pair(text)?;
     let value = match value.contains(char::is_alphabetic) {
         true if name.ends_with(".ms") => units::parse_duration(&value)?.as_millis().to_string(),

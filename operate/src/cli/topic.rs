@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use net::wire::ErrorCode;
-use net::wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
-use net::wire::delete_topics::DeleteTopicsRequest;
 use serde_json::json;
 
 use super::output::{Confirm, DRY_RUN, list, progress, table};
 use super::{Connection, Outcome, config};
-use crate::admin::{self, Admin, OffsetSpec, Topic, TopicPartition, all, check};
+use crate::admin::{self, Admin, NewTopic, OffsetSpec, Topic, TopicPartition, all};
 use crate::units::{self, count, plural};
 
 mod alter;
@@ -122,7 +120,9 @@ impl Line {
             Verb::Delete { topics, confirm } => {
                 topics.iter().try_for_each(|name| find(admin, name).map(drop))?;
                 confirm.ask(format!("Delete {} with all records?", list(&topics)))?;
-                progress("Deleting", |_| topics.iter().try_for_each(|name| delete(admin, name)))?;
+                progress("Deleting", |_| {
+                    topics.iter().try_for_each(|name| admin.delete_topic(name))
+                })?;
                 connection
                     .show(&json!({ "deleted": topics }), format!("Deleted {}.", list(&topics)))
             }
@@ -137,57 +137,19 @@ impl Layout {
         name: &str,
         partitions: Option<i32>,
     ) -> admin::Result<()> {
-        if admin.topic(name).is_ok() {
-            return check(ErrorCode::TopicAlreadyExists, Some(&format!("topic {name} exists")));
-        }
-        let topic = RequestTopic {
+        admin.create_topic(&NewTopic {
             name,
-            num_partitions: partitions.unwrap_or(-1),
-            replication_factor: self.replication_factor.unwrap_or(-1),
-            configs: self
-                .config
-                .iter()
-                .map(|(name, value)| RequestConfig { name, value: Some(value) })
-                .collect(),
-            ..Default::default()
-        };
-        let request = CreateTopicsRequest {
-            topics: vec![topic].into(),
-            timeout_ms: admin.timeout_ms(),
-            validate_only: false,
-        };
-        admin.change(&request, ErrorCode::TopicAlreadyExists, |response| {
-            response
-                .topics
-                .iter()
-                .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+            partitions,
+            replication_factor: self.replication_factor,
+            configs: &self.config,
         })
     }
 }
 
 /// Waits until a new topic has so many partitions, and their leaders serve.
 pub(super) fn settled(admin: &mut Admin, name: &str, partitions: usize) -> admin::Result<Topic> {
-    let attempt = |admin: &mut Admin| match admin.topic(name) {
-        Ok(topic) if topic.partitions.len() >= partitions => {
-            all(admin.offsets(&topic.ids(), OffsetSpec::Latest)?).map(|_| topic)
-        }
-        Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => Err(error),
-        _ => Err(ErrorCode::LeaderNotAvailable.into()),
-    };
-    progress("Waiting for leaders", |_| admin.retry(attempt))
+    progress("Waiting for leaders", |_| admin.await_leaders(name, partitions))
         .map_err(|it| it.of("the change is made, but cannot be seen"))
-}
-
-pub(super) fn delete(admin: &mut Admin, name: &str) -> admin::Result<()> {
-    let request = DeleteTopicsRequest {
-        topic_names: vec![name].into(),
-        timeout_ms: admin.timeout_ms(),
-        ..Default::default()
-    };
-    let deleted = admin.change(&request, ErrorCode::UnknownTopicOrPartition, |response| {
-        response.topics.iter().try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
-    });
-    deleted.map_err(|error| error.of(name))
 }
 
 impl Trim {

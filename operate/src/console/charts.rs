@@ -44,7 +44,8 @@ pub fn spark(points: &[(i64, u64)]) -> Markup {
 /// A line with its last value, its peak and its span of time.
 pub fn over_time(points: &[(i64, u64)], unit: impl Fn(u64) -> String) -> Markup {
     let [(from, _), .., (to, last)] = points else {
-        return html! { figure { .axis { b { "–" } } svg {} .axis { "The chart fills while the console is open." } } };
+        let last = super::view::known(points.first().map(|it| unit(it.1)));
+        return html! { figure { .axis { b { (last) } } svg {} .axis { "Too few samples so far." } } };
     };
     let span = units::duration(Duration::from_millis(to.abs_diff(*from)));
     html! {

@@ -1,10 +1,13 @@
 //! The settings of a broker or a topic, with their sources. Those that somebody has set come first.
+//! Those of a topic can be changed.
 
-use maud::html;
+use maud::{Markup, html};
 
-use super::Visit;
 use super::view::{self, Page};
-use crate::admin::{Resource, Result};
+use super::{NAME_BYTES_MAX, Visit, write};
+use crate::admin::{Alter, Config, Error, Resource, Result};
+use crate::cli::config;
+use crate::http::Response;
 
 pub(super) fn of_broker(visit: &mut Visit<'_>) -> Result<Page> {
     page(visit, &Resource::Broker(view::number(visit.request.field("name"), "a broker's id")?))
@@ -16,13 +19,18 @@ pub(super) fn of_topic(visit: &mut Visit<'_>) -> Result<Page> {
 
 fn page(visit: &mut Visit<'_>, resource: &Resource) -> Result<Page> {
     let mut all = visit.admin.configs(resource)?;
+    let is_editable = visit.console.may_write && matches!(resource, Resource::Topic(_));
+    let form = html! { @if is_editable { (form(visit, &all)) } };
+    let edit = |setting| {
+        view::url("/topics/configs", &[("name", visit.request.field("name")), ("setting", setting)])
+    };
     let passes = view::filter(visit.request);
     all.retain(|it| passes(&it.name));
     all.sort_by_key(|it| (it.source == "default", it.source == "static"));
     let (rows, foot) = view::paged(visit.request, &all);
     let rows = html! {
         @for it in rows { tr {
-            td.wrap.third { (it.name) }
+            td.wrap.third { @if is_editable && !it.read_only { a href=(edit(&it.name)) title="Change" { (it.name) } } @else { (it.name) } }
             td.wrap { @if it.sensitive { span.dim { "secret" } } @else { code { (view::known(it.value.clone())) } } }
             td { @match it.source {
                 "default" => span.dim { "default" },
@@ -33,5 +41,49 @@ fn page(visit: &mut Visit<'_>, resource: &Resource) -> Result<Page> {
         } }
     };
     let table = view::table(&["Setting", "Value", "Source", "Meaning.wide"], rows);
-    Ok(view::tabbed(visit.request, Some("Setting"), html! { section { (table) (foot) } }))
+    Ok(view::tabbed(visit.request, Some("Setting"), html! { (form) section { (table) (foot) } }))
+}
+
+/// Reads `NAME=VALUE`. Times and sizes may have units.
+pub(super) fn setting(text: &str) -> Result<(String, String)> {
+    if text.len() > NAME_BYTES_MAX {
+        return Err(Error::Invalid(format!("a setting has at most {NAME_BYTES_MAX} bytes")));
+    }
+    config::setting(text).map_err(|why| Error::Invalid(why).of(text))
+}
+
+/// The form for the setting that the visitor has chosen.
+fn form(visit: &Visit<'_>, all: &[Config]) -> Markup {
+    let request = visit.request;
+    let name = request.field("setting");
+    let chosen = all.iter().find(|it| it.name == name);
+    let value = match visit.refusal {
+        Some(_) => Some(request.field("value")),
+        None => chosen.map(|it| it.value.as_deref().unwrap_or_default()),
+    };
+    html! {
+        @if request.field("done") == "changed" { (view::note("ok", "The setting is changed.", "")) }
+        @if let Some(value) = value {
+            section { form.fields method="post" action="/topics/configs" {
+                (view::hidden(request, &["name", "setting"]))
+                p { b { (name) } " " span.dim { (chosen.and_then(|it| it.documentation.as_deref()).unwrap_or_default()) } }
+                label { "Value; units such as 7d or 1GiB work" input name="value" value=(value) autofocus; }
+                (view::select(request, "Use", "source", &[("", "this value"), ("default", "the brokers' default")]))
+                (write::submit(visit, "Save", "ringbolt config set"))
+            } }
+        }
+    }
+}
+
+pub(super) fn alter(visit: &mut Visit<'_>) -> Result<Response> {
+    let [topic, name, value, source] =
+        ["name", "setting", "value", "source"].map(|it| visit.request.field(it));
+    let is_default = source == "default";
+    let (_, value) = setting(&format!("{name}={}", if is_default { "" } else { value.trim() }))?;
+    let value = (!is_default).then_some(value);
+    let change = value.as_deref().map_or(Alter::Delete, Alter::Set);
+    let outcome = visit.admin.alter_configs(&Resource::Topic(topic.into()), &[(name, change)]);
+    let value = value.map_or("the default".into(), |it| format!("{it:?}"));
+    write::audit(visit, "configuration of topic", &outcome, format_args!("{name:?} to {value}"));
+    outcome.map(|()| write::see_other("/topics/configs", &[("name", topic), ("done", "changed")]))
 }

@@ -1,6 +1,6 @@
-// Adds keys, a choice of theme and live refresh. Every page works without this script.
+// Adds keys, a choice of theme, live refresh and live tail. Every page works without this script.
 "use strict";
-const REFRESH_MS = 2000, WAIT_MS_MAX = 30000;
+const REFRESH_MS = 2000, WAIT_MS_MAX = 30000, TAIL_MS = 500, TAIL_ROWS_MAX = 500;
 const $ = (selector) => document.querySelector(selector);
 const rows = () => [...document.querySelectorAll("main tbody tr, main summary, .note:has(a)")];
 const root = document.documentElement;
@@ -38,17 +38,26 @@ function update(old, fresh) {
   before.slice(after.length).forEach((child) => child.remove());
 }
 
+// Puts the new records on top. A record that the visitor has opened is never dropped.
+function extendTail(fresh) {
+  $("#tail").prepend(...fresh.children);
+  [...$("#tail").children].slice(TAIL_ROWS_MAX).forEach((row) => row.open || row.remove());
+}
+
+const interval = () => $("#tail") ? TAIL_MS : REFRESH_MS;
+
 async function refresh() {
   const began = performance.now();
   if (!paused && !document.hidden) {
     let failure;
     try {
-      const address = location.origin + location.pathname + location.search;
+      const address = location.origin + ($("#live")?.dataset.next ?? location.pathname + location.search);
       const response = await fetch(address, { signal: AbortSignal.timeout(WAIT_MS_MAX) });
       const page = new DOMParser().parseFromString(await response.text(), "text/html");
       failure = page.querySelector("#failure");
       if (response.ok && !$("#live")) return location.reload();
       update($("#live") ?? $("#failure"), $("#live") ? page.querySelector("#live") : failure);
+      if ($("#tail")) extendTail(page.querySelector("#tail"));
       document.title = page.title;
       shownAt = new Date();
       $("#stale").hidden = true;
@@ -60,7 +69,7 @@ async function refresh() {
     }
   }
   // A page that is slow to make is asked for less often.
-  setTimeout(refresh, REFRESH_MS + Math.min(WAIT_MS_MAX, 4 * (performance.now() - began)));
+  setTimeout(refresh, interval() + Math.min(WAIT_MS_MAX, 4 * (performance.now() - began)));
 }
 
 const keys = {
@@ -76,7 +85,7 @@ const keys = {
 
 addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey) return;
-  if (event.target.matches("input, select")) return event.key === "Escape" && event.target.blur();
+  if (event.target.matches("input, select, textarea")) return event.key === "Escape" && event.target.blur();
   const link = previousKey === "g" && $(`[data-key="${CSS.escape(event.key)}"]`);
   previousKey = link ? "" : event.key;
   const action = link ? () => link.click() : keys[event.key];
@@ -87,5 +96,5 @@ addEventListener("DOMContentLoaded", () => {
   Object.assign($("#theme"), { hidden: false, onclick: switchTheme });
   Object.assign($("#help"), { hidden: false, onclick: keys["?"] });
   Object.assign($("#pause"), { hidden: !$("#live"), onclick: pause });
-  if ($("#live, [data-passing]")) setTimeout(refresh, REFRESH_MS);
+  if ($("#live, [data-passing]")) setTimeout(refresh, interval());
 });

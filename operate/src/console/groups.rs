@@ -15,7 +15,7 @@ use crate::{lag, units};
 const SUMMARY_ROWS: usize = 5;
 
 /// The groups that pass the filter, by their last sampled lag, and a line on those that are missing.
-fn listed(visit: &mut Visit<'_>) -> (Vec<GroupListing>, Markup) {
+pub(super) fn listed(visit: &mut Visit<'_>) -> (Vec<GroupListing>, Markup) {
     let each = visit.admin.list_groups();
     let errors = each
         .iter()
@@ -37,7 +37,7 @@ fn history(visit: &Visit<'_>, group: &str) -> Vec<(i64, u64)> {
 }
 
 /// The sum is only a lower bound while a partition has no leader.
-fn total(lags: &[Lag]) -> String {
+pub(super) fn total(lags: &[Lag]) -> String {
     let sum = known(lags.iter().filter_map(|it| it.lag).reduce(i64::saturating_add).map(count));
     if lags.iter().any(|it| it.lag.is_none()) && sum != "–" { format!("≥ {sum}") } else { sum }
 }

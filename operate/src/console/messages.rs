@@ -19,6 +19,9 @@ const SEARCH_TIME: Duration = Duration::from_secs(2);
 /// Most headers of one record on the page.
 const HEADERS_MAX: usize = 32;
 
+pub(super) const FORMATS: [(&str, &str); 3] =
+    [("", "JSON, or what fits"), ("text", "text"), ("hex", "hex")];
+
 pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     let request = visit.request;
     let ids = visit.admin.topic(request.field("name"))?.ids();
@@ -36,7 +39,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
             label { "Partitions" input name="partition" value=(request.field("partition")) placeholder="all, or 3, or 0-7"; }
             (view::select(request, "Start at", "from", &starts))
             label { "Offset or time (UTC)" input name="at" value=(request.field("at")) placeholder="1200, 2h ago, 2026-12-25 08:30"; }
-            (view::select(request, "Show as", "format", &[("", "JSON, or what fits"), ("text", "text"), ("hex", "hex")]))
+            (view::select(request, "Show as", "format", &FORMATS))
             button.primary { "Search" }
         }
         (found(visit, ids).unwrap_or_else(|error| view::failed("No search:", &error)))
@@ -45,7 +48,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
 }
 
 /// The first and the last partition to search, and whether more were asked for.
-fn chosen(text: &str, count: i32) -> Result<(i32, i32, bool)> {
+pub(super) fn chosen(text: &str, count: i32) -> Result<(i32, i32, bool)> {
     let (first, last) = match text.split_once('-').unwrap_or((text, text)) {
         ("" | "all", "" | "all") => (0, count - 1),
         (first, last) => {
@@ -60,12 +63,10 @@ fn chosen(text: &str, count: i32) -> Result<(i32, i32, bool)> {
 
 fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> {
     let request = visit.request;
-    let [name, partitions, from, at, next] =
-        ["name", "partition", "from", "at", "next"].map(|it| request.field(it).trim());
+    let [partitions, from, at, next] =
+        ["partition", "from", "at", "next"].map(|it| request.field(it).trim());
     let (first, last, is_cut) = chosen(partitions, ids.len() as i32)?;
-    let resumed = next.split_whitespace().map(|it| it.split_once('_').unwrap_or_default());
-    let resumed = resumed.map(|it| Ok((number(it.0, "a partition")?, number(it.1, "an offset")?)));
-    let resumed: BTreeMap<i32, i64> = resumed.collect::<Result<_>>()?;
+    let resumed = parse_cursor(next)?;
     ids.retain(|id| {
         (first..=last).contains(&id.partition)
             && (next.is_empty() || resumed.contains_key(&id.partition))
@@ -93,15 +94,7 @@ fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> 
             (Err(error), ..) | (_, Err(error), _) => errors.push(error.of(id)),
         }
     }
-    let (mut deadline, mut is_late) = (None, false);
-    let rows = search::page(&mut left, backwards, |partition, window| {
-        let id = TopicPartition::new(name, partition);
-        let hits = read(visit, &id, window, backwards, deadline);
-        // The first window has no deadline, so every page gets ahead.
-        deadline.get_or_insert(Instant::now() + SEARCH_TIME);
-        is_late |= matches!(hits, Ok(None));
-        hits.map_err(|error| errors.push(error.of(id))).ok().flatten()
-    });
+    let (rows, is_late) = rows(visit, &mut left, backwards, &mut errors);
     let next = left
         .iter()
         .map(|(at, range)| format!("{at}_{}", if backwards { range.end } else { range.start }));
@@ -109,10 +102,10 @@ fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> 
     let unread = left.values().fold(0i64, |sum, range| sum.saturating_add(range.end - range.start));
     Ok(html! {
         @if is_cut { (view::note("idle", &format!("Partitions {first} to {last} only."), "Name another range to search the others.")) }
-        @if let Some(error) = errors.first() { (view::failed(&format!("{} cannot be read:", units::plural(errors.len(), "partition")), error)) }
+        (unreadable(&errors))
         @if is_late { (view::note("idle", "The search is not finished.", html! { a href=(next) { "Search on" } })) }
         section {
-            .legend.dim { @for name in ["Partition", "Offset", "Time (UTC)", "Key", "Value"] { span { (name) } } }
+            (legend())
             @for row in &rows { (row) }
             .foot {
                 span { (units::plural(rows.len(), "committed record")) " · " (units::plural(unread, "offset")) " left" }
@@ -120,6 +113,40 @@ fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> 
             }
         }
     })
+}
+
+/// Reads words of the form `PARTITION_OFFSET`.
+pub(super) fn parse_cursor(text: &str) -> Result<BTreeMap<i32, i64>> {
+    let words = text.split_whitespace().map(|it| it.split_once('_').unwrap_or_default());
+    words.map(|it| Ok((number(it.0, "a partition")?, number(it.1, "an offset")?))).collect()
+}
+
+pub(super) fn legend() -> Markup {
+    html! { .legend.dim { @for name in ["Partition", "Offset", "Time (UTC)", "Key", "Value"] { span { (name) } } } }
+}
+
+pub(super) fn unreadable(errors: &[Error]) -> Markup {
+    html! { @if let Some(error) = errors.first() { (view::failed(&format!("{} cannot be read:", units::plural(errors.len(), "partition")), error)) } }
+}
+
+/// One page of the records in `left` that pass the request's filters, and whether the time ran out.
+pub(super) fn rows(
+    visit: &mut Visit<'_>,
+    left: &mut BTreeMap<i32, Range<i64>>,
+    backwards: bool,
+    errors: &mut Vec<Error>,
+) -> (Vec<Markup>, bool) {
+    let name = visit.request.field("name");
+    let (mut deadline, mut is_late) = (None, false);
+    let rows = search::page(left, backwards, |partition, window| {
+        let id = TopicPartition::new(name, partition);
+        let hits = read(visit, &id, window, backwards, deadline);
+        // The first window has no deadline, so every page gets ahead.
+        deadline.get_or_insert(Instant::now() + SEARCH_TIME);
+        is_late |= matches!(hits, Ok(None));
+        hits.map_err(|error| errors.push(error.of(id))).ok().flatten()
+    });
+    (rows, is_late)
 }
 
 /// The hits in a window, as [`search::page`] wants them; `None`: the time is over.

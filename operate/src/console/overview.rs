@@ -30,7 +30,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     let unseen =
         snapshot.dirs.values().find_map(|it| it.as_ref().err().filter(|it| it.code().is_some()));
     let traffic = {
-        let mut traffic = console.traffic.lock().unwrap_or_else(PoisonError::into_inner);
+        let traffic = console.traffic.lock().unwrap_or_else(PoisonError::into_inner);
         traffic.draw(
             &console.node.metrics,
             console.started.elapsed().as_millis() as i64,

@@ -1,10 +1,9 @@
 //! The reset of a group's offsets (KIP-122). The confirmation commits exactly the previewed offsets.
 
 use maud::{Markup, html};
-use net::api::authorizer::AUDIT_CONSOLE;
 
-use super::Visit;
 use super::view::{self, Page, count, known, note, number};
+use super::{Visit, write};
 use crate::admin::{Error, Reset, ResetTo, Result, TopicPartition, only};
 use crate::http::Response;
 use crate::units;
@@ -132,15 +131,9 @@ pub(super) fn confirm(visit: &mut Visit<'_>) -> Result<Response> {
         .iter()
         .take(AUDITED_PARTITIONS)
         .map(|(id, to)| format!("{id} {}->{to}", before[id]));
-    tracing::info!(
-        target: AUDIT_CONSOLE,
-        "{} from {} on the console, reset of group {name:?}, {}: {} ({})",
-        visit.principal,
-        request.peer,
-        outcome.as_ref().map_or_else(|error| format!("failed, {error}"), |()| "done".into()),
-        units::plural(offsets.len(), "partition"),
-        Vec::from_iter(moves).join(", "),
-    );
+    let partitions = units::plural(offsets.len(), "partition");
+    let details = format!("{partitions} ({})", Vec::from_iter(moves).join(", "));
+    write::audit(visit, "reset of group", &outcome, details);
     let next = view::url("/groups/offsets", &[("name", name), ("reset", "done")]);
     outcome.map(|()| Response::text(303, "The offsets are reset.").with("Location", &next))
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use maud::html;
 
 use super::view::{self, Page, count, known, link, table, tile};
-use super::{Visit, charts, overview};
+use super::{Visit, charts, consumers, overview};
 use crate::admin::{Each, OffsetSpec, Result, Topic, TopicPartition, health};
 use crate::units;
 
@@ -29,8 +29,15 @@ pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
     let (rows, foot) = view::paged(request, &all);
     let body = html! {
         (view::heading(request, "Topics", Some("Topic")))
+        @if let done @ ("created" | "deleted") = request.field("done") { (view::note("ok", &format!("The topic is {done}."), "")) }
         #live { section {
-            h2 { (units::plural(all.len(), "topic")) (view::order(request, "name", "size")) }
+            h2 {
+                span {
+                    (units::plural(all.len(), "topic"))
+                    @if visit.console.may_write { a #create .button href="/topics/create" { "New topic" } }
+                }
+                (view::order(request, "name", "size"))
+            }
             (table(&["Topic", "Partitions.n", "Replicas.n.wide", "Size of one copy", ".wide"], html! {
                 @for (topic, size, finding) in rows { tr {
                     td.wrap {
@@ -81,6 +88,7 @@ pub(super) fn partitions(visit: &mut Visit<'_>) -> Result<Page> {
                 (tile("Replicas", "", replication(&topic)))
                 (tile("One copy", "", known(largest.map(|_| units::bytes(sizes.values().sum())))))
             }
+            (consumers::traffic(visit, &topic))
             section {
                 h2 { "Partitions" (view::order(request, "number", "size")) }
                 (table(&["Partition", "Leader", "Replicas", "Start offset.n.wide", "End offset.n.wide", "Size"], html! {

@@ -1,19 +1,22 @@
-//! This broker's recent traffic and ack latency. Each view of the overview takes one sample.
+//! This broker's traffic in the last hour, and its ack latency in the last minute.
 
 use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use engine::histogram::Counted;
 use maud::{Markup, html};
 use net::metrics::{ACKS, Metrics};
+use net::process::Node;
 
 use super::charts;
 use super::view::count;
+use crate::lag::{self, SPAN_MS};
 use crate::units;
 
-/// The shortest time between two samples, in milliseconds.
-const STEP_MS: i64 = 1500;
-/// How long a sample is kept, in milliseconds.
-const AGE_MS_MAX: i64 = 600_000;
+/// The time between two samples. An hour then has about as many points as a chart has pixels.
+const STEP: Duration = Duration::from_secs(5);
 /// The time that the histograms cover, in milliseconds.
 const WINDOW_MS: i64 = 60_000;
 
@@ -21,28 +24,51 @@ struct Sample {
     at_ms: i64,
     /// Bytes produced, bytes sent, and Produce requests.
     totals: [u64; 3],
-    acks: [Counted; 3],
 }
 
-/// The samples, the oldest first.
+/// The samples, the oldest first. Times are milliseconds of a monotonic clock.
 #[derive(Default)]
-pub struct Traffic(VecDeque<Sample>);
+pub struct Traffic {
+    samples: VecDeque<Sample>,
+    latencies: VecDeque<(i64, [Counted; 3])>,
+}
+
+/// Starts the thread that samples, with or without visitors. It ends when the result is dropped.
+pub fn record(node: &Arc<Node>, started: Instant) -> Arc<Mutex<Traffic>> {
+    let traffic = Arc::new(Mutex::new(Traffic::default()));
+    let weak = Arc::downgrade(&traffic);
+    let node = node.clone();
+    let spawned = thread::Builder::new().name("traffic".into()).spawn(move || {
+        while let Some(traffic) = weak.upgrade() {
+            let at_ms = started.elapsed().as_millis() as i64;
+            traffic.lock().unwrap_or_else(PoisonError::into_inner).sample(&node.metrics, at_ms);
+            thread::sleep(STEP);
+            lag::record(&node);
+        }
+    });
+    if let Err(error) = spawned {
+        tracing::warn!(%error, "the console's charts stay empty");
+    }
+    traffic
+}
 
 impl Traffic {
-    /// Samples the counters at a time of a monotonic clock, and draws the charts of `broker`.
-    pub fn draw(&mut self, metrics: &Metrics, at_ms: i64, broker: i32) -> Markup {
+    fn sample(&mut self, metrics: &Metrics, at_ms: i64) {
         let acks = metrics.produced();
-        self.0.retain(|sample| at_ms - sample.at_ms < AGE_MS_MAX);
-        let base = self.0.iter().find(|it| (STEP_MS..=WINDOW_MS).contains(&(at_ms - it.at_ms)));
-        let span = base
-            .map_or("since its start".into(), |it| format!("last {} s", (at_ms - it.at_ms) / 1000));
-        let before = base.map(|it| it.acks.clone()).unwrap_or_default();
-        if self.0.back().is_none_or(|last| at_ms - last.at_ms >= STEP_MS) {
-            let produced = (0..ACKS.len()).map(|at| metrics.sum(|it| &it.produced_bytes[at])).sum();
-            let totals =
-                [produced, metrics.sum(|it| &it.bytes_out), acks.iter().map(Counted::count).sum()];
-            self.0.push_back(Sample { at_ms, totals, acks: acks.clone() });
-        }
+        let produced = (0..ACKS.len()).map(|at| metrics.sum(|it| &it.produced_bytes[at])).sum();
+        let requests = acks.iter().map(Counted::count).sum();
+        let totals = [produced, metrics.sum(|it| &it.bytes_out), requests];
+        self.samples.retain(|it| at_ms - it.at_ms <= SPAN_MS);
+        self.samples.push_back(Sample { at_ms, totals });
+        self.latencies.retain(|(then, _)| at_ms - then < WINDOW_MS);
+        self.latencies.push_back((at_ms, acks));
+    }
+
+    /// The charts of `broker`.
+    pub fn draw(&self, metrics: &Metrics, at_ms: i64, broker: i32) -> Markup {
+        let acks = metrics.produced();
+        let (since_ms, before) = self.latencies.front().cloned().unwrap_or_default();
+        let span = format!("last {} s", (at_ms - since_ms) / 1000);
         let charts = [
             ("Produced", units::bytes as fn(u64) -> String),
             ("Sent", units::bytes),
@@ -77,7 +103,7 @@ impl Traffic {
             let more = new.totals[at].saturating_sub(old.totals[at]);
             (new.at_ms, more * 1000 / new.at_ms.abs_diff(old.at_ms))
         };
-        self.0.iter().zip(self.0.iter().skip(1)).map(rate).collect()
+        self.samples.iter().zip(self.samples.iter().skip(1)).map(rate).collect()
     }
 }
 
@@ -86,14 +112,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_are_bounded_and_give_rates() {
+    fn the_first_view_has_the_last_hour() {
         let (metrics, mut traffic) = (Metrics::new(1), Traffic::default());
-        for second in 0..AGE_MS_MAX / 1000 + 10 {
-            metrics.shards[0].sent(700);
-            let page = traffic.draw(&metrics, second * 1000, 1).0;
-            assert!(second != 100 || page.contains("last 60 s"));
+        for second in (0..=7200).step_by(5) {
+            metrics.shards[0].sent(3500);
+            traffic.sample(&metrics, second * 1000);
         }
-        assert_eq!(traffic.0.len() as i64, AGE_MS_MAX / 2000);
+        assert!(traffic.draw(&metrics, 7_205_000, 1).0.contains("last 60 s"));
+        assert_eq!(traffic.rates(1).len(), 720);
         assert!(traffic.rates(1).iter().all(|it| it.1 == 700));
     }
 }

@@ -165,6 +165,17 @@ pub fn select(request: &Request, label: &str, name: &str, choices: &[(&str, &str
     }
 }
 
+/// A text box for the field `name`.
+pub fn input(request: &Request, label: &str, name: &str, hint: &str) -> Markup {
+    html! { label { (label) input name=(name) value=(request.field(name)) placeholder=(hint); } }
+}
+
+/// The same for several lines.
+pub fn textarea(request: &Request, label: &str, name: &str, hint: &str) -> Markup {
+    // HTML drops a line break that directly follows the tag.
+    html! { label { (label) textarea name=(name) rows="4" placeholder=(hint) spellcheck="false" { "\n" (request.field(name)) } } }
+}
+
 /// One figure in a row of `.tiles`.
 pub fn tile(name: &str, tone: &str, value: impl maud::Render) -> Markup {
     html! { div class=(tone) { dt { (name) } dd { (value) } } }
@@ -202,7 +213,10 @@ pub fn tabbed(request: &Request, hint: Option<&str>, content: Markup) -> Page {
         (request.field("name"), request.path.split('/').nth(1).unwrap_or_default());
     let (title, tabs) = match section {
         "brokers" => (format!("Broker {name}"), &["replicas", "configs"][..]),
-        "topics" => (name.into(), &["partitions", "messages", "configs"][..]),
+        "topics" => (
+            name.into(),
+            &["partitions", "messages", "tail", "consumers", "produce", "configs", "delete"][..],
+        ),
         _ => (name.into(), &["offsets", "members", "reset"][..]),
     };
     let body = html! {
@@ -234,6 +248,11 @@ pub fn number<T: std::str::FromStr>(text: &str, what: &str) -> Result<T> {
     text.trim()
         .parse()
         .map_err(|_| Error::Invalid(format!("{what} must be a whole number, not \"{text}\"")))
+}
+
+/// Like [`number`], for a field that may be left empty.
+pub fn optional_number<T: std::str::FromStr>(text: &str, what: &str) -> Result<Option<T>> {
+    (!text.trim().is_empty()).then(|| number(text, what)).transpose()
 }
 
 /// A link that switches between two orders of a table.

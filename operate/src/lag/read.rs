@@ -1,11 +1,14 @@
 //! Asks the cluster for one sample.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
+use coordinator::cluster::Topic;
+use engine::ids::TopicId;
+use net::metrics::survey::Traffic;
 use net::process::Node;
 
 use super::track::{GroupLag, Position};
-use crate::admin::{Admin, Error, Lag, Result, Target};
+use crate::admin::{Admin, Error, Lag, OffsetSpec, Result, Target, TopicPartition};
 
 /// Most groups that are asked about at once.
 const BATCH_GROUPS_MAX: usize = 100;
@@ -22,10 +25,7 @@ pub fn offsets(node: &Node, admin: &mut Option<Admin>, all: bool) -> (Sample, Op
     let (mut sample, mut failure) = (Sample::new(), None);
     let (me, image) = (node.config.node_id.0, node.metrics.image());
     let mut read = || -> Result<()> {
-        let admin = match &mut *admin {
-            Some(admin) => admin,
-            none => none.insert(Admin::new(Target::of_node(node)?).frugal()),
-        };
+        let admin = client(node, admin)?;
         let mut groups = Vec::new();
         for listed in if all { admin.list_groups()? } else { [(me, admin.groups_of(me))].into() } {
             groups.extend(listed.1.map_err(|error| failure = Some(error)).unwrap_or_default());
@@ -69,6 +69,43 @@ pub fn offsets(node: &Node, admin: &mut Option<Admin>, all: bool) -> (Sample, Op
         *admin = None;
     }
     (sample, error.or(failure))
+}
+
+fn client<'a>(node: &Node, admin: &'a mut Option<Admin>) -> Result<&'a mut Admin> {
+    Ok(match admin {
+        Some(admin) => admin,
+        none => none.insert(Admin::new(Target::of_node(node)?).frugal()),
+    })
+}
+
+/// The sum of the high watermarks of each topic whose leaders all answer.
+pub fn ends(node: &Node, admin: &mut Option<Admin>) -> Result<Vec<(TopicId, u64)>> {
+    let image = node.metrics.image();
+    let ids = |topic: &Topic| {
+        let indexes = 0..topic.partitions.len() as i32;
+        Vec::from_iter(indexes.map(|index| TopicPartition::new(&topic.name, index)))
+    };
+    let all = Vec::from_iter(image.topics().flat_map(|it| ids(it)).take(OFFSETS_MAX));
+    let ends = client(node, admin)?.offsets(&all, OffsetSpec::Latest)?;
+    let add = |sum: u64, id: &TopicPartition| sum.checked_add_signed(*ends.get(id)?.as_ref().ok()?);
+    Ok(image.topics().filter_map(|it| Some((it.id, ids(it).iter().try_fold(0, add)?))).collect())
+}
+
+/// This broker's traffic in each topic; none if a shard is late, because a part would look like a fall.
+pub fn traffic(node: &Node) -> BTreeMap<TopicId, Traffic> {
+    let surveys = node.survey(super::INTERVAL);
+    if surveys.len() < node.metrics.shards.len() {
+        return BTreeMap::new();
+    }
+    let mut all =
+        BTreeMap::from_iter(node.metrics.image().topics().map(|it| (it.id, Traffic::default())));
+    for (id, _, traffic) in surveys.iter().flat_map(|survey| &survey.topics) {
+        let sum = all.entry(*id).or_default();
+        sum.records_in += traffic.records_in;
+        sum.bytes_in += traffic.bytes_in;
+        sum.bytes_out += traffic.bytes_out;
+    }
+    all
 }
 
 fn position(Lag { id, committed, end, .. }: Lag) -> Result<Position> {

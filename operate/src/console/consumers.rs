@@ -1,0 +1,129 @@
+//! A topic's rates over the last hour, and the groups that read it.
+//!
+//! The sampler has the node's rights. So a rate is shown only beside a topic or an offset that the
+//! cluster has just shown to the visitor.
+
+use std::cmp::Reverse;
+
+use maud::{Markup, html};
+
+use super::view::{self, Page, count, known, link, table};
+use super::{Visit, charts, groups};
+use crate::admin::{GroupListing, Lag, Result, Topic, only};
+use crate::lag::{self, Series};
+use crate::units;
+
+/// Most groups that one page asks about. Kafka's protocol has no index from topics to groups.
+const GROUPS_MAX: usize = 300;
+
+/// A group that has offsets or assignments in the topic.
+struct Consumer {
+    group: GroupListing,
+    /// The members that own one of its partitions.
+    members: Option<usize>,
+    lags: Vec<Lag>,
+}
+
+/// Rates in hundredths, because a quiet topic has less than a record a second.
+fn rates(visit: &Visit<'_>, series: Series<'_>) -> Vec<(i64, u64)> {
+    let rates = lag::rates(&visit.console.node, series);
+    rates.into_iter().map(|(at, rate)| (at, (rate * 100.0).round() as u64)).collect()
+}
+
+fn records_per_second(hundredths: u64) -> String {
+    match hundredths {
+        ..1000 => format!("{}/s", hundredths as f64 / 100.0),
+        _ => count(hundredths / 100) + "/s",
+    }
+}
+
+/// The charts of a topic's traffic.
+pub(super) fn traffic(visit: &Visit<'_>, topic: &Topic) -> Markup {
+    let bytes =
+        [("Produced", Series::BytesIn(&topic.id)), ("Consumed", Series::BytesOut(&topic.id))];
+    html! {
+        .columns {
+            section {
+                h2 { "Records in" small { "all brokers" } }
+                (charts::over_time(&rates(visit, Series::Records(&topic.id)), records_per_second))
+            }
+            @for (name, series) in bytes {
+                section {
+                    h2 { (name) small { "broker " (visit.console.node.config.node_id) } }
+                    (charts::over_time(&rates(visit, series), |rate| units::bytes(rate / 100) + "/s"))
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
+    let topic = visit.admin.topic(visit.request.field("name"))?;
+    let committed = |visit: &Visit<'_>, group: &str| {
+        rates(visit, Series::Committed { group, topic: &topic.id })
+    };
+    let (mut listed, missing) = groups::listed(visit);
+    let is_cut = listed.len() > GROUPS_MAX;
+    listed.sort_by_cached_key(|it| (committed(visit, &it.name).is_empty(), it.state == "Empty"));
+    listed.truncate(GROUPS_MAX);
+    let (all, unknown) = consumers(visit, &topic.name, listed)?;
+    let (rows, foot) = view::paged(visit.request, &all);
+    let content = html! {
+        #live {
+            (traffic(visit, &topic))
+            section {
+                h2 { "Consumer groups" small { "in this topic" } }
+                (table(&["Group", "State.wide", "Members.n", "Lag.n", "Records.n", "Over time.wide"], html! {
+                    @for Consumer { group, members, lags } in rows { tr {
+                        @let rates = if lags.is_empty() { Vec::new() } else { committed(visit, &group.name) };
+                        td.wrap { (link("/groups/offsets", &group.name)) }
+                        td.wide { span.badge.ok[group.state == "Stable"].idle[group.state == "Empty"] { (group.state) } }
+                        td.n { (known(members.map(count))) }
+                        td.n { (groups::total(lags)) }
+                        td.n title="The growth of its committed offsets" { (known(rates.last().map(|it| records_per_second(it.1)))) }
+                        td.wide.spark { (charts::spark(&rates)) }
+                    } }
+                }))
+                (foot) (missing)
+                @if unknown > 0 { .foot { "The offsets of " (units::plural(unknown, "group")) " cannot be read." } }
+                @if is_cut { .foot { "Only the " (GROUPS_MAX) " most likely groups were asked. The filter finds others." } }
+            }
+        }
+    };
+    Ok(view::tabbed(visit.request, Some("Group"), content))
+}
+
+/// The topic's consumers among `groups`, by lag, and the number of groups whose offsets are unknown.
+fn consumers(
+    visit: &mut Visit<'_>,
+    topic: &str,
+    groups: Vec<GroupListing>,
+) -> Result<(Vec<Consumer>, usize)> {
+    let names = Vec::from_iter(groups.iter().map(|it| it.name.clone()));
+    let mut lags = visit.admin.lags(&names)?;
+    let unknown = lags.values().filter(|it| it.is_err()).count();
+    let mut all = Vec::new();
+    for group in groups {
+        let mut lags = lags.remove(&group.name).and_then(Result::ok).unwrap_or_default();
+        lags.retain(|it| it.id.topic == topic);
+        // One at a time: members choose the size of their metadata.
+        let members = match &*group.state {
+            "Empty" => Some(0),
+            _ => only(visit.admin.describe_groups(std::slice::from_ref(&group.name))?).ok().map(
+                |it| {
+                    it.members
+                        .iter()
+                        .filter(|it| it.assignment.iter().any(|id| id.topic == topic))
+                        .count()
+                },
+            ),
+        };
+        if !lags.is_empty() || members.is_some_and(|count| count > 0) {
+            all.push(Consumer { group, members, lags });
+        }
+    }
+    all.sort_by_cached_key(|it| {
+        Reverse(it.lags.iter().filter_map(|it| it.lag).fold(0, i64::saturating_add))
+    });
+    Ok((all, unknown))
+}
