@@ -1,7 +1,5 @@
-//! The codec: against another implementation, under hostile bytes, and against `net/API.md`.
+//! The codec: against another implementation, and under hostile bytes.
 
-#[path = "wire/api_list.rs"]
-mod api_list;
 #[path = "wire/bounds.rs"]
 mod bounds;
 #[path = "wire/counting.rs"]

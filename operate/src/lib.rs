@@ -13,7 +13,7 @@
 //! | [`inspect`] | a reader of a stopped broker's files |
 //! | [`check`] | the examination of a machine and its settings |
 //!
-//! `incidents.md` is the runbook. `../package` has the unit, the container recipe and the StatefulSet.
+//! `../package` has the unit, the container recipe and the StatefulSet.
 
 pub mod admin;
 pub mod balance;
@@ -23,6 +23,7 @@ pub mod console;
 pub mod http;
 pub mod inspect;
 pub mod lag;
+pub mod markdown;
 pub mod metrics;
 pub mod node;
 pub mod systemd;

@@ -31,7 +31,7 @@ use crate::wait::Watch;
 const PUT_BYTES_MAX: usize = 256 << 10;
 
 /// A segment goes to the device in steps of so many bytes. A flush writes all that it finds in one go, and
-/// appends wait behind that: `perf/RESULTS.md` has the figures.
+/// appends wait behind that.
 pub(super) const WRITE_BACK_BYTES: u64 = 2 << 20;
 /// The step where producers wait for the journal, which shares the device. Their p99 at 20 MB/s was 19 ms
 /// with the larger step, and 4 ms with this one.

@@ -1,5 +1,5 @@
 //! The table of supported APIs. ApiVersions returns it, request headers are checked against it, and
-//! `net/API.md` lists it. Every API in the table works. No other API exists for clients.
+//! `docs/apis.md` lists it. Every API in the table works. No other API exists for clients.
 //!
 //! Ranges are Kafka 4.4's. Clients depend on them in ways that are easy to break: librdkafka up to
 //! 2.11.0 enables features by testing for exact *single* versions (Produce 3, Fetch 4, ListOffsets

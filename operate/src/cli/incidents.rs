@@ -6,7 +6,7 @@ use clap::builder::PossibleValuesParser;
 
 use super::{Outcome, output};
 
-const TEXT: &str = include_str!("../incidents.md");
+const TEXT: &str = include_str!("../../../docs/runbook.md");
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Line {
@@ -18,7 +18,8 @@ pub(super) struct Line {
 impl Line {
     pub(super) fn run(self) -> Outcome {
         let section = sections().find(|section| Some(section.0) == self.name.as_deref());
-        output::say(section.map_or(TEXT, |section| section.1).trim())
+        let all = TEXT.trim_start_matches("# Runbook");
+        output::say(section.map_or(all, |section| section.1).trim())
     }
 }
 

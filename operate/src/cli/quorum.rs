@@ -128,7 +128,7 @@ impl Line {
         let cluster = config.cluster.ok_or(
             "these settings (see --config) name no controllers that others can reach: a broker that is \
              alone lets others in when it has cluster.id, controller.quorum.voters and a listener named \
-             in controller.listener.names (see OPERATE.md)",
+             in controller.listener.names (see docs/operations.md)",
         )?;
         let voters = Vec::from_iter(cluster.voters.into_iter().map(|(_, endpoint)| endpoint));
         let way = &Connector::load(&config.security.to_controllers)?;

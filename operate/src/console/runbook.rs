@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::view::{Page, capital};
 
-const TEXT: &str = include_str!("../incidents.md");
+const TEXT: &str = include_str!("../../../docs/runbook.md");
 
 /// The page. It needs no cluster.
 pub fn page() -> Page {

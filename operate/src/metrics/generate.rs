@@ -8,6 +8,7 @@ use super::row::{Alert, Metric, Panel};
 use super::snapshot::{ERRORS_MAX, GROUPS_MAX, OTHER};
 use super::table::{self, KAFKA, SECTIONS};
 use super::topics::{TERM, TOPICS_MAX};
+use crate::markdown::{self, code, code_list};
 
 /// A document about the metrics.
 #[derive(clap::Subcommand, Clone, Copy, Debug)]
@@ -52,6 +53,33 @@ fn docs() -> String {
         }
     }
     text
+}
+
+/// The tables of `docs/metrics.md`.
+pub fn markdown() -> String {
+    let mut text = String::new();
+    for (title, rows) in SECTIONS.iter().chain(&[("Only with metrics.compat=kafka", KAFKA)]) {
+        let rows = rows.iter().map(|row| {
+            let labels = code_list(row.labels.iter().copied());
+            [code(row.name), row.kind().to_owned(), labels, row.help.to_owned()]
+        });
+        text += &markdown::table(title, ["metric", "type", "labels", "description"], rows);
+    }
+
+    let aliased = table::all().filter(|row| !row.kafka.is_empty());
+    let aliases = aliased.map(|row| [code(row.name), code_list(row.kafka.iter().copied())]);
+    text += &markdown::table("Aliases with metrics.compat=kafka", ["metric", "aliases"], aliases);
+
+    let alerts = table::all().flat_map(|row| row.alerts).map(|alert| {
+        [
+            format!("`Ringbolt{}`", alert.name),
+            String::from(if alert.is_critical { "critical" } else { "warning" }),
+            format!("{} min", alert.minutes),
+            alert.summary.to_owned(),
+            alert.incident.map(|name| format!("[{name}](runbook.md#{name})")).unwrap_or_default(),
+        ]
+    });
+    text + &markdown::table("Alerts", ["alert", "severity", "after", "summary", "runbook"], alerts)
 }
 
 fn alerts() -> String {
