@@ -19,7 +19,7 @@
 //!
 //! Source: the journal of Apache BookKeeper, and the write-ahead logs of databases.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,6 +33,7 @@ use crate::env::{BLOCK_ALIGN, Env, File, Open, Queue, patiently};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::log::{self, Disk, Mark, Mutant};
+use crate::time::Instant;
 use crate::wait::{Turns, Watch};
 
 mod backlog;
@@ -57,6 +58,9 @@ const FRAME_BYTES_MAX: u64 = 1 << 20;
 const LINGER_BYTES_MAX: usize = 128 << 10;
 /// Up to this many logs are flushed one by one. With more, the whole volume is flushed, if that reports errors.
 const FLUSHED_APART_MAX: usize = 16;
+
+/// A congested device that completes nothing for so long counts as stalled.
+const STALLED_AFTER: Duration = Duration::from_millis(100);
 
 /// Numbers that bound a journal.
 #[derive(Clone, Copy, Debug)]
@@ -111,6 +115,8 @@ struct Inner<E: Env> {
     /// Serial of the newest frame that is durable; closed when there will be no more.
     durable: Watch,
     backlog: Rc<Backlog>,
+    /// How often it had drained when that was last seen to change, and the time then.
+    progress: Cell<Option<(u64, Instant)>>,
     /// The writers that wait for it to drain.
     writers: Turns,
     /// How long its device writes take.
@@ -219,6 +225,7 @@ impl<E: Env> Journal<E> {
             hurried: Watch::new(0),
             durable: Watch::new(0),
             backlog: Rc::default(),
+            progress: Cell::new(None),
             writers: Turns::default(),
             writes: Arc::default(),
         });
@@ -243,6 +250,28 @@ impl<E: Env> Journal<E> {
             let _turn = self.0.writers.take().await;
             self.drained_to(self.0.limits.waiting_bytes_max).await;
         }
+    }
+
+    /// Whether there will be no room soon. A writer that also serves other devices then leaves this
+    /// one's batches for later, and does not wait.
+    pub fn is_stalled(&self) -> bool {
+        let Inner { backlog, progress, limits, env, .. } = &*self.0;
+        let excess = backlog.bytes().saturating_sub(limits.waiting_bytes_max);
+        let drained = backlog.drained.value();
+        let since =
+            progress.get().filter(|(seen, _)| *seen == drained).map_or(env.now(), |(_, at)| at);
+        progress.set((excess > 0).then_some((drained, since)));
+        excess > limits.waiting_bytes_max / 2 || env.now().since(since) >= STALLED_AFTER
+    }
+
+    /// Waits for [`Journal::room`], or until the journal [is stalled](Journal::is_stalled).
+    pub async fn room_unless_stalled(&self) {
+        let stalled = async {
+            while !self.is_stalled() {
+                self.0.env.sleep_until(self.0.env.now().after(STALLED_AFTER / 2)).await;
+            }
+        };
+        future::or(self.room(), stalled).await;
     }
 
     /// Waits while they are above twice the limit. Only writers that do not wait for room bring that about.

@@ -93,6 +93,8 @@ fn a_stalled_device_acknowledges_nothing_and_holds_writers_back() {
         }
         sleep(env).await;
         assert_eq!((log.written().value(), stored(env, ".log")), (0, 0));
+        log.congested_journal().unwrap().room_unless_stalled().await;
+        assert!(log.congested_journal().unwrap().is_stalled());
         // Followers go on, also in segments that have no file yet.
         for at in 0..log.end().value() {
             let limit = Limit { bytes_max: 1, bound: log.end(), at_least_one: true };

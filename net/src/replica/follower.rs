@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use engine::env::Queue;
+use engine::env::{Queue, Slice};
 use engine::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use engine::time::Instant;
 use engine::wait::Watch;
@@ -264,20 +264,20 @@ impl<E: NetEnv> Upstream<E> {
             // The next request continues where this response ends, before the response is applied.
             self.woken();
             self.carrying.set(true);
-            self.carry_all_out(&deliveries).await;
+            self.carry_all_out(&deliveries, answer.buffer()).await;
             self.carrying.set(false);
             self.woken();
             self.wait_for_journals(&deliveries).await;
         }
     }
 
-    /// The network may be faster than the devices of these partitions, and a journal has a copy of each batch that waits.
+    /// The network may be faster than the devices of these partitions, and each batch that waits takes memory.
     async fn wait_for_journals(&self, deliveries: &[Delivery<&[u8]>]) {
         for journal in self.shard.0.stores.journals().filter(|it| it.is_congested()) {
             let mut all =
                 deliveries.iter().filter_map(|it| self.shard.0.partitions.opened(it.answer.id));
             if all.any(|it| it.log().congested_journal().is_some_and(|its| its.is_same(journal))) {
-                journal.room().await;
+                journal.room_unless_stalled().await;
             }
         }
     }
@@ -300,10 +300,10 @@ impl<E: NetEnv> Upstream<E> {
 
     /// Applies one response completely before the next is read, which keeps each partition's order.
     /// Partitions that wait for the device wait concurrently.
-    async fn carry_all_out(&self, deliveries: &[Delivery<&[u8]>]) {
+    async fn carry_all_out(&self, deliveries: &[Delivery<&[u8]>], buffer: &Slice) {
         let mut waiting = Vec::new();
         for delivery in deliveries {
-            let mut one = Box::pin(self.carry_out(delivery));
+            let mut one = Box::pin(self.carry_out(delivery, buffer));
             if future::poll_once(one.as_mut()).await.is_none() {
                 waiting.push(one);
             }
@@ -316,7 +316,7 @@ impl<E: NetEnv> Upstream<E> {
         .await;
     }
 
-    async fn carry_out(&self, delivery: &Delivery<&[u8]>) {
+    async fn carry_out(&self, delivery: &Delivery<&[u8]>, buffer: &Slice) {
         let AnswerPart { id, .. } = delivery.answer;
         let Some(partition) = self.shard.0.partitions.opened(id) else {
             return self.fetcher.borrow_mut().remove(id);
@@ -324,7 +324,7 @@ impl<E: NetEnv> Upstream<E> {
         if partition.log().end() < delivery.answer.aged {
             self.shard.0.producers.on_uncharged();
         }
-        let accepted = partition.accept(delivery).await;
+        let accepted = partition.accept_within(delivery, Some(buffer)).await;
         let now = self.shard.env().now();
         let mut fetcher = self.fetcher.borrow_mut();
         // A partition that now follows another leader leaves this stream.

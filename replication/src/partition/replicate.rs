@@ -6,7 +6,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use engine::batch::{Checked, check_trusted};
-use engine::env::{Env, Queue};
+use engine::env::{Env, Queue, Slice};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError, TruncateError};
 
@@ -24,6 +24,9 @@ const DELETE_AGAIN: Duration = Duration::from_secs(1);
 
 /// The pause before a follower that is deleting fetches again.
 const DELETING_PAUSE: Duration = Duration::from_millis(10);
+
+/// The same for one whose device is stalled. The other partitions of its stream go on.
+const STALLED_PAUSE: Duration = Duration::from_millis(250);
 
 /// A follower partition's update for its fetcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -156,6 +159,15 @@ impl<E: Env> Partition<E> {
 
     /// Applies a leader's response. Call it for one response at a time per partition, in order.
     pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
+        self.accept_within(delivery, None).await
+    }
+
+    /// The same for records that lie in `buffer`, which the log keeps instead of a copy.
+    pub async fn accept_within<B: Deref<Target = [u8]>>(
+        &self,
+        delivery: &Delivery<B>,
+        buffer: Option<&Slice>,
+    ) -> Accepted {
         let partition = &self.0;
         if partition.is_paused.get() {
             return Accepted::Paused;
@@ -178,7 +190,10 @@ impl<E: Env> Partition<E> {
             }
             Step::Truncate(to) => self.pause_for(Preparation::Truncate(to)),
             Step::Restart(at) => self.pause_for(Preparation::Restart(at)),
-            Step::Append => self.take_records(answer).await,
+            Step::Append if self.log().congested_journal().is_some_and(|it| it.is_stalled()) => {
+                self.after(STALLED_PAUSE)
+            }
+            Step::Append => self.take_records(answer, buffer).await,
         };
         partition.tell();
         if matches!(accepted, Accepted::Taken(_)) {
@@ -224,7 +239,11 @@ impl<E: Env> Partition<E> {
         None
     }
 
-    async fn take_records<B: Deref<Target = [u8]>>(&self, answer: &AnswerPart<B>) -> Accepted {
+    async fn take_records<B: Deref<Target = [u8]>>(
+        &self,
+        answer: &AnswerPart<B>,
+        buffer: Option<&Slice>,
+    ) -> Accepted {
         let Outcome::Records(Some(bytes)) = &answer.outcome else {
             unreachable!("only records are appended")
         };
@@ -239,7 +258,7 @@ impl<E: Env> Partition<E> {
             self.delete_with_leader(answer);
         }
         self.log().claim_file().await;
-        let append = || self.0.append_replicated(bytes, answer.high_watermark);
+        let append = || self.0.append_replicated(bytes, buffer, answer.high_watermark);
         let appending = self.log().with_aged(answer.aged, append);
         let end = self.log().end();
         match appending {
@@ -328,7 +347,7 @@ impl<E: Env> Partition<E> {
         log.restart_at(check_trusted(batch)?.base_offset()).await?;
         loop {
             log.claim_file().await;
-            match self.0.append_replicated(batch, high_watermark) {
+            match self.0.append_replicated(batch, None, high_watermark) {
                 Appending::Done => break,
                 Appending::WithHoles if !log.may_have_holes() => log.admit_holes().await?,
                 _ => return Err("the log refuses the batch in which it starts".into()),
@@ -379,7 +398,12 @@ impl<E: Env> Inner<E> {
         replica.follower_mut().map_or(Duration::ZERO, act)
     }
 
-    fn append_replicated(&self, bytes: &[u8], high_watermark: Offset) -> Appending {
+    fn append_replicated(
+        &self,
+        bytes: &[u8],
+        buffer: Option<&Slice>,
+        high_watermark: Offset,
+    ) -> Appending {
         let id = self.log.identity();
         let mut checked: Vec<Checked<'_>> = Vec::new();
         let mut rest = bytes;
@@ -387,7 +411,7 @@ impl<E: Env> Inner<E> {
             match check_trusted(rest) {
                 Ok(batch) => {
                     rest = &rest[batch.bytes().len()..];
-                    checked.push(batch);
+                    checked.push(buffer.map_or(batch, |buffer| batch.within(buffer)));
                 }
                 Err(error) => {
                     tracing::error!(%id, %error, "a batch of the leader is damaged");

@@ -8,7 +8,7 @@ use engine::env::sim::{End, Fault, OpKind, Random, Stream};
 use engine::env::{Env, Queue};
 use engine::ids::Offset;
 use engine::log::{AppendError, Limit, Log, Mutant, OpenError, ReadError};
-use futures_lite::future::zip;
+use futures_lite::future::{or, zip};
 
 use super::each_seed;
 use super::promise::{DIR, Invariant, Kept, Promise, broken, ensure, open};
@@ -248,7 +248,8 @@ fn fill_in(seed: u64, world: World) -> Kept {
                     let right = matches!(refused, Ok(()) | Err(AppendError::NoSpace));
                     ensure(right, Invariant::FullDiskPasses, || format!("refused: {refused:?}"))?;
                 }
-                life.wait(&random).await;
+                // A batch whose room was taken after its append waits until there is some again.
+                or(life.wait(&random), life.pause(1_000_000)).await;
                 life.compact_sometimes(&random).await?;
                 world.check_served(&life).await?;
                 if random.chance(1, 3 * STEPS) {
@@ -271,6 +272,10 @@ fn fill_in(seed: u64, world: World) -> Kept {
     lived.expect("nobody ends the node")?;
     // A fault that has not struck yet belongs to this life (seed 1,218). The capacity stays.
     disk.heal();
+    if world.write_behind.is_some() && disk.space().usable_bytes < 16 << 10 {
+        // A batch that waits for room may be in the journal, whose replay needs that room.
+        disk.set_capacity(None);
+    }
     world.note_durable();
     world.after(if random.chance(1, 2) { End::Kill } else { End::PowerCut })
 }
