@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, Offset};
+use engine::mutants::armed;
 use engine::wait::Watch;
 use openraft::async_runtime::{Mutex, WatchReceiver};
 use openraft::impls::ProgressResponder;
@@ -283,7 +284,7 @@ impl<E: Env> Found<E> {
             outbox: outbox.clone(),
             patience: options.election_timeout,
         };
-        let early = (mutant == Some(Mutant::ApplyUncommitted)).then(|| {
+        let early = (armed(mutant) == Some(Mutant::ApplyUncommitted)).then(|| {
             let memory = memory.clone();
             let early: storage::Early = Rc::new(move |entry| {
                 let _ = apply_to(&*memory, entry);

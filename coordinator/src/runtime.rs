@@ -26,6 +26,7 @@ use std::time::Duration;
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::ReadError;
+use engine::mutants::armed;
 use engine::time::Timestamp;
 use engine::wait::Watch;
 use futures_lite::future;
@@ -247,7 +248,7 @@ impl<E: Env, M: Machine> Inner<E, M> {
                 return Err(RequestError::NotCoordinator);
             }
             if self.replaying.get() {
-                let careless = self.driver.mutant() == Some(Mutant::AnswersWhileLoading);
+                let careless = armed(self.driver.mutant()) == Some(Mutant::AnswersWhileLoading);
                 return careless.then_some(()).ok_or(RequestError::Loading);
             }
             if !self.is_stale() {
@@ -264,7 +265,7 @@ impl<E: Env, M: Machine> Inner<E, M> {
         // Keeping the old state during the replay would double the memory.
         self.hard.take();
         let mut hard = M::Hard::default();
-        let bound = match self.driver.mutant() {
+        let bound = match armed(self.driver.mutant()) {
             Some(Mutant::LoadsToWatermark) => self.journal.committed(),
             _ => Offset::MAX,
         };

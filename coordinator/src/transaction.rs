@@ -31,6 +31,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::ids::{Offset, ProducerEpoch};
+use engine::mutants::armed;
 use engine::time::Instant;
 
 use crate::machine::{Footprint, LISTED_WEIGHT, Machine, Observed, Outcome, Token};
@@ -92,7 +93,7 @@ impl Machine for Transactions {
 
     fn begin(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
         sweep::begin(seen, soft);
-        let is = |mutant| seen.config.mutant == Some(mutant);
+        let is = |mutant| armed(seen.config.mutant) == Some(mutant);
         for (id, transaction) in seen.hard {
             if transaction.state == State::Ongoing && !is(Mutant::TimeoutsForgotten) {
                 soft.watch(seen, id, transaction);
@@ -146,7 +147,7 @@ impl Machine for Transactions {
             Request::Describe(ids) => Reply::Described(describe::describe(seen.hard, ids)),
             Request::List(list) => Reply::Listed(describe::list(seen, &list)),
         };
-        match seen.config.mutant {
+        match armed(seen.config.mutant) {
             Some(mutant) if early == Some(mutant) => out.reply_now(from, reply),
             _ => out.reply(from, reply),
         }

@@ -33,6 +33,7 @@ use crate::env::{BLOCK_ALIGN, Env, File, Open, Queue, patiently};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::log::{self, Disk, Mark, Mutant};
+use crate::mutants::armed;
 use crate::time::Instant;
 use crate::wait::{Turns, Watch};
 
@@ -199,7 +200,8 @@ impl<E: Env> Journal<E> {
         env.create_dir(data).await?;
         env.add_volume(data).await?;
         let file = open_file(env, data, index, limits.part_bytes).await?;
-        let session = if limits.mutant == Some(Mutant::ReplayTwice) { 0 } else { env.random() };
+        let session =
+            if armed(limits.mutant) == Some(Mutant::ReplayTwice) { 0 } else { env.random() };
         let header = Header { session, part_bytes: limits.part_bytes };
         file.write_synced(Block::of(&header.encode()), 0).await?;
         let state = State {
@@ -382,7 +384,7 @@ impl<E: Env> Journal<E> {
     /// batches must already be durable in the segments.
     pub(crate) async fn forget(&self, name: &Rc<str>, below: Offset) -> io::Result<()> {
         let journal = &self.0;
-        if !journal.knows(name) || journal.limits.mutant == Some(Mutant::ForgetNothing) {
+        if !journal.knows(name) || armed(journal.limits.mutant) == Some(Mutant::ForgetNothing) {
             return Ok(());
         }
         let serial = {
@@ -491,7 +493,7 @@ impl<E: Env> Inner<E> {
         block.resize(len);
         block[frame.used..].fill(0);
         head.seal(&mut block);
-        if self.limits.mutant == Some(Mutant::SkipSync) {
+        if armed(self.limits.mutant) == Some(Mutant::SkipSync) {
             return self.file.put(&block, pos);
         }
         block = self.file.write_synced(block, pos).await?;
@@ -559,7 +561,7 @@ async fn run<E: Env>(journal: Rc<Inner<E>>) {
                 Err(_) => return,
             }
         };
-        if journal.limits.mutant == Some(Mutant::AnswerEarly) {
+        if armed(journal.limits.mutant) == Some(Mutant::AnswerEarly) {
             for (place, mark) in &frame.marks {
                 place.log.upgrade().into_iter().for_each(|log| log.on_journaled(*mark));
             }
@@ -584,7 +586,7 @@ async fn settle<E: Env>(journal: Rc<Inner<E>>, part: usize) {
         let logs: Vec<_> = part.logs.values().flatten().cloned().collect();
         (logs, part.settled.clone())
     };
-    if journal.limits.mutant == Some(Mutant::ReuseUnsettled) {
+    if armed(journal.limits.mutant) == Some(Mutant::ReuseUnsettled) {
         return settled.raise(1);
     }
     let is_reliable = journal.env.is_volume_sync_reliable(&journal.data);

@@ -32,6 +32,7 @@ use crate::env::{Env, Queue};
 use crate::epochs::{Epochs, TooManyEpochs};
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::{Journal, Place};
+use crate::mutants::armed;
 use crate::producers::{ProducerError, Producers, SequenceCheck, Written};
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
@@ -116,7 +117,7 @@ pub struct Bounds {
 
 impl Bounds {
     pub(crate) fn has(&self, mutant: Mutant) -> bool {
-        self.mutant == Some(mutant)
+        armed(self.mutant) == Some(mutant)
     }
 }
 

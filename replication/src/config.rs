@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use engine::mutants::armed;
+
 use crate::mutant::Mutant;
 
 /// Settings of one broker that all its partitions and fetchers share.
@@ -47,7 +49,7 @@ impl Default for ReplicationConfig {
 
 impl ReplicationConfig {
     pub(crate) fn has(&self, mutant: Mutant) -> bool {
-        self.mutant == Some(mutant)
+        armed(self.mutant) == Some(mutant)
     }
 
     /// The pause after so many failures in a row (at least one).

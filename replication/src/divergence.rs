@@ -8,6 +8,7 @@
 
 use engine::epochs::{EpochEnd, EpochStart, Epochs};
 use engine::ids::{LeaderEpoch, Offset};
+use engine::mutants::armed;
 
 use crate::messages::{FetchFault, Position};
 use crate::mutant::Mutant;
@@ -56,7 +57,7 @@ pub fn end_of(
         return Some(found);
     }
     // No later epoch has records, so the epoch ended where the current one began.
-    if mutant == Some(Mutant::ForgetEpochStart) {
+    if armed(mutant) == Some(Mutant::ForgetEpochStart) {
         return Some(EpochEnd { epoch, end: view.end });
     }
     let epoch = view.epochs.latest().map_or(epoch, |latest| latest.epoch);
@@ -73,7 +74,7 @@ pub fn parting(
 ) -> Result<Option<EpochEnd>, FetchFault> {
     if let Some(last) = position.last_epoch {
         let found = end_of(view, leadership, last, mutant).ok_or(FetchFault::UnknownEpoch)?;
-        let other = found.epoch < last && mutant != Some(Mutant::CompareOffsetsOnly);
+        let other = found.epoch < last && armed(mutant) != Some(Mutant::CompareOffsetsOnly);
         if other || found.end < position.offset {
             return Ok(Some(found));
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use engine::ids::{BrokerEpoch, BrokerId, Offset};
+use engine::mutants::armed;
 
 use super::changes::Changes;
 use super::{Controller, Loss, Mutant, Refusal, Registered, Registration, Soft, Why, features};
@@ -77,7 +78,7 @@ pub(super) fn register(
 fn loss(seen: Observed<'_, Controller>, known: &Broker, registration: &Registration) -> Loss {
     let Registration { directory, lost, .. } = registration;
     let same = known.directory == *directory && *directory != DirectoryId::UNKNOWN;
-    match seen.config.mutant {
+    match armed(seen.config.mutant) {
         Some(Mutant::LossForgotten) => Loss::Nothing,
         _ if is_other(known.directory, *directory) => Loss::Everything,
         Some(Mutant::OldCopyBelieved) => *lost,

@@ -5,6 +5,7 @@
 //! that can lose them ([`Loss`]).
 
 use engine::ids::BrokerId;
+use engine::mutants::armed;
 
 use super::{Loss, Mutant, Rules};
 use crate::cluster::{Cluster, Partition, Replicas, min_isr, nobody};
@@ -114,9 +115,9 @@ impl Target {
         let minimum = min_isr(rules.min_insync_replicas, self.replicas.len());
         // Without a leader nothing is committed, so a lower minimum leaves no replica behind.
         let was_offline =
-            before.leader.is_none() && self.mutant != Some(Mutant::EligibleDroppedOffline);
+            before.leader.is_none() && armed(self.mutant) != Some(Mutant::EligibleDroppedOffline);
         let eligible = |isr: &[BrokerId], is_offline: bool| -> Vec<BrokerId> {
-            let kept = match self.mutant {
+            let kept = match armed(self.mutant) {
                 Some(Mutant::EligibleDropped) => false,
                 Some(Mutant::EligibleOutlivesMinimum) if *isr == *before.isr => true,
                 _ => isr.len() < minimum || is_offline,
@@ -126,7 +127,7 @@ impl Target {
         let elected = self.elect(before, isr, |isr| eligible(isr, was_offline), candidates);
         let stays_offline = was_offline && elected.leader.is_none();
         let mut elr = if elected.clean { eligible(&elected.isr, stays_offline) } else { vec![] };
-        if elected.leader.is_some() && self.mutant != Some(Mutant::ElectionEndsNothing) {
+        if elected.leader.is_some() && armed(self.mutant) != Some(Mutant::ElectionEndsNothing) {
             // The new leader may be all that a reassignment waits for.
             self.isr.clone_from(&elected.isr);
             self.end_reassignment(|one| Some(one) == elected.leader);
@@ -170,7 +171,7 @@ impl Target {
         let stays = |one: &&BrokerId| !self.removing.contains(*one);
         let replicas: Vec<BrokerId> = self.replicas.iter().filter(stays).copied().collect();
         let isr: Vec<BrokerId> = self.isr.iter().filter(stays).copied().collect();
-        let awaited = if self.mutant == Some(Mutant::ReassignmentEndsEarly) {
+        let awaited = if armed(self.mutant) == Some(Mutant::ReassignmentEndsEarly) {
             &self.adding
         } else {
             &replicas
@@ -191,7 +192,7 @@ impl Target {
         let held: Vec<BrokerId> = self.replicas.iter().copied().filter(held).collect();
         let others = |one: &BrokerId| Some(*one) != self.leaves;
         let forgotten = self.forgotten && held.iter().any(others);
-        let last = before.isr.len() == 1 && self.mutant == Some(Mutant::LastOneLeaves);
+        let last = before.isr.len() == 1 && armed(self.mutant) == Some(Mutant::LastOneLeaves);
         if forgotten || last {
             return held.into_iter().filter(others).collect();
         }
@@ -235,7 +236,8 @@ impl Target {
             return Elected { leader: stays, isr, clean: true };
         }
         let last = before.last_leader.filter(|one| {
-            let alive = self.mutant == Some(Mutant::FencedLastLeader) || candidates.can_lead(*one);
+            let alive =
+                armed(self.mutant) == Some(Mutant::FencedLastLeader) || candidates.can_lead(*one);
             isr.is_empty() && elr.is_empty() && self.replicas.contains(one) && alive
         });
         // A replica that is still being added may have nothing at all.
@@ -271,7 +273,7 @@ impl Target {
         let removed = before.replicas.iter().any(|one| !after.replicas.contains(one));
         let lossy = before.isr.iter().any(|one| self.has_lost(*one));
         let led = after.leader != before.leader || self.spent;
-        match self.mutant {
+        match armed(self.mutant) {
             Some(Mutant::EpochKept) => {
                 led && after
                     .leader

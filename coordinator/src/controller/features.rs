@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::mutants::armed;
+
 use super::{Controller, FeatureUpdate, Mutant, Refusal, Registration, UpgradeKind, Why};
 use crate::cluster::Cluster;
 use crate::cluster::features::{
@@ -37,7 +39,7 @@ pub(super) fn require(
     what: &str,
     level: i16,
 ) -> Result<(), Refusal> {
-    match seen.config.mutant {
+    match armed(seen.config.mutant) {
         Some(Mutant::FormatsUngated) => Ok(()),
         _ => require_of(seen.hard, what, level),
     }

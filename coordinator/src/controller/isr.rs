@@ -2,6 +2,7 @@
 //! checks in the same order.
 
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
+use engine::mutants::armed;
 
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
@@ -122,7 +123,7 @@ pub(super) fn lose(
         let whole = |one: &BrokerId| before.isr.contains(one) || before.elr.contains(one);
         let led =
             after.leader.is_some_and(|leader| leader != broker && (are_gone || whole(&leader)));
-        if led || seen.config.mutant == Some(Mutant::LastCopyGivenUp) {
+        if led || armed(seen.config.mutant) == Some(Mutant::LastCopyGivenUp) {
             changes.put(id, after);
             replaced.push(id);
         } else if let Some(after) = settle(false).filter(|_| are_gone) {
@@ -159,7 +160,7 @@ fn check(
         let leader = before.leader.map_or("none".into(), |leader| leader.to_string());
         return refuse(Why::RequestInvalid, format!("The current leader is {leader}."));
     }
-    if epoch < before.epoch && seen.config.mutant != Some(Mutant::StalePartitionEpoch) {
+    if epoch < before.epoch && armed(seen.config.mutant) != Some(Mutant::StalePartitionEpoch) {
         let message =
             format!("The current partition epoch is {}, not {}.", before.epoch.0, epoch.0);
         return refuse(Why::InvalidUpdateVersion, message);
@@ -195,9 +196,9 @@ fn ineligible(
     };
     if known.stopping.is_some() {
         Some("shutting down".into())
-    } else if known.fenced && mutant != Some(Mutant::FencedJoins) {
+    } else if known.fenced && armed(mutant) != Some(Mutant::FencedJoins) {
         Some("fenced".into())
-    } else if known.epoch != epoch && mutant != Some(Mutant::StaleBrokerEpoch) {
+    } else if known.epoch != epoch && armed(mutant) != Some(Mutant::StaleBrokerEpoch) {
         let expected = known.epoch;
         Some(format!("broker epoch mismatch: requested={epoch} VS expected={expected}"))
     } else {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::ids::{BrokerEpoch, BrokerId, Offset};
+use engine::mutants::armed;
 use engine::time::{Instant, Timestamp};
 
 use super::change::{Candidates, Election, Target};
@@ -58,7 +59,7 @@ impl Soft {
             return;
         }
         self.left = Some(seen.at.now);
-        if seen.config.mutant != Some(Mutant::SessionsNotRenewed) {
+        if armed(seen.config.mutant) != Some(Mutant::SessionsNotRenewed) {
             for broker in seen.hard.brokers().filter(|broker| !broker.fenced) {
                 self.heard(seen, broker.id, broker.epoch, None, None);
             }
@@ -163,7 +164,7 @@ impl Soft {
         let clocks = clocks.map(|clock| clock.now(seen.at.now)).chain(own);
         let is_recent = self.left.is_some_and(|left| seen.at.now.since(left) < AWAY_MAX);
         let registered = seen.hard.brokers().count() + usize::from(own.is_some());
-        match seen.config.mutant {
+        match armed(seen.config.mutant) {
             Some(Mutant::FurthestClockCounts) => clocks.max(),
             _ => agreed(clocks.collect(), if is_recent { registered } else { 0 }),
         }
@@ -198,7 +199,7 @@ pub(super) fn heartbeat(
             return Ok(go);
         }
         let applied =
-            reached > broker.registered || seen.config.mutant == Some(Mutant::UnfencedEarly);
+            reached > broker.registered || armed(seen.config.mutant) == Some(Mutant::UnfencedEarly);
         if applied {
             unfence(seen, broker, records);
         }

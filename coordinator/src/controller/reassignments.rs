@@ -4,6 +4,7 @@
 //! sync, [`Target::settle`] removes the others.
 
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
+use engine::mutants::armed;
 
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
@@ -85,7 +86,7 @@ fn alter_one(
         let mut registered = before.replicas.iter().filter(|one| seen.hard.broker(**one).is_some());
         let deleted = registered.find(|one| !after.replicas.contains(one));
         if let (Some(deleted), None) = (deleted, after.leader)
-            && seen.config.mutant != Some(Mutant::CopyDeletedOffline)
+            && armed(seen.config.mutant) != Some(Mutant::CopyDeletedOffline)
         {
             let message = format!(
                 "This would delete the copy of {name}:{partition} on broker {deleted} while the \

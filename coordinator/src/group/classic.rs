@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use engine::mutants::armed;
 use engine::time::Timestamp;
 
 use super::mutant::Mutant;
@@ -324,7 +325,7 @@ impl Live {
             return told.ok_or(GroupFault::UnknownMemberId);
         }
         self.check_member(&request.member, request.instance.as_deref())?;
-        let blind = context.config.mutant == Some(Mutant::StaleGenerationCommits);
+        let blind = armed(context.config.mutant) == Some(Mutant::StaleGenerationCommits);
         if request.generation != self.generation && !blind {
             return Err(GroupFault::IllegalGeneration);
         }

@@ -5,6 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::mutants::armed;
+
 use super::classic::{CONSUMER, Live, Phase};
 use super::consumer::heartbeat::{Heartbeat, HeartbeatReply, heartbeat};
 use super::consumer::patterns::{Amount, GROUP_MAX, MACHINE_MAX};
@@ -142,7 +144,7 @@ impl Soft {
         let mut context = context(seen, name.clone(), &mut self.timers, out);
         // A coordinator that takes over before the members reassign must know that they have not.
         let mut value = ClassicValue { leader: None, ..live.to_value() };
-        if seen.config.consumer.mutant == Some(Mutant::DowngradeTakenForAssigned) {
+        if armed(seen.config.consumer.mutant) == Some(Mutant::DowngradeTakenForAssigned) {
             value = live.to_value();
         }
         context.remember(value);
@@ -160,7 +162,7 @@ pub(super) fn take_up(
 ) {
     let mut life = consumer::Soft::default();
     // The group's own times are unknown until a request brings them.
-    let times = match seen.config.consumer.mutant {
+    let times = match armed(seen.config.consumer.mutant) {
         Some(Mutant::OwnTimesForgotten) => seen.config.consumer.times.usual,
         _ => seen.config.consumer.times.unknown(),
     };
@@ -281,7 +283,7 @@ fn upgrade(
             Fault::GroupIdNotFound
         })?;
     let (mut life, mut effects) = (consumer::Soft::default(), Effects::default());
-    let careful = seen.config.consumer.mutant != Some(Mutant::WaitersForgotten);
+    let careful = armed(seen.config.consumer.mutant) != Some(Mutant::WaitersForgotten);
     if careful {
         life.take_up(&group, &seen.config.consumer, &inputs.times, seen.at.now);
     }

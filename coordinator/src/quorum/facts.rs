@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use engine::env::{Env, File, Open};
 use engine::ids::BrokerId;
+use engine::mutants::armed;
 use openraft::async_runtime::Mutex;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -233,7 +234,7 @@ impl<E: Env> Facts<E> {
     }
 
     fn has(&self, mutant: Mutant) -> bool {
-        self.0.mutant == Some(mutant)
+        armed(self.0.mutant) == Some(mutant)
     }
 
     /// Changes facts; they are durable when this returns. An error is final: what the device holds

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use engine::env::Env;
 use engine::ids::BrokerId;
+use engine::mutants::armed;
 use futures_lite::future;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
@@ -155,7 +156,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     fn first_voters(&self, met: &[Met]) -> Option<BTreeMap<BrokerId, Voter>> {
         let inner = &self.0;
         let (me, named) = (inner.options.me, &inner.options.voters);
-        let is_first = match inner.options.mutant {
+        let is_first = match armed(inner.options.mutant) {
             Some(Mutant::FoundUnasked) => met.iter().all(|met| met.id > me),
             _ => inner.peers.is_first(),
         };
@@ -177,7 +178,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             })
             .collect();
         let there = voters.values().filter(|voter| voter.directory.is_some()).count();
-        let enough = match inner.options.mutant {
+        let enough = match armed(inner.options.mutant) {
             Some(Mutant::FoundUnasked) => voters.len() / 2 + 1,
             _ => voters.len(),
         };

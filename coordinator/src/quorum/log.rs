@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use engine::env::{Env, Queue};
+use engine::mutants::armed;
 use engine::wait::Watch;
 use openraft::async_runtime::OneshotSender;
 use openraft::storage::IOFlushed;
@@ -256,7 +257,7 @@ impl<E: Env> Entries<E> {
     }
 
     fn has(&self, mutant: Mutant) -> bool {
-        self.0.mutant == Some(mutant)
+        armed(self.0.mutant) == Some(mutant)
     }
 
     fn command(&self, command: Command) {

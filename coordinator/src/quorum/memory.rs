@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use engine::env::Env;
 use engine::ids::Offset;
+use engine::mutants::armed;
 use engine::wait::Watch;
 use futures_lite::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -89,7 +90,7 @@ impl<E: Env, S: Memory> Applier<E, S> {
 
     fn take_in(&self, entry: &Entry) -> io::Result<()> {
         let id = entry.log_id;
-        if self.mutant != Some(Mutant::ApplyUncommitted) {
+        if armed(self.mutant) != Some(Mutant::ApplyUncommitted) {
             apply_to(&*self.memory, entry)?;
         }
         if let Payload::Membership(membership) = &entry.payload {
@@ -160,7 +161,7 @@ impl<E: Env, S: Memory> RaftStateMachine<Types> for Applier<E, S> {
         self.memory.restore(&body, Offset::new(end)).map_err(io::Error::other)?;
         *self.state.membership.borrow_mut() = meta.last_membership.clone();
         *self.state.last.borrow_mut() = meta.last_log_id;
-        if self.mutant != Some(Mutant::ShowReplaced) {
+        if armed(self.mutant) != Some(Mutant::ShowReplaced) {
             self.state.restored.set(end);
         }
         self.state.applied.raise(end);

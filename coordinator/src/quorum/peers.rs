@@ -249,7 +249,7 @@ impl<E: Env> Peers<E> {
         }
         let mine = self.number();
         let is_same = if self.has_log() { number == mine } else { number >= mine };
-        if !is_same && self.0.options.mutant != Some(Mutant::ObeyStrangers) {
+        if !is_same && armed(self.0.options.mutant) != Some(Mutant::ObeyStrangers) {
             return Err(RefusalV1::OtherQuorum);
         }
         self.0.answering.enter().ok_or(RefusalV1::Unmet)
@@ -278,7 +278,7 @@ impl<E: Env> Peers<E> {
         let is_newest = known.as_ref().is_none_or(|known| {
             known.run < run || (known.run == run && words.contains(&known.word))
         });
-        if !is_newest && self.0.options.mutant != Some(Mutant::BelieveCopies) {
+        if !is_newest && armed(self.0.options.mutant) != Some(Mutant::BelieveCopies) {
             tracing::warn!(node = %id, %directory, "refused a copy of an older directory");
             return Ok(ReplyBodyV1::Refused(RefusalV1::OldCopy));
         }

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use engine::env::{Env, File, Open, patiently};
+use engine::mutants::armed;
 use openraft::async_runtime::Mutex;
 
 use super::layout::{self, SealError, SnapshotMetaV1};
@@ -120,7 +121,7 @@ impl<E: Env> Snapshots<E> {
         let mut received = self.0.writing.lock().await;
         let (env, dir) = (&self.0.env, &self.0.dir);
         let path = self.path(end_of(meta));
-        if self.0.mutant == Some(Mutant::SnapshotInPlace) {
+        if armed(self.0.mutant) == Some(Mutant::SnapshotInPlace) {
             return self.write(&path, &encode(meta, body), false).await;
         }
         let whole = match received.take_if(|it| it == meta) {

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use engine::env::{Env, Queue};
 use engine::ids::Offset;
+use engine::mutants::armed;
 use engine::time::{Instant, Timestamp};
 use engine::wait::Watch;
 use futures_lite::future;
@@ -240,7 +241,7 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     }
 
     fn release(&self, mut out: Outcome<M>, committed: Offset, commit: C) {
-        if self.mutant() == Some(Mutant::ReplyBeforeCommit) {
+        if armed(self.mutant()) == Some(Mutant::ReplyBeforeCommit) {
             out.early.append(&mut out.replies);
         }
         let complete =

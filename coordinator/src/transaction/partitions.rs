@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use engine::mutants::armed;
+
 use super::request::{AddPartitions, Fault, Missing, Producer};
 use super::state::{State, Transaction};
 use super::{Mutant, Soft, Transactions, remember};
@@ -49,7 +51,7 @@ fn add_one(
     let asked = add.partitions.iter().flat_map(|(topic, partitions)| {
         partitions.iter().map(move |partition| (topic.as_str(), *partition))
     });
-    let is = |mutant| seen.config.mutant == Some(mutant);
+    let is = |mutant| armed(seen.config.mutant) == Some(mutant);
     if add.verify_only && is(Mutant::VerifiesBlindly) {
         return Ok(Missing::new());
     }

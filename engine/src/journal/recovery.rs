@@ -14,6 +14,7 @@ use super::frame::{Entry, HEAD_BYTES, Head, Header, PARTS, entries};
 use crate::env::{BLOCK_ALIGN, Env, File, Open, Slice, patiently};
 use crate::ids::Offset;
 use crate::log::Mutant;
+use crate::mutants::armed;
 use crate::segment::log_path;
 
 /// The amount that the journals of a data directory put back.
@@ -73,7 +74,7 @@ pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io
             bodies.push(read);
             env.turn().await;
         }
-        let each = bodies.iter().zip(&frames).filter_map(|(read, frame)| match mutant {
+        let each = bodies.iter().zip(&frames).filter_map(|(read, frame)| match armed(mutant) {
             Some(Mutant::ReplayTorn) => read.get(HEAD_BYTES..),
             _ => frame.head.body(read),
         });
@@ -158,7 +159,7 @@ async fn frames_of<E: Env>(
             true => head.body(&first).is_some(),
             false => head.body(&file.read_at(pos, head.size()).await?).is_some(),
         };
-        if !whole && mutant != Some(Mutant::ReplayTorn) {
+        if !whole && armed(mutant) != Some(Mutant::ReplayTorn) {
             break;
         }
         frames.push(Found { head, pos });

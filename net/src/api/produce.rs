@@ -23,6 +23,7 @@ use coordinator::image::Image;
 use coordinator::transaction::request::Producer;
 use engine::batch::Header;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
+use engine::mutants::armed;
 use engine::time::Instant;
 use replication::mutant::Mutant;
 use replication::{Acks, Ticket};
@@ -382,7 +383,7 @@ impl<E: NetEnv> Produce<E> {
             }
         }
         let image = shard.image();
-        if shard.options().broker.replication.mutant != Some(Mutant::RefusalsForgotten) {
+        if armed(shard.options().broker.replication.mutant) != Some(Mutant::RefusalsForgotten) {
             self.share_refusals(&image, &mut refusals.borrow_mut());
         }
         // Quick refusals would make an outage look fast. They count as errors.

@@ -10,6 +10,7 @@ use coordinator::quorum::Refusal;
 use engine::env::{Queue, Trouble};
 use engine::journal::{self, Journal};
 use engine::log::Mutant;
+use engine::mutants::armed;
 use engine::wait::Watch;
 use futures_lite::future;
 use nix::libc;
@@ -219,7 +220,11 @@ pub async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
     let stores = &shard.0.stores;
     for (at, dir) in stores.dirs.all.iter().enumerate().filter(|(_, dir)| !dir.has_failed()) {
         let mutant = shard.options().journal.mutant;
-        let dir = if mutant == Some(Mutant::ReplayOtherDevice) { &stores.dirs.all[0] } else { dir };
+        let dir = if armed(mutant) == Some(Mutant::ReplayOtherDevice) {
+            &stores.dirs.all[0]
+        } else {
+            dir
+        };
         match journal::recover(shard.env(), &dir.path, mutant).await {
             Ok(replayed) if replayed.lacked_bytes > 0 => {
                 let (dir, bytes) = (dir.path.display(), replayed.lacked_bytes);

@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use engine::mutants::armed;
+
 use super::context::ClassicContext;
 use super::member::{Member, session};
 use super::{Live, Phase};
@@ -72,7 +74,7 @@ impl Live {
             return self.add_new(context, from, id, join);
         }
         tracing::debug!(group = %context.group, member = %id, "asked to join again with its id");
-        if context.config.mutant != Some(Mutant::PendingForever) {
+        if armed(context.config.mutant) != Some(Mutant::PendingForever) {
             context.session(&id, session(join.session_ms));
         }
         if let Some(oldest) = self.pending.insert(id.clone()) {
@@ -132,7 +134,7 @@ impl Live {
                 if self.elect_protocol() == self.protocol
                     && self.bytes() <= context.config.records_bytes_max =>
             {
-                if context.config.mutant != Some(Mutant::StaticChangeForgotten) {
+                if armed(context.config.mutant) != Some(Mutant::StaticChangeForgotten) {
                     context.remember(self.to_value());
                 }
                 let leads = self.is_leader(&id);

@@ -3,6 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::mutants::armed;
+
 use super::context::ClassicContext;
 use super::{First, Live, Phase};
 use crate::group::mutant::Mutant;
@@ -18,7 +20,7 @@ impl Live {
     /// rebalanced yet. Kafka leaves such a group as it is, so the partitions of departed members
     /// stay unassigned.
     pub(in crate::group) fn take_up(&mut self, context: &mut ClassicContext<'_>, is_led: bool) {
-        if context.config.mutant == Some(Mutant::SessionsNotTakenUp) {
+        if armed(context.config.mutant) == Some(Mutant::SessionsNotTakenUp) {
             return;
         }
         for (id, member) in self.members.iter() {
@@ -99,7 +101,8 @@ impl Live {
         if self.phase != Phase::Preparing {
             return;
         }
-        if context.config.mutant == Some(Mutant::PendingForever) && !self.pending.is_empty() {
+        if armed(context.config.mutant) == Some(Mutant::PendingForever) && !self.pending.is_empty()
+        {
             return self.await_more_joins(context);
         }
         match &mut self.first {
@@ -136,7 +139,7 @@ impl Live {
         }
         self.first = None;
         self.pending_sync.clear();
-        if context.config.mutant != Some(Mutant::GenerationReused) {
+        if armed(context.config.mutant) != Some(Mutant::GenerationReused) {
             // Kafka's numbers wrap as Java's do, after two thousand million rebalances.
             self.generation = self.generation.wrapping_add(1);
         }
@@ -180,7 +183,7 @@ impl Live {
             context.session(&id, member.session());
             self.pending_sync.insert(id);
         }
-        if context.config.mutant != Some(Mutant::SyncWaitsForever) {
+        if armed(context.config.mutant) != Some(Mutant::SyncWaitsForever) {
             let lasts = Duration::from_millis(self.rebalance_ms());
             context.set(Alarm::Sync(context.group.clone()), lasts);
         }

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use engine::mutants::armed;
+
 use super::context::ClassicContext;
 use super::{Live, Phase};
 use crate::group::mutant::Mutant;
@@ -85,7 +87,7 @@ impl Live {
         }
         self.enter(Phase::Stable, context.at.wall);
         context.remember(self.to_value());
-        let mixed = context.config.mutant == Some(Mutant::AssignmentsMixed);
+        let mixed = armed(context.config.mutant) == Some(Mutant::AssignmentsMixed);
         let leaders = self.leader.as_ref().map(|id| self.members[id].assignment.clone());
         let mut told = Vec::new();
         for (id, member) in self.members.iter_mut() {
@@ -111,7 +113,7 @@ impl Live {
 
     fn tell(&self, context: &mut ClassicContext<'_>, to: Token, synced: Synced) {
         let reply = Reply::Synced(Ok(synced));
-        match context.config.mutant {
+        match armed(context.config.mutant) {
             Some(Mutant::AssignmentToldEarly) => context.out.reply_now(to, reply),
             _ => context.out.reply(to, reply),
         }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use engine::ids::{PartitionIndex, TopicId};
+use engine::mutants::armed;
 
 use super::embedded::{self, Named, Subscription};
 use super::records::{Change, ClassicMember, Current, GroupValue, MemberValue, RECORD_OVERHEAD};
@@ -137,7 +138,7 @@ pub fn upgrade(
     for ((person, Read { value, .. }), owned) in people.into_iter().zip(owned) {
         let id: Rc<str> = person.id.as_str().into();
         let mut owned = by_id(&owned, inputs.topics);
-        if inputs.config.mutant == Some(Mutant::UpgradeForgetsOwners) {
+        if armed(inputs.config.mutant) == Some(Mutant::UpgradeForgetsOwners) {
             owned.clear();
         }
         let with_epochs = |(topic, all): (&TopicId, &BTreeSet<PartitionIndex>)| {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::ids::TopicId;
+use engine::mutants::armed;
 
 use super::bytes::STRING_BYTES_MAX;
 use super::pending::PendingGroup;
@@ -251,7 +252,7 @@ fn check_epoch(
     owned: Option<&Partitions>,
     mutant: Option<Mutant>,
 ) -> Result<(), Fault> {
-    if mutant == Some(Mutant::FencingForgotten) || received == current.epoch {
+    if armed(mutant) == Some(Mutant::FencingForgotten) || received == current.epoch {
         return Ok(());
     }
     let is_subset = owned.is_some_and(|owned| {
@@ -303,7 +304,7 @@ pub(super) fn replace(
         revoking: Default::default(),
     };
     soft.forget(old);
-    if old != new && pending.inputs.config.mutant != Some(Mutant::StaticChangeForgotten) {
+    if old != new && armed(pending.inputs.config.mutant) != Some(Mutant::StaticChangeForgotten) {
         pending.put(Change::Current(old.clone(), None));
         pending.put(Change::Target(old.clone(), None));
         pending.put(Change::Member(old.clone(), None));

@@ -3,6 +3,8 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use engine::mutants::armed;
+
 use super::convert::{ClassicConsumer, ClassicGroup};
 use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
 use super::patterns::{Amount, Found, Seen};
@@ -130,7 +132,7 @@ impl<'a> PendingGroup<'a> {
         if self.group().currents.contains_key(id) {
             self.put(Change::Current(id.clone(), None));
         }
-        let keeps = self.inputs.config.mutant == Some(Mutant::LeaversAssigned);
+        let keeps = armed(self.inputs.config.mutant) == Some(Mutant::LeaversAssigned);
         if self.group().targets.contains_key(id) && !keeps {
             self.put(Change::Target(id.clone(), None));
         }
@@ -271,7 +273,7 @@ impl<'a> PendingGroup<'a> {
     /// Whether a target of all of its members could be more than one batch; an estimate from above,
     /// which costs no assignment.
     fn may_be_too_large(&self) -> bool {
-        if self.inputs.config.mutant == Some(Mutant::LateTargetUnchecked) {
+        if armed(self.inputs.config.mutant) == Some(Mutant::LateTargetUnchecked) {
             return false;
         }
         let group = self.group();
@@ -326,7 +328,7 @@ impl<'a> PendingGroup<'a> {
                 soft.forget(id);
             }
         }
-        let forgets = self.inputs.config.mutant == Some(Mutant::RefusedPlaceForgotten);
+        let forgets = armed(self.inputs.config.mutant) == Some(Mutant::RefusedPlaceForgotten);
         if let Some(group) = self.before.filter(|_| !forgets) {
             soft.watch_again(group, &self.inputs.times, self.inputs.at.now);
         }

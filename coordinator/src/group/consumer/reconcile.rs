@@ -20,6 +20,7 @@
 use std::collections::BTreeMap;
 
 use engine::ids::TopicId;
+use engine::mutants::armed;
 
 use super::records::{Assigned, Current, MemberState};
 use super::{ConsumerGroup, Mutant};
@@ -41,7 +42,7 @@ impl ConsumerGroup {
         let waits = match before.state {
             MemberState::Stable => before.epoch == self.target_epoch,
             MemberState::UnrevokedPartitions => {
-                let awaited = mutant != Some(Mutant::RevocationNotAwaited);
+                let awaited = armed(mutant) != Some(Mutant::RevocationNotAwaited);
                 awaited && has_any(owned, &before.revoking)
             }
             MemberState::UnreleasedPartitions => false,
@@ -71,7 +72,7 @@ impl ConsumerGroup {
                 to.entry(*topic).or_default().insert(*partition, *epoch);
             }
         }
-        let awaited = mutant != Some(Mutant::RevocationNotAwaited);
+        let awaited = armed(mutant) != Some(Mutant::RevocationNotAwaited);
         if awaited && has_any(owned, &revoking) {
             return before.becoming(MemberState::UnrevokedPartitions, before.epoch, kept, revoking);
         }
@@ -82,7 +83,7 @@ impl ConsumerGroup {
                 if kept.get(topic).is_some_and(|kept| kept.contains_key(partition)) {
                     continue;
                 }
-                let early = mutant == Some(Mutant::UnreleasedGivenEarly);
+                let early = armed(mutant) == Some(Mutant::UnreleasedGivenEarly);
                 if early || self.is_free_for(before, *topic, *partition) {
                     kept.entry(*topic).or_default().insert(*partition, self.target_epoch);
                 } else {
@@ -90,7 +91,8 @@ impl ConsumerGroup {
                 }
             }
         }
-        let bumped = mutant != Some(Mutant::EpochNotBumped) || before.epoch <= super::JOIN_EPOCH;
+        let bumped =
+            armed(mutant) != Some(Mutant::EpochNotBumped) || before.epoch <= super::JOIN_EPOCH;
         let epoch = if bumped { self.target_epoch } else { before.epoch };
         before.becoming(state, epoch, kept, Assigned::new())
     }

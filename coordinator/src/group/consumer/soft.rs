@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::mutants::armed;
 use engine::time::Instant;
 
 use super::patterns::{Amount, Compared, Seen};
@@ -56,7 +57,7 @@ impl Soft {
         times: &Times,
         now: Instant,
     ) {
-        if config.mutant == Some(Mutant::SessionsNotTakenUp) {
+        if armed(config.mutant) == Some(Mutant::SessionsNotTakenUp) {
             return;
         }
         self.patterns = group.patterns();
@@ -159,7 +160,7 @@ impl Soft {
         now: Instant,
     ) {
         let is_revoking = current.state == MemberState::UnrevokedPartitions;
-        if is_revoking && config.mutant != Some(Mutant::RevokesForever) {
+        if is_revoking && armed(config.mutant) != Some(Mutant::RevokesForever) {
             self.set_once(id, Alarm::Rebalance, now.after(millis(member.rebalance_ms)));
         } else {
             self.unset(id, Alarm::Rebalance);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use engine::ids::TopicId;
+use engine::mutants::armed;
 
 use super::names::Names;
 use super::patterns::{COMPARED_MAX, Found, Seen};
@@ -162,25 +163,26 @@ impl ConsumerGroup {
     /// The records that bring the target up to the current epoch.
     pub(super) fn new_target(&self, config: &ConsumerConfig, topics: &dyn Topics) -> Vec<Change> {
         let mut ids: BTreeSet<&Rc<str>> = self.members.keys().collect();
-        if config.mutant == Some(Mutant::LeaversAssigned) {
+        if armed(config.mutant) == Some(Mutant::LeaversAssigned) {
             ids.extend(self.targets.keys());
         }
         let nothing = MemberValue::nothing();
         let of = |id: &Rc<str>| self.members.get(id).map_or(&nothing, |member| &**member);
-        let wanted: Vec<Rc<BTreeSet<TopicId>>> = if config.mutant == Some(Mutant::LeaversAssigned) {
-            let all = self.members.values().flat_map(|member| self.wanted(member, topics));
-            let all = Rc::new(all.collect());
-            ids.iter().map(|_| Rc::clone(&all)).collect()
-        } else {
-            // Many members may want many topics, and mostly they want the same.
-            let mut known = BTreeMap::new();
-            let wanted = ids.iter().map(|id| {
-                let member = of(id);
-                let wanted = known.entry((&member.topics, &member.pattern));
-                wanted.or_insert_with(|| Rc::new(self.wanted(member, topics))).clone()
-            });
-            wanted.collect()
-        };
+        let wanted: Vec<Rc<BTreeSet<TopicId>>> =
+            if armed(config.mutant) == Some(Mutant::LeaversAssigned) {
+                let all = self.members.values().flat_map(|member| self.wanted(member, topics));
+                let all = Rc::new(all.collect());
+                ids.iter().map(|_| Rc::clone(&all)).collect()
+            } else {
+                // Many members may want many topics, and mostly they want the same.
+                let mut known = BTreeMap::new();
+                let wanted = ids.iter().map(|id| {
+                    let member = of(id);
+                    let wanted = known.entry((&member.topics, &member.pattern));
+                    wanted.or_insert_with(|| Rc::new(self.wanted(member, topics))).clone()
+                });
+                wanted.collect()
+            };
         let before: Vec<Rc<Partitions>> = ids.iter().map(|id| self.target(id)).collect();
         let consumers: Vec<Consumer<'_>> = (ids.iter().zip(&wanted).zip(&before))
             .map(|((id, topics), before)| Consumer {

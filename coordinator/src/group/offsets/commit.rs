@@ -1,6 +1,7 @@
 //! OffsetCommit and OffsetDelete. Kafka: `OffsetMetadataManager.commitOffset`, `deleteOffsets`.
 
 use engine::ids::PartitionIndex;
+use engine::mutants::armed;
 
 use crate::group::classic::Live;
 use crate::group::classic::context::ClassicContext;
@@ -29,7 +30,7 @@ pub(in crate::group) fn commit(
         .and_then(|()| admit(hard, live, topics, context, &request))
         .and_then(|()| record(topics, context, &request));
     let reply = Reply::OffsetsCommitted(outcome);
-    match context.config.mutant {
+    match armed(context.config.mutant) {
         Some(Mutant::CommitToldEarly) => context.out.reply_now(from, reply),
         _ => context.out.reply(from, reply),
     }

@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::ids::TopicId;
+use engine::mutants::armed;
 use engine::time::{Instant, Timestamp};
 
 use super::Committed;
@@ -221,7 +222,7 @@ impl Walk {
         let after = inside.as_ref().map(|(topic, partition)| (&**topic, *partition));
         let (names, is_pending) = (OnceCell::new(), seen.hard.pending.lookup(name));
         let is_subscribed = |topic: &str| match life {
-            _ if seen.config.mutant == Some(Mutant::ExpiresInUse) => false,
+            _ if armed(seen.config.mutant) == Some(Mutant::ExpiresInUse) => false,
             Life::Classic { live, .. } => live.is_some_and(|live| live.is_subscribed(topic)),
             Life::Consumer(group) => names.get_or_init(|| group.subscribed()).contains(topic),
         };
@@ -288,7 +289,7 @@ impl Life<'_> {
 
     /// Whether an offset expires, unless the group is subscribed to its topic.
     fn is_old(&self, seen: Observed<'_, Groups>, committed: &Committed) -> bool {
-        let blind = seen.config.mutant == Some(Mutant::ExpiresInUse);
+        let blind = armed(seen.config.mutant) == Some(Mutant::ExpiresInUse);
         let (live, value) = match *self {
             Life::Classic { live, value } => (live, value),
             // Kafka goes by each offset here, whatever the members do.

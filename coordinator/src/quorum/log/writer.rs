@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use engine::env::{BLOCK_ALIGN, Env, File, Open, Trouble, patiently};
+use engine::mutants::armed;
 
 use super::super::facts::Facts;
 use super::super::mutant::Mutant;
@@ -120,7 +121,7 @@ impl<E: Env> Writer<E> {
             placed.push(Placed { end: from + bytes.len() as u64, crc: chain });
         }
         grow(segment, from + bytes.len() as u64).await?;
-        match self.mutant {
+        match armed(self.mutant) {
             Some(Mutant::AcknowledgeEarly) => segment.file.put(&bytes, from)?,
             _ => drop(segment.file.write_synced(bytes, from).await?),
         }
@@ -196,7 +197,7 @@ impl<E: Env> Writer<E> {
     }
 
     async fn cut(&mut self, end: u64) -> io::Result<()> {
-        if self.mutant == Some(Mutant::KeepTruncated) {
+        if armed(self.mutant) == Some(Mutant::KeepTruncated) {
             return Ok(());
         }
         // Frames after the cut no longer prove anything. That fact must be durable first.
