@@ -276,7 +276,9 @@ fn a_crowd_of_short_requests_that_take_long_keeps_nobody_waiting() {
 fn short_fetches_of_a_long_batch_cost_little() {
     raise_descriptors();
     let data = tempfile::tempdir().expect("a directory");
-    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
+    // /proc does not count the bytes that io_uring reads.
+    let variables = [("RINGBOLT_SHARDS", "1"), ("RINGBOLT_IO_RUNTIME", "epoll")];
+    let broker = Broker::start_with(data.path(), &variables);
     let mut good = broker.client();
     create(&mut good, "t");
     configure(&mut good, "t", &[("max.message.bytes", "20000000")]);
