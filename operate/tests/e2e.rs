@@ -56,6 +56,8 @@ mod paths;
 mod quorum;
 #[path = "e2e/running.rs"]
 mod running;
+#[path = "e2e/runtime.rs"]
+mod runtime;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
