@@ -20,6 +20,7 @@ use std::rc::Rc;
 
 use engine::env::Env;
 use engine::ids::BrokerId;
+use engine::mutants::armed;
 use engine::time::Instant;
 use engine::wait::{Gate, Pass, Watch};
 use futures_lite::future;
@@ -131,7 +132,7 @@ impl<E: Env> Peers<E> {
     /// Whether a member with this node's id is this node, and not one that it replaces.
     pub fn is_me(&self, member: &Voter) -> bool {
         member.directory.is_none_or(|directory| directory == self.0.facts.directory())
-            || engine::mutants::armed(self.0.options.mutant) == Some(Mutant::CampaignAsPredecessor)
+            || armed(self.0.options.mutant) == Some(Mutant::CampaignAsPredecessor)
     }
 
     /// Whether this node has the lowest id of several configured voters.
@@ -442,9 +443,7 @@ impl<E: Env> Peers<E> {
                 return Ok(Err(RefusalV1::OtherQuorum));
             }
             let is_replacement = ask.to_directory.is_some() && ask.body.is_ahead_of(self.last());
-            if !is_replacement
-                || engine::mutants::armed(self.0.options.mutant) == Some(Mutant::RefuseReplacements)
-            {
+            if !is_replacement || armed(self.0.options.mutant) == Some(Mutant::RefuseReplacements) {
                 return Ok(Err(stranger));
             }
             if self.0.welcomed.borrow().get(&from) != Some(&directory) {
