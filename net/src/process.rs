@@ -158,7 +158,13 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
     let fresh = || ClusterId::random(random_words()).to_string();
     let named = config.cluster.as_ref().map(|cluster| cluster.id.as_str());
     let identity = check_identity(&lock, &data_dir, named, config.node_id, fresh)?;
-    let mut session = Session::begin(&lock, &data_dir, config.cluster.is_none(), random_words)?;
+    let mut session = Session::begin_with(
+        &lock,
+        &data_dir,
+        &config.more_dirs,
+        config.cluster.is_none(),
+        random_words,
+    )?;
     drop(reserve);
     let this = (&identity, session.run);
     let others = OtherDirs::begin(&lock, &data_dir, &config.more_dirs, this, random_words)?;

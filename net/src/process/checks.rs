@@ -16,6 +16,7 @@ use nix::sys::utsname::uname;
 
 mod data_dir;
 mod log_dirs;
+mod mounts;
 mod reserve;
 mod sealed;
 mod session;

@@ -2,7 +2,8 @@
 //! and whether this directory is the original or a copy. Needs the lock of the directory.
 //!
 //! A killed process loses no write that the system had accepted; a power cut loses unsynced writes.
-//! The kernel's boot id tells the two apart, because it changes with each boot.
+//! The kernel's boot id tells the two apart, because it changes with each boot. A file system that
+//! was [mounted again](super::mounts) counts as a power cut.
 //!
 //! A copy lacks everything that the broker acknowledged after the copy was taken. Two checks detect
 //! a copy. The controller compares the run that registered last with those in the file ([`Past`]).
@@ -16,7 +17,7 @@ use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{Loss, Past};
 
 use super::sealed::{self, created};
-use super::{DataLock, Failed, Reserve};
+use super::{DataLock, Failed, Reserve, mounts};
 
 pub(super) const SESSION_FILE: &str = "session.properties";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -54,6 +55,8 @@ struct Noted {
     past: Option<Past>,
     /// When the file was created, in nanoseconds; `None` where the file system does not say.
     created: Option<u128>,
+    /// The [`mounts::digest`] of the log directories; `None`: an older release wrote the file.
+    mounts: Option<u32>,
 }
 
 impl Session {
@@ -61,18 +64,34 @@ impl Session {
     /// and the directory if it has no name. If this node `is_alone`, no remote controller needs to
     /// learn of losses. Durable before this returns.
     pub fn begin(
+        lock: &DataLock,
+        dir: &Path,
+        is_alone: bool,
+        random: impl Fn() -> [u64; 2],
+    ) -> Result<Session, Failed> {
+        Session::begin_with(lock, dir, &[], is_alone, random)
+    }
+
+    /// The same for a broker that has `more_dirs` beside `dir`.
+    pub fn begin_with(
         _lock: &DataLock,
         dir: &Path,
+        more_dirs: &[PathBuf],
         is_alone: bool,
         random: impl Fn() -> [u64; 2],
     ) -> Result<Session, Failed> {
         let failed = |source| Failed::DataDir { dir: dir.to_owned(), source };
         let path = dir.join(SESSION_FILE);
         let boot = boot_id();
+        let mounts = mounts::digest(more_dirs.iter().map(PathBuf::as_path).chain([dir]));
         let (noted, lost, is_copy) = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let (directory, past) = (DirectoryId::random(random()), Some(Past::new()));
-                (Noted { directory, end: CLEAN.into(), past, created: None }, Loss::Nothing, false)
+                (
+                    Noted { directory, end: CLEAN.into(), past, created: None, mounts: None },
+                    Loss::Nothing,
+                    false,
+                )
             }
             Err(error) => return Err(failed(error)),
             Ok(bytes) => {
@@ -98,13 +117,20 @@ impl Session {
             past.runs.clear();
         }
         let succeeds = is_clean || lost == Loss::Nothing && !is_copy;
+        let is_remounted = !is_clean && noted.mounts.is_some_and(|noted| noted != mounts);
+        if is_remounted && lost == Loss::Nothing {
+            tracing::warn!(
+                "a log directory was mounted again after an unclean stop: unsynced writes may be lost"
+            );
+        }
+        let lost = if is_remounted { Loss::Unsynced } else { lost };
         let run = Incarnation::random(random());
         past.begin(lost, run);
         let previous = is_noted.then(|| past.previous().to_vec());
         if is_alone {
             past.registered();
         }
-        let noted = Noted { end: boot, past: Some(past), ..noted };
+        let noted = Noted { end: boot, past: Some(past), mounts: Some(mounts), ..noted };
         let mut session = Session { dir: dir.to_owned(), noted, run, previous, succeeds };
         session.write().map_err(failed)?;
         Ok(session)
@@ -157,7 +183,7 @@ fn boot_id() -> String {
 }
 
 fn body(noted: &Noted) -> String {
-    let Noted { directory, end, past, created } = noted;
+    let Noted { directory, end, past, created, mounts } = noted;
     let mut body = format!(
         "# This directory's name, and how the last run here ended.\n\
          directory.id={:032x}\nboot.id={end}\n",
@@ -167,6 +193,9 @@ fn body(noted: &Noted) -> String {
         let runs: Vec<_> = past.runs.iter().map(|run| format!("{:032x}", run.0)).collect();
         let lost = LOSSES.iter().find(|(_, loss)| *loss == past.lost).map_or("everything", |l| l.0);
         body += &format!("runs={}\nlost={lost}\n", runs.join(","));
+    }
+    if let Some(mounts) = mounts {
+        body += &format!("mounts={mounts}\n");
     }
     if let Some(created) = created {
         body += &format!("created={created}\n");
@@ -198,7 +227,8 @@ fn parse(bytes: &[u8]) -> Result<Noted, &'static str> {
     };
     let created = value("created").map(str::parse).transpose();
     let created = created.map_err(|_| "invalid creation time")?;
-    Ok(Noted { directory, end, past, created })
+    let mounts = value("mounts").map(str::parse).transpose().map_err(|_| "invalid mounts")?;
+    Ok(Noted { directory, end, past, created, mounts })
 }
 
 #[cfg(test)]
