@@ -30,6 +30,7 @@ mod change;
 mod changes;
 mod clocks;
 mod configs;
+mod durability;
 mod elections;
 mod features;
 mod isr;

@@ -53,6 +53,10 @@ pub const GROUP_VERSION: &str = "group.version";
 /// level.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
+/// Listed by a broker whose own file raises `log.flush.interval.messages`. It is never finalized. Controllers of
+/// all releases store it with the registration.
+pub const UNSYNCED_BY_DEFAULT: &str = "ringbolt.unsynced.by.default";
+
 const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Feature {
     Feature { name, range: FeatureRange { min, max }, initial }
 }

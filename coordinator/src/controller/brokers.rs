@@ -23,8 +23,10 @@ pub(super) fn register(
     let id = registration.id;
     check(seen, soft, &registration)?;
     let ranges = features::check_ranges(cluster, &registration)?;
-    let lost =
-        cluster.broker(id).map_or(registration.lost, |known| loss(seen, known, &registration));
+    let lost = match cluster.broker(id) {
+        Some(known) => loss(seen, known, &registration),
+        None => loss_of_unregistered(&registration),
+    };
     let Registration {
         endpoints, rack, cluster: belongs_to, incarnation, directory, clock, ..
     } = registration;
@@ -62,7 +64,7 @@ pub(super) fn register(
     records.push(Record::BrokerRegistered(Arc::new(broker)));
     if again.is_none() {
         if lost == Loss::Recent {
-            tracing::warn!(broker = %id, "the directory of this broker is an older copy: it is in \
+            tracing::warn!(broker = %id, "the directory of this broker is an older copy, or was unregistered: it is in \
                 sync with nothing, and copies from others what it has missed");
         }
         let mut changes = Changes::new(seen);
@@ -84,6 +86,17 @@ fn loss(seen: Observed<'_, Controller>, known: &Broker, registration: &Registrat
         Some(Mutant::OldCopyBelieved) => *lost,
         _ if same && !follows(seen.hard, known, registration) => (*lost).max(Loss::Recent),
         _ => *lost,
+    }
+}
+
+/// The same for a broker without a registration. Its runs are forgotten, so its directory may be any backup,
+/// unless this very run has been registered before or the broker is the whole cluster.
+fn loss_of_unregistered(registration: &Registration) -> Loss {
+    let Registration { previous, incarnation, directory, lost, .. } = registration;
+    let has_kept_running = previous.as_ref().is_some_and(|runs| runs.contains(incarnation));
+    match has_kept_running || *directory == DirectoryId::UNKNOWN {
+        true => *lost,
+        false => (*lost).max(Loss::Recent),
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 
 use super::change::{Candidates, Election, Target};
-use super::{Controller, Loss, Rules};
+use super::{Controller, Loss, Rules, durability};
 use crate::cluster::{Partition, Topic};
 use crate::machine::Observed;
 use crate::records::Record;
@@ -63,6 +63,16 @@ impl<'a> Changes<'a> {
         most: usize,
         target: impl Fn(&Partition, &Rules) -> Option<Target>,
     ) {
+        self.sweep_topics(candidates, most, |_, partition, rules| target(partition, rules));
+    }
+
+    /// The same for a `target` that depends on the topic.
+    fn sweep_topics(
+        &mut self,
+        candidates: &Candidates<'_>,
+        most: usize,
+        target: impl Fn(&Topic, &Partition, &Rules) -> Option<Target>,
+    ) {
         let Observed { hard, config, .. } = self.seen;
         for topic in hard.topics() {
             let mut rules = None;
@@ -71,7 +81,7 @@ impl<'a> Changes<'a> {
                     return;
                 }
                 let rules = rules.get_or_insert_with(|| Rules::of(topic, hard, config));
-                let settled = target(before, rules)
+                let settled = target(topic, before, rules)
                     .and_then(|target| target.settle(before, rules, candidates));
                 if let Some(after) = settled {
                     self.put(TopicPartition { topic: topic.id, partition }, after);
@@ -101,11 +111,16 @@ impl<'a> Changes<'a> {
         let mutant = self.seen.config.mutant;
         let leaves = Some(broker);
         let candidates = Candidates { except: leaves, ..Candidates::of(self.seen.hard) };
-        self.sweep(&candidates, usize::MAX, |before, rules| {
+        let seen = self.seen;
+        let usual = seen.hard.broker_overrides(None);
+        let has_synced = |topic: &Topic| {
+            durability::syncs(seen, broker, durability::flush_messages(&topic.overrides, usual))
+        };
+        self.sweep_topics(&candidates, usize::MAX, |topic, before, rules| {
             before.replicas.contains(&broker).then(|| Target {
                 leaves,
                 lost: match lost {
-                    Loss::Unsynced if rules.synced => Loss::Nothing,
+                    Loss::Unsynced if has_synced(topic) => Loss::Nothing,
                     lost => lost,
                 },
                 ..Target::of(before, Election::by(rules), mutant)

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use engine::config::{ConfigError, Kind, setting, setting_of_broker};
 
 use super::changes::Changes;
+use super::durability::{self, flush_messages};
 use super::shares::Share;
 use super::topics::{distinct, unknown_topic};
 use super::{
@@ -246,7 +247,13 @@ fn alter_topic(
         let message = "An internal topic needs cleanup.policy=compact, or it loses offsets and transactions, or fills the disk.";
         return Err(Refusal::new(Why::ConfigInvalid, message));
     }
-    let topic = topic.ok_or_else(unknown_topic)?.id;
+    let topic = topic.ok_or_else(unknown_topic)?;
+    durability::check_change(
+        seen,
+        topic,
+        flush_messages(&after, seen.hard.broker_overrides(None)),
+    )?;
+    let topic = topic.id;
     bytes.take("", &before, &after)?;
     share.take([(Part::TopicSettings(topic), of_settings("", &after))])?;
     let changes = difference(&before, &after);
@@ -300,6 +307,11 @@ fn alter_group(
     }
     let Some(changes) = difference(&before, &after) else { return Ok(None) };
     features::require(seen, "Settings of groups and brokers", GROUP_SETTINGS)?;
+    if group == broker_settings(None) {
+        for topic in seen.hard.topics() {
+            durability::check_change(seen, topic, flush_messages(&topic.overrides, Some(&after)))?;
+        }
+    }
     // An operator can always drain or throttle a broker that has registered.
     let mut brokers = seen.hard.brokers().map(|broker| Some(broker.id)).chain([None]);
     if is_group || !brokers.any(|id| broker_settings(id) == group) {

@@ -27,11 +27,7 @@ impl Rules {
 
     /// The same, with `usual` as the cluster-wide settings.
     pub(super) fn under(topic: &Topic, usual: Option<&Overrides>, config: &Config) -> Rules {
-        let usual = |name: &str| {
-            let name = setting(name)?.synonyms.first()?.name;
-            usual?.get(name)
-        };
-        let own = |name: &str| topic.overrides.get(name).or_else(|| usual(name));
+        let own = |name: &str| override_of(name, &topic.overrides, usual);
         let number = |name: &str| own(name).and_then(|text| text.trim().parse::<u64>().ok());
         let minimum = number("min.insync.replicas").and_then(|number| u32::try_from(number).ok());
         Rules {
@@ -41,4 +37,13 @@ impl Rules {
             synced: number("flush.messages").unwrap_or(config.flush_messages) == 1,
         }
     }
+}
+
+/// A topic's `own` value of a setting, else the cluster's `usual` one.
+pub(super) fn override_of<'o>(
+    name: &str,
+    own: &'o Overrides,
+    usual: Option<&'o Overrides>,
+) -> Option<&'o String> {
+    own.get(name).or_else(|| usual?.get(setting(name)?.synonyms.first()?.name))
 }

@@ -3,16 +3,17 @@
 
 use std::time::Duration;
 
+use coordinator::cluster::features::{FeatureRange, UNSYNCED_BY_DEFAULT};
 use coordinator::cluster::{Incarnation, Partition, broker_settings};
 use coordinator::config::Config;
 use coordinator::controller::{
-    Assignment, Change, ConfigChange, Edit, ElectionKind, Heartbeat, IsrChange, NewTopic,
+    Assignment, Change, ConfigChange, Edit, ElectionKind, Heartbeat, IsrChange, Loss, NewTopic,
     Reassignment, Registration, Reply, Request, TopicRef, Why,
 };
 use engine::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
 use engine::time::Timestamp;
 
-use crate::controller::alone::{Alone, registration};
+use crate::controller::alone::{Alone, registration, set};
 
 fn make(c: &mut Alone, name: &str, replicas: &[i32]) -> TopicPartition {
     let replicas = replicas.iter().copied().map(BrokerId).collect();
@@ -263,4 +264,52 @@ fn a_partition_whose_old_and_new_broker_are_gone_can_begin_anew() {
     assert_eq!(move_to(&mut c, 1), [BrokerId(1)]);
     c.ask(Request::ElectLeaders { kind: ElectionKind::Unclean, partitions: None });
     assert_eq!(*c.partition("t", 0).replicas, [BrokerId(1)]);
+}
+
+#[test]
+fn a_power_cut_counts_by_the_file_that_the_broker_ran_with() {
+    let mut c = Alone::with_brokers(2);
+    let mut unsynced = registration(2);
+    unsynced.features.insert(UNSYNCED_BY_DEFAULT.into(), FeatureRange::OFF);
+    c.join(unsynced);
+    for name in ["default", "synced"] {
+        make(&mut c, name, &[1, 2]);
+        assert_eq!(c.alter(name, Change::Edit(vec![set("min.insync.replicas", "2")])), None);
+    }
+    assert_eq!(c.alter("synced", Change::Edit(vec![set("flush.messages", "1")])), None);
+    c.join(Registration { lost: Loss::Unsynced, ..registration(2) });
+    assert!(c.partition("default", 0).elr.is_empty());
+    assert_eq!(*c.partition("synced", 0).elr, [BrokerId(2)]);
+}
+
+#[test]
+fn syncing_is_not_switched_on_while_an_eligible_replica_is_down() {
+    let mut c = Alone::with_brokers(2);
+    let edit = |name, value| Change::Edit(vec![set(name, value)]);
+    let all = broker_settings(None);
+    make(&mut c, "t", &[1, 2]);
+    assert_eq!(c.alter("t", edit("min.insync.replicas", "2")), None);
+    c.alter_group(&all, edit("log.flush.interval.messages", "100")).unwrap();
+    c.pass(Duration::from_secs(2), &[1]);
+    assert_eq!(c.alter("t", edit("flush.messages", "1")), Some(Why::ConfigInvalid));
+    let refusal = c.alter_group(&all, Change::Replace(vec![])).unwrap_err();
+    assert!(refusal.message.starts_with("Broker 2 is down"), "{refusal}");
+    assert_eq!(c.alter("t", edit("flush.messages", "2")), None);
+    c.join(Registration { lost: Loss::Unsynced, ..registration(2) });
+    assert_eq!(c.alter("t", edit("flush.messages", "1")), None);
+}
+
+#[test]
+fn an_unregistered_broker_may_be_a_backup_unless_it_has_kept_running() {
+    let mut c = Alone::with_brokers(1);
+    let first = run_after(2, &[]);
+    c.join(first.clone());
+    make(&mut c, "t", &[2, 1]);
+    c.pass(Duration::from_secs(2), &[2]);
+    c.ask(Request::UnregisterBroker { broker: BrokerId(2) });
+    c.join(Registration { previous: Some(vec![first.incarnation]), ..first.clone() });
+    assert_eq!(c.partition("t", 0).leader, Some(BrokerId(2)));
+    c.ask(Request::UnregisterBroker { broker: BrokerId(2) });
+    c.join(run_after(2, &[first.incarnation]));
+    assert_eq!(c.partition("t", 0).leader, None, "that is for an operator to decide");
 }

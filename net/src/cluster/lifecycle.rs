@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::cluster::features::FEATURES;
+use coordinator::cluster::features::{FEATURES, FeatureRange, UNSYNCED_BY_DEFAULT};
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{
     BrokerHeartbeatReply, Heartbeat, Loss, Refusal, Registered, Registration, Reply, Request, Why,
@@ -66,7 +66,7 @@ impl<E: NetEnv> Lifecycle<E> {
     ) -> Result<(Lifecycle<E>, Offset), StartError> {
         let (env, options) = (shard.env(), shard.options());
         let quorum = options.quorum.as_ref();
-        let registration = Registration {
+        let mut registration = Registration {
             incarnation: quorum.map_or_else(
                 || Incarnation::random([env.random(), env.random()]),
                 |quorum| quorum.run,
@@ -82,6 +82,9 @@ impl<E: NetEnv> Lifecycle<E> {
             rack: options.broker.rack.clone(),
             cluster: Some(options.cluster.clone()),
         };
+        if options.log.text("flush.messages").is_some_and(|it| it.trim().parse() != Ok(1_u64)) {
+            registration.features.insert(UNSYNCED_BY_DEFAULT.into(), FeatureRange::OFF);
+        }
         let membership = Lifecycle(Rc::new(Inner {
             shard: shard.clone(),
             access: access.clone(),
@@ -141,6 +144,13 @@ impl<E: NetEnv> Lifecycle<E> {
                 inner.epoch.set(registered.epoch);
                 // The controller now knows of the possible loss, which is reported only once.
                 inner.registration.borrow_mut().lost = Loss::Nothing;
+                // If it is unregistered while it runs, its directory is still no backup.
+                let run = inner.registration.borrow().incarnation;
+                if let Some(runs) = &mut inner.registration.borrow_mut().previous
+                    && !runs.contains(&run)
+                {
+                    runs.push(run);
+                }
                 self.on_clock(registered.clock);
                 tracing::info!(epoch = %registered.epoch, cluster = %registered.cluster,
                     "registered");

@@ -69,8 +69,6 @@ struct Node {
     leaderships: BTreeMap<TopicPartition, Leadership>,
     /// An operator's copy of the broker's directory.
     copy: Option<Copied>,
-    /// The copy has been restored, and the controller does not know yet.
-    is_restored: bool,
 }
 
 pub struct World {
@@ -110,7 +108,6 @@ impl World {
             has: BTreeMap::new(),
             leaderships: BTreeMap::new(),
             copy: None,
-            is_restored: false,
             past: Past::new(),
             ended: Loss::Nothing,
             is_new: seed.is_multiple_of(2),
@@ -270,8 +267,9 @@ impl World {
             return;
         }
         let node = self.nodes.iter_mut().find(|node| node.id == broker).unwrap();
-        node.is_restored = false;
         let lost = std::mem::replace(&mut node.lost, Loss::Nothing);
+        // The directory of an unregistered broker may be any backup.
+        let lost = if before.broker(broker).is_some() { lost } else { Loss::Everything };
         self.oracle.lossy = (lost != Loss::Nothing).then_some(broker);
         for (id, truth) in &mut self.oracle.truths {
             let synced = rules(&self.hard, &self.config, *id).synced;

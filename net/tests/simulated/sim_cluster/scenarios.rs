@@ -83,6 +83,21 @@ fn is_up(image: &Image, id: i32) -> bool {
     image.broker(BrokerId(id)).is_some_and(|broker| !broker.fenced)
 }
 
+#[test]
+fn a_broker_tells_the_controller_that_its_file_turns_syncing_off() {
+    let unsynced = Setup { settings: &[("log.flush.interval.messages", "9")], ..Setup::default() };
+    for (setup, is_listed) in [(Setup::default(), false), (unsynced, true)] {
+        let world = world_with(setup);
+        world.begin_broker(1);
+        let image = world.sim.run_until(world.until("it is up", |image| is_up(image, 1)));
+        let features = &image.broker(BrokerId(1)).expect("it is up").features;
+        assert_eq!(
+            features.contains_key(coordinator::cluster::features::UNSYNCED_BY_DEFAULT),
+            is_listed
+        );
+    }
+}
+
 async fn find_group(line: &Line) -> ErrorCode {
     let request = FindCoordinatorRequest { key: "g", ..Default::default() };
     let answer = good(line.call(&request, 2).await);

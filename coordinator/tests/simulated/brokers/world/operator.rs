@@ -41,14 +41,10 @@ impl World {
         node.copy = Some(Copied { directory, past, ended, has });
     }
 
-    /// Replaces a broker's directory with an earlier copy. Skips unregistered brokers: the
-    /// controller has forgotten their runs and would trust the copy. That is a gap.
+    /// Replaces a broker's directory with an earlier copy.
     pub(super) fn restore(&mut self, at: usize) {
         kit::note(format!("old copy of broker {}", self.nodes[at].id));
         let Some(copy) = self.nodes[at].copy.clone() else { return };
-        if self.hard.broker(self.nodes[at].id).is_none() {
-            return;
-        }
         self.crash(at, Loss::Nothing);
         if tracing() {
             println!("{} gets its copy of {:?}", self.nodes[at].id, copy.has);
@@ -57,7 +53,6 @@ impl World {
         node.has = copy.has;
         (node.directory, node.past) = (copy.directory, copy.past);
         (node.lost, node.ended) = (Loss::Everything, copy.ended);
-        node.is_restored = true;
     }
 
     /// A broker finds its copy of a partition damaged. It removes it where the controller says that
@@ -149,10 +144,6 @@ impl World {
                 Request::AlterGroupConfigs { groups, validate_only: false, by: None }
             }
             _ => {
-                // The same gap.
-                if self.nodes[at].is_restored {
-                    return;
-                }
                 // A broker that is unregistered counts as lost.
                 let broker = self.nodes[at].id;
                 for (id, truth) in &mut self.oracle.truths {
