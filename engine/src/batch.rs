@@ -39,6 +39,7 @@ pub use check::{
     check_within, named_max,
 };
 pub use compress::{Compression, ZSTD_WINDOW_LOG_MAX};
+pub(crate) use prune::empty_at;
 pub use prune::{Pruned, STORED_BYTES_MAX, Scratch, empty_of};
 pub use read::{Record, RecordAt, RecordHeaders, Records};
 pub use records::RecordFault;

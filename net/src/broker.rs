@@ -7,6 +7,7 @@
 //! * [`roles`] applies the metadata image to partitions, and sends their ISR changes to the controller.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
 //! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one. `inventory` tells a lost partition from a new one.
+//! * `extents` expose an older copy of a partition, and `lost` decides the fate of a replica that lacks records.
 
 use coordinator::cluster::Topic;
 use coordinator::image::Image;
@@ -18,10 +19,12 @@ mod cleaner;
 pub(crate) mod concurrency;
 pub mod deadline;
 pub mod errors;
+mod extents;
 pub mod fetch_session;
 pub(crate) mod files;
 mod inventory;
 pub mod log_dirs;
+mod lost;
 pub mod maintenance;
 pub mod mesh;
 pub mod moves;

@@ -10,6 +10,9 @@
 //! A follower truncates where its *epochs* diverge from the leader's, never at a watermark
 //! (KIP-101). The leader's watermark counts only after that (KAFKA-14704). Responses from another
 //! leader epoch are ignored (KAFKA-13207).
+//!
+//! A follower that is in sync or eligible never truncates committed records. An unclean election leaves no such
+//! follower, so a leader that asks for it has lost files.
 
 use std::time::Duration;
 
@@ -36,6 +39,10 @@ pub struct Follower {
     agreed_end: Option<Offset>,
     /// The log is being truncated or restarted, so responses to earlier requests do not count.
     truncating: bool,
+    /// The replica has been in sync or eligible in this leader epoch.
+    is_electable: bool,
+    /// It has refused a truncation since the last [`Follower::take_refusal`].
+    has_refused: bool,
     /// Failures in a row.
     failures: u32,
     /// Mutants only: the position omits the last epoch, so the leader compares nothing.
@@ -80,6 +87,8 @@ impl Follower {
             cleaned: Offset::ZERO,
             agreed_end: None,
             truncating: false,
+            is_electable: false,
+            has_refused: false,
             failures: 0,
             trusts_log: false,
             config,
@@ -109,6 +118,16 @@ impl Follower {
     /// Whether the log is being truncated.
     pub fn is_truncating(&self) -> bool {
         self.truncating
+    }
+
+    /// The replica is in sync or eligible (KIP-966) in leader epoch `epoch`.
+    pub fn on_electable(&mut self, epoch: LeaderEpoch) {
+        self.is_electable |= epoch == self.epoch;
+    }
+
+    /// The leader, if it has asked to truncate committed records since the last call.
+    pub fn take_refusal(&mut self) -> Option<BrokerId> {
+        std::mem::take(&mut self.has_refused).then_some(self.leader)
     }
 
     pub(crate) fn trust_log(&mut self, trusts: bool) {
@@ -170,6 +189,9 @@ impl Follower {
                     self.on_appended(answer.high_watermark, view.end);
                 }
                 let to = truncation(view, *leader);
+                if self.is_electable && to < self.high_watermark {
+                    return self.refuse_truncation(answer.id, to);
+                }
                 tracing::info!(epoch = %self.epoch, end = %view.end, %to, ?leader, "log is cut");
                 self.cut(to);
                 Step::Truncate(to)
@@ -183,6 +205,13 @@ impl Follower {
         tracing::info!(epoch = %self.epoch, end = %view.end, "an added replica is copied anew");
         (self.truncating, self.high_watermark) = (true, view.start);
         Step::Restart(view.start)
+    }
+
+    fn refuse_truncation(&mut self, id: TopicPartition, to: Offset) -> Step {
+        tracing::error!(%id, leader = %self.leader, from = %to, to = %self.high_watermark,
+            "the leader lacks committed records: this replica keeps them, and asks for another leader");
+        self.has_refused = true;
+        Step::BackOff(self.config.back_off_max, FetchFault::Storage)
     }
 
     fn cut(&mut self, to: Offset) {

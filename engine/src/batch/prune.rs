@@ -7,7 +7,7 @@
 //!
 //! Source: Kafka's `MemoryRecords.filterTo` and `DefaultRecordBatch.writeEmptyHeader`.
 
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::TimestampType;
 use super::build::put_varlong;
@@ -17,6 +17,7 @@ use super::{
     Attributes, Batch, CRC_FROM, Codec, Compression, HEADER_BYTES, Header, LENGTH_OVERHEAD, Record,
     Records,
 };
+use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Timestamp;
 
 /// Most bytes that a batch of the log may decompress to while it is looked into.
@@ -240,6 +241,19 @@ pub fn empty_of(old: &Header) -> [u8; HEADER_BYTES] {
     let mut out = [0; HEADER_BYTES];
     seal(header, &mut out).expect("a header is short");
     out
+}
+
+/// A batch without records or producer that takes one offset.
+pub(crate) fn empty_at(offset: Offset, epoch: LeaderEpoch, at: Timestamp) -> [u8; HEADER_BYTES] {
+    let mut header = Header::new_zeroed();
+    header.base_offset.set(offset.value() as i64);
+    header.leader_epoch.set(epoch.0);
+    header.magic = super::MAGIC;
+    header.max_timestamp.set(at.0);
+    header.producer_id.set(-1);
+    header.producer_epoch.set(-1);
+    header.base_sequence.set(-1);
+    empty_of(&header)
 }
 
 #[test]

@@ -88,11 +88,13 @@ pub enum Mutant {
     FlushUnwritten,
     /// A journaled batch counts as synced before the bulk ahead of it is flushed.
     JournalOvertakesBulk,
+    /// A log with missing, short or stale segments opens as if it were complete.
+    IgnoreLostFiles,
 }
 
 impl Mutant {
     /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker, and
-    /// [`Mutant::TakeGoneForNew`] a cluster.
+    /// [`Mutant::TakeGoneForNew`] and [`Mutant::IgnoreLostFiles`] a cluster.
     pub const ALL: [Mutant; 39] = [
         Mutant::SkipSync,
         Mutant::AnswerEarly,

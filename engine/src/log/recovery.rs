@@ -11,7 +11,7 @@
 //!   reported with its position and stays offline, because behind it may be records that were
 //!   acknowledged (and with replicas, another one has them).
 //!
-//! How the two are told apart: see [`cases`].
+//! How the two are told apart: see [`cases`]. [`Log::open_verified`] also finds files that are missing, short or stale.
 //!
 //! After a cut the file is shortened to the cut, so that stale batches behind it can never line up
 //! with new ones.
@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
 use self::cases::{Action, Case};
+use self::gaps::{Audit, SegmentFile};
 use self::observe::Suspect;
 use super::cursor::{Cursor, Step};
 use super::disk::Promise;
@@ -42,7 +43,13 @@ use crate::time::Timestamp;
 use crate::wait::{Gate, Turns, Watch};
 
 pub mod cases;
+mod extent;
+mod gaps;
 mod observe;
+mod salvage;
+
+pub use extent::{Expected, Extent};
+pub use salvage::Salvage;
 
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -74,6 +81,18 @@ pub enum OpenError {
     Gone {
         /// The log's directory.
         dir: PathBuf,
+    },
+    /// Records that were durable are in no file. [`Log::salvage`] gives them up.
+    #[error("{}: offsets {from}..{to} are missing: files were removed, shortened or replaced by older ones", dir.display())]
+    Incomplete {
+        /// The log's directory.
+        dir: PathBuf,
+        /// The first offset of the last gap that was found.
+        from: Offset,
+        /// The exclusive end of that gap.
+        to: Offset,
+        /// They were the log's newest records.
+        is_tail: bool,
     },
     /// The device or the file system refused.
     #[error("opening failed: {0}")]
@@ -131,7 +150,7 @@ impl<E: Env> Log<E> {
         config: Rc<LogConfig>,
         shared: &Shared<E>,
     ) -> Result<(Log<E>, Recovered), OpenError> {
-        Log::open_or_create(env, dir, identity, config, shared, true).await
+        Log::open_or_create(env, dir, identity, config, shared, None).await
     }
 
     /// The same for a log that is known to have existed: [`OpenError::Gone`] in place of an empty one.
@@ -142,8 +161,22 @@ impl<E: Env> Log<E> {
         config: Rc<LogConfig>,
         shared: &Shared<E>,
     ) -> Result<(Log<E>, Recovered), OpenError> {
-        let may_create = shared.bounds.has(Mutant::TakeGoneForNew);
-        Log::open_or_create(env, dir, identity, config, shared, may_create).await
+        let expected = Expected { exists: true, extent: None };
+        Log::open_verified(env, dir, identity, config, shared, expected).await
+    }
+
+    /// Like [`Log::open`], but [`OpenError::Incomplete`] unless the segments have all offsets from the log start to
+    /// the checkpoint and the `expected` extent. So the log start moves only where a deletion has moved it.
+    pub async fn open_verified(
+        env: &E,
+        dir: &Path,
+        identity: TopicPartition,
+        config: Rc<LogConfig>,
+        shared: &Shared<E>,
+        expected: Expected,
+    ) -> Result<(Log<E>, Recovered), OpenError> {
+        let expected = Some(expected).filter(|_| !shared.bounds.has(Mutant::TakeGoneForNew));
+        Log::open_or_create(env, dir, identity, config, shared, expected).await
     }
 
     async fn open_or_create(
@@ -152,7 +185,7 @@ impl<E: Env> Log<E> {
         identity: TopicPartition,
         config: Rc<LogConfig>,
         shared: &Shared<E>,
-        may_create: bool,
+        expected: Option<Expected>,
     ) -> Result<(Log<E>, Recovered), OpenError> {
         let (entries, slots) = match env.list(dir).await {
             Ok(entries) => (entries, Checkpoint::read(env, dir, identity).await?),
@@ -161,10 +194,11 @@ impl<E: Env> Log<E> {
         };
         let slot_bytes =
             SLOTS.map(|name| entries.iter().find(|it| it.name == name).map_or(0, |it| it.len));
-        let checkpoint = slots.newest;
+        let checkpoint = &slots.newest;
+        let Expected { exists, extent } = expected.unwrap_or_default();
         let is_new = entries.iter().all(|entry| parse_log_name(&entry.name).is_none());
         // A log that is being truncated to nothing has no segment for a moment.
-        if is_new && !may_create && !slots.facts.as_ref().is_some_and(|facts| facts.cut) {
+        if is_new && exists && !slots.facts.as_ref().is_some_and(|facts| facts.cut) {
             return Err(OpenError::Gone { dir: dir.to_owned() });
         }
         if let Some(data) = dir.ancestors().nth(2).filter(|_| entries.is_empty()) {
@@ -182,27 +216,36 @@ impl<E: Env> Log<E> {
         }
         // If no checkpoint decodes, another version wrote them, or they are damaged.
         let facts = slots.facts.as_ref().filter(|_| checkpoint.is_none());
-        let holes_below = checkpoint.as_ref().map(|c| c.holes_below);
-        let holes = match holes_below.or(facts.map(|facts| facts.holes_below)) {
-            Some(below) => Holes { below: Offset::new(below) },
-            // No checkpoint means no compaction yet, unless the checkpoint was lost.
-            None if slots.suspect => Holes::ANYWHERE,
-            None => Holes::NONE,
-        };
+        let audit = Audit { env, dir, slots: &slots, extent, long: &shared.scans.long };
+        let holes = audit.holes();
         let cleaned = checkpoint.as_ref().map(|c| c.cleaned).or(facts.map(|facts| facts.cleaned));
         let cleaned = Offset::new(cleaned.unwrap_or(0));
         let mut scan = Scan::new(env, dir, &config, shared, checkpoint.as_ref());
         scan.holes = holes;
-        scan.sequence = slots.facts.as_ref().map_or(0, |facts| facts.sequence);
+        scan.sequence = audit.sequence();
+        if slots.facts.is_none() && expected.is_some() {
+            // A rebuilt log counts on from the time, so that its extents also bind a copy of its predecessor.
+            let now = u64::try_from(env.wall().0).unwrap_or(0);
+            scan.sequence = now.max(extent.map_or(0, |it| it.sequence)).next_multiple_of(2);
+        }
         if let Some(facts) = facts {
             tracing::info!(dir = %dir.display(), start = facts.log_start,
                 "no checkpoint is understood; the log is scanned");
             (scan.start, scan.was_cut) = (Offset::new(facts.log_start), facts.cut);
         }
         scan.find_segments(entries).await?;
+        let verifies = expected.is_some() && !shared.bounds.has(Mutant::IgnoreLostFiles);
+        if verifies {
+            let files =
+                scan.segments.iter().map(|it| SegmentFile { base: it.base, len: it.size.get() });
+            Box::pin(audit.check_segments(&Vec::from_iter(files))).await?;
+        }
         scan.run(checkpoint.as_ref()).await?;
         if let Some(facts) = facts {
             scan.remember_epochs(&facts.epochs);
+        }
+        if verifies {
+            audit.check_end(scan.end, &scan.epochs)?;
         }
         scan.sync_names(checkpoint.as_ref(), slots.suspect).await?;
         let (recovered, start, end) = (scan.recovered, scan.start, scan.end);

@@ -17,6 +17,7 @@ use engine::env::{Env, File, Open, patiently};
 use engine::ids::{TopicId, TopicPartition};
 
 const PREFIX: &str = "inventory-";
+const EXTENTS: &str = "extents";
 const LISTED: u8 = b'x';
 
 /// The file of a topic in the log directory `data`.
@@ -24,8 +25,14 @@ pub(crate) fn path(data: &Path, topic: TopicId) -> PathBuf {
     data.join(format!("{PREFIX}{:032x}", u128::from_be_bytes(*topic.bytes())))
 }
 
+/// The file with the [extents](super::extents) of a topic's logs.
+pub(crate) fn extents_path(data: &Path, topic: TopicId) -> PathBuf {
+    path(data, topic).with_extension(EXTENTS)
+}
+
 /// The topic whose file has this name.
 pub(crate) fn topic_of(name: &str) -> Option<TopicId> {
+    let name = name.strip_suffix(EXTENTS).and_then(|it| it.strip_suffix('.')).unwrap_or(name);
     let id = u128::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()?;
     Some(TopicId::from_bytes(id.to_be_bytes()))
 }
@@ -38,6 +45,16 @@ async fn store(file: &impl File, id: TopicPartition, byte: u8) -> io::Result<()>
     file.write_at(vec![byte], position(id)).await?;
     // A failed sync is final, even for lack of space: the page cache may have dropped the write.
     file.sync().await.map_err(io::Error::other)
+}
+
+/// Opens a file that any shard may be the first to write.
+pub(crate) async fn open_or_create<E: Env>(env: &E, path: &Path) -> io::Result<E::File> {
+    match env.open_file(path, Open::Create).await {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            env.open_file(path, Open::Write).await
+        }
+        created => created,
+    }
 }
 
 /// Opens a topic's file, if it lists the partition.
@@ -68,12 +85,7 @@ pub(crate) async fn add<E: Env>(env: &E, data: &Path, id: TopicPartition) -> io:
         if space.usable_bytes < space.reserved_bytes() / 2 {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let file = match env.open_file(&path, Open::Create).await {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                env.open_file(&path, Open::Write).await?
-            }
-            created => created?,
-        };
+        let file = open_or_create(env, &path).await?;
         if file.size().await? == 0 {
             env.sync_dir(data).await?;
         }

@@ -18,12 +18,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use coordinator::image::Image;
 use engine::config::LogConfig;
-use engine::env::{Env, Trouble};
+use engine::env::{Env, Trouble, patiently};
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use engine::journal::Journal;
 use engine::log::moving::{has_mark, unfinished};
+use engine::log::recovery::Expected;
 use engine::log::{Bounds, Disk, Log, OpenError, Recovered, Shared, Volume};
 
+use crate::broker::extents::Extents;
 use crate::broker::files::{discarded, remove_files};
 use crate::broker::inventory;
 
@@ -121,6 +123,7 @@ pub(crate) struct Stores<E: Env> {
     pub dirs: Arc<LogDirs>,
     /// By directory.
     shared: Vec<Shared<E>>,
+    extents: Vec<Extents>,
     /// The directory of each partition, where there are several.
     places: RefCell<BTreeMap<TopicPartition, usize>>,
     /// Partitions may be in a directory that this shard has not listed. They must not be taken for new.
@@ -151,6 +154,7 @@ impl<E: Env> Stores<E> {
         let shared = dirs.all.iter().map(on).collect();
         Stores {
             may_lack: Cell::new(dirs.lacks || dirs.all.len() > 1),
+            extents: dirs.all.iter().map(|_| Extents::default()).collect(),
             dirs,
             shared,
             places: RefCell::default(),
@@ -305,13 +309,7 @@ impl<E: Env> Stores<E> {
         id: TopicPartition,
         config: Rc<LogConfig>,
     ) -> Result<(Log<E>, Recovered), OpenError> {
-        let mut listed = Vec::new();
-        for (at, dir) in self.dirs.all.iter().enumerate().filter(|(at, _)| !self.has_failed(*at)) {
-            // An inventory that cannot be read may list it.
-            if self.checked(at, inventory::has(env, &dir.path, id).await)? != Some(false) {
-                listed.push(at);
-            }
-        }
+        let listed = self.listed_in(env, id).await?;
         let (dir, shared) = self.of(id);
         if self.returned.borrow().contains(&id)
             && listed.iter().any(|at| !self.dirs.all[*at].returns)
@@ -321,7 +319,10 @@ impl<E: Env> Stores<E> {
         }
         let opened = match listed.is_empty() {
             true => self.open_or_create(env, id, config).await?,
-            false => Log::reopen(env, &dir, id, config, shared).await?,
+            false => {
+                let expected = self.expected_by(env, id, &listed).await?;
+                Log::open_verified(env, &dir, id, config, shared, expected).await?
+            }
         };
         if let Err(error) = self.list_only_in_place(env, id, &listed).await {
             // A full disk must stay readable.
@@ -329,6 +330,60 @@ impl<E: Env> Stores<E> {
                 "the inventory is not up to date until the next start: a loss may go unnoticed");
         }
         Ok(opened)
+    }
+
+    /// The directories whose inventories list a partition.
+    async fn listed_in(&self, env: &E, id: TopicPartition) -> io::Result<Vec<usize>> {
+        let mut listed = Vec::new();
+        for (at, dir) in self.dirs.all.iter().enumerate().filter(|(at, _)| !self.has_failed(*at)) {
+            // An inventory that cannot be read may list it.
+            if self.checked(at, inventory::has(env, &dir.path, id).await)? != Some(false) {
+                listed.push(at);
+            }
+        }
+        Ok(listed)
+    }
+
+    /// The inventories' knowledge of a partition's log.
+    pub async fn expected(&self, env: &E, id: TopicPartition) -> io::Result<Expected> {
+        self.expected_by(env, id, &self.listed_in(env, id).await?).await
+    }
+
+    async fn expected_by(
+        &self,
+        env: &E,
+        id: TopicPartition,
+        listed: &[usize],
+    ) -> io::Result<Expected> {
+        let mut expected = Expected { exists: !listed.is_empty(), extent: None };
+        // Another directory's extent may be that of an earlier copy.
+        if let Some(at) = self.place(id).filter(|at| listed.contains(at)) {
+            let read = self.extents[at].read(env, &self.dirs.all[at].path, id).await;
+            expected.extent = self.checked(at, read)?.flatten();
+        }
+        Ok(expected)
+    }
+
+    /// Stores a log's extent if it has changed, and says whether it had.
+    pub async fn store_extent(&self, env: &E, log: &Log<E>) -> bool {
+        let is_due = |at: &usize| !self.has_failed(*at) && self.extents[*at].changed(log).is_some();
+        let Some(at) = self.place(log.identity()).filter(is_due) else { return false };
+        // The last writes of closed logs run concurrently.
+        let is_last = !log.is_open();
+        let _turn = Some(self.extents[at].background.take().await).filter(|_| !is_last);
+        let written = self.extents[at].write(env, &self.dirs.all[at].path, log).await;
+        if let Err(error) = self.checked(at, written) {
+            tracing::debug!(id = %log.identity(), %error, "the extent of a log was not stored");
+        }
+        true
+    }
+
+    /// Waits for the extents that are being stored. One could create the file of a deleted topic again.
+    pub async fn finish_extents(&self) {
+        for (_, extents) in self.extents.iter().enumerate().filter(|(at, _)| !self.has_failed(*at))
+        {
+            drop(extents.background.take().await);
+        }
     }
 
     /// Lists a partition in its own directory, and then in no other. It is `listed` in these now.
@@ -340,9 +395,11 @@ impl<E: Env> Stores<E> {
     ) -> io::Result<()> {
         let Some(own) = self.place(id) else { return Ok(()) };
         let path = |at: usize| &self.dirs.all[at].path;
-        if listed.contains(&own)
-            || self.checked(own, inventory::add(env, path(own), id).await)?.is_some()
-        {
+        let add = async || {
+            patiently(env, async || self.extents[own].clear(env, path(own), id).await).await?;
+            inventory::add(env, path(own), id).await
+        };
+        if listed.contains(&own) || self.checked(own, add().await)?.is_some() {
             for &at in listed.iter().filter(|at| **at != own && !self.has_failed(**at)) {
                 self.checked(at, inventory::remove(env, path(at), id).await)?;
             }
@@ -382,7 +439,9 @@ impl<E: Env> Stores<E> {
         let first = self.place(id).unwrap_or(0);
         let mut others = (1..count).map(|step| (first + step) % count);
         loop {
-            let opened = Log::open(env, &dir, id, config.clone(), shared).await;
+            let opened =
+                Log::open_verified(env, &dir, id, config.clone(), shared, Expected::default())
+                    .await;
             let is_full =
                 matches!(&opened, Err(OpenError::Device(it)) if Trouble::of(it) == Trouble::Full);
             let next = others.find(|&at| is_full && !self.dirs.all[at].has_failed());
@@ -409,6 +468,7 @@ impl<E: Env> Stores<E> {
 
     fn take(&self, id: TopicPartition) {
         self.returned.borrow_mut().remove(&id);
+        self.extents.iter().for_each(|extents| extents.forget(id..=id));
         if let Some(at) = self.places.borrow_mut().remove(&id) {
             self.dirs.all[at].partitions.fetch_sub(1, Ordering::Relaxed);
         }
@@ -433,6 +493,7 @@ impl<E: Env> Stores<E> {
     /// Forgets the remains of a deleted topic.
     pub fn forget(&self, topic: TopicId) {
         let (first, last) = range_of(topic);
+        self.extents.iter().for_each(|extents| extents.forget(first..=last));
         let mut all: Vec<_> = self.places.borrow().range(first..=last).map(|(id, _)| *id).collect();
         all.extend(self.missed.borrow().range(first..=last).map(|(id, _)| *id));
         all.into_iter().for_each(|id| self.leave(id));

@@ -17,6 +17,7 @@ use futures_lite::future;
 use replication::Partition;
 
 use crate::broker::cleaner;
+use crate::broker::extents::{ROUND_PAUSE, WRITES_PER_PAUSE};
 use crate::broker::files::remove_files;
 use crate::broker::inventory;
 use crate::broker::log_dirs::topic_dir;
@@ -120,10 +121,35 @@ async fn round<E: NetEnv>(
     chores.busy.borrow_mut().remove(&owner);
 }
 
+/// Stores the extents of the logs that have changed, at a bounded rate, until the shard stops.
+pub async fn store_extents<E: NetEnv>(shard: Shard<E>) {
+    let env = shard.env();
+    let pause = shard.options().maintain_every.clamp(CHORES_EVERY_MIN, ROUND_PAUSE);
+    let stops_within = async |time: Duration| {
+        let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+        future::or(stopping, env.sleep_until(env.now().after(time))).await;
+        shard.0.phase.stopping.value() > 0
+    };
+    while !stops_within(pause).await {
+        let mut ids = Vec::new();
+        shard.0.partitions.for_each(|id, _| ids.push(id));
+        for id in ids {
+            let Some(partition) = shard.0.partitions.opened(id) else { continue };
+            if shard.0.stores.store_extent(env, partition.log()).await
+                && stops_within(pause / WRITES_PER_PAUSE).await
+            {
+                return;
+            }
+            env.turn().await;
+        }
+    }
+}
+
 /// Begins the rounds that every log needs.
 pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     let (env, options) = (shard.env(), shard.options());
     env.spawn(Queue::Background, opening::open_own(shard.clone()));
+    env.spawn(Queue::Background, store_extents(shard.clone()));
     let maintain =
         look_after(shard.clone(), options.maintain_every, Watch::default(), async |log| {
             log.maintain().await
@@ -198,6 +224,7 @@ async fn remove_topic<E: NetEnv>(shard: &Shard<E>, data: &Path, topic: TopicId) 
     let dir = topic_dir(data, topic);
     let removed = async {
         shard.env().remove_if_there(&inventory::path(data, topic)).await?;
+        shard.env().remove_if_there(&inventory::extents_path(data, topic)).await?;
         let entries = match shard.env().list(&dir).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,

@@ -15,7 +15,7 @@ use engine::config::LogConfig;
 use engine::env::{Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
 use engine::log::moving::remove_mark;
-use engine::log::{Log, OpenError, ReadError, Recovered};
+use engine::log::{OpenError, ReadError};
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
@@ -23,8 +23,8 @@ use replication::role::PartitionEpoch;
 
 use crate::broker::concurrency::bounded;
 use crate::broker::files::{discard, discarded, keep, remove_files, set_aside};
-use crate::broker::inventory;
 use crate::broker::log_dirs::{Twice, range_of};
+use crate::broker::lost::{self, Opened};
 use crate::broker::opening::open_later;
 use crate::broker::queues::Work;
 use crate::broker::roles;
@@ -64,6 +64,31 @@ pub enum Unavailable {
     /// The process is stopping.
     #[error("the broker is stopping")]
     Stopping,
+}
+
+/// Why a copy has to be rebuilt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Defect {
+    /// Some of it cannot be read.
+    Damaged,
+    /// It lacks older records. It is opened again if the other replicas turn out to be no better.
+    Gap,
+    /// It lacks its newest records, or all, and ceases to count as complete at once.
+    Gone,
+    /// It serves in spite of a gap.
+    Salvaged,
+}
+
+impl Defect {
+    fn of<E: NetEnv>(found: &Result<Opened<E>, OpenError>) -> Option<Defect> {
+        match found {
+            Ok(opened) => opened.needs_rebuild.then_some(Defect::Salvaged),
+            Err(OpenError::Device(_)) => None,
+            Err(OpenError::Damaged { .. } | OpenError::Gap { .. }) => Some(Defect::Damaged),
+            Err(OpenError::Incomplete { is_tail: false, .. }) => Some(Defect::Gap),
+            Err(OpenError::Incomplete { .. } | OpenError::Gone { .. }) => Some(Defect::Gone),
+        }
+    }
 }
 
 enum Place<E: NetEnv> {
@@ -287,8 +312,7 @@ impl<E: NetEnv> Partitions<E> {
         let (env, found) = (shard.env(), self.open_log(shard, id, config).await);
         let (dir, shared) = shard.0.stores.of(id);
         let replication = shard.options().broker.replication;
-        let is_gone = matches!(&found, Err(OpenError::Gone { .. }));
-        let is_damaged = matches!(&found, Err(error) if !matches!(error, OpenError::Device(_)));
+        let defect = Defect::of(&found);
         let opened: Result<_, Arc<str>> = match found {
             Err(OpenError::Device(error)) if is_short(&error) => {
                 if !was_short {
@@ -300,7 +324,7 @@ impl<E: NetEnv> Partitions<E> {
                 opening.end(Place::Short(why.clone()));
                 return Err(Unavailable::Full(why));
             }
-            Ok((log, recovered)) => {
+            Ok(Opened { log, recovered, .. }) => {
                 if recovered.batches > 0 || recovered.cut.is_some() {
                     tracing::info!(topic = %name, partition = %id.partition,
                         end = %log.end(), scanned = recovered.scanned_bytes,
@@ -347,20 +371,19 @@ impl<E: NetEnv> Partitions<E> {
             }
             Err(why) => opening.end(Place::Offline(why)),
         }
-        if is_damaged {
-            self.begin_renewal(shard, id, is_gone);
+        if let Some(defect) = defect {
+            self.begin_renewal(shard, id, defect);
         }
         Ok(())
     }
 
-    /// Opens the log of a partition that has a directory. A stale copy is replaced by an empty one. So is a lost
-    /// one without other replicas, as in Kafka: nothing could rebuild it.
+    /// Opens the log of a partition that has a directory. A stale copy is replaced by an empty one.
     async fn open_log(
         &self,
         shard: &Shard<E>,
         id: TopicPartition,
         config: Rc<LogConfig>,
-    ) -> Result<(Log<E>, Recovered), OpenError> {
+    ) -> Result<Opened<E>, OpenError> {
         let (env, stores, me) = (shard.env(), &shard.0.stores, shard.options().me);
         if self.stale.has(id)
             && shard.image().partition(id.topic, id.partition).is_none_or(|it| is_spare(it, me))
@@ -369,24 +392,7 @@ impl<E: NetEnv> Partitions<E> {
             discard(env, &stores.of(id).0).await?;
         }
         self.stale.settle(id);
-        let is_alone = || {
-            shard.image().partition(id.topic, id.partition).is_some_and(|it| *it.replicas == [me])
-        };
-        match stores.open(env, id, config.clone()).await {
-            Err(error @ OpenError::Gone { .. }) => {
-                let (dir, _) = stores.of(id);
-                let inventory = inventory::path(dir.ancestors().nth(2).unwrap_or(&dir), id.topic);
-                tracing::error!(%id, %error, inventory = %inventory.display(), "a replica is lost");
-                if !is_alone() {
-                    return Err(error);
-                }
-                stores.strike_off(env, id).await?;
-                let (log, recovered) = stores.open(env, id, config).await?;
-                tracing::error!(%id, end = %log.end(), "it was the only one, and goes on with what is left");
-                Ok((log, recovered))
-            }
-            found => found,
-        }
+        lost::open(shard, id, config).await
     }
 
     /// Handles stored data that can no longer be read. As leader, this broker keeps serving the
@@ -406,18 +412,17 @@ impl<E: NetEnv> Partitions<E> {
     /// Rebuilds a damaged copy in the background, as soon as another replica is complete. A cluster
     /// of one broker has no such replica.
     pub(crate) fn renew_soon(&self, shard: &Shard<E>, id: TopicPartition) {
-        self.begin_renewal(shard, id, false);
+        self.begin_renewal(shard, id, Defect::Damaged);
     }
 
-    /// A copy that `is_gone` ceases to count as complete at once.
-    fn begin_renewal(&self, shard: &Shard<E>, id: TopicPartition, is_gone: bool) {
+    fn begin_renewal(&self, shard: &Shard<E>, id: TopicPartition, defect: Defect) {
         if shard.options().quorum.is_none() || !self.damaged.borrow_mut().insert(id) {
             return;
         }
         let shard = shard.clone();
         shard.env().clone().spawn(Queue::Background, async move {
             let partitions = &shard.0.partitions;
-            partitions.renew(&shard, id, is_gone).await;
+            partitions.renew(&shard, id, defect).await;
             partitions.damaged.borrow_mut().remove(&id);
             if shard.0.phase.stopping.value() == 0 {
                 let _ = partitions.get(&shard, id).await;
@@ -425,21 +430,27 @@ impl<E: NetEnv> Partitions<E> {
         });
     }
 
-    async fn renew(&self, shard: &Shard<E>, id: TopicPartition, is_gone: bool) {
+    async fn renew(&self, shard: &Shard<E>, id: TopicPartition, defect: Defect) {
         let broker = shard.options().me;
-        let mut is_told = false;
+        let mut is_told = defect == Defect::Salvaged;
         loop {
             let image = shard.image();
             let known = image.partition(id.topic, id.partition);
             let Some(known) = known.filter(|known| known.replicas.contains(&broker)) else {
                 return;
             };
-            if known.leader != Some(broker) {
+            // A salvaged copy may be open before its broker is elected.
+            let awaits_election = defect == Defect::Salvaged && known.leader.is_none();
+            if known.leader != Some(broker) && !awaits_election {
                 self.set_offline(id, "its copy is damaged and will be rebuilt").await;
             }
             let epoch = image.broker(broker).map_or(BrokerEpoch(-1), |broker| broker.epoch);
-            let request =
-                Request::LostReplicas { broker, epoch, partitions: vec![id], are_gone: is_gone };
+            let request = Request::LostReplicas {
+                broker,
+                epoch,
+                partitions: vec![id],
+                are_gone: defect == Defect::Gone,
+            };
             match shard.control(request).await {
                 Some(Reply::LostReplicas(Ok(replaced))) if replaced.contains(&id) => {
                     tracing::warn!(%id, "a damaged or lost copy is given up, and rebuilt from another replica");
@@ -460,6 +471,9 @@ impl<E: NetEnv> Partitions<E> {
             future::or(stopping, later).await;
             if shard.0.phase.stopping.value() > 0 {
                 return;
+            }
+            if defect == Defect::Gap && lost::is_last_resort(shard, id) {
+                return drop(self.take_out(id, || false).await);
             }
         }
     }
@@ -563,6 +577,7 @@ impl<E: NetEnv> Partitions<E> {
         for id in ids {
             self.purge_one(shard, id).await;
         }
+        shard.0.stores.finish_extents().await;
         shard.0.stores.forget(topic);
     }
 
@@ -699,13 +714,16 @@ impl<E: NetEnv> Partitions<E> {
             place.is_some_and(|at| !stores.dirs.all[at].has_failed())
         };
         let all = self.all().into_iter().filter(move |(id, _)| is_usable(*id));
+        let closing = shard.clone();
         let each = all.map(move |(id, partition)| {
             let failed = count.clone();
+            let shard = closing.clone();
             async move {
                 if let Err(error) = partition.close().await {
                     tracing::error!(%id, %error, "a log was not closed in good order");
                     failed.set(failed.get() + 1);
                 }
+                shard.0.stores.store_extent(shard.env(), partition.log()).await;
             }
         });
         // Each opens files for its checkpoint, so a low limit of descriptors allows fewer at a time.

@@ -15,6 +15,7 @@ use replication::Partition;
 use replication::messages::{AlterIsr, IsrAnswer};
 use replication::role::{self, Assignment};
 
+use crate::broker::lost;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
@@ -52,6 +53,9 @@ pub(crate) async fn apply_role<E: NetEnv>(
         // A retired copy is about to be removed. As a follower it could rejoin the ISR before that.
         let leader = known.leader.filter(|_| !partition.log().is_retired());
         let _ = partition.assign(Assignment { leader, ..assignment(known) }).await;
+        if known.isr.iter().chain(&*known.elr).any(|one| *one == shard.options().me) {
+            partition.on_electable(known.leader_epoch);
+        }
         shard.groups().look(shard, id, partition);
         shard.transactions().look(shard, id, partition);
         if shard.image().offset() == image.offset() {
@@ -110,8 +114,12 @@ pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
         let noted: BTreeSet<TopicPartition> = std::mem::take(&mut shard.0.isr.asks.borrow_mut());
         let now = shard.env().now();
         let mut wishes = Vec::new();
+        let mut incomplete_leaders = BTreeMap::<_, Vec<_>>::new();
         let mut look = |id: TopicPartition, partition: &Partition<E>| {
             wishes.extend(partition.ask(now).map(|alter| (id, partition.clone(), alter)));
+            if let Some(leader) = partition.take_refusal() {
+                incomplete_leaders.entry(leader).or_default().push(id);
+            }
         };
         match all {
             true => shard.0.partitions.for_each(look),
@@ -120,6 +128,7 @@ pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
                 opened.iter().for_each(|partition| look(id, partition));
             }),
         }
+        lost::report(&shard, incomplete_leaders);
         for chunk in chunks(wishes) {
             begun += 1;
             let (asking, ended) = (shard.clone(), ended.clone());

@@ -24,6 +24,8 @@ use replication::Partition;
 mod blockers;
 #[path = "replicas/costs.rs"]
 mod costs;
+#[path = "replicas/incomplete.rs"]
+mod incomplete;
 #[path = "replicas/journals.rs"]
 mod journals;
 #[path = "replicas/log_dirs.rs"]

@@ -44,6 +44,8 @@ mod intruder;
 mod ledger;
 #[path = "sim_cluster/line.rs"]
 mod line;
+#[path = "sim_cluster/lost_files.rs"]
+pub mod lost_files;
 #[path = "sim_cluster/machine.rs"]
 pub mod machine;
 #[path = "sim_cluster/modern.rs"]
@@ -101,6 +103,8 @@ pub struct Setup {
     uneven: bool,
     /// Disks have setbacks instead of failures. No seed draws that.
     setbacks: bool,
+    /// A broker loses files of its partitions before the other faults begin. No seed draws that.
+    lost_files: bool,
     /// A classic member never uses the id that it was given. Faults alone seldom cause that.
     loses_id: bool,
     /// More settings for every node of a cluster.
@@ -165,6 +169,21 @@ fn a_cluster_keeps_its_promises() {
 fn deleted_records_stay_deleted() {
     let setup = Setup { deletions: true, ..Setup::default() };
     assert_mean(&run_seeds(setup, 6, &[49]), "deletions", 20.0, |run| Some(run.deletions));
+}
+
+fn with_lost_files() -> Setup {
+    Setup { lost_files: true, settings: &[("log.roll.ms", "300")], ..Setup::default() }
+}
+
+#[test]
+fn lost_files_harm_no_other_replica() {
+    let runs = run_seeds(with_lost_files(), 8, &[]);
+    assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+}
+
+#[test]
+fn lost_file_mutants_are_caught() {
+    catch(with_lost_files(), Mutant::Log, &[engine::log::Mutant::IgnoreLostFiles]);
 }
 
 #[test]

@@ -157,6 +157,18 @@ impl<E: Env> Partition<E> {
         Some(FollowNews { leader, standing, place: self.0.misplaced.take() })
     }
 
+    /// See [`crate::follower::Follower::on_electable`]. Call it right after [`Partition::assign`].
+    pub fn on_electable(&self, epoch: LeaderEpoch) {
+        if let Some(follower) = self.0.replica.borrow_mut().follower_mut() {
+            follower.on_electable(epoch);
+        }
+    }
+
+    /// See [`crate::follower::Follower::take_refusal`]. Call it when [`super::Notices`] name this partition.
+    pub fn take_refusal(&self) -> Option<BrokerId> {
+        self.0.replica.borrow_mut().follower_mut()?.take_refusal()
+    }
+
     /// Applies a leader's response. Call it for one response at a time per partition, in order.
     pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
         self.accept_within(delivery, None).await
@@ -186,6 +198,9 @@ impl<E: Env> Partition<E> {
             Step::Reposition => self.placed(),
             Step::BackOff(pause, fault) => {
                 tracing::debug!(id = %self.log().identity(), %fault, ?pause, "fetch failed");
+                if matches!(answer.outcome, Outcome::Diverging(_)) {
+                    partition.notices.note(answer.id);
+                }
                 self.after(pause)
             }
             Step::Truncate(to) => self.pause_for(Preparation::Truncate(to)),

@@ -22,6 +22,7 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::ReplayTorn
         | Mutant::ReplayOtherDevice
         | Mutant::TakeGoneForNew
+        | Mutant::IgnoreLostFiles
         | Mutant::CheckpointEarly
         | Mutant::RemoveEarly
         | Mutant::KeepCutBytes

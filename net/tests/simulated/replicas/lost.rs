@@ -10,9 +10,9 @@ use engine::ids::PartitionIndex;
 use super::log_dirs::{log_dirs, move_to};
 use super::*;
 
-const VICTIM: BrokerId = BROKERS[0];
+pub const VICTIM: BrokerId = BROKERS[0];
 
-fn dir_of(world: &World, id: TopicPartition) -> PathBuf {
+pub fn dir_of(world: &World, id: TopicPartition) -> PathBuf {
     world.partition(VICTIM, id).expect("it is open").log().dir().to_owned()
 }
 
@@ -23,7 +23,7 @@ async fn assert_all_have(world: &World, id: TopicPartition, value: &[u8]) {
 }
 
 /// Ends all brokers. The victim stays as the last in the ISR, and so leads when it is back.
-async fn end_all(world: &World, id: TopicPartition) {
+pub async fn end_all(world: &World, id: TopicPartition) {
     for broker in [BROKERS[1], BROKERS[2], VICTIM] {
         world.end(broker, End::Kill);
         if broker != VICTIM {

@@ -188,6 +188,10 @@ impl World {
                 shard.env().spawn(Queue::Background, net::broker::opening::open_own(shard.clone()));
                 shard.env().spawn(Queue::Replication, follower::run(shard.clone()));
                 shard.env().spawn(Queue::Replication, roles::alter_partitions(shard.clone()));
+                shard.env().spawn(
+                    Queue::Background,
+                    net::broker::maintenance::store_extents(shard.clone()),
+                );
                 let losing = shard.clone();
                 shard.env().spawn(Queue::Background, async move {
                     node::lose_log_dirs(&losing, &|| {}).await;

@@ -124,6 +124,8 @@ pub struct Machine {
     /// Parts of the present life that have ended by themselves: why, if not in good order.
     ended: Rc<RefCell<Vec<Option<String>>>>,
     stop: RefCell<Watch>,
+    /// The supervisor does not restart the present life.
+    stays_down: Cell<bool>,
     pub lives: Cell<u64>,
 }
 
@@ -142,6 +144,7 @@ impl Machine {
             copy: RefCell::default(),
             ended: Rc::default(),
             stop: RefCell::new(Watch::new(0)),
+            stays_down: Cell::new(false),
             lives: Cell::new(0),
         }
     }
@@ -314,6 +317,7 @@ impl Machine {
         // Reset the state of this life. By default, the next life assumes a kill.
         self.ended.replace(Vec::new());
         self.stop.replace(Watch::new(0));
+        self.stays_down.set(false);
         let fresh = Incarnation(u128::from(self.lives.get()) << 32 | self.id as u128);
         self.past.borrow_mut().begin(self.lost.get(), fresh);
         self.run.set(fresh);
@@ -355,6 +359,17 @@ impl Machine {
         self.stop.borrow().raise(1);
     }
 
+    /// The same, and leaves the next start to the caller.
+    pub fn stop_and_stay_down(&self) {
+        self.stays_down.set(true);
+        self.stop();
+    }
+
+    /// Whether all shards of a broker have ended.
+    pub fn has_ended(&self) -> bool {
+        self.ended.borrow().len() == self.shards()
+    }
+
     /// Ends its process.
     pub fn end(&self, end: End) {
         self.node.end(end);
@@ -389,7 +404,7 @@ impl Machine {
 
     /// Why it has ended by itself, if it has; an empty text if it was told to.
     pub fn over(&self) -> Option<String> {
-        if !self.node.is_up() {
+        if !self.node.is_up() || self.stays_down.get() {
             return None;
         }
         let ended = self.ended.borrow();

@@ -124,6 +124,7 @@ pub struct World {
     pub intruder: Option<Intruder>,
     /// The faults and restarts so far, one a line.
     faults: RefCell<String>,
+    loses_files: bool,
     pub has_setbacks: bool,
     pub sim: Sim,
 }
@@ -230,6 +231,7 @@ impl World {
             replacements: setup.replacements,
             intruder: is_secure.then(|| Intruder::new(sim.node())),
             faults: RefCell::default(),
+            loses_files: setup.lost_files,
             has_setbacks: setup.setbacks,
             sim,
         };
@@ -331,6 +333,9 @@ impl World {
         }
         if let Some(intruder) = &self.intruder {
             intruder.begin(self, &finish);
+        }
+        if self.loses_files {
+            self.lose_files().await;
         }
         let faults =
             future::zip(future::zip(self.inject_faults(), self.inject_faults()), self.operate());

@@ -1,0 +1,55 @@
+//! How far a log had come, for its owner to store outside the log's directory.
+//!
+//! An older copy of that directory is a valid log in itself. Only a record from elsewhere can expose it.
+//!
+//! The record may lag, and no truncation has to wait for it. A truncation first writes both checkpoints, so an
+//! extent binds only a log that has written fewer than two since.
+
+use crate::checkpoint::SLOTS;
+use crate::env::Env;
+use crate::ids::{LeaderEpoch, Offset};
+use crate::log::{Log, Status};
+
+/// The synced end of a log at some time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Extent {
+    /// All records below this offset were synced.
+    pub end: Offset,
+    /// The leader epoch of the last of them; -1 if there was none.
+    pub epoch: LeaderEpoch,
+    /// The sequence number of the newest checkpoint.
+    pub sequence: u64,
+}
+
+impl Extent {
+    /// Whether a log whose newest checkpoint has this `sequence` number must still reach so far.
+    pub(super) fn binds(&self, sequence: u64) -> bool {
+        sequence.saturating_sub(self.sequence) < SLOTS.len() as u64
+    }
+}
+
+/// The knowledge of a log that its directory does not hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Expected {
+    /// It has existed, so it must not be created.
+    pub exists: bool,
+    /// Its last known extent.
+    pub extent: Option<Extent>,
+}
+
+impl<E: Env> Log<E> {
+    /// The log's present extent. `None` while it is being truncated, and once it is retired or has failed.
+    pub fn extent(&self) -> Option<Extent> {
+        let state = self.0.state.borrow();
+        if state.truncating || matches!(state.status, Status::Retired | Status::Failed) {
+            return None;
+        }
+        let end = state.synced.value();
+        let epoch = end.checked_sub(1).and_then(|last| state.epochs.epoch_at(Offset::new(last)));
+        Some(Extent {
+            end: Offset::new(end),
+            epoch: epoch.unwrap_or(LeaderEpoch(-1)),
+            sequence: self.0.checkpoint.get().sequence,
+        })
+    }
+}

@@ -1,0 +1,216 @@
+//! Finds durable offsets whose segment is missing or short. Changes nothing.
+//!
+//! ```text
+//!  log start                                           checkpoint   extent
+//!      │ gap │ segment │ segment │ gap │ segment │ segment  │ gap      │
+//!       head                      inner                       tail
+//! ```
+//! The segments must cover all offsets from the stored log start on. Each ends where the next begins, even after
+//! compaction, which keeps a segment's last batch. For an intact log this reads that batch of each closed segment.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::rc::Rc;
+
+use super::cases::{self, Action, Case};
+use super::observe::Suspect;
+use super::{Extent, OpenError};
+use crate::batch::{HEADER_BYTES, Header};
+use crate::checkpoint::Slots;
+use crate::env::{Env, File, Open};
+use crate::epochs::Epochs;
+use crate::ids::{LeaderEpoch, Offset};
+use crate::log::cursor::{Cursor, Step};
+use crate::log::holes::Holes;
+use crate::segment::log_path;
+use crate::wait::Turns;
+
+/// Bytes that are read at once: four batches of the Java producer's default size.
+const READ_BYTES: usize = 64 << 10;
+
+/// A segment as its directory lists it.
+#[derive(Clone, Copy)]
+pub(super) struct SegmentFile {
+    pub base: Offset,
+    pub len: u64,
+}
+
+/// Offsets that no segment has.
+pub(super) struct Gap {
+    pub offsets: Range<Offset>,
+    /// The segment before the gap, with the length of its whole batches.
+    pub after: Option<SegmentFile>,
+    /// The leader epoch of the last of those batches, if it was read.
+    pub epoch: Option<LeaderEpoch>,
+    /// No segment follows.
+    pub is_tail: bool,
+}
+
+/// A log's directory, and the evidence of the offsets that it must have.
+pub(super) struct Audit<'a, E: Env> {
+    pub env: &'a E,
+    pub dir: &'a Path,
+    pub slots: &'a Slots,
+    pub extent: Option<Extent>,
+    /// See [`Cursor::take_turns`].
+    pub long: &'a Turns,
+}
+
+impl<E: Env> Audit<'_, E> {
+    pub fn start(&self) -> Offset {
+        let of_facts = self.slots.facts.as_ref().map_or(0, |facts| facts.log_start);
+        Offset::new(self.slots.newest.as_ref().map_or(of_facts, |c| c.log_start))
+    }
+
+    pub fn sequence(&self) -> u64 {
+        self.slots.facts.as_ref().map_or(0, |facts| facts.sequence)
+    }
+
+    pub fn holes(&self) -> Holes {
+        let of_facts = self.slots.facts.as_ref().map(|facts| facts.holes_below);
+        match self.slots.newest.as_ref().map(|c| c.holes_below).or(of_facts) {
+            Some(below) => Holes { below: Offset::new(below) },
+            // No checkpoint means no compaction yet, unless the checkpoint was lost.
+            None if self.slots.suspect => Holes::ANYWHERE,
+            None => Holes::NONE,
+        }
+    }
+
+    fn checkpointed_end(&self) -> Offset {
+        Offset::new(self.slots.newest.as_ref().map_or(0, |c| c.offset))
+    }
+
+    fn binding_extent(&self) -> Option<Extent> {
+        self.extent.filter(|extent| extent.binds(self.sequence()))
+    }
+
+    /// The offset below which no crash explains a gap.
+    pub fn durable_end(&self) -> Offset {
+        self.checkpointed_end().max(self.binding_extent().map_or(Offset::ZERO, |it| it.end))
+    }
+
+    pub fn incomplete(&self, offsets: Range<Offset>, is_tail: bool) -> OpenError {
+        let dir = self.dir.to_owned();
+        OpenError::Incomplete { dir, from: offsets.start, to: offsets.end, is_tail }
+    }
+
+    /// Fails with the last gap. The last segment's data beyond the checkpoint is left to [`Self::check_end`].
+    pub async fn check_segments(&self, segments: &[SegmentFile]) -> Result<(), OpenError> {
+        let last = self.gaps(segments, self.checkpointed_end()).await?.pop();
+        last.map_or(Ok(()), |gap| Err(self.incomplete(gap.offsets, gap.is_tail)))
+    }
+
+    /// Compares the result of recovery's scan with the extent.
+    pub fn check_end(&self, end: Offset, epochs: &Epochs) -> Result<(), OpenError> {
+        let Some(extent) = self.binding_extent() else { return Ok(()) };
+        if end < extent.end {
+            return Err(self.incomplete(end..extent.end, true));
+        }
+        // An older copy may be long enough, with records that were truncated since.
+        match epochs.entries().iter().rfind(|entry| entry.start < extent.end) {
+            Some(last) if last.epoch < extent.epoch => {
+                Err(self.incomplete(last.start..extent.end, true))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// All gaps of the sorted `segments`, the last of which must reach `end`.
+    pub async fn gaps(&self, segments: &[SegmentFile], end: Offset) -> io::Result<Vec<Gap>> {
+        let durable_end = self.durable_end();
+        let mut gaps = Vec::new();
+        let head = self.start()..segments.first().map_or(durable_end, |first| first.base);
+        // Without a checkpoint nothing has been deleted.
+        let has_no_checkpoint = self.slots.facts.is_none() && !self.slots.suspect;
+        if !head.is_empty() && (head.start < durable_end || has_no_checkpoint) {
+            gaps.push(Gap {
+                offsets: head,
+                after: None,
+                epoch: None,
+                is_tail: segments.is_empty(),
+            });
+        }
+        for (at, &segment) in segments.iter().enumerate() {
+            let next = segments.get(at + 1).map(|next| next.base);
+            let required = next.map_or(end, |next| next.min(durable_end));
+            if required > self.start() {
+                gaps.extend(self.gap_after(segment, required, next).await?);
+            }
+        }
+        Ok(gaps)
+    }
+
+    /// The gap behind a segment that ends before `required`. Damage is no gap: the scan or a read reports it.
+    async fn gap_after(
+        &self,
+        segment: SegmentFile,
+        required: Offset,
+        next: Option<Offset>,
+    ) -> io::Result<Option<Gap>> {
+        let checkpoint = self.slots.newest.as_ref();
+        let checkpoint =
+            checkpoint.filter(|c| c.segment == segment.base.value() && c.position <= segment.len);
+        let mut pos = checkpoint.map_or(0, |c| c.position);
+        let mut end = checkpoint.map_or(segment.base, |c| Offset::new(c.offset));
+        if end >= required {
+            return Ok(None);
+        }
+        let file =
+            Rc::new(self.env.open_file(&log_path(self.dir, segment.base), Open::Read).await?);
+        if next.is_some() && self.end_by_last_header(&file, segment.len).await? == next {
+            return Ok(None);
+        }
+        let mut cursor = Cursor::<E>::new(file.clone(), pos, segment.len, READ_BYTES);
+        cursor.take_turns(self.long);
+        let mut epoch = None;
+        while let Step::Batch(found) = cursor.next().await?
+            && self.holes().admit(end, found.batch().base_offset())
+        {
+            pos = cursor.pos();
+            end = found.batch().next_offset();
+            epoch = Some(found.batch().leader_epoch());
+            self.env.turn().await;
+        }
+        drop(cursor);
+        if end >= required {
+            return Ok(None);
+        }
+        if pos < segment.len {
+            let holes = self.holes();
+            let suspect =
+                Suspect { env: self.env, file, pos, len: segment.len, expected: end, holes };
+            let (case, action) = cases::decide(suspect.observe().await?);
+            let hides_batches = matches!(case, Case::LostSector | Case::LostBit);
+            if action == Action::Refuse || hides_batches && end < self.checkpointed_end() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Gap {
+            offsets: end..next.unwrap_or(required),
+            after: Some(SegmentFile { len: pos, ..segment }),
+            epoch,
+            is_tail: next.is_none(),
+        }))
+    }
+
+    /// Searches backwards for the header of a batch that ends with the file, and returns its end offset. A record
+    /// may look like such a header, so an unexpected result proves no gap.
+    async fn end_by_last_header(&self, file: &E::File, len: u64) -> io::Result<Option<Offset>> {
+        let mut from = len;
+        while from > 0 {
+            from = from.saturating_sub(READ_BYTES as u64);
+            let left = (len - from) as usize;
+            let read = file.read_at(from, left.min(READ_BYTES + HEADER_BYTES)).await?;
+            let last = read.windows(HEADER_BYTES).enumerate().rev().find_map(|(at, bytes)| {
+                Header::peek(bytes).ok().filter(|header| at + header.size() == left)
+            });
+            let end = last.map(Header::next_offset);
+            self.env.turn().await;
+            if end.is_some() {
+                return Ok(end);
+            }
+        }
+        Ok(None)
+    }
+}

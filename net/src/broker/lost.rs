@@ -1,0 +1,121 @@
+//! Decides the fate of a replica that lacks records which it had stored.
+//!
+//! | other replicas | lost | the replica |
+//! |---|---|---|
+//! | one is in sync or eligible | anything | stays offline, and is rebuilt from that one |
+//! | none is | older records | leads with the rest, and is rebuilt once another has caught up |
+//! | none is | the newest records | stays offline until the operator elects another, or removes the inventory |
+//! | there are none | anything | serves the rest |
+//!
+//! If a replica leads without noticing its loss, its followers [report] it.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use coordinator::controller::Request;
+use engine::config::LogConfig;
+use engine::env::Queue;
+use engine::ids::{BrokerId, TopicPartition};
+use engine::log::recovery::Salvage;
+use engine::log::{Log, OpenError, Recovered};
+
+use crate::broker::inventory;
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// A log that may be used.
+pub(super) struct Opened<E: NetEnv> {
+    pub log: Log<E>,
+    pub recovered: Recovered,
+    /// It lacks records that other replicas may have.
+    pub needs_rebuild: bool,
+}
+
+impl<E: NetEnv> From<(Log<E>, Recovered)> for Opened<E> {
+    fn from((log, recovered): (Log<E>, Recovered)) -> Opened<E> {
+        Opened { log, recovered, needs_rebuild: false }
+    }
+}
+
+/// Whether no other replica is known to have all committed records.
+pub(super) fn is_last_resort<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> bool {
+    let image = shard.image();
+    let known = image.partition(id.topic, id.partition);
+    known.is_some_and(|it| it.isr.iter().chain(&*it.elr).all(|one| *one == shard.options().me))
+}
+
+/// Opens a partition's log. Gives up lost records where the table says so.
+pub(super) async fn open<E: NetEnv>(
+    shard: &Shard<E>,
+    id: TopicPartition,
+    config: Rc<LogConfig>,
+) -> Result<Opened<E>, OpenError> {
+    match shard.0.stores.open(shard.env(), id, config.clone()).await {
+        Err(error @ (OpenError::Gone { .. } | OpenError::Incomplete { .. })) => {
+            Box::pin(on_loss(shard, id, config, error)).await
+        }
+        opened => opened.map(Opened::from),
+    }
+}
+
+async fn on_loss<E: NetEnv>(
+    shard: &Shard<E>,
+    id: TopicPartition,
+    config: Rc<LogConfig>,
+    error: OpenError,
+) -> Result<Opened<E>, OpenError> {
+    let env = shard.env();
+    let stores = &shard.0.stores;
+    let (dir, shared) = stores.of(id);
+    let inventory = inventory::path(dir.ancestors().nth(2).unwrap_or(&dir), id.topic);
+    tracing::error!(%id, %error, inventory = %inventory.display(), "a replica is lost");
+    let expected = stores.expected(env, id).await?;
+    let Some(topic) = shard.image().topic_by_id(id.topic).cloned() else { return Err(error) };
+    let is_alone =
+        topic.partition(id.partition).is_some_and(|it| *it.replicas == [shard.options().me]);
+    let may_lose_tail = is_alone || !expected.exists;
+    match error {
+        OpenError::Gone { .. } if is_alone => {
+            // As in Kafka, a partition without a directory begins at offset 0.
+            stores.strike_off(env, id).await?;
+            let lost_below = expected.extent.map(|extent| extent.end.value());
+            tracing::error!(%id, lost_below, "it was the only one, and goes on with what is left");
+            match stores.open(env, id, config.clone()).await {
+                Err(OpenError::Incomplete { .. }) => {}
+                opened => return opened.map(Opened::from),
+            }
+        }
+        OpenError::Incomplete { is_tail, .. }
+            if is_last_resort(shard, id) && (may_lose_tail || !is_tail) => {}
+        _ => return Err(error),
+    }
+    let terms = Salvage { extent: expected.extent, may_lose_tail };
+    let lost = Log::salvage(env, &dir, id, shared, terms).await?;
+    for offsets in &lost {
+        tracing::error!(topic = %topic.name, partition = %id.partition,
+            "the records at offsets {} to {} are lost, and no other replica is complete: \
+            the rest is served", offsets.start, offsets.end.value() - 1);
+    }
+    let (log, recovered) = stores.open(env, id, config).await?;
+    // Followers would delete their own copies of the oldest records.
+    if let Some(head) = lost.first().filter(|first| is_alone && first.start <= log.start())
+        && let Err(error) = log.delete_before(head.end, log.end()).await
+    {
+        tracing::warn!(%id, %error, "the log start was not moved");
+    }
+    Ok(Opened { log, recovered, needs_rebuild: !is_alone && expected.exists })
+}
+
+/// Tells the controller of leaders that lack committed records, in their place. It elects another replica that is in
+/// sync or eligible, or changes nothing. So a late report is harmless.
+pub(super) fn report<E: NetEnv>(
+    shard: &Shard<E>,
+    leaders: BTreeMap<BrokerId, Vec<TopicPartition>>,
+) {
+    for (broker, partitions) in leaders {
+        let Some(epoch) = shard.image().broker(broker).map(|it| it.epoch) else { continue };
+        let request = Request::LostReplicas { broker, epoch, partitions, are_gone: false };
+        let reporting = shard.clone();
+        shard.env().spawn(Queue::Replication, async move { _ = reporting.control(request).await });
+    }
+}

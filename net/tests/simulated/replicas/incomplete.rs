@@ -1,0 +1,175 @@
+//! Replicas of which some files are missing, short or stale.
+
+use coordinator::controller::ElectionKind;
+use engine::batch::Batch;
+
+use super::lost::{VICTIM, dir_of, end_all};
+use super::*;
+use crate::sim_cluster::lost_files::{Backup, Harm};
+
+const ALL: [u64; 5] = [0, 1, 2, 3, 4];
+
+/// Writes five segments of one record each. Returns each replica's backup of the first two.
+async fn fill(world: &World, replicas: &[BrokerId]) -> (TopicPartition, Vec<Backup>) {
+    let id = world.create(1).await[0];
+    set_of_topic(world, "segment.ms", "100");
+    world.settle(&[id]).await;
+    reassign(world, id, replicas.to_vec());
+    let mut backups = Vec::new();
+    for offset in ALL {
+        world.sleep(500).await;
+        if offset == 2 {
+            let dir = dir_of(world, id);
+            backups.extend(replicas.iter().map(|it| Backup::of(world.machine(*it), &dir)));
+        }
+        produce_to_all(world, &[id], -1, &[7; 200]).await;
+    }
+    world.sleep(2_000).await;
+    (id, backups)
+}
+
+/// Harms a broker that was killed. Its journal goes too, or it would restore the records.
+fn apply(world: &World, broker: BrokerId, harm: Harm, backup: &Backup) {
+    assert!(world.machine(broker).disk().orphan("/data/journal".as_ref()));
+    harm.apply(world.machine(broker), backup);
+}
+
+async fn offsets(world: &World, broker: BrokerId, id: TopicPartition) -> Vec<u64> {
+    world.until("it is open", || world.partition(broker, id).is_some()).await;
+    let bytes = world.bytes(broker, id).await;
+    let mut rest = &bytes[..];
+    let mut offsets = Vec::new();
+    while let Ok(batch) = Batch::first(rest) {
+        offsets.extend((batch.record_count() > 0).then(|| batch.base_offset().value()));
+        rest = &rest[batch.size()..];
+    }
+    offsets
+}
+
+async fn assert_all_have(world: &World, id: TopicPartition, expected: &[u64]) {
+    // Two attempts to rebuild a replica.
+    world.sleep(12_000).await;
+    world.settle(&[id]).await;
+    assert_eq!(offsets(world, VICTIM, id).await, expected);
+}
+
+fn remove_inventory(world: &World, id: TopicPartition) {
+    let path = format!("/data/inventory-{:032x}", u128::from_be_bytes(*id.topic.bytes()));
+    assert!(world.machine(VICTIM).disk().orphan(path.as_ref()));
+}
+
+#[test]
+fn an_incomplete_replica_is_rebuilt_before_it_leads() {
+    for (harm, seed) in Harm::ALL.into_iter().zip(0..) {
+        let world = World::new(seed, |_| ());
+        world.sim.run_until(async {
+            let (id, backups) = fill(&world, &BROKERS).await;
+            end_all(&world, id).await;
+            apply(&world, VICTIM, harm, &backups[0]);
+            for _restart in 0..2 {
+                world.end(VICTIM, End::Kill);
+                world.begin(VICTIM);
+                world.sleep(2_000).await;
+                assert!(world.partition(VICTIM, id).is_none(), "{harm:?} is not noticed");
+            }
+            BROKERS[1..].iter().for_each(|broker| world.begin(*broker));
+            assert_all_have(&world, id, &ALL).await;
+        });
+    }
+}
+
+#[test]
+fn an_only_replica_serves_the_rest_and_reuses_no_offset() {
+    let kept: [&[u64]; 6] =
+        [&[1, 2, 3, 4], &[0, 1, 3, 4], &[0, 1, 2, 3], &[0, 1, 3, 4], &[0, 1, 2, 3], &[0, 1]];
+    for (harm, kept) in Harm::ALL.into_iter().zip(kept) {
+        let world = World::new(1, |_| ());
+        world.sim.run_until(async {
+            let (id, backups) = fill(&world, &[VICTIM]).await;
+            world.end(VICTIM, End::Kill);
+            apply(&world, VICTIM, harm, &backups[0]);
+            world.begin(VICTIM);
+            assert_eq!(offsets(&world, VICTIM, id).await, kept, "{harm:?}");
+            let start = world.partition(VICTIM, id).expect("it is open").log().start();
+            assert_eq!(start.value(), kept[0], "{harm:?}");
+            produce_to_all(&world, &[id], -1, b"next").await;
+            world.end(VICTIM, End::Kill);
+            world.begin(VICTIM);
+            world.sleep(1_000).await;
+            reassign(&world, id, BROKERS.to_vec());
+            assert_all_have(&world, id, &[kept, &[5]].concat()).await;
+        });
+    }
+}
+
+#[test]
+fn the_last_in_sync_replica_gets_its_older_records_back() {
+    for harm in [Harm::OldestRemoved, Harm::MiddleRemoved] {
+        let world = World::new(1, |_| ());
+        world.sim.run_until(async {
+            let (id, backups) = fill(&world, &BROKERS).await;
+            set_of_topic(&world, "min.insync.replicas", "1");
+            end_all(&world, id).await;
+            apply(&world, VICTIM, harm, &backups[0]);
+            world.begin(VICTIM);
+            assert_eq!(offsets(&world, VICTIM, id).await.len(), 4);
+            produce_to_all(&world, &[id], -1, b"next").await;
+            BROKERS[1..].iter().for_each(|broker| world.begin(*broker));
+            assert_all_have(&world, id, &[0, 1, 2, 3, 4, 5]).await;
+        });
+    }
+}
+
+#[test]
+fn the_rest_is_served_when_all_replicas_have_lost_their_oldest_segment() {
+    each_seed(4, |seed| {
+        let world = World::new(seed, |_| ());
+        world.sim.run_until(async {
+            let (id, backups) = fill(&world, &BROKERS).await;
+            for (broker, backup) in BROKERS.into_iter().zip(&backups) {
+                world.end(broker, End::Kill);
+                apply(&world, broker, Harm::OldestRemoved, backup);
+                world.begin(broker);
+            }
+            world.sleep(10_000).await;
+            assert_all_have(&world, id, &ALL[1..]).await;
+        });
+    });
+}
+
+#[test]
+fn a_follower_keeps_its_committed_records_and_has_the_leader_replaced() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let (id, backups) = fill(&world, &BROKERS).await;
+        end_all(&world, id).await;
+        apply(&world, VICTIM, Harm::OlderCopy, &backups[0]);
+        remove_inventory(&world, id);
+        world.begin(VICTIM);
+        assert_eq!(offsets(&world, VICTIM, id).await, [0, 1], "it has noticed nothing");
+        world.begin(BROKERS[2]);
+        world.until("the eligible replica leads", || world.leader(id) == Some(BROKERS[2])).await;
+        world.begin(BROKERS[1]);
+        assert_all_have(&world, id, &ALL).await;
+    });
+}
+
+#[test]
+fn followers_obey_an_unclean_election() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let (id, backups) = fill(&world, &BROKERS).await;
+        set_of_topic(&world, "min.insync.replicas", "1");
+        end_all(&world, id).await;
+        apply(&world, VICTIM, Harm::OlderCopy, &backups[0]);
+        world.begin(VICTIM);
+        world.sleep(12_000).await;
+        assert_eq!(world.leader(id), None, "the operator decides");
+        world.end(VICTIM, End::Kill);
+        remove_inventory(&world, id);
+        BROKERS.into_iter().for_each(|broker| world.begin(broker));
+        world.sleep(1_000).await;
+        world.decide(Request::ElectLeaders { kind: ElectionKind::Unclean, partitions: None });
+        assert_all_have(&world, id, &[0, 1]).await;
+    });
+}
