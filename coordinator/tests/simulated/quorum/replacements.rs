@@ -131,6 +131,7 @@ pub fn founder(seed: u64, mutant: Option<Mutant>) {
     cluster.within(LIMIT, "more entries than one message holds", || {
         cluster.truth.borrow().acknowledged.len() > 300
     });
+    cluster.places[0].node.end(End::Kill);
     cluster.add_place(2);
     cluster.add_place(3);
     cluster.name_all();
@@ -138,7 +139,7 @@ pub fn founder(seed: u64, mutant: Option<Mutant>) {
     cluster.heal();
     cluster.within(LIMIT, "all open", || (1..3).all(|at| cluster.voter(at).is_some()));
     let both = [newcomer(&cluster, 1), newcomer(&cluster, 2)];
-    let leader = cluster.voter(0).unwrap();
+    let leader = cluster.voter(cluster.await_leader()).unwrap();
     cluster.ask(0, async move { leader.change_voters(&both, &[]).await.unwrap() });
     cluster.settle();
 
