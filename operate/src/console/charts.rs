@@ -57,6 +57,19 @@ pub fn over_time(points: &[(i64, u64)], unit: impl Fn(u64) -> String) -> Markup 
     }
 }
 
+/// A count per second, given in hundredths.
+pub fn count_rate(hundredths: u64) -> String {
+    match hundredths {
+        ..1000 => format!("{}/s", hundredths as f64 / 100.0),
+        _ => units::count(hundredths / 100) + "/s",
+    }
+}
+
+/// Bytes per second, given in hundredths.
+pub fn byte_rate(hundredths: u64) -> String {
+    units::bytes(hundredths / 100) + "/s"
+}
+
 /// The upper bound of the bucket that holds this share of all durations.
 fn quantile(counts: &[u64; BUCKETS], share: f64) -> String {
     let (wanted, mut seen) = (counts.iter().sum::<u64>() as f64 * share, 0);
@@ -103,6 +116,11 @@ mod tests {
     use engine::histogram::{Counted, Histogram};
 
     use super::*;
+
+    #[test]
+    fn a_rate_below_one_is_not_zero() {
+        assert_eq!([0, 20, 123_456].map(count_rate), ["0/s", "0.2/s", "1,234/s"]);
+    }
 
     #[test]
     fn one_slow_request_in_a_hundred_shows() {

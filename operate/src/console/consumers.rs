@@ -30,13 +30,6 @@ fn rates(visit: &Visit<'_>, series: Series<'_>) -> Vec<(i64, u64)> {
     rates.into_iter().map(|(at, rate)| (at, (rate * 100.0).round() as u64)).collect()
 }
 
-fn records_per_second(hundredths: u64) -> String {
-    match hundredths {
-        ..1000 => format!("{}/s", hundredths as f64 / 100.0),
-        _ => count(hundredths / 100) + "/s",
-    }
-}
-
 /// The charts of a topic's traffic.
 pub(super) fn traffic(visit: &Visit<'_>, topic: &Topic) -> Markup {
     let bytes =
@@ -45,12 +38,12 @@ pub(super) fn traffic(visit: &Visit<'_>, topic: &Topic) -> Markup {
         .columns {
             section {
                 h2 { "Records in" small { "all brokers" } }
-                (charts::over_time(&rates(visit, Series::Records(&topic.id)), records_per_second))
+                (charts::over_time(&rates(visit, Series::Records(&topic.id)), charts::count_rate))
             }
             @for (name, series) in bytes {
                 section {
                     h2 { (name) small { "broker " (visit.console.node.config.node_id) } }
-                    (charts::over_time(&rates(visit, series), |rate| units::bytes(rate / 100) + "/s"))
+                    (charts::over_time(&rates(visit, series), charts::byte_rate))
                 }
             }
         }
@@ -80,7 +73,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
                         td.wide { span.badge.ok[group.state == "Stable"].idle[group.state == "Empty"] { (group.state) } }
                         td.n { (known(members.map(count))) }
                         td.n { (groups::total(lags)) }
-                        td.n title="The growth of its committed offsets" { (known(rates.last().map(|it| records_per_second(it.1)))) }
+                        td.n title="The growth of its committed offsets" { (known(rates.last().map(|it| charts::count_rate(it.1)))) }
                         td.wide.spark { (charts::spark(&rates)) }
                     } }
                 }))

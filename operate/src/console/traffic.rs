@@ -13,7 +13,6 @@ use net::process::Node;
 use super::charts;
 use super::view::count;
 use crate::lag::{self, SPAN_MS};
-use crate::units;
 
 /// The time between two samples. An hour then has about as many points as a chart has pixels.
 const STEP: Duration = Duration::from_secs(5);
@@ -70,9 +69,9 @@ impl Traffic {
         let (since_ms, before) = self.latencies.front().cloned().unwrap_or_default();
         let span = format!("last {} s", (at_ms - since_ms) / 1000);
         let charts = [
-            ("Produced", units::bytes as fn(u64) -> String),
-            ("Sent", units::bytes),
-            ("Produce requests", count),
+            ("Produced", charts::byte_rate as fn(u64) -> String),
+            ("Sent", charts::byte_rate),
+            ("Produce requests", charts::count_rate),
         ];
         html! {
             .columns {
@@ -91,17 +90,18 @@ impl Traffic {
                 @for (at, (name, unit)) in charts.into_iter().enumerate() {
                     section {
                         h2 { (name) small { "broker " (broker) } }
-                        (charts::over_time(&self.rates(at), |rate| unit(rate) + "/s"))
+                        (charts::over_time(&self.rates(at), unit))
                     }
                 }
             }
         }
     }
 
+    /// In hundredths per second.
     fn rates(&self, at: usize) -> Vec<(i64, u64)> {
         let rate = |(old, new): (&Sample, &Sample)| {
             let more = new.totals[at].saturating_sub(old.totals[at]);
-            (new.at_ms, more * 1000 / new.at_ms.abs_diff(old.at_ms))
+            (new.at_ms, more * 100 * 1000 / new.at_ms.abs_diff(old.at_ms))
         };
         self.samples.iter().zip(self.samples.iter().skip(1)).map(rate).collect()
     }
@@ -120,6 +120,6 @@ mod tests {
         }
         assert!(traffic.draw(&metrics, 7_205_000, 1).0.contains("last 60 s"));
         assert_eq!(traffic.rates(1).len(), 720);
-        assert!(traffic.rates(1).iter().all(|it| it.1 == 700));
+        assert!(traffic.rates(1).iter().all(|it| it.1 == 700 * 100));
     }
 }
