@@ -13,13 +13,15 @@ pub fn ratios(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
         for other in others {
             let figure = |system: &SystemFacts, point, of: fn(&Cell<'_>) -> Option<f64>| {
                 let cell = find(cells, &system.name, &promise.name, point)?;
-                of(cell).filter(|_| run.is_warm(&system.name) && !cell.saturated())
+                of(cell).filter(|_| run.is_warm(&system.name))
             };
             let cost = |point, of| quotient(figure(other, point, of), figure(first, point, of));
             let peak = |system| figure(system, Point::Max, |cell| Some(cell.rate().median));
             let is_warm = run.is_warm(&first.name) && run.is_warm(&other.name);
+            let fixed = [first, other].map(|it| find(cells, &it.name, &promise.name, Point::Equal));
+            let is_saturated = fixed.into_iter().flatten().any(Cell::saturated);
             rows.push(row![
-                promise.name,
+                format!("{}{}", promise.name, if is_saturated { " SATURATED" } else { "" }),
                 other.name,
                 if is_warm { quotient(peak(first), peak(other)) } else { "NOT WARM".into() },
                 cost(Point::Max, |cell| Some(cell.broker_micros()?.median)),
@@ -47,8 +49,8 @@ pub fn ratios(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
             "e2e p99",
         ],
         rows,
-        note: "There is no ratio where a system could not keep the rate, or where its cost per request had not \
-               settled within --warm-up-max.",
+        note: "NOT WARM: a cost per request had not settled within --warm-up-max. SATURATED: a system fell behind \
+               the fixed rate, so its latencies there include a backlog.",
     }
 }
 
