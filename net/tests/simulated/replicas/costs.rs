@@ -210,7 +210,8 @@ fn a_batch_costs_each_follower_about_one_exchange() {
             produce().await;
             let cost = cost_of(&world, produce()).await;
             let copies = 2 * BATCHES;
-            assert!((copies..copies * 3 / 2).contains(&cost.fetches), "{cost:?}");
+            // The last request may be counted only after its promise has committed the batch.
+            assert!((copies - 2..copies * 5 / 4).contains(&cost.fetches), "{cost:?}");
             // One for the batch, and one for its high watermark.
             assert!(cost.reads < copies * 3, "{cost:?}");
             let begun = world.env.now();
