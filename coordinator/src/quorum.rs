@@ -400,12 +400,13 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     /// Whether this node is the only voter.
     pub fn is_alone(&self) -> bool {
         let newest = self.0.peers.newest();
-        newest.voter_ids().eq([self.me()]) && self.is_member_of(&newest)
+        newest.voter_ids().eq([self.me()]) && self.votes_in(&newest)
     }
 
-    /// Whether a membership names this node, by id and directory.
-    fn is_member_of(&self, membership: &Membership) -> bool {
-        membership.get_node(&self.me()).is_some_and(|member| self.0.peers.is_me(member))
+    /// Whether a membership names this node as a voter, by id and directory.
+    fn votes_in(&self, membership: &Membership) -> bool {
+        membership.voter_ids().any(|id| id == self.me())
+            && membership.get_node(&self.me()).is_some_and(|member| self.0.peers.is_me(member))
     }
 
     /// The response to another controller's message. Never fails: a refusal is a response too.
@@ -551,7 +552,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     }
 
     /// Takes a snapshot when the log has grown enough, and purges entries that two snapshots cover.
-    /// No clock ticks while this node leads only itself, and only a member stands for election.
+    /// No clock ticks while this node leads only itself, and only a voter stands for election.
     async fn keep_short(self) {
         let inner = &self.0;
         let mut metrics = inner.raft.metrics();
@@ -560,7 +561,10 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             let (snapshot, ended, alone) = {
                 let metrics = metrics.borrow_and_update();
                 let membership = metrics.membership_config.membership();
-                inner.raft.runtime_config().elect(self.is_member_of(membership));
+                // Until its removal is committed, a voter may be the only one that can be elected.
+                let committed = inner.state.membership();
+                let votes = self.votes_in(membership) || self.votes_in(committed.membership());
+                inner.raft.runtime_config().elect(votes);
                 let nodes = membership.nodes().count();
                 let alone = metrics.state.is_leader() && nodes == 1;
                 (metrics.snapshot, metrics.running_state.is_err(), alone)

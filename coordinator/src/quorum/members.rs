@@ -190,7 +190,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let newest = self.0.peers.newest();
         // While the voters change, the last set is the new one.
         let votes = newest.get_joint_config().last().is_some_and(|set| set.contains(&self.me()));
-        votes && self.is_member_of(&newest)
+        votes && self.votes_in(&newest)
     }
 
     fn is_joint(&self) -> bool {
