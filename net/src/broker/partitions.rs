@@ -92,8 +92,8 @@ impl Defect {
 }
 
 enum Place<E: NetEnv> {
-    /// Being opened; the watch is raised to 1 when that is over.
-    Opening(Watch),
+    /// Being opened; the watch is raised to 1 when that is over. A retry has the reason of the last shortage.
+    Opening(Watch, Option<Arc<str>>),
     Open(Partition<E>),
     Offline(Arc<str>),
     /// Opening failed for lack of a resource that may be available later.
@@ -114,7 +114,11 @@ impl<'p, E: NetEnv> Opening<'p, E> {
         id: TopicPartition,
     ) -> Opening<'p, E> {
         let over = Watch::new(0);
-        places.borrow_mut().insert(id, Place::Opening(over.clone()));
+        let shortage = match places.borrow().get(&id) {
+            Some(Place::Short(why)) => Some(why.clone()),
+            _ => None,
+        };
+        places.borrow_mut().insert(id, Place::Opening(over.clone(), shortage));
         Opening { places, id, over }
     }
 
@@ -136,7 +140,7 @@ impl<'p, E: NetEnv> Opening<'p, E> {
 impl<E: NetEnv> Drop for Opening<'_, E> {
     fn drop(&mut self) {
         let mut places = self.places.borrow_mut();
-        if let Some(Place::Opening(_)) = places.get(&self.id) {
+        if let Some(Place::Opening(..)) = places.get(&self.id) {
             places.remove(&self.id);
         }
         drop(places);
@@ -209,7 +213,9 @@ impl<E: NetEnv> Partitions<E> {
         }
         match self.places.borrow().get(&id) {
             Some(Place::Offline(why)) => Unavailable::Offline(why.clone()),
-            Some(Place::Short(why)) => Unavailable::Full(why.clone()),
+            Some(Place::Short(why) | Place::Opening(_, Some(why))) => {
+                Unavailable::Full(why.clone())
+            }
             // Another task is opening the partition, or this broker does not host it.
             _ if shard.image().partition(id.topic, id.partition).is_some() => {
                 Unavailable::NotLeader
@@ -262,7 +268,7 @@ impl<E: NetEnv> Partitions<E> {
             let opening = match self.places.borrow().get(&id) {
                 Some(Place::Open(partition)) => return Ok(partition.clone()),
                 Some(Place::Offline(why)) => return Err(Unavailable::Offline(why.clone())),
-                Some(Place::Opening(watch)) => Some(watch.clone()),
+                Some(Place::Opening(watch, _)) => Some(watch.clone()),
                 Some(Place::Short(_)) | None => None,
             };
             match opening {
@@ -645,7 +651,7 @@ impl<E: NetEnv> Partitions<E> {
     ) -> Option<Opening<'_, E>> {
         loop {
             let opening = match self.places.borrow().get(&id) {
-                Some(Place::Opening(watch)) => watch.clone(),
+                Some(Place::Opening(watch, _)) => watch.clone(),
                 _ => break,
             };
             let _ = opening.reach(1).await;
