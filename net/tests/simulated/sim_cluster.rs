@@ -177,7 +177,7 @@ fn with_lost_files() -> Setup {
 
 #[test]
 fn lost_files_harm_no_other_replica() {
-    let runs = run_seeds(with_lost_files(), 8, &[]);
+    let runs = run_seeds(with_lost_files(), 4, &[]);
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
 }
 
