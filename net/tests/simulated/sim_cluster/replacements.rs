@@ -32,8 +32,13 @@ impl World {
         let env = self.sim.node().env();
         let voters = Vec::from_iter(self.machines.iter().filter(|machine| machine.role.votes()));
         let any = || voters[random.below(voters.len() as u64) as usize];
+        // Each once at first, so that a later newcomer meets a leader that was itself replaced.
+        let mut originals = voters.clone();
         for _ in 0..count {
-            let machine = any();
+            let machine = match originals.len() as u64 {
+                0 => any(),
+                left => originals.swap_remove(random.below(left) as usize),
+            };
             if machine.role.serves() {
                 // Otherwise it may have the only copy of a record.
                 self.in_sync().await?;
