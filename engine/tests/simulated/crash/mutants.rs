@@ -1,6 +1,6 @@
 //! The crash test must catch each mutant of the log. `scripts/mutants` prints the seeds.
 
-use engine::env::sim::seeds;
+use engine::env::sim::{End, seeds};
 use engine::log::Mutant;
 
 use super::promise::Kept;
@@ -27,12 +27,8 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::RemoveEarly
         | Mutant::KeepCutBytes
         | Mutant::ForgetProducers
-        | Mutant::CutUnsynced
-        | Mutant::CutForwards
         | Mutant::CheckpointBeyondCut
-        | Mutant::KeepCutEpochs
         | Mutant::KeepCutProducers
-        | Mutant::ForgetCut
         | Mutant::ForgetOpen
         | Mutant::ExpireOpen
         | Mutant::KeepCutMarkers
@@ -45,11 +41,19 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::RemoveMarksEarly
         | Mutant::CleanUnknown
         | Mutant::CleanActive
-        | Mutant::ForgetHoles
-        | Mutant::RemoveMarkersEarly
-        | Mutant::ForgetLateAborts
-        | Mutant::CleanForAborted => {
+        | Mutant::ForgetHoles => {
             |seed, mutant| crash_each(seed, &|seed| World::compacting(seed, mutant)).map(drop)
+        }
+        // These need many rounds of compaction, and no crash at a certain step.
+        Mutant::RemoveMarkersEarly | Mutant::ForgetLateAborts | Mutant::CleanForAborted => {
+            |seed, mutant| {
+                let world = World::compacting(seed, mutant);
+                world.live(5 * world.steps)?;
+                world.after(End::Kill)
+            }
+        }
+        Mutant::CutUnsynced | Mutant::CutForwards | Mutant::KeepCutEpochs | Mutant::ForgetCut => {
+            |seed, mutant| crash_each(seed, &|seed| World::truncating(seed, mutant)).map(drop)
         }
         Mutant::SplitUnannounced => {
             |seed, mutant| crash_each(seed, &|seed| World::splitting(seed, mutant)).map(drop)

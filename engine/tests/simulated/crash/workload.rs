@@ -119,6 +119,13 @@ impl World {
         }
     }
 
+    /// A replica whose truncations remove several segments.
+    pub fn truncating(seed: u64, mutant: Option<Mutant>) -> World {
+        let world = World::new(seed, mutant);
+        let config = LogConfig { segment_bytes: 1_500, retention_bytes: None, ..world.config };
+        World { config, follows: true, steps: 10, ..world }
+    }
+
     /// A log that is compacted: in small segments, with a small map, again and again.
     pub fn compacting(seed: u64, mutant: Option<Mutant>) -> World {
         let mut world = World::new(seed, mutant);
