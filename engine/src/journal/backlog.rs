@@ -1,5 +1,6 @@
-//! The memory that waits for one device on one shard: the journal's frames, and the buffers of
-//! batches that their segments do not have yet. Writers wait while it is above its limit.
+//! The memory that waits for one device on one shard: the journal's frames, the buffers of
+//! batches that their segments do not have yet, and bulk in the page cache whose flush is due.
+//! Writers wait while it is above its limit.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};

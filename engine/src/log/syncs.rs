@@ -213,6 +213,7 @@ impl<E: Env> Inner<E> {
             let state = self.state.borrow();
             state.active().dirty.update(|dirty| dirty && mark.bytes < state.put_bytes);
         }
+        self.release_bulk(mark.bytes);
         self.flushed.raise(mark.bytes);
     }
 

@@ -73,6 +73,8 @@ pub(crate) struct WriteQueue<E: Env> {
     loose_bytes: u64,
     /// The room on the volume that is counted for the unwritten batches.
     reserved_bytes: u64,
+    /// Writes of bulk that count as backlog until they are flushed: the end of each, and its length.
+    unflushed: VecDeque<(u64, usize)>,
     /// Why the writer is retrying.
     pub refusal: Option<AppendError>,
 }
@@ -86,6 +88,7 @@ impl<E: Env> Default for WriteQueue<E> {
             wanted: Watch::new(0),
             loose_bytes: 0,
             reserved_bytes: 0,
+            unflushed: VecDeque::new(),
             refusal: None,
         }
     }
@@ -217,15 +220,29 @@ impl<E: Env> Inner<E> {
         let mut state = self.state.borrow_mut();
         state.queue.reserved_bytes -= blocks_added(range.clone());
         self.shared.disk.release(blocks_added(range.clone()));
+        let stored = state.queue.stored.value();
+        let len = range.end - range.start;
         match state.required() {
             Durability::Written => file.begin_write_back(WRITE_BACK_BYTES),
-            // A flush follows at once.
-            Durability::Synced if state.reached.is_loose() => {}
+            // A flush follows at once. Consumers wait for it, so acks=1 must not run far ahead.
+            Durability::Synced if state.queue.loose_bytes > stored && state.status.is_at_work() => {
+                let due = state.queue.loose_bytes.min(stored + len);
+                state.queue.unflushed.push_back((due, len as usize));
+                self.shared.journal().inspect(|it| it.backlog().add(len as usize));
+            }
             Durability::Synced => file.begin_write_back(WRITE_BACK_SYNCED_BYTES),
         }
         drop(state);
-        self.on_stored(range.end - range.start, end);
+        self.on_stored(len, end);
         Ok(())
+    }
+
+    /// The bulk up to `bytes` is flushed, or never will be.
+    pub(super) fn release_bulk(&self, bytes: u64) {
+        let unflushed = &mut self.state.borrow_mut().queue.unflushed;
+        while let Some((_, len)) = unflushed.pop_front_if(|(end, _)| *end <= bytes) {
+            self.shared.journal().inspect(|it| it.backlog().remove(len));
+        }
     }
 
     /// The files have `bytes` more, and all batches below `end`.

@@ -368,6 +368,7 @@ impl<E: Env> Inner<E> {
             [&state.appended, &state.queue.wanted, &state.written, &state.synced, &self.flushed]
                 .map(Watch::clone)
         };
+        self.release_bulk(u64::MAX);
         watches.iter().for_each(Watch::close);
     }
 }

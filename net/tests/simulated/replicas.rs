@@ -288,7 +288,7 @@ fn a_follower_that_deletes_keeps_no_other_partition_waiting() {
             let leader = world.leader(ids[0]).expect("there is one");
             let follower = BROKERS.into_iter().find(|id| *id != leader).expect("there are two");
             // Appends go to the page cache, but a deletion waits for the device.
-            world.machine(follower).disk().set_hang(true);
+            world.machine(follower).disk().spare_page_cache().set_hang(true);
             let partition = world.partition(leader, ids[0]).expect("open");
             partition.delete_before(None).await.expect("a healthy device");
             world.sleep(200).await;

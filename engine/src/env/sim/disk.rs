@@ -206,8 +206,9 @@ impl Disk {
         let tail = if self.random.chance(1, 64) { self.random.between(2, 40) } else { 1 };
         let straggles = self.faults.stragglers.is_some_and(|one_in| self.random.chance(1, one_in));
         let tail = if straggles { self.random.between(50, 5_000) } else { tail };
+        let slow = if self.faults.spares(op.kind()) { 1 } else { self.faults.slow };
         self.in_flight.insert(number, op);
-        (number, usual * tail * u64::from(self.faults.slow))
+        (number, usual * tail * u64::from(slow))
     }
 
     /// Carries out an operation of the page cache.
@@ -220,7 +221,7 @@ impl Disk {
 
     /// The operation's time has come.
     pub(super) fn arrive(&mut self, number: u64, wall: Timestamp) -> Arrival {
-        if self.faults.hang {
+        if self.faults.hang && !self.faults.spares(self.in_flight[&number].kind()) {
             return Arrival::Hangs;
         }
         self.complete(number, wall)

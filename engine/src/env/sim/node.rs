@@ -317,6 +317,13 @@ impl SimDisk {
         self.with(|disk| disk.faults.slow = factor);
     }
 
+    /// Lets writes to the page cache go on while the device is slow or hangs. Otherwise they wait, as
+    /// on a frozen file system.
+    pub fn spare_page_cache(&self) -> &SimDisk {
+        self.with(|disk| disk.faults.spares_cache = true);
+        self
+    }
+
     /// While it hangs, nothing completes; then everything that should have does.
     pub fn set_hang(&self, hang: bool) {
         self.0.note(format_args!("hangs: {hang}"));

@@ -32,11 +32,12 @@ fn writers_wait_for_a_device_that_hangs_and_other_requests_do_not() {
         world.sim.run_until(async {
             let ids = world.create(1).await;
             produce_to_all(&world, &ids, -1, b"first").await;
-            world.machine(broker).disk().set_hang(true);
+            world.machine(broker).disk().spare_page_cache().set_hang(true);
             let look = async {
                 world.sleep(2_000).await;
                 let waiting = world.partition(broker, ids[0]).expect("open").log().size();
-                assert!((1_000_000..1_200_000).contains(&waiting), "{waiting} on {broker}");
+                // The limit counts whole buffers, and the journal's copies.
+                assert!((400_000..1_200_000).contains(&waiting), "{waiting} on {broker}");
                 for _ in 0..8 {
                     let mut link = world.connect(broker, CLIENTS).await;
                     call(&mut link, &ApiVersionsRequest::default(), 0).await;
@@ -55,7 +56,7 @@ fn clients_share_a_slow_device_by_bytes() {
     world.sim.run_until(async {
         let ids = world.create(1).await;
         produce_to_all(&world, &ids, -1, b"first").await;
-        world.machine(BROKERS[0]).disk().set_slow(100);
+        world.machine(BROKERS[0]).disk().spare_page_cache().set_slow(100);
         let partition = world.partition(BROKERS[0], ids[0]).expect("open");
         let (log, host) = (partition.log(), world.sim.node().env());
         let other = async {

@@ -57,7 +57,7 @@ fn a_follower_that_truncates_keeps_no_other_partition_waiting() {
         isolate(&world, old);
         produce_to_all(&world, &ids[..1], 1, b"lost").await;
         // Appends go to the page cache, but a truncation waits for the device.
-        world.machine(old).disk().set_hang(true);
+        world.machine(old).disk().spare_page_cache().set_hang(true);
         let partitions = vec![(ids[0], world.partition(old, ids[0]).unwrap().epoch())];
         let epoch = world.decider.image().broker(old).unwrap().epoch;
         world.decide(Request::NewTerms { broker: old, epoch, partitions });

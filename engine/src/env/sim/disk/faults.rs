@@ -154,6 +154,8 @@ pub(in super::super) struct Faults {
     pub inodes: u64,
     /// Nothing completes.
     pub hang: bool,
+    /// Neither `slow` nor `hang` holds for the page cache.
+    pub spares_cache: bool,
 }
 
 impl Default for Faults {
@@ -166,11 +168,17 @@ impl Default for Faults {
             stragglers: None,
             inodes: 0,
             hang: false,
+            spares_cache: false,
         }
     }
 }
 
 impl Faults {
+    /// Whether an operation goes on as usual on a slow or hanging device.
+    pub fn spares(&self, kind: OpKind) -> bool {
+        self.spares_cache && matches!(kind, OpKind::Put | OpKind::Open | OpKind::Len)
+    }
+
     /// The error that this operation meets, if any. Every rule counts it.
     pub fn error(&mut self, kind: OpKind, path: &str, random: &Random) -> Option<io::Error> {
         let mut error = None;
