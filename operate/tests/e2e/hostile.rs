@@ -136,7 +136,8 @@ fn hundreds_of_slow_senders_keep_nobody_waiting() {
     println!("{SLOW_SOCKETS} slow senders: {} KiB more", grown / 1024);
     assert!(grown < SLOW_SOCKETS * 64 * 1024, "{} KiB more", grown / 1024);
     drop(slow);
-    broker.settles(descriptors);
+    // The segment is written behind the appends, so it may have been opened since.
+    broker.settles(descriptors + 1);
     broker.assert_serves(&mut good, "t");
 }
 
@@ -160,7 +161,8 @@ fn a_flood_of_connections_and_churn_leave_nothing_behind() {
     }
     broker.assert_serves(&mut good, "t");
     drop(flood);
-    broker.settles(descriptors);
+    // The segment is written behind the appends, so it may have been opened since.
+    broker.settles(descriptors + 1);
     let grown = broker.resident_bytes().saturating_sub(before);
     println!("{FLOOD} idle, {CHURN} short-lived: {} KiB more", grown / 1024);
     assert!(grown < 64 * MIB, "{} KiB more", grown / 1024);
