@@ -136,6 +136,8 @@ class Node:
         assert self.process.poll() is None, f"{self.name} has ended by itself"
         self.process.kill()
         self.process.wait()
+        # The kernel closes a ring's sockets after the process has ended. Until then `ready` would take them for a new start's.
+        wait_for(f"the ports of {self.name} close", lambda: not any(map(listens, self.ports.values())), 30)
 
     def command(self, *words):
         done = subprocess.run([BINARY, *words, "--config", self.file], capture_output=True, text=True, timeout=60)
