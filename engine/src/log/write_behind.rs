@@ -44,7 +44,7 @@ pub struct WriteBehind {
     /// A log with so many unsynced bytes bypasses the journal. Its own flush then costs less than
     /// writing them twice.
     pub bulk_bytes: u64,
-    /// Journaled batches go to their segment when so many bytes have gathered …
+    /// Journaled batches go to their segment when about so many bytes have gathered …
     pub gathered_bytes: u64,
     /// … or after this time.
     pub delay: Duration,
@@ -155,6 +155,13 @@ impl<E: Env> Inner<E> {
         state.queue.push(&segment);
     }
 
+    /// Between half of `bytes` and all of them. A topic's partitions grow in step. With equal
+    /// thresholds their write-backs would reach the device in one burst, ahead of the journal.
+    fn staggered(&self, bytes: u64) -> u64 {
+        let sixteenths = u64::from(self.identity.partition.0.unsigned_abs()) * 3 % 8;
+        bytes - bytes / 16 * sixteenths
+    }
+
     /// Starts or wakes the writer, as far as the queue asks for that.
     pub(super) fn schedule_writes(&self) {
         let Some((settings, journal)) = self.write_behind() else { return };
@@ -165,7 +172,7 @@ impl<E: Env> Inner<E> {
             let pressure = &journal.backlog().pressure;
             pressure.raise(pressure.value() + 1);
         }
-        if unwritten >= settings.gathered_bytes || is_tight {
+        if unwritten >= self.staggered(settings.gathered_bytes) || is_tight {
             state.queue.wanted.raise(state.put_bytes);
         }
         if unwritten > 0 && !std::mem::replace(&mut state.queue.is_running, true) {
@@ -230,7 +237,7 @@ impl<E: Env> Inner<E> {
                 state.queue.unflushed.push_back((due, len as usize));
                 self.shared.journal().inspect(|it| it.backlog().add(len as usize));
             }
-            Durability::Synced => file.begin_write_back(WRITE_BACK_SYNCED_BYTES),
+            Durability::Synced => file.begin_write_back(self.staggered(WRITE_BACK_SYNCED_BYTES)),
         }
         drop(state);
         self.on_stored(len, end);

@@ -35,7 +35,7 @@ use crate::wait::Watch;
 
 /// While tasks keep waking each other, their operations are submitted at least this often. It is
 /// longer than the work of a request, which then takes one submission.
-const SUBMIT_EVERY: Duration = Duration::from_micros(250);
+const SUBMIT_EVERY: Duration = Duration::from_micros(120);
 
 /// Linux 6.13 hands out so many deferred completions per call. After that many the driver asks again …
 const DEFERRED_BATCH: usize = 20;
