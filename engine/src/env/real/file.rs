@@ -172,7 +172,13 @@ impl RealFile {
         let begun = self.env.now();
         self.waiting.update(|(_, end)| (end, end));
         let flushed = match self.env.ring() {
-            Some(ring) => ring.sync((self.file.clone(), permit)).await,
+            Some(ring) => match ring.sync((self.file.clone(), permit)).await {
+                // It has not run, because the kernel could not start a worker. The device is sound.
+                Err(error) if error.raw_os_error() == Some(libc::ECANCELED) => {
+                    self.apart(File::sync_data).await
+                }
+                flushed => flushed,
+            },
             None => self.apart(File::sync_data).await,
         };
         if let Err(error) = flushed {
