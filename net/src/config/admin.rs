@@ -121,7 +121,7 @@ pub(super) const CONSOLE: Setting = row(
     Values::Text,
     "auto",
     "",
-    "The web console: off, read, write (topics, records, offsets), or auto (write on loopback, else off).",
+    "Web console: off, read, write (topics, records, offsets), or auto (write on loopback, else off).",
     Apply::Text(|config, text| {
         use Console::{Auto, Off, Read, Write};
         let all = [("auto", Auto), ("off", Off), ("read", Read), ("write", Write)];

@@ -302,8 +302,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Text,
         "auto",
         "cores",
-        "Threads that share the partitions: a number, or one for `all` cores or for `half` of them. \
-         `auto` is `half` if every listener is on loopback, and `all` otherwise.",
+        "Shard threads: a number, `all` cores, `half`, or `auto` (`half` on loopback only, else `all`).",
         Apply::Text(super::shards::count),
     ),
     row(
@@ -319,7 +318,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Text,
         "auto",
         "",
-        "Event loop of the shards: `uring` (io_uring), `epoll`, or `auto`: io_uring unless it is unavailable.",
+        "Event loop of the shards: `uring` (io_uring), `epoll`, or `auto`: io_uring where it is available.",
         Apply::Text(super::shards::runtime),
     ),
     row(
