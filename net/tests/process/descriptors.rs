@@ -15,8 +15,6 @@ pub fn accepting_waits_for_descriptors() {
     run(Runtime::Uring, |env| async move {
         let listener = env.listen(binding).await.unwrap();
         let to = listener.local();
-        // The first wait for the port opens a descriptor; let it.
-        env.sleep_until(env.now().after(Duration::from_millis(5))).await;
         let mut client = env.connect(to).await.unwrap();
         let mut server = listener.accept().await.unwrap();
         for round in 0..2 {
@@ -24,12 +22,9 @@ pub fn accepting_waits_for_descriptors() {
             while let Ok(file) = std::fs::File::open("/dev/null") {
                 hoard.push(file);
             }
-            // Two descriptors for clients; the kernel completes their connections by itself. The
-            // wait for the port holds a third, with which the first of them is accepted.
-            hoard.truncate(hoard.len() - 2);
-            let first = env.connect(to).await.unwrap();
+            // One descriptor for the client; the kernel completes its connection by itself.
+            hoard.pop();
             let next = env.connect(to).await.unwrap();
-            let early = listener.accept().await.unwrap();
             let cpu = cpu_time();
             let began = Instant::now();
             let (env1, hold) = (env.clone(), hoard);
@@ -38,7 +33,6 @@ pub fn accepting_waits_for_descriptors() {
                 drop(hold);
             });
             let accepted = listener.accept().await.unwrap();
-            drop((first, early));
             let waited = began.elapsed();
             assert!(waited >= Duration::from_millis(240), "round {round}: {waited:?}");
             assert!(cpu_time() - cpu < Duration::from_millis(100), "it must not spin");

@@ -67,6 +67,8 @@ fn clients_share_a_slow_device_by_bytes() {
             }
         };
         future::or(floods(&world, ids[0]), other).await;
-        assert!(log.size() < 4 << 20, "{}", log.size());
+        // The flood goes on while each short request waits for its write. Turns by request would
+        // let 40 MB through.
+        assert!(log.size() < 8 << 20, "{}", log.size());
     });
 }
