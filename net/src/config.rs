@@ -1,14 +1,15 @@
 //! One typed tree of settings, built in layers: defaults, then a file with the syntax and names of
-//! Kafka's `server.properties`, then `RINGBOLT_…` variables, then flags. A later layer wins.
+//! Kafka's `server.properties`, then the variables of Kafka's images if they are asked for, then
+//! `RINGBOLT_…` variables, then flags. A later layer wins. Placeholders are replaced last.
 //! Settings are parsed and validated once. Afterwards they are looked up by name only for display.
 //!
 //! Every error names its source: file and line, variable, or flag. All errors are reported
 //! together, and any error keeps the broker from starting.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coordinator::cluster::Endpoint;
@@ -21,20 +22,27 @@ use replication::config::ReplicationConfig;
 use security::zeroize::Zeroizing;
 
 pub mod admin;
+pub mod behaviour;
 mod bootstrap;
 pub mod cluster;
 pub mod connections;
 pub mod dynamic;
+mod images;
 pub mod internal;
 pub mod listeners;
 pub mod log;
 pub mod loggers;
 pub mod names;
 pub mod properties;
+mod providers;
 pub mod settings;
 mod shards;
 pub mod topic;
 pub mod trust;
+mod unused;
+mod variables;
+
+pub use variables::variable_name;
 
 use cluster::ClusterConfig;
 use listeners::Listener;
@@ -48,6 +56,8 @@ pub struct BrokerConfig {
     pub node_id: BrokerId,
     /// Its rack.
     pub rack: Option<String>,
+    /// Whether it sends consumers to a replica in their own rack (KIP-392).
+    pub prefers_rack: bool,
     /// Where it accepts clients; never empty.
     pub listeners: Vec<Listener>,
     /// How clients reach each listener; a port of 0 stands for the one that was bound.
@@ -70,6 +80,10 @@ pub struct BrokerConfig {
     pub data_dir: PathBuf,
     /// The other log directories, which hold only partitions.
     pub more_dirs: Vec<PathBuf>,
+    /// A directory that stores the metadata in place of the first log directory.
+    pub metadata_dir: Option<PathBuf>,
+    /// Compaction, as of the start.
+    pub cleaner: behaviour::CleanerConfig,
     /// How many shards; `None`: by the listeners ([`crate::process::shards::count`]).
     pub shards: Option<NonZeroUsize>,
     /// The event loop of the shards.
@@ -127,6 +141,7 @@ impl Default for BrokerConfig {
         BrokerConfig {
             node_id: BrokerId(1),
             rack: None,
+            prefers_rack: false,
             listeners: vec![Listener { name, host, port }],
             advertised: vec![Endpoint { listener, host: advertised_host, port: advertised_port }],
             admin: Default::default(),
@@ -138,6 +153,8 @@ impl Default for BrokerConfig {
             replication: ReplicationConfig::default(),
             data_dir: PathBuf::from("./ringbolt-data"),
             more_dirs: Vec::new(),
+            metadata_dir: None,
+            cleaner: Default::default(),
             shards: None,
             runtime: Runtime::Uring,
             may_fall_back: true,
@@ -217,11 +234,24 @@ impl fmt::Display for Problem {
     }
 }
 
+/// The effect of the given settings, for `ringbolt check`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Review {
+    /// The names of those that count.
+    pub applied: BTreeSet<String>,
+    /// The names of those without effect.
+    pub ignored: BTreeSet<String>,
+    /// All warnings, except the one that lists the ignored names.
+    pub warnings: Vec<String>,
+}
+
 /// All errors of an invalid configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
     /// At least one.
     pub problems: Vec<Problem>,
+    /// The effect that the other settings would have.
+    pub review: Review,
 }
 
 impl fmt::Display for ConfigError {
@@ -243,7 +273,7 @@ impl std::error::Error for ConfigError {}
 pub struct Inputs {
     /// A file's path and text.
     pub file: Option<(PathBuf, String)>,
-    /// Environment variables; those that do not begin with `RINGBOLT_` are ignored.
+    /// All environment variables.
     pub variables: Vec<(String, String)>,
     /// Flags: the flag, the setting that it stands for, its value.
     pub flags: Vec<(&'static str, &'static str, String)>,
@@ -262,19 +292,33 @@ pub struct Resolved {
     trust: Vec<Shown>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
+    /// The effect of the given settings.
+    pub review: Review,
 }
 
 /// Puts the layers together.
 pub fn resolve(inputs: Inputs) -> Result<Resolved, ConfigError> {
+    resolve_under(Path::new("/"), inputs)
+}
+
+/// The same on a file system at `root`, where a container may have mounts for Kafka.
+fn resolve_under(root: &Path, mut inputs: Inputs) -> Result<Resolved, ConfigError> {
     let mut layers = Layers::default();
     if let Some((path, text)) = inputs.file {
         layers.read_file(path, &Zeroizing::new(text));
     }
-    layers.read_variables(inputs.variables);
+    inputs.variables.sort();
+    if layers.wants_kafka_variables(&inputs.variables, &inputs.flags) {
+        layers.read_kafka_variables(root, &inputs.variables);
+    } else {
+        layers.warn_of_kafka_variables(&inputs.variables);
+    }
+    layers.read_variables(&inputs.variables);
     for (flag, setting, value) in inputs.flags {
         layers.begin();
         layers.give(setting, value, Source::Flag(flag));
     }
+    layers.resolve_placeholders(&inputs.variables);
     layers.finish(&inputs.hostname)
 }
 
@@ -287,8 +331,12 @@ struct Layers {
     layer: BTreeMap<&'static str, String>,
     /// The security settings of all layers, in their order.
     trust: Vec<trust::Pending>,
+    /// The settings `config.providers.*`.
+    providers: BTreeMap<String, Given>,
+    supplied: Vec<providers::Supplied>,
     ignored: Vec<String>,
     removed: Vec<String>,
+    of_vendors: Vec<String>,
     warnings: Vec<String>,
     problems: Vec<Problem>,
 }
@@ -319,10 +367,11 @@ impl Layers {
             if let Some(earlier) = lines.insert(key.clone(), line) {
                 self.warnings.push(format!("{source}: {key} was set on line {earlier}, too"));
             }
-            if settings::find(&key).is_some() || log::find(&key).is_some() || trust::owns(&key) {
+            let has_row = settings::find(&key).is_some() || log::find(&key).is_some();
+            if has_row || trust::owns(&key) || providers::owns(&key) {
                 follows_secret = trust::is_secret(&key);
                 self.give(&key, value, source);
-            } else if !self.ignore(&key) {
+            } else if !self.ignore(&key, &value, &source) {
                 let message = match did_you_mean(&key) {
                     // The line may be a part of the secret.
                     guess if guess.is_empty() && follows_secret => {
@@ -335,40 +384,16 @@ impl Layers {
         }
     }
 
-    fn read_variables(&mut self, variables: Vec<(String, String)>) {
-        self.begin();
-        let ours = settings::SETTINGS.iter().flat_map(|s| [Some(s.name), s.alias]).flatten();
-        let ours = ours.chain(log::properties().map(|property| property.synonym.name));
-        let like_flags = FLAG_VARIABLES.map(|(variable, name)| (variable.to_string(), name));
-        let by_variable: BTreeMap<String, &'static str> =
-            ours.map(|name| (variable_name(name), name)).chain(like_flags).collect();
-        let ignored: BTreeMap<String, &'static str> =
-            names::all_ignored().map(|name| (variable_name(name), name)).collect();
-        let mut variables: Vec<_> =
-            variables.into_iter().filter(|(name, _)| name.starts_with(VARIABLE_PREFIX)).collect();
-        variables.sort();
-        for (variable, value) in variables {
-            if NOT_SETTINGS.contains(&variable.as_str()) || is_service_link(&variable) {
-                continue;
-            }
-            if let Some(name) = by_variable.get(&variable) {
-                self.give(name, value, Source::Variable(variable));
-            } else if let Some(name) = ignored.get(&variable) {
-                self.ignore(name);
-            } else if trust::owns_variable(&variable) {
-                self.trust.push((variable.clone(), value.into(), Source::Variable(variable)));
-            } else {
-                self.warnings.push(format!("{variable} is no setting of this broker"));
-            }
-        }
-    }
-
-    /// Whether Kafka has the name and it means nothing here.
-    fn ignore(&mut self, name: &str) -> bool {
+    /// Notes a setting that has no effect here. Returns whether the name is one.
+    fn ignore(&mut self, name: &str, text: &str, source: &Source) -> bool {
         match names::ignored(name) {
             Some(names::Ignored::Meaningless) => self.ignored.push(name.to_string()),
             Some(names::Ignored::Removed) => self.removed.push(name.to_string()),
+            Some(names::Ignored::Vendor) => self.of_vendors.push(name.to_string()),
             None => return false,
+        }
+        if let Some(name) = unused::kept(name) {
+            self.given.insert(name, Given { text: text.to_owned(), source: source.clone() });
         }
         true
     }
@@ -376,9 +401,15 @@ impl Layers {
     /// Records a layer's value. It overrides earlier layers' values of the same setting, under any
     /// name. Within a layer, the name that wins is chosen at the end.
     fn give(&mut self, name: &str, text: String, source: Source) {
+        // As in Kafka, these two yield to `node.id` and `log.dirs`.
+        let has_log_dirs = self.layer.get("log.dirs").is_some_and(|used| used == "log.dirs");
+        if name == "broker.id" && text.trim() == "-1" || name == "log.dir" && has_log_dirs {
+            return;
+        }
         if let Some(row) = settings::find(name) {
             if let Some(other) = self.layer.insert(row.name, name.to_string())
                 && other != name
+                && other != "log.dir"
                 && self.given[row.name].text.trim() != text.trim()
             {
                 let earlier = &self.given[row.name].text;
@@ -395,6 +426,8 @@ impl Layers {
             }
             self.layer.insert(property.synonym.name, name.to_string());
             self.given.insert(property.synonym.name, Given { text, source });
+        } else if providers::owns(name) {
+            self.providers.insert(name.to_owned(), Given { text, source });
         } else {
             self.trust.push((name.into(), text.into(), source));
         }
@@ -418,11 +451,30 @@ impl Layers {
         self.finish_heartbeat(&mut config);
         let trust = self.finish_trust(&mut config);
         config.log = log::resolve(&self.given, &mut self.problems);
+        self.finish_dirs(&mut config);
+        self.warn_of_unmet(config.cluster.is_none());
+        let review = self.review(&trust);
         self.finish_warnings();
-        if self.problems.is_empty() {
-            return Ok(Resolved { config, given: self.given, trust, warnings: self.warnings });
+        let Layers { given, supplied, warnings, mut problems, .. } = self;
+        if problems.is_empty() {
+            return Ok(Resolved { config, given, trust, warnings, review });
         }
-        Err(ConfigError { problems: self.problems })
+        for problem in &mut problems {
+            supplied.iter().for_each(|value| value.hide_in(problem));
+        }
+        Err(ConfigError { problems, review })
+    }
+
+    /// A controller without partitions needs only `metadata.log.dir`, unless it has run with the default directory.
+    fn finish_dirs(&self, config: &mut BrokerConfig) {
+        let is_controller = config.cluster.as_ref().is_some_and(|cluster| !cluster.serves);
+        if let Some(dir) = &config.metadata_dir
+            && is_controller
+            && !self.given.contains_key("log.dirs")
+            && !config.data_dir.exists()
+        {
+            config.data_dir = dir.clone();
+        }
     }
 
     /// Checks that the group timeouts are consistent. The controller uses the same values.
@@ -531,6 +583,16 @@ impl Layers {
             }
             Err((setting, why)) => return self.wrong(setting, &why),
         }
+        if !self.given.contains_key("listeners")
+            && let Some(far) =
+                resolved.advertised.iter().find(|it| !bootstrap::is_loopback(&it.host))
+        {
+            self.warnings.push(format!(
+                "{} is advertised, but this node listens only on loopback; for Kafka's default, set \
+                 listeners=PLAINTEXT://:9092",
+                far.host
+            ));
+        }
         config.listeners = resolved.bound;
         config.advertised = resolved.advertised;
         self.warnings.extend(resolved.warnings);
@@ -542,11 +604,28 @@ impl Layers {
         self.problem(source, format!("{setting}: {why}"));
     }
 
+    /// Sorts the given settings by their effect. `trust` has those of security.
+    fn review(&self, trust: &[Shown]) -> Review {
+        let ignored = self.ignored.iter().chain(&self.removed).chain(&self.of_vendors);
+        let ignored: BTreeSet<String> = ignored.cloned().collect();
+        let given = self.given.iter().map(|(name, given)| (*name, &given.source));
+        let of_providers = self.providers.iter().map(|(name, given)| (&**name, &given.source));
+        let of_security = trust.iter().map(|shown| (shown.name, &shown.source));
+        let applied = given.chain(of_providers).chain(of_security).filter(|(name, source)| {
+            **source != Source::Default
+                && !ignored.contains(*name)
+                && !self.problems.iter().any(|problem| problem.source == **source)
+        });
+        let applied = applied.map(|(name, _)| name.to_owned()).collect();
+        Review { applied, ignored, warnings: self.warnings.clone() }
+    }
+
     fn finish_warnings(&mut self) {
         let mut sentences = Vec::new();
         for (names, why) in [
             (&mut self.ignored, "settings of Kafka that mean nothing here were ignored"),
             (&mut self.removed, "settings that Kafka 4 has removed were ignored"),
+            (&mut self.of_vendors, "settings of vendors and plug-ins were ignored"),
         ] {
             names.sort();
             names.dedup();
@@ -558,39 +637,6 @@ impl Layers {
             self.warnings.push(sentences.join("; "));
         }
     }
-}
-
-/// Prefix of the variables that may be settings.
-const VARIABLE_PREFIX: &str = "RINGBOLT_";
-
-/// Variables that are read elsewhere: by the command line, and by the log.
-const NOT_SETTINGS: [&str; 4] = [
-    "RINGBOLT_BOOTSTRAP_SERVER",
-    "RINGBOLT_COMMAND_CONFIG",
-    "RINGBOLT_CONFIG",
-    "RINGBOLT_LOG_FILTER",
-];
-
-/// Variables named after flags, and the settings that they stand for.
-const FLAG_VARIABLES: [(&str, &str); 3] = [
-    ("RINGBOLT_LISTEN", "listeners"),
-    ("RINGBOLT_ADVERTISE", "advertised.listeners"),
-    ("RINGBOLT_DATA", "log.dirs"),
-];
-
-/// The environment variable of a setting: `log.retention.hours` → `RINGBOLT_LOG_RETENTION_HOURS`.
-pub fn variable_name(setting: &str) -> String {
-    let upper = setting.to_ascii_uppercase().replace(['.', '-'], "_");
-    format!("{VARIABLE_PREFIX}{upper}")
-}
-
-/// Whether Kubernetes created the variable for a service called `ringbolt…` (`…_SERVICE_HOST`,
-/// `…_PORT_9092_TCP_ADDR`).
-fn is_service_link(variable: &str) -> bool {
-    variable.contains("_SERVICE_HOST")
-        || variable.contains("_SERVICE_PORT")
-        || variable.ends_with("_PORT")
-        || (variable.contains("_PORT_") && variable.contains("_TCP"))
 }
 
 /// `; did you mean …?`, when a known name is near.
@@ -669,5 +715,7 @@ impl Resolved {
     }
 }
 
+#[cfg(test)]
+mod kafka_tests;
 #[cfg(test)]
 mod tests;

@@ -138,6 +138,10 @@ pub trait NetEnv: Env {
     fn listen(&self, binding: Self::Binding) -> impl Future<Output = io::Result<Self::Listener>>;
     /// The address behind `host:port`; names are looked up, where there are any.
     fn resolve(&self, address: &str) -> impl Future<Output = io::Result<SocketAddr>>;
+    /// All addresses behind it, in the order in which to try them.
+    fn resolve_all(&self, address: &str) -> impl Future<Output = io::Result<Vec<SocketAddr>>> {
+        async move { Ok(vec![self.resolve(address).await?]) }
+    }
     /// Connects to a peer.
     fn connect(&self, to: SocketAddr) -> impl Future<Output = io::Result<Self::Stream>>;
     /// Takes over a connection that another shard has detached.

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::io::Write;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
@@ -19,13 +19,13 @@ use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
 use crate::config::{BrokerConfig, Resolved};
 use crate::env::lane::{LaneRx, LaneTx, lane};
-use crate::env::port::{Binding, bind};
+use crate::env::port::Binding;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, mesh};
 use crate::metrics::Metrics;
 use crate::metrics::survey::Survey;
 use crate::process::checks::{
     DataLock, Identity, Note, OtherDirs, Reserve, Session, check_identity, ensure_first,
-    keep_identity,
+    keep_identity, place_metadata,
 };
 use crate::process::node::{NodeError, Process};
 use crate::process::shards::EventLoop;
@@ -35,15 +35,13 @@ use crate::process::watchdog::Watchdog;
 pub mod checks;
 pub mod log_lines;
 pub mod node;
+mod ports;
 mod reload;
 pub mod shards;
 pub mod stop;
 pub mod watchdog;
 
-/// How long start-up waits for a port that is in use …
-const PORT_WAIT_MAX: Duration = Duration::from_secs(2);
-/// … and between two attempts.
-const PORT_PAUSE: Duration = Duration::from_millis(20);
+pub use ports::{addresses, resolve};
 
 /// Most requests for a survey that wait for one shard. Further ones get no answer, so this is more
 /// than the admin listener has threads.
@@ -172,6 +170,10 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
         // Treated as if the first directory were a copy: any data may be missing.
         (session.previous, session.succeeds) = (Some(Vec::new()), false);
     }
+    let has_metadata = config.cluster.as_ref().is_none_or(|cluster| cluster.votes);
+    let metadata_dir = config.metadata_dir.clone().filter(|_| has_metadata);
+    let log_dirs = [std::slice::from_ref(&data_dir), &config.more_dirs].concat();
+    let _metadata_lock = place_metadata(&lock, &log_dirs, metadata_dir.as_deref(), &identity)?;
     let serves = config.cluster.as_ref().is_none_or(|cluster| cluster.serves);
     // A controller without partitions is one small thread: huge pages would double its memory.
     let shards = if serves { shards } else { 1 };
@@ -261,9 +263,8 @@ fn bind_all(
     let mut bindings: Bindings = (0..shards).map(|_| Vec::new()).collect();
     let mut addresses = Vec::new();
     for listener in &config.listeners {
-        let address = resolve(&listener.host, listener.port)?;
-        let bound = bind_patiently(address, shards)?;
-        let local = bound.first().map_or(address, Binding::local);
+        let bound = ports::bind(listener, shards)?;
+        let local = bound[0].local();
         for advertised in &mut config.advertised {
             if advertised.listener == listener.name && advertised.port == 0 {
                 advertised.port = local.port();
@@ -276,30 +277,12 @@ fn bind_all(
     }
     if let Some(control) = config.cluster.as_ref().and_then(|cluster| cluster.control.as_ref()) {
         // Controllers are few, and shard 0 has the data that they ask for.
-        let bound = bind_patiently(resolve(&control.host, control.port)?, 1)?;
-        for binding in bound {
+        for binding in ports::bind(control, 1)? {
             addresses.push(binding.local());
             bindings[0].push((control.name.clone(), binding));
         }
     }
     Ok((bindings, addresses))
-}
-
-/// A predecessor that was killed may hold its port for a moment yet: the kernel tears io_uring's
-/// sockets down after the process is gone.
-fn bind_patiently(address: SocketAddr, shards: usize) -> Result<Vec<Binding>, checks::Failed> {
-    let until = Instant::now() + PORT_WAIT_MAX;
-    loop {
-        match bind(address, shards) {
-            Ok(bindings) => return Ok(bindings),
-            Err(error)
-                if error.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < until =>
-            {
-                std::thread::sleep(PORT_PAUSE);
-            }
-            Err(error) => return Err(checks::port(address, error)),
-        }
-    }
 }
 
 /// Lanes from the main thread to a shard.
@@ -436,14 +419,6 @@ fn wait_for_signal(signals: StopSignals, news: mpsc::Sender<News>) -> std::io::R
         let _ = news.send(News::Stop);
     };
     std::thread::Builder::new().name("signals".into()).spawn(waiting).map(drop)
-}
-
-/// The address to bind for a listener. An empty host stands for all interfaces.
-pub fn resolve(host: &str, port: u16) -> Result<SocketAddr, Stopped> {
-    let host = if host.is_empty() { "0.0.0.0" } else { host };
-    let found = (host, port).to_socket_addrs();
-    let mut found = found.map_err(|error| format!("the listener's host {host}: {error}"))?;
-    found.next().ok_or_else(|| format!("the listener's host {host} has no address").into())
 }
 
 /// Two words that no other process has drawn: hashes keyed by the system's randomness.

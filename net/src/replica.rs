@@ -70,7 +70,7 @@ pub fn encode_ask(ask: &FetchAsk, me: BrokerId, epoch: BrokerEpoch, number: i32)
         forgotten_topics: forgotten.into(),
         ..Default::default()
     };
-    encode_request(&request, VERSION, number, Some("ringbolt"))
+    encode_request(&request, VERSION, number, Some(crate::transport::link::CLIENT_ID))
 }
 
 fn request_part(ask: &FetchAsk, part: &FetchPart) -> RequestPartition {

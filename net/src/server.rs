@@ -57,6 +57,7 @@ pub mod authentication;
 mod backlog;
 pub(crate) mod guard;
 pub mod pipeline;
+mod shared_listener;
 
 use affinity::Affinity;
 use authentication::Authentication;
@@ -288,6 +289,7 @@ impl<E: NetEnv> Connection<E> {
             else {
                 continue;
             };
+            self.settle_role(&mut authentication, &frame);
             if let Some(to) = self.better_shard(&mut affinity, &frame)
                 && let Some(detached) = Box::pin(self.detach_for(to)).await
             {

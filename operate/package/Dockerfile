@@ -7,14 +7,15 @@
 # The base needs a glibc as new as that of the machine that built the binary.
 ARG BASE=debian:stable-slim
 FROM $BASE
-RUN install -d -o 9092 -g 9092 /var/lib/ringbolt
+# A new volume gets the owner of its mount point. Compose files for Kafka's images use the last two.
+RUN install -d -o 9092 -g 9092 /var/lib/ringbolt /var/lib/kafka/data /bitnami/kafka
 COPY ringbolt /usr/bin/ringbolt
-# A file holds the defaults, so that RINGBOLT_… variables or a mounted file can replace them.
+# A file holds the defaults, so that variables or a mounted file can replace them.
 RUN printf '%s\n' >/etc/ringbolt.properties \
     log.dirs=/var/lib/ringbolt/data listeners=PLAINTEXT://:9092 admin.listener=0.0.0.0:9644
 # Containers cannot see which cores the others have taken.
 RUN echo shards.pin=false >>/etc/ringbolt.properties
-ENV RINGBOLT_CONFIG=/etc/ringbolt.properties
+ENV RINGBOLT_CONFIG=/etc/ringbolt.properties RINGBOLT_KAFKA_VARIABLES=true
 USER 9092:9092
 VOLUME /var/lib/ringbolt
 EXPOSE 9092 9644

@@ -14,6 +14,7 @@ mod machine;
 mod probes;
 mod processors;
 pub mod security;
+pub mod settings;
 mod start;
 mod system;
 #[cfg(test)]
@@ -38,10 +39,10 @@ pub enum Level {
     Danger,
 }
 
-/// The findings about a log directory, or about the whole machine.
+/// The findings about the settings, a log directory, or the whole machine.
 #[derive(Debug, Serialize)]
 pub struct Section {
-    /// The directory's path, or `machine`.
+    /// The directory's path, `settings` or `machine`.
     pub subject: String,
     /// The findings, good ones included.
     pub findings: Vec<Finding>,

@@ -85,7 +85,7 @@ enum Command {
     Quorum(quorum::Line),
     /// List, verify and dump the files of a stopped broker.
     Log(log::Line),
-    /// Examine this machine and its drives, and say what to change. A danger gives exit code 1.
+    /// Examine the settings, this machine and its drives, and say what to change. A danger gives exit code 1.
     Check(check::Line),
     /// Print a shell's completion script, as for `source <(ringbolt completion bash)`.
     Completion {

@@ -215,7 +215,7 @@ fn to_decide<E: NetEnv>(
         RESOURCE_TOPIC | RESOURCE_GROUP => Ok(ConfigChange { name: name.to_owned(), change }),
         RESOURCE_BROKER => {
             let broker = broker_of(shard.options().me, name)?;
-            let change = of_broker(shard, broker, change)?;
+            let change = of_broker(shard, broker, without_unchanged_stores(shard, broker, change))?;
             Ok(ConfigChange { name: broker_settings(broker), change })
         }
         _ => invalid(format!("Unknown resource type {kind}")),
@@ -232,6 +232,36 @@ fn broker_of(me: BrokerId, name: &str) -> Result<Option<BrokerId>, Refused> {
         Ok(_) => invalid(format!("Unexpected broker id, expected {me}, but received {name}")),
         Err(_) => invalid(format!("Node id must be an integer, but it is: {name}")),
     }
+}
+
+/// Setting a key or trust store to its present value makes Kafka reload the file. Here a changed file is
+/// reloaded anyway, so such an edit succeeds and stores nothing.
+fn without_unchanged_stores<E: NetEnv>(
+    shard: &Shard<E>,
+    broker: Option<BrokerId>,
+    mut change: Change,
+) -> Change {
+    const OF_STORES: [&str; 4] = [
+        "ssl.keystore.location",
+        "ssl.keystore.type",
+        "ssl.truststore.location",
+        "ssl.truststore.type",
+    ];
+    let present = |name: &str| {
+        let shown = shard.options().settings.iter().find(|it| it.name.eq_ignore_ascii_case(name));
+        shown?.value.as_deref()
+    };
+    let is_unchanged = |name: &str, text: &Option<String>| {
+        let general = OF_STORES.into_iter().find(|general| name.ends_with(general));
+        let value = general.and_then(|general| present(name).or(present(general)));
+        broker.is_some() && value.is_some() && value == text.as_deref().map(str::trim)
+    };
+    match &mut change {
+        Change::Replace(values) => values.retain(|(name, text)| !is_unchanged(name, text)),
+        Change::Edit(edits) => edits
+            .retain(|(name, edit)| !matches!(edit, Edit::Set(text) if is_unchanged(name, text))),
+    }
+    change
 }
 
 /// Validates a change of a broker's settings, and turns list edits into whole values.

@@ -22,7 +22,8 @@ use crate::wire::{Encoded, Message, RequestHeader, encode_response};
 pub enum Role {
     /// Producers, consumers and tools.
     Client,
-    /// Other brokers (`inter.broker.listener.name`). Followers fetch only here.
+    /// Other brokers (`inter.broker.listener.name`). Followers fetch only here. A client's connection
+    /// to that listener has the role [`Role::Client`] from its first request on.
     Replica,
     /// Nodes that talk to a controller (`controller.listener.names`).
     Controller,

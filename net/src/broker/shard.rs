@@ -145,7 +145,7 @@ pub struct QuorumOptions {
 impl Options {
     /// Derives the options for each of `shards` from the settings.
     pub fn new(resolved: Resolved, cluster: ClusterId, shards: usize) -> Options {
-        let settings = resolved.shown().collect();
+        let settings = resolved.described();
         let broker = resolved.config;
         let (descriptors, bounds) = (descriptors(shards), Bounds::default());
         let old_files_max = bounds.old_files_max.min(descriptors / 16);

@@ -48,7 +48,7 @@ pub(super) fn parse(
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(server).collect()
 }
 
-fn is_loopback(host: &str) -> bool {
+pub(super) fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 

@@ -6,7 +6,7 @@
 use engine::ids::BrokerId;
 
 use super::bootstrap::{self, Server};
-use super::listeners::{Listener, is_wildcard};
+use super::listeners::{DEFAULT_NAME, Listener};
 
 /// Longest cluster id, in bytes: Kafka's are 22.
 const CLUSTER_ID_BYTES_MAX: usize = 64;
@@ -25,7 +25,7 @@ pub struct ClusterConfig {
     pub voters: Vec<(BrokerId, String)>,
     /// The listener on which this node serves other nodes as a controller; set if it votes.
     pub control: Option<Listener>,
-    /// The listener by which brokers fetch from each other.
+    /// The listener by which brokers reach each other. Clients may use it, too.
     pub peer_listener: String,
 }
 
@@ -94,10 +94,8 @@ pub(super) fn resolve(given: &Given<'_>) -> Result<Option<ClusterConfig>, Wrong>
         let why = "a controller needs one of `listeners` to be named here";
         return Err(("controller.listener.names", why.into()));
     }
-    let peer_listener = given.peer_listener.trim().to_ascii_uppercase();
-    if serves {
-        check_peer_listener(&peer_listener, given.bound)?;
-    }
+    let has_listeners = serves && !given.bound.is_empty();
+    let peer_listener = if has_listeners { peer_listener(given)? } else { String::new() };
     let control = control.filter(|_| votes);
     let id = id.to_string();
     Ok(Some(ClusterConfig { id, votes, serves, voters, control, peer_listener }))
@@ -124,18 +122,19 @@ fn roles(text: &str, me: BrokerId, voters: &[(BrokerId, String)]) -> Result<(boo
     Ok((serves, votes))
 }
 
-fn check_peer_listener(name: &str, bound: &[Listener]) -> Result<(), Wrong> {
-    let wrong = |why: String| Err(("inter.broker.listener.name", why));
-    let Some(listener) = bound.iter().find(|listener| listener.name == name) else {
-        return wrong(format!("there is no listener `{name}`; a broker of a cluster needs one"));
+/// The name of the inter-broker listener. Kafka's default is PLAINTEXT; a sole listener needs no name either.
+fn peer_listener(given: &Given<'_>) -> Result<String, Wrong> {
+    let name = match (given.peer_listener.trim(), given.bound) {
+        ("", [only]) => only.name.clone(),
+        ("", _) => DEFAULT_NAME.to_owned(),
+        (name, _) => name.to_ascii_uppercase(),
     };
-    if bound.len() < 2 {
-        return wrong("replicas need a listener of their own, apart from the clients'".into());
+    let names = Vec::from_iter(given.bound.iter().map(|listener| &*listener.name));
+    if names.contains(&&*name) {
+        return Ok(name);
     }
-    if is_wildcard(&listener.host) {
-        tracing::debug!(name, "replicas are served on every interface");
-    }
-    Ok(())
+    let why = format!("there is no listener {name}; name one of these: {}", names.join(", "));
+    Err(("inter.broker.listener.name", why))
 }
 
 /// Reads `ID@HOST:PORT`, separated by commas.

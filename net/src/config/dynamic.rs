@@ -21,7 +21,7 @@ pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// Rows of [`settings::SETTINGS`] that change at any time.
-const OF_THE_TABLE: [&str; 13] = [
+const OF_THE_TABLE: &[&str] = &[
     admin::INTERVAL.name,
     admin::BALANCE.name,
     admin::MOVES.name,
@@ -30,6 +30,7 @@ const OF_THE_TABLE: [&str; 13] = [
     admin::THROTTLE.name,
     "log.cleaner.backoff.ms",
     "log.cleaner.dedupe.buffer.size",
+    "log.cleaner.threads",
     connections::MAX.name,
     connections::OVERRIDES.name,
     connections::PER_IP.name,
@@ -79,6 +80,7 @@ static ONLY_HERE: &[Setting] = &[
             "With *, this broker gets new partitions only where the others are too few (KIP-1066).",
         )
     },
+    unused("follower.fetch.last.tiered.offset.enable", Values::Flag),
     only_here(
         FOLLOWER_RATE,
         Values::Number(0, i64::MAX),
@@ -86,6 +88,8 @@ static ONLY_HERE: &[Setting] = &[
         "bytes per second",
         "How fast this broker's throttled replicas follow their leaders.",
     ),
+    unused("group.consumer.assignor.offload.enable", Values::Flag),
+    unused("group.coordinator.cached.buffer.max.bytes", Values::Number(1, INT_MAX)),
     only_here(
         LEADER_RATE,
         Values::Number(0, i64::MAX),
@@ -96,12 +100,20 @@ static ONLY_HERE: &[Setting] = &[
     unused("log.cleaner.io.buffer.load.factor", Values::Text),
     unused("log.cleaner.io.buffer.size", Values::Number(0, INT_MAX)),
     unused("log.cleaner.io.max.bytes.per.second", Values::Text),
-    unused("log.cleaner.threads", Values::Number(0, INT_MAX)),
     unused("metric.reporters", Values::List),
     unused("num.io.threads", Values::Number(1, INT_MAX)),
     unused("num.network.threads", Values::Number(1, INT_MAX)),
     unused("num.recovery.threads.per.data.dir", Values::Number(1, INT_MAX)),
     unused("num.replica.fetchers", Values::Number(1, INT_MAX)),
+    unused("remote.fetch.max.wait.ms", Values::Number(1, INT_MAX)),
+    unused("remote.list.offsets.request.timeout.ms", Values::Number(1, i64::MAX)),
+    unused("remote.log.index.file.cache.total.size.bytes", Values::Number(1, i64::MAX)),
+    unused("remote.log.manager.copier.thread.pool.size", Values::Number(1, INT_MAX)),
+    unused("remote.log.manager.copy.max.bytes.per.second", Values::Number(1, i64::MAX)),
+    unused("remote.log.manager.expiration.thread.pool.size", Values::Number(1, INT_MAX)),
+    unused("remote.log.manager.fetch.max.bytes.per.second", Values::Number(1, i64::MAX)),
+    unused("remote.log.manager.follower.thread.pool.size", Values::Number(1, INT_MAX)),
+    unused("remote.log.reader.threads", Values::Number(1, INT_MAX)),
     only_here(
         MOVE_RATE,
         Values::Number(0, i64::MAX),

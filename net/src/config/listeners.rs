@@ -14,7 +14,7 @@ pub const DEFAULT_NAME: &str = "PLAINTEXT";
 pub struct Listener {
     /// Its name, in upper case.
     pub name: String,
-    /// Host name or address to bind; `0.0.0.0` and `::` are every interface.
+    /// Host name or address to bind; empty and `::` are every interface, `0.0.0.0` is that for IPv4.
     pub host: String,
     /// Port to bind; 0: any that is free.
     pub port: u16,
@@ -112,29 +112,32 @@ fn wrong(setting: &'static str) -> impl Fn(String) -> Wrong {
     move |reason| Wrong { setting, reason }
 }
 
-/// Combines the settings. `hostname` is used only if a listener on every interface has no
-/// advertised address.
+/// Combines the settings. `hostname` is advertised where no other host is named.
 pub(super) fn resolve(given: &Given<'_>, hostname: &str) -> Result<Listeners, Wrong> {
     let mut warnings = Vec::new();
     let (bound, control) = bound(given)?;
-    let advertised = match given.advertised {
-        Some(text) => advertised(text, &bound, given).map_err(wrong("advertised.listeners"))?,
-        None => bound
-            .iter()
-            .map(|listener| {
-                let mut host = listener.host.clone();
-                if listener.is_wildcard() {
-                    host = hostname.to_string();
-                    warnings.push(format!(
-                        "{} listens on every interface and is advertised to clients as {host}; \
-                         set advertised.listeners (--advertise) if they cannot resolve that",
-                        listener.name
-                    ));
-                }
-                Endpoint { listener: listener.name.clone(), host, port: listener.port }
-            })
-            .collect(),
-    };
+    let named = given.advertised.map(|text| advertised(text, &bound, given, hostname));
+    let mut advertised =
+        named.transpose().map_err(wrong("advertised.listeners"))?.unwrap_or_default();
+    for listener in &bound {
+        if advertised.iter().any(|endpoint| endpoint.listener == listener.name) {
+            continue;
+        }
+        let mut host = listener.host.clone();
+        if listener.is_wildcard() {
+            host = hostname.to_string();
+            warnings.push(format!(
+                "{} listens on every interface and is advertised to clients as {host}; \
+                 set advertised.listeners (--advertise) if they cannot resolve that",
+                listener.name
+            ));
+        } else if given.advertised.is_some() {
+            let name = &listener.name;
+            warnings
+                .push(format!("advertised.listeners lacks {name}, so it is advertised as {host}"));
+        }
+        advertised.push(Endpoint { listener: listener.name.clone(), host, port: listener.port });
+    }
     Ok(Listeners { bound, control, advertised, warnings })
 }
 
@@ -165,7 +168,12 @@ fn bound(given: &Given<'_>) -> Result<(Vec<Listener>, Vec<Listener>), Wrong> {
     Ok((bound, control))
 }
 
-fn advertised(text: &str, bound: &[Listener], given: &Given<'_>) -> Result<Vec<Endpoint>, String> {
+fn advertised(
+    text: &str,
+    bound: &[Listener],
+    given: &Given<'_>,
+    hostname: &str,
+) -> Result<Vec<Endpoint>, String> {
     let controllers = names(given.controller_names);
     let mut endpoints: Vec<Endpoint> = Vec::new();
     for address in parse(text)? {
@@ -183,18 +191,14 @@ fn advertised(text: &str, bound: &[Listener], given: &Given<'_>) -> Result<Vec<E
         if endpoints.iter().any(|other| other.listener == listener) {
             return Err(format!("listener {listener} is advertised twice"));
         }
-        if is_wildcard(&address.host) {
-            return Err(format!("clients cannot connect to `{}`; name a host", address.host));
+        let host = if address.host.is_empty() { hostname.to_owned() } else { address.host };
+        if is_wildcard(&host) {
+            return Err(format!("clients cannot connect to `{host}`; name a host"));
         }
         if address.port == 0 && behind.port != 0 {
             return Err("port 0 cannot be advertised".into());
         }
-        endpoints.push(Endpoint { listener, host: address.host, port: address.port });
-    }
-    if let Some(missing) =
-        bound.iter().find(|listener| !endpoints.iter().any(|e| e.listener == listener.name))
-    {
-        return Err(format!("listener {} has no advertised address", missing.name));
+        endpoints.push(Endpoint { listener, host, port: address.port });
     }
     Ok(endpoints)
 }
@@ -294,7 +298,14 @@ mod tests {
             let reason = reason(&given);
             assert!(reason.contains(expected), "{advertised}: {reason}");
         }
-        let half = Given { advertised: Some("A://h:1"), ..given("A://h:1,B://h:2") };
-        assert!(reason(&half).contains("no advertised address"));
+    }
+
+    #[test]
+    fn an_advertised_host_or_listener_may_be_left_out() {
+        let half = Given { advertised: Some("A://:7"), ..given("A://:1,B://h:2") };
+        let found = resolve(&half, "box").unwrap();
+        let told: Vec<_> = found.advertised.iter().map(|e| (&*e.host, e.port)).collect();
+        assert_eq!(told, [("box", 7), ("h", 2)]);
+        assert_eq!(found.warnings, ["advertised.listeners lacks B, so it is advertised as h"]);
     }
 }

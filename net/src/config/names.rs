@@ -12,34 +12,55 @@ pub enum Ignored {
     Meaningless,
     /// Kafka 4 removed the setting.
     Removed,
+    /// The setting belongs to a vendor's distribution or to a plug-in.
+    Vendor,
 }
 
 /// Whether `name` is a Kafka setting that is ignored here.
 pub fn ignored(name: &str) -> Option<Ignored> {
     let is = |names: &str| names.split_ascii_whitespace().any(|known| known == name);
-    if is(MEANINGLESS) || PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+    let begins_with_any = |prefixes: &[&str]| prefixes.iter().any(|it| name.starts_with(it));
+    if is(MEANINGLESS) || is(OF_CLIENTS) || begins_with_any(&PREFIXES) {
         Some(Ignored::Meaningless)
-    } else if is(REMOVED) {
+    } else if is(REMOVED) || name.starts_with("zookeeper.") {
         Some(Ignored::Removed)
+    } else if begins_with_any(&VENDOR_PREFIXES) {
+        Some(Ignored::Vendor)
     } else {
         None
     }
 }
 
-/// All ignored names, for suggestions and for the names of environment variables.
+/// All ignored names, for suggestions and for the manual.
 pub fn all_ignored() -> impl Iterator<Item = &'static str> {
     MEANINGLESS.split_ascii_whitespace().chain(REMOVED.split_ascii_whitespace())
 }
 
 /// Prefixes of names that belong to a plug-in.
-const PREFIXES: [&str; 3] = ["rsm.config.", "rlmm.config.", "config.providers."];
+const PREFIXES: [&str; 2] = ["rsm.config.", "rlmm.config."];
+
+/// Prefixes of the settings of distributions, and of the plug-ins that they ship.
+const VENDOR_PREFIXES: [&str; 9] = [
+    "aiven.",
+    "client.quota.callback.static.",
+    "confluent.",
+    "cruise.control.",
+    "kafka.rest.",
+    "ldap.",
+    "log4j.",
+    "prometheus.metrics.reporter.",
+    "strimzi.",
+];
+
+/// Settings of clients that brokers' files often hold. Kafka skips them, too.
+const OF_CLIENTS: &str = "bootstrap.servers sasl.mechanism security.protocol";
 
 /// Settings that Kafka 4.4 has.
 const MEANINGLESS: &str = "
     add.partitions.to.txn.retry.backoff.max.ms add.partitions.to.txn.retry.backoff.ms
     alter.log.dirs.replication.quota.window.num
     alter.log.dirs.replication.quota.window.size.seconds auto.include.jmx.reporter
-    auto.leader.rebalance.enable background.threads config.providers controlled.shutdown.enable
+    background.threads controlled.shutdown.enable
     controller.performance.always.log.threshold.ms controller.performance.sample.period.ms
     controller.quorum.append.linger.ms controller.quorum.auto.join.enable
     controller.quorum.election.backoff.max.ms
@@ -76,10 +97,10 @@ const MEANINGLESS: &str = "
     initial.broker.registration.timeout.ms internal.metadata.delete.delay.millis
     internal.metadata.log.segment.bytes internal.metadata.max.batch.size.in.bytes
     kafka.csv.metrics.dir kafka.metrics.polling.interval.secs kafka.metrics.reporters
-    log.cleaner.enable log.cleaner.io.buffer.load.factor log.cleaner.io.buffer.size
-    log.cleaner.io.max.bytes.per.second log.cleaner.threads log.dir.failure.timeout.ms
+    log.cleaner.io.buffer.load.factor log.cleaner.io.buffer.size
+    log.cleaner.io.max.bytes.per.second log.dir.failure.timeout.ms
     log.flush.offset.checkpoint.interval.ms log.flush.start.offset.checkpoint.interval.ms
-    log.initial.task.delay.ms metadata.log.dir metadata.log.max.snapshot.interval.ms
+    log.initial.task.delay.ms metadata.log.max.snapshot.interval.ms
     metadata.log.segment.bytes metadata.log.segment.ms metadata.max.idle.interval.ms
     metadata.max.retention.bytes metadata.max.retention.ms metric.reporters metrics.jmx.exclude
     metrics.jmx.include metrics.num.samples metrics.recording.level metrics.sample.window.ms
@@ -104,7 +125,7 @@ const MEANINGLESS: &str = "
     remote.log.storage.manager.class.path remote.log.storage.manager.impl.prefix
     remote.log.storage.system.enable replica.fetch.backoff.ms replica.fetch.max.bytes
     replica.fetch.min.bytes replica.fetch.response.max.bytes replica.fetch.wait.max.ms
-    replica.high.watermark.checkpoint.interval.ms replica.selector.class
+    replica.high.watermark.checkpoint.interval.ms
     replica.socket.receive.buffer.bytes replica.socket.timeout.ms replication.quota.window.num
     replication.quota.window.size.seconds request.timeout.ms sasl.kerberos.kinit.cmd
     sasl.kerberos.min.time.before.relogin sasl.kerberos.principal.to.local.rules
@@ -150,6 +171,8 @@ const REMOVED: &str = "
     log.message.timestamp.difference.max.ms offsets.commit.required.acks
     password.encoder.cipher.algorithm password.encoder.iterations password.encoder.key.length
     password.encoder.keyfactory.algorithm password.encoder.old.secret password.encoder.secret
+    controller.message.queue.size eligible.leader.replicas.enable group.coordinator.new.enable
+    leader.imbalance.per.broker.percentage metadata.log.segment.min.bytes replica.lag.max.messages
     port quota.consumer.default quota.producer.default reserved.broker.max.id
     zookeeper.clientCnxnSocket zookeeper.connect zookeeper.connection.timeout.ms
     zookeeper.max.in.flight.requests zookeeper.metadata.migration.enable

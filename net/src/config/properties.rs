@@ -1,10 +1,47 @@
 //! Reads the file format of Kafka's `server.properties` (Java's `Properties.load`), keeping the
-//! line of each entry so that a complaint can name it. Text is UTF-8.
+//! line of each entry so that a complaint can name it.
 //!
-//! Per Java: `#` and `!` begin a comment line; a key ends at the first unescaped `=`, `:` or
+//! Per Java: a line ends with LF, CR or both; `#` and `!` begin a comment line; a key ends at the first unescaped `=`, `:` or
 //! blank; a line whose last backslashes are odd in number continues on the next, whose leading
 //! blanks are dropped; `\t \n \r \f` and `\uXXXX` are escapes, any other escaped character stands
 //! for itself.
+
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use security::zeroize::Zeroizing;
+
+/// Longest file of settings, in bytes.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Reads a file of settings, of at most 1 MiB.
+pub fn read(path: &Path) -> io::Result<String> {
+    // A buffer that grows leaves copies of its secrets behind.
+    let capacity = path.metadata()?.len().min(FILE_BYTES_MAX) as usize + 1;
+    let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        let message = format!("longer than {FILE_BYTES_MAX} bytes, the limit for settings");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(decode(&bytes))
+}
+
+/// UTF-16 after its byte order mark, as PowerShell writes it; else UTF-8; else Latin-1, as Kafka reads it.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units = bytes.as_chunks::<2>().0.iter().map(|pair| unit(*pair));
+        char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => match std::str::from_utf8(bytes) {
+            Ok(text) => text.to_owned(),
+            Err(_) => bytes.iter().copied().map(char::from).collect(),
+        },
+    }
+}
 
 /// One entry of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,13 +66,14 @@ pub struct Malformed {
 /// All entries of `text`, in order.
 pub fn parse(text: &str) -> Result<Vec<Entry>, Malformed> {
     let mut entries = Vec::new();
-    let mut lines = text.lines().zip(1..);
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let mut lines = text.split("\r\n").flat_map(|part| part.split(['\n', '\r'])).zip(1..);
     while let Some((first, line)) = lines.next() {
         let first = first.trim_start_matches(BLANKS);
         if first.is_empty() || first.starts_with(['#', '!']) {
             continue;
         }
-        let mut logical = security::zeroize::Zeroizing::new(first.to_string());
+        let mut logical = Zeroizing::new(first.to_string());
         while continues(&logical) {
             logical.pop();
             let Some((next, _)) = lines.next() else { break };
@@ -151,6 +189,28 @@ mod tests {
         check("listeners=PLAINTEXT://:9092", &[(1, "listeners", "PLAINTEXT://:9092")]);
         check("a=#b", &[(1, "a", "#b")]);
         check("=b", &[(1, "", "b")]);
+    }
+
+    #[test]
+    fn lines_end_as_in_java() {
+        let expected = [(2, "a", "b,c"), (5, "d", "e")];
+        for end in ["\n", "\r", "\r\n"] {
+            check(&["# c", "a=b,\\", "  c", "", "d=e", ""].join(end), &expected);
+        }
+        check("a=b\rc=d\n\re=f", &[(1, "a", "b"), (2, "c", "d"), (4, "e", "f")]);
+    }
+
+    #[test]
+    fn the_encodings_of_editors_give_the_same_entries() {
+        let marked = "\u{feff}a=ä";
+        for bytes in [
+            marked.as_bytes().to_vec(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            b"a=\xe4".to_vec(),
+        ] {
+            check(&decode(&bytes), &[(1, "a", "ä")]);
+        }
     }
 
     #[test]

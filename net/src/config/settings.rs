@@ -11,7 +11,7 @@ use coordinator::group::consumer::config::Migration;
 use engine::config::Kind;
 use engine::ids::BrokerId;
 
-use super::{BrokerConfig, admin};
+use super::{BrokerConfig, admin, behaviour};
 
 /// One setting of the broker.
 pub struct Setting {
@@ -150,6 +150,8 @@ pub static SETTINGS: &[Setting] = &[
         Apply::Number(|config, n| config.node_id = BrokerId(n as i32)),
     )
     .or("broker.id"),
+    behaviour::KAFKA_VARIABLES,
+    behaviour::PROVIDERS,
     admin::LISTENER,
     admin::CONSOLE,
     admin::CLIENT,
@@ -171,6 +173,7 @@ pub static SETTINGS: &[Setting] = &[
             Ok(())
         }),
     ),
+    behaviour::REPLICA_SELECTOR,
     row(
         "listeners",
         Values::List,
@@ -240,7 +243,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Text,
         "",
         "",
-        "The listener on which brokers fetch from each other, separate from client listeners.",
+        "The listener on which brokers reach each other, which clients may share; default: PLAINTEXT.",
         Apply::Together,
     )
     .or("security.inter.broker.protocol"),
@@ -288,6 +291,7 @@ pub static SETTINGS: &[Setting] = &[
             config.topics.leader_rebalance = Some(Duration::from_secs(n as u64));
         }),
     ),
+    behaviour::AUTO_REBALANCE,
     row(
         "log.dirs",
         Values::List,
@@ -297,6 +301,7 @@ pub static SETTINGS: &[Setting] = &[
         Apply::Text(log_dirs),
     )
     .or("log.dir"),
+    behaviour::METADATA_DIR,
     row(
         "shards",
         Values::Text,
@@ -741,6 +746,8 @@ pub static SETTINGS: &[Setting] = &[
         // Kafka's `LogCleaner` has the same limit. An allocation that fails would end the broker.
         Apply::Number(|config, n| config.engine.dedupe_bytes = n.min(i32::MAX.into()) as usize),
     ),
+    behaviour::CLEANER_ENABLE,
+    behaviour::CLEANER_THREADS,
     row(
         "log.cleaner.backoff.ms",
         Values::Number(0, i64::MAX),

@@ -92,16 +92,8 @@ impl Layers {
             known.push(HTTPS_LISTENER.into());
         }
         let values = self.values(&known);
-        let has_providers = self.ignored.iter().any(|name| name == "config.providers");
         for (key, (row, text, source)) in &values {
-            // A placeholder that was taken as it stands would be a password that anybody can guess.
-            let applied = match has_providers && text.expose_text().contains("${") {
-                true => {
-                    Err(format!("config.providers is not supported; use {}", variable_name(key)))
-                }
-                false => row.apply(config, text.expose_text()),
-            };
-            if let Err(why) = applied {
+            if let Err(why) = row.apply(config, text.expose_text()) {
                 self.problem(source.clone(), format!("{key}: {why}"));
             }
         }

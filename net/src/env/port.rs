@@ -6,8 +6,11 @@
 //! one shard. Dealing costs one hop per connection, not per request, and a port without
 //! `SO_REUSEPORT` is refused to a second process by the kernel itself.
 
+use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
+use std::rc::Rc;
 use std::time::Duration;
 
 use engine::env::real::RealEnv;
@@ -15,7 +18,9 @@ use engine::env::{Env, Queue};
 use engine::wait::Watch;
 use futures_lite::future::or;
 use nix::errno::Errno;
-use nix::sys::socket::{Backlog, listen};
+use nix::sys::socket::{
+    self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, listen, setsockopt, sockopt,
+};
 
 use super::lane::{LaneRx, LaneTx, lane};
 use super::real::{RealStream, acceptable};
@@ -36,8 +41,8 @@ const FULL_PAUSE: Duration = Duration::from_millis(1);
 pub struct Binding {
     local: SocketAddr,
     dealt: LaneRx<Accepted>,
-    /// Shard 0 has the port itself.
-    dealer: Option<Dealer>,
+    /// Shard 0 has the port itself: a socket for each address.
+    dealer: Option<(Dealer, Vec<TcpListener>)>,
 }
 
 /// A connection that no shard serves yet, and its other side.
@@ -46,17 +51,48 @@ pub type Accepted = (TcpStream, SocketAddr);
 /// Binds a port for `shards` shards (at least 1) and begins to listen. Connections wait in the
 /// kernel until shard 0 opens its listener. `AddrInUse` if the port is taken.
 pub fn bind(address: SocketAddr, shards: usize) -> io::Result<Vec<Binding>> {
+    bind_each(&[address], shards)
+}
+
+/// The same on each of `addresses` that this machine has, with one port number. An error if it has none.
+pub fn bind_each(addresses: &[SocketAddr], shards: usize) -> io::Result<Vec<Binding>> {
     assert!(shards > 0, "somebody must accept");
-    let port = TcpListener::bind(address)?;
-    // Again, for the backlog: the standard library's is small.
-    listen(&port, Backlog::new(BACKLOG)?)?;
-    port.set_nonblocking(true)?;
-    let local = port.local_addr()?;
+    let (mut ports, mut first) = (Vec::new(), None::<SocketAddr>);
+    let mut failure = io::Error::from(ErrorKind::AddrNotAvailable);
+    for mut address in addresses.iter().copied() {
+        address.set_port(first.unwrap_or(address).port());
+        match open(address) {
+            Ok(port) => {
+                first = first.or(Some(port.local_addr()?));
+                ports.push(port);
+            }
+            Err(errno @ (Errno::EADDRNOTAVAIL | Errno::EAFNOSUPPORT)) => failure = errno.into(),
+            // A name may have a link-local address without its interface, which cannot be bound.
+            Err(errno @ Errno::EINVAL) => failure = errno.into(),
+            Err(errno) => return Err(errno.into()),
+        }
+    }
+    let local = first.ok_or(failure)?;
     let (to, dealt): (Vec<_>, Vec<_>) = (0..shards).map(|_| lane(LANE_LEN_MAX)).unzip();
     let binding = |dealt| Binding { local, dealt, dealer: None };
     let mut bindings: Vec<Binding> = dealt.into_iter().map(binding).collect();
-    bindings[0].dealer = Some(Dealer { local, port, to, next: 0, starved: false });
+    let dealer = Dealer { local, to, next: Cell::new(0), starved: Cell::new(false) };
+    bindings[0].dealer = Some((dealer, ports));
     Ok(bindings)
+}
+
+/// A socket that listens. On `::` it takes IPv4, too, whatever `net.ipv6.bindv6only` says.
+fn open(address: SocketAddr) -> nix::Result<TcpListener> {
+    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+    let port = socket::socket(family, SockType::Stream, flags, None)?;
+    setsockopt(&port, sockopt::ReuseAddr, &true)?;
+    if address.is_ipv6() {
+        setsockopt(&port, sockopt::Ipv6V6Only, &false)?;
+    }
+    socket::bind(port.as_raw_fd(), &SockaddrStorage::from(address))?;
+    listen(&port, Backlog::new(BACKLOG)?)?;
+    Ok(port.into())
 }
 
 impl Binding {
@@ -78,14 +114,17 @@ pub struct PortListener {
 impl PortListener {
     pub(super) fn new(env: RealEnv, binding: Binding) -> PortListener {
         let open = Watch::default();
-        if let Some(dealer) = binding.dealer {
-            let (env1, open) = (env.clone(), open.clone());
-            env.spawn(Queue::Request, async move {
-                let closed = async {
-                    let _ = open.reach(1).await;
-                };
-                or(dealer.run(env1), closed).await;
-            });
+        if let Some((dealer, ports)) = binding.dealer {
+            let dealer = Rc::new(dealer);
+            for port in ports {
+                let (env1, open, dealer) = (env.clone(), open.clone(), dealer.clone());
+                env.spawn(Queue::Request, async move {
+                    let closed = async {
+                        let _ = open.reach(1).await;
+                    };
+                    or(dealer.run(env1, port), closed).await;
+                });
+            }
         }
         PortListener { env, local: binding.local, dealt: binding.dealt, open }
     }
@@ -115,32 +154,34 @@ impl Listener for PortListener {
     }
 }
 
-/// Accepts for the process and deals; a task of shard 0, which waits for no other shard.
+/// Accepts for the process and deals, with a task of shard 0 for each socket. It waits for no other shard.
 struct Dealer {
     local: SocketAddr,
-    port: TcpListener,
     to: Vec<LaneTx<Accepted>>,
     /// The shard that gets the next connection.
-    next: usize,
+    next: Cell<usize>,
     /// Whether the last attempt found no descriptor, or no shard with room; this is logged once.
-    starved: bool,
+    starved: Cell<bool>,
 }
 
 impl Dealer {
-    /// Runs until the port fails; then every shard's `accept` fails.
-    async fn run(mut self, env: RealEnv) {
+    /// Runs until the socket fails. After the last one, every shard's `accept` fails.
+    async fn run(&self, env: RealEnv, port: TcpListener) {
         loop {
             env.turn().await;
-            let outcome = match self.port.accept() {
-                Ok(accepted) => {
+            let outcome = match port.accept() {
+                Ok((socket, mut peer)) => {
+                    // A socket for both families reports a client of IPv4 as `::ffff:a.b.c.d`.
+                    peer.set_ip(peer.ip().to_canonical());
+                    let accepted = (socket, peer);
                     if !self.deal_patiently(&env, accepted).await {
                         self.starve(&env, io::Error::other("no shard has room for one")).await;
-                    } else if std::mem::take(&mut self.starved) {
+                    } else if self.starved.take() {
                         tracing::info!(port = %self.local, "accepting connections again");
                     }
                     continue;
                 }
-                Err(error) => self.recover(&env, error).await,
+                Err(error) => self.recover(&env, &port, error).await,
             };
             if let Err(error) = outcome {
                 tracing::error!(port = %self.local, %error, "the port is lost");
@@ -150,7 +191,7 @@ impl Dealer {
     }
 
     /// Deals a connection, or closes it if no shard has room within [`STARVED_PAUSE`].
-    async fn deal_patiently(&mut self, env: &RealEnv, mut accepted: Accepted) -> bool {
+    async fn deal_patiently(&self, env: &RealEnv, mut accepted: Accepted) -> bool {
         let until = env.now().after(STARVED_PAUSE);
         while let Err(back) = self.deal(accepted) {
             if env.now() >= until {
@@ -164,10 +205,10 @@ impl Dealer {
 
     /// Gives a connection to the next shard that has room. If every shard has [`LANE_LEN_MAX`]
     /// pending, the connection is returned.
-    fn deal(&mut self, mut accepted: Accepted) -> Result<(), Accepted> {
+    fn deal(&self, mut accepted: Accepted) -> Result<(), Accepted> {
         for _ in 0..self.to.len() {
-            let shard = self.next;
-            self.next = (shard + 1) % self.to.len();
+            let shard = self.next.get();
+            self.next.set((shard + 1) % self.to.len());
             accepted = match self.to[shard].try_send(accepted) {
                 Ok(()) => return Ok(()),
                 Err(Refused::Full(back) | Refused::Closed(back)) => back,
@@ -177,9 +218,9 @@ impl Dealer {
     }
 
     /// Waits until `accept` can be retried. Returns the error if it is permanent.
-    async fn recover(&mut self, env: &RealEnv, error: io::Error) -> io::Result<()> {
+    async fn recover(&self, env: &RealEnv, port: &TcpListener, error: io::Error) -> io::Result<()> {
         match error.raw_os_error().map(Errno::from_raw) {
-            Some(Errno::EAGAIN) => match acceptable(env, &self.port).await {
+            Some(Errno::EAGAIN) => match acceptable(env, port).await {
                 // The wait needs a descriptor of its own.
                 Err(error) if error.kind() != ErrorKind::WouldBlock => {
                     self.starve(env, error).await;
@@ -197,8 +238,8 @@ impl Dealer {
         }
     }
 
-    async fn starve(&mut self, env: &RealEnv, error: io::Error) {
-        if !std::mem::replace(&mut self.starved, true) {
+    async fn starve(&self, env: &RealEnv, error: io::Error) {
+        if !self.starved.replace(true) {
             tracing::warn!(port = %self.local, %error, "cannot accept connections");
         }
         env.sleep_until(env.now().after(STARVED_PAUSE)).await;

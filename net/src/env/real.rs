@@ -29,13 +29,16 @@ impl NetEnv for RealEnv {
     }
 
     async fn resolve(&self, address: &str) -> io::Result<SocketAddr> {
+        let nothing = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+        self.resolve_all(address).await?.first().copied().ok_or_else(nothing)
+    }
+
+    async fn resolve_all(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = address.parse() {
-            return Ok(address);
+            return Ok(vec![address]);
         }
         let name = address.to_owned();
-        let mut found = self.apart(move || name.to_socket_addrs()).await?;
-        let nothing = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-        found.next().ok_or_else(nothing)
+        Ok(self.apart(move || name.to_socket_addrs()).await?.collect())
     }
 
     async fn connect(&self, to: SocketAddr) -> io::Result<RealStream> {

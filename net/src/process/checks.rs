@@ -16,13 +16,15 @@ use nix::sys::utsname::uname;
 
 mod data_dir;
 mod log_dirs;
+mod metadata_dir;
 mod mounts;
 mod reserve;
 mod sealed;
 mod session;
 
-pub use data_dir::{DataLock, Identity, check_identity, keep_identity};
+pub use data_dir::{DataLock, Identity, check_identity, is_written_by_kafka, keep_identity};
 pub use log_dirs::{OtherDirs, ensure_first};
+pub use metadata_dir::place_metadata;
 pub use reserve::Reserve;
 pub use session::Session;
 
@@ -152,6 +154,28 @@ pub enum Failed {
         file: PathBuf,
         /// In which way.
         problem: &'static str,
+    },
+    /// The identity file is Kafka's.
+    #[error(
+        "{} holds the data of Apache Kafka, which Ringbolt cannot open; name an empty directory in \
+         log.dirs, and copy the records with MirrorMaker 2",
+        .dir.display()
+    )]
+    KafkaData {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// The metadata was stored in a `metadata.log.dir`, and is not there.
+    #[error(
+        "the metadata of this node was in {}; mount that disk, or name its new place in \
+         metadata.log.dir. If it is lost for good, remove the link {}",
+        .dir.display(), .link.display()
+    )]
+    MetadataMissing {
+        /// The place where it was.
+        dir: PathBuf,
+        /// The link to that place.
+        link: PathBuf,
     },
     /// Another directory holds the metadata.
     #[error(

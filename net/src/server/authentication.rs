@@ -106,6 +106,11 @@ impl Authentication {
         &self.client
     }
 
+    /// Gives a connection to the inter-broker listener the role of any client.
+    pub fn demote(&mut self) {
+        Arc::make_mut(&mut self.client).listener.role = Role::Client;
+    }
+
     /// The end of the session, if it has one.
     pub fn expires_at(&self) -> Option<Instant> {
         self.expires_at

@@ -16,6 +16,7 @@ use security::{Connector, sasl};
 
 use crate::env::NetEnv;
 use crate::transport::channel::Channel;
+use crate::transport::dial::connect_any;
 use crate::transport::frame::Frame;
 use crate::transport::inbox::{Inbox, InboxError};
 use crate::wire::sasl::{
@@ -24,6 +25,9 @@ use crate::wire::sasl::{
 use crate::wire::{
     DecodeError, Encoded, ErrorCode, Message, Request, decode_response, encode_request,
 };
+
+/// The `client.id` of all requests between nodes.
+pub const CLIENT_ID: &str = "ringbolt";
 
 /// Longest response, in bytes. A snapshot of a large cluster fits.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
@@ -78,7 +82,7 @@ impl<E: NetEnv> Link<E> {
         within: Duration,
     ) -> Result<Link<E>, LinkError> {
         let connecting = async {
-            let stream = Channel::new(env.connect(env.resolve(address).await?).await?);
+            let stream = Channel::new(connect_any(env, &env.resolve_all(address).await?).await?);
             let inbox = Inbox::new(ANSWER_BYTES_MAX);
             let mut link = Link { env: env.clone(), stream, stale_at: None, inbox, next: 0 };
             let secured = link.secure(connector, address).await;
@@ -186,7 +190,7 @@ impl<E: NetEnv> Link<E> {
     ) -> Result<i32, LinkError> {
         let number = self.next;
         self.next = self.next.wrapping_add(1);
-        let frame: Encoded = encode_request(request, version, number, Some("ringbolt"));
+        let frame: Encoded = encode_request(request, version, number, Some(CLIENT_ID));
         self.stream.write_all(&mut [IoSlice::new(&frame.into_bytes())]).await?;
         Ok(number)
     }

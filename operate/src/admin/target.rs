@@ -1,8 +1,8 @@
 //! The way to a cluster: addresses, security and a timeout.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read as _};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +13,6 @@ use net::process::Node;
 use security::Connector;
 
 use super::{Error, Result};
-
-/// Longest file of settings, in bytes.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The way to a cluster.
 #[derive(Clone, Debug)]
@@ -100,11 +97,8 @@ impl Target {
         let advertised =
             config.advertised.iter().filter(|it| has_tls && it.listener == listener.name);
         target.bootstrap = advertised.map(|it| address(&it.host, it.port.into())).collect();
-        let ip = match bound.ip() {
-            ip if !ip.is_unspecified() => ip,
-            ip if ip.is_ipv4() => Ipv4Addr::LOCALHOST.into(),
-            _ => Ipv6Addr::LOCALHOST.into(),
-        };
+        // `::` takes IPv4, too, and many containers have no `::1`.
+        let ip = if bound.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { bound.ip() };
         target.bootstrap.push(SocketAddr::new(ip, bound.port()).to_string());
         target.bootstrap.dedup();
         target
@@ -122,12 +116,5 @@ pub(super) fn address(host: &str, port: i32) -> String {
 
 /// Reads a file of settings, of at most 1 MiB.
 pub fn read_settings(path: &Path) -> io::Result<String> {
-    // A text that grows leaves copies of its secrets behind.
-    let mut text = String::with_capacity(path.metadata()?.len().min(FILE_BYTES_MAX) as usize);
-    let read = std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if read as u64 > FILE_BYTES_MAX {
-        let message = format!("longer than {FILE_BYTES_MAX} bytes, the limit for settings");
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
-    }
-    Ok(text)
+    properties::read(path)
 }

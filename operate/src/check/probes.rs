@@ -9,7 +9,7 @@ use std::process::Command;
 
 use engine::env::real::Runtime;
 use net::config::BrokerConfig;
-use net::process::{checks, resolve};
+use net::process::{addresses, checks};
 use nix::sys::statvfs::statvfs;
 
 use super::flush::Flushes;
@@ -27,7 +27,7 @@ pub struct Probes {
     pub(super) is_synchronized: Option<bool>,
 }
 
-/// One of `log.dirs`.
+/// One of `log.dirs`, or `metadata.log.dir`.
 #[derive(Debug)]
 pub(super) struct Dir {
     pub named: PathBuf,
@@ -49,12 +49,14 @@ impl Probes {
         let ntp = ntp.ok().filter(|output| output.status.success());
         let control = config.cluster.as_ref().and_then(|cluster| cluster.control.as_ref());
         let hosts = config.listeners.iter().chain(control).map(|listener| listener.host.clone());
-        let is_here = |host: &str| resolve(host, 0).is_ok_and(|it| UdpSocket::bind(it).is_ok());
+        let is_here = |host: &str| addresses(host, 0).is_ok_and(|it| UdpSocket::bind(&*it).is_ok());
+        let is_log_dir = |dir: &PathBuf| *dir == config.data_dir || config.more_dirs.contains(dir);
         Probes {
             foreign_hosts: hosts.filter(|host| !is_here(host)).collect(),
             dirs: [&config.data_dir]
                 .into_iter()
                 .chain(&config.more_dirs)
+                .chain(config.metadata_dir.iter().filter(|it| !is_log_dir(it)))
                 .map(|it| dir(it))
                 .collect(),
             shards,

@@ -1,13 +1,15 @@
-//! `ringbolt check`: prints the findings about this machine, or about a node's security.
+//! `ringbolt check`: prints the findings about a node's settings and machine, or about a node's security.
 
 use std::fmt::Write as _;
 use std::io::IsTerminal;
 use std::path::Path;
 
+use net::config::ConfigError;
+
 use super::output::{self, Format};
 use super::settings::{Flags, INSTALLED};
 use super::{Exit, Outcome};
-use crate::check::{Finding, Level, Machine, Probes, Section, examine, security};
+use crate::check::{Finding, Level, Machine, Probes, Section, examine, security, settings};
 
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -44,21 +46,39 @@ impl Line {
     }
 }
 
-/// The report about this machine, and the number of dangers that remain.
+/// The report about the settings and this machine, and the number of dangers that remain.
 fn machine(line: &Line) -> Outcome<(String, usize)> {
-    let (file, resolved) = (line.flags.file_to_examine(), line.flags.of_any_node()?);
+    let (file, resolved) = (line.flags.file_to_examine(), line.flags.of_any_node());
     let is_installed = file.as_deref() == Some(Path::new(INSTALLED));
-    let (machine, config) = (Machine("/".into()), &resolved.config);
-    let probes = output::progress("Timing flushes", |_| Probes::take(config));
-    let mut sections = examine(&machine, config, &probes, is_installed);
+    let machine = Machine("/".into());
+    let (review, problems, mut sections) = match resolved {
+        Ok(resolved) => {
+            let probes = output::progress("Timing flushes", |_| Probes::take(&resolved.config));
+            (
+                resolved.review,
+                Vec::new(),
+                examine(&machine, &resolved.config, &probes, is_installed),
+            )
+        }
+        // Without valid settings it is unknown which drives and addresses to examine.
+        Err(error) => {
+            let ConfigError { problems, review } = *error.downcast::<ConfigError>()?;
+            (review, problems, Vec::new())
+        }
+    };
+    let of_settings = settings::examine(&review, &problems);
     if line.fix {
         sections.iter_mut().flat_map(|it| &mut it.findings).for_each(|it| it.fix(&machine));
     }
-    let all = || sections.iter().flat_map(|section| &section.findings);
+    let all = || sections.iter().chain([&of_settings]).flat_map(|section| &section.findings);
     let count = |level| all().filter(|finding| finding.level == level).count();
     let (dangers, warnings) = (count(Level::Danger), count(Level::Warning));
     let text = if line.format == Format::Json {
         let report = serde_json::json!({
+            "keys": {
+                "applied": review.applied, "ignored": review.ignored, "warnings": review.warnings,
+                "must_change": Vec::from_iter(problems.iter().map(ToString::to_string)),
+            },
             "settings": file, "sections": sections, "dangers": dangers, "warnings": warnings,
         });
         format!("{report:#}")
@@ -75,13 +95,13 @@ fn machine(line: &Line) -> Outcome<(String, usize)> {
         let file = file.map_or("no file (see --config)".into(), |it| it.display().to_string());
         format!(
             "Settings: {file}\n{}\nDangers: {dangers}. Warnings: {warnings}.{next}",
-            table(&sections)
+            table([&of_settings].into_iter().filter(|it| !it.findings.is_empty()).chain(&sections))
         )
     };
     Ok((text, dangers))
 }
 
-fn table(sections: &[Section]) -> String {
+fn table<'s>(sections: impl Iterator<Item = &'s Section>) -> String {
     let has_colour = std::io::stdout().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
     let mut out = String::new();

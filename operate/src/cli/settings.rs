@@ -42,6 +42,9 @@ pub struct Flags {
     /// Settings, in the syntax and with the names of Kafka's server.properties
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// Take KAFKA_*, KAFKA_CFG_* and CLUSTER_ID as settings, as Kafka's container images do
+    #[arg(long)]
+    kafka_variables: bool,
     /// For development: loopback only, the console at http://127.0.0.1:9644, groups start at once
     #[arg(long)]
     dev: bool,
@@ -124,6 +127,7 @@ impl Flags {
             ("--data", "log.dirs", self.data),
             ("--shards", "shards", self.shards),
             ("--node-id", "node.id", self.node_id),
+            ("--kafka-variables", "kafka.variables", self.kafka_variables.then(|| "true".into())),
         ]
         .into_iter()
         .filter_map(|(flag, setting, value)| Some((flag, setting, value?)))

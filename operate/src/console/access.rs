@@ -42,6 +42,8 @@ impl Identity {
     /// Passwords come first: a client that is configured for the balancer must not open the console.
     pub fn of(config: &BrokerConfig) -> Identity {
         let peers = config.cluster.as_ref().map(|cluster| &cluster.peer_listener);
+        // A sole listener is also that of the clients.
+        let peers = peers.filter(|_| config.listeners.len() > 1);
         let clients =
             (0..config.listeners.len()).filter(|at| Some(&config.listeners[*at].name) != peers);
         let clients: Vec<_> = clients.map(|at| (at, inbound(config, at))).collect();

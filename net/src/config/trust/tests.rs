@@ -29,7 +29,7 @@ fn a_setting_that_cannot_be_honoured_stops_the_start_and_shows_no_secret() {
         ("listeners=SSL://h:1", "TLS needs a key"),
         ("sasl.jaas.config=ScramLoginModule required user_a=\"hunter2;", "write one module"),
         ("sasl.jaas.config=hunter2 required;", "the module must be"),
-        ("ssl.key.password=${env:hunter2}\nconfig.providers=env", "config.providers is not"),
+        ("ssl.key.password=${env:hunter2}\nconfig.providers=env", "set config.providers.env.class"),
         ("ssl.key.password=\\uhunter2", "backslash"),
     ] {
         let error = read(&format!("{SCRAM}{line}"), &[]).unwrap_err();

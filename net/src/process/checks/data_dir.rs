@@ -148,8 +148,16 @@ fn read(dir: &Path, path: &Path) -> Result<Option<(Identity, bool)>, Failed> {
     };
     let mut bytes = Vec::new();
     file.take(IDENTITY_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
+    if is_written_by_kafka(&String::from_utf8_lossy(&bytes)) {
+        return Err(Failed::KafkaData { dir: dir.to_owned() });
+    }
     let damaged = |problem| Failed::IdentityDamaged { file: path.to_owned(), problem };
     parse(&bytes).map(Some).map_err(damaged)
+}
+
+/// Whether this is the text of Kafka's `meta.properties`. Ours has a heading and a checksum; damage rarely takes both.
+pub fn is_written_by_kafka(text: &str) -> bool {
+    text.contains("version=") && !text.contains("# Whose data") && !text.contains("crc32c=")
 }
 
 /// The file's content, up to and including the line before the checksum.
@@ -258,6 +266,15 @@ mod tests {
         drop(lock);
         assert!(matches!(check(dir, Some("mistyped"), 1), Err(Failed::OtherCluster { .. })));
         assert_eq!(check(dir, Some("right"), 1).unwrap(), right);
+    }
+
+    #[test]
+    fn kafkas_directory_is_named_as_such_and_left_alone() {
+        let place = tempfile::tempdir().unwrap();
+        let text = "#\n#Mon Jan 05 10:00:00 UTC 2026\ncluster.id=c\nnode.id=1\nversion=1\n";
+        fs::write(place.path().join(IDENTITY_FILE), text).unwrap();
+        assert!(matches!(check(place.path(), Some("c"), 1), Err(Failed::KafkaData { .. })));
+        assert_eq!(fs::read_to_string(place.path().join(IDENTITY_FILE)).unwrap(), text);
     }
 
     #[test]

@@ -1,0 +1,31 @@
+//! Tells clients from brokers on the inter-broker listener, which Kafka's usual set-ups give to both.
+//!
+//! A connection there begins as a broker's, and its first request settles its role. A broker names itself
+//! and knows the versions; a client asks for them first. The name alone grants nothing: the authorizer
+//! still demands `ClusterAction`.
+
+use super::Connection;
+use super::authentication::Authentication;
+use crate::api::context::Role;
+use crate::env::NetEnv;
+use crate::transport::link::CLIENT_ID;
+use crate::wire::api_versions::ApiVersionsRequest;
+use crate::wire::{Message, Reader, RequestHeader};
+
+impl<E: NetEnv> Connection<E> {
+    /// Gives a client on the inter-broker listener the quotas and limits of any other.
+    pub(super) fn settle_role(&self, authentication: &mut Authentication, frame: &[u8]) {
+        let is_unsettled =
+            self.started.value() == 0 && authentication.client().listener.role == Role::Replica;
+        if is_unsettled && !is_from_broker(frame) {
+            authentication.demote();
+            self.identify(authentication.client());
+        }
+    }
+}
+
+fn is_from_broker(frame: &[u8]) -> bool {
+    RequestHeader::decode(&mut Reader::of_request(frame)).is_ok_and(|header| {
+        header.client_id == Some(CLIENT_ID) && header.api.key != ApiVersionsRequest::KEY
+    })
+}
