@@ -13,7 +13,7 @@ use engine::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, Top
 use crate::records::Record;
 use access::{Access, AccessChange};
 use map::SharedMap;
-use usage::{Amounts, Measure, Owner, Part, Usage};
+use usage::{Amounts, Measure, Part, Usage};
 
 pub mod access;
 pub mod acl;
@@ -244,7 +244,7 @@ impl Cluster {
 
     /// How many partitions, of all topics.
     pub fn partition_count(&self) -> usize {
-        self.usage.of(None, Measure::Partitions)
+        self.usage.of(Measure::Partitions)
     }
 
     /// The existing topic, if any, whose name becomes the same as `name` when each `.` is
@@ -295,16 +295,16 @@ impl Cluster {
 
     /// The bytes of the settings of all topics, groups and brokers.
     pub fn settings_bytes(&self) -> usize {
-        self.usage.of(None, Measure::SettingsBytes)
+        self.usage.of(Measure::SettingsBytes)
     }
 
-    /// How much of its limits is used, and by whom.
+    /// How much of its limits is used.
     pub fn usage(&self) -> &Usage {
         &self.usage
     }
 
     /// The size of a part; empty if it does not exist.
-    pub(crate) fn size_of(&self, part: &Part) -> Amounts {
+    fn size_of(&self, part: &Part) -> Amounts {
         let size = match part {
             Part::Topic(id) => self.by_id.get(id).map(|it| usage::of_topic(&it.partitions)),
             Part::TopicSettings(id) => {
@@ -369,7 +369,7 @@ impl Cluster {
         let parts = Vec::from_iter(self.resized_by(record).into_iter().map(sized));
         self.change(at, record);
         for (before, part) in parts {
-            self.usage.resize(&part, &before, &self.touched_size(&part, record));
+            self.usage.resize(&before, &self.touched_size(&part, record));
         }
     }
 
@@ -457,9 +457,7 @@ impl Cluster {
                 self.change_topic(*topic, |topic| topic.change_overrides(changes));
             }
             Record::GroupOverridesChanged { group, changes } => self.change_group(group, changes),
-            Record::OwnerChanged { part, owner } => {
-                self.usage.pass(part, &self.size_of(part), *owner)
-            }
+            Record::OwnerChanged { .. } => {}
             Record::AccessChanged(change) => Arc::make_mut(&mut self.access).apply(change),
             Record::TopicDeleted { topic } => self.delete_topic(*topic),
             Record::TopicPurged { topic, broker } => self.purge_topic(*topic, *broker),
@@ -623,11 +621,8 @@ impl Cluster {
         }
         for (name, overrides) in parts.groups {
             let (size, name) = (usage::of_settings(&name, &overrides), Arc::<str>::from(name));
-            cluster.groups.insert(name.clone(), Arc::new(overrides));
-            cluster.usage.resize(&Part::GroupSettings(name), &Amounts::new(), &size);
-        }
-        for (part, owner) in parts.owners {
-            cluster.apply(offset, &Record::OwnerChanged { part, owner });
+            cluster.groups.insert(name, Arc::new(overrides));
+            cluster.usage.resize(&Amounts::new(), &size);
         }
         let access = Arc::make_mut(&mut cluster.access);
         parts.access.iter().for_each(|change| access.apply(change));
@@ -644,7 +639,6 @@ pub(crate) struct Parts {
     pub deleted: Vec<(TopicId, DeletedTopic)>,
     pub groups: Vec<(String, Overrides)>,
     pub access: Vec<AccessChange>,
-    pub owners: Vec<(Part, Owner)>,
     pub last_broker_epoch: BrokerEpoch,
     pub next_producer_id: ProducerId,
 }

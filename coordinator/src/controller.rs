@@ -46,7 +46,6 @@ mod reassignments;
 mod refusal;
 mod request;
 mod rules;
-mod shares;
 mod topics;
 pub(crate) mod wire;
 
@@ -80,8 +79,7 @@ impl Machine for Controller {
         out: &mut Outcome<Self>,
     ) {
         soft.begin(seen);
-        let mut of_client = shares::Share::new(seen, request.by());
-        let (records, share) = (&mut out.records, &mut of_client);
+        let records = &mut out.records;
         let reply = match request {
             Request::RegisterBroker(registration) => {
                 Reply::Registered(brokers::register(seen, soft, registration, records))
@@ -113,20 +111,20 @@ impl Machine for Controller {
                 Reply::UpdatedFeatures(features::update(seen, updates, validate_only, records))
             }
             Request::CreateTopics { topics, validate_only, .. } => {
-                Reply::CreatedTopics(topics::create(seen, topics, validate_only, share, records))
+                Reply::CreatedTopics(topics::create(seen, topics, validate_only, records))
             }
             Request::DeleteTopics { topics } => {
-                Reply::DeletedTopics(topics::delete(seen, &mut soft.unpurged, topics, records))
+                Reply::DeletedTopics(topics::delete(seen, topics, records))
             }
             Request::CreatePartitions { topics, validate_only, .. } => {
-                Reply::CreatedPartitions(topics::widen(seen, topics, validate_only, share, records))
+                Reply::CreatedPartitions(topics::widen(seen, topics, validate_only, records))
             }
             Request::AlterConfigs { topics, validate_only, .. } => {
-                Reply::AlteredConfigs(configs::alter(seen, topics, validate_only, share, records))
+                Reply::AlteredConfigs(configs::alter(seen, topics, validate_only, records))
             }
-            Request::AlterGroupConfigs { groups, validate_only, .. } => Reply::AlteredConfigs(
-                configs::alter_groups(seen, groups, validate_only, share, records),
-            ),
+            Request::AlterGroupConfigs { groups, validate_only, .. } => {
+                Reply::AlteredConfigs(configs::alter_groups(seen, groups, validate_only, records))
+            }
             Request::AlterAccess { edits, validate_only } => {
                 soft.plan_token_sweep(seen);
                 Reply::AlteredAccess(access::alter(seen, edits, validate_only, records))
@@ -139,7 +137,6 @@ impl Machine for Controller {
                 Reply::PurgedTopics
             }
         };
-        of_client.record(records);
         if !out.records.is_empty() {
             soft.plan_rebalance(seen);
         }

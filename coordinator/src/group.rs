@@ -91,8 +91,6 @@ pub struct Soft {
     patterns: BTreeMap<Rc<str>, Amount>,
     /// … and of all together.
     patterns_of_all: Amount,
-    /// See [`GroupConfig::state_bytes_max`].
-    state_bytes_max: usize,
     timers: Timers,
     sweep: Sweep,
     /// The last group that [`Machine::begin`] has taken up, while more may follow.
@@ -138,7 +136,6 @@ impl Machine for Groups {
     fn begin(seen: Observed<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
         let from = soft.taken_up.take();
         if from.is_none() {
-            soft.state_bytes_max = seen.config.state_bytes_max;
             soft.sweep.begin(seen.config, seen.at.now, &mut soft.timers);
         }
         let mut members = 0;

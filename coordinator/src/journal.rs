@@ -4,8 +4,6 @@
 //! A record is committed when the partition's high watermark has passed it. Records of one
 //! proposal are one batch, which a crash leaves whole or not at all.
 
-use std::cell::Cell;
-use std::rc::Rc;
 use std::time::Duration;
 
 use engine::batch::{
@@ -34,20 +32,6 @@ const READ_FAILURES_MAX: u32 = 5;
 /// The pause after a read that failed.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
-/// The record header that names an owner, in 8 bytes. Kafka's readers ignore headers.
-const OWNER_HEADER: &str = "owner";
-
-/// The clients that a machine's state counts for. Each record names the owner of its
-/// [subject](Stored::subject), so that the next leader knows it, whatever compaction has left.
-pub trait Owners {
-    /// The owner of a subject, if it is known.
-    fn of(&self, subject: &str) -> Option<i64>;
-    /// A replay has found a record of a subject. Tombstones and records of older releases name no owner.
-    fn on_loaded(&self, subject: &str, owner: Option<i64>);
-    /// A replay has found the end of a subject.
-    fn on_ended(&self, subject: &str);
-}
-
 /// A machine's log during one leader epoch of this broker. Cloning shares it; it lives on one
 /// shard.
 pub struct Journal<E: Env> {
@@ -55,25 +39,12 @@ pub struct Journal<E: Env> {
     /// The leader epoch. Nothing is appended in another one, even if this broker leads again,
     /// because another leader may have written in between.
     epoch: LeaderEpoch,
-    proposed_bytes: Rc<Cell<Written>>,
-    owners: Option<Rc<dyn Owners>>,
     loads: Loads,
-}
-
-/// Bytes that a machine has appended to its log.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct Written {
-    /// Of whole batches.
-    pub all: u64,
-    /// Of the tombstones in them, which compaction keeps for `delete.retention.ms`.
-    pub tombstones: u64,
 }
 
 impl<E: Env> Clone for Journal<E> {
     fn clone(&self) -> Self {
-        let (proposed_bytes, owners) = (self.proposed_bytes.clone(), self.owners.clone());
-        let (partition, loads) = (self.partition.clone(), self.loads.clone());
-        Journal { partition, epoch: self.epoch, proposed_bytes, owners, loads }
+        Journal { partition: self.partition.clone(), epoch: self.epoch, loads: self.loads.clone() }
     }
 }
 
@@ -212,33 +183,12 @@ impl<E: Env> Journal<E> {
     /// A journal on a partition that this broker leads, for its current leader epoch.
     pub fn new(partition: Partition<E>) -> Journal<E> {
         let epoch = partition.epoch();
-        Journal {
-            partition,
-            epoch,
-            proposed_bytes: Rc::default(),
-            owners: None,
-            loads: Loads::default(),
-        }
-    }
-
-    /// Stores these owners with the records, and restores them in a replay.
-    pub fn with_owners(self, owners: Rc<dyn Owners>) -> Journal<E> {
-        Journal { owners: Some(owners), ..self }
+        Journal { partition, epoch, loads: Loads::default() }
     }
 
     /// Its replays take turns with these.
     pub fn with_loads(self, loads: Loads) -> Journal<E> {
         Journal { loads, ..self }
-    }
-
-    /// The bytes of all batches that [`Journal::propose`] has appended.
-    pub fn proposed_bytes(&self) -> Written {
-        self.proposed_bytes.get()
-    }
-
-    /// How many records compaction cannot reach yet, because they are not committed or follow an open transaction.
-    pub fn unstable_records(&self) -> u64 {
-        self.end().since(self.partition.last_stable_offset())
     }
 
     /// Whether this broker leads in the journal's leader epoch, and the log accepts records.
@@ -281,23 +231,15 @@ impl<E: Env> Journal<E> {
         if let Some(part) = part {
             builder = builder.producer(part.writer()).transactional();
         }
-        let mut written = self.proposed_bytes.get();
         for record in records {
             let (key, value) = record.store();
-            let subject = record.subject().filter(|_| value.is_some());
-            let owner = subject.and_then(|it| self.owners.as_ref()?.of(it)).map(i64::to_be_bytes);
-            let header = owner.as_ref().map(|owner| (OWNER_HEADER, Some(&owner[..])));
             let record = NewRecord {
                 timestamp: at,
                 key: key.as_deref(),
                 value: value.as_deref(),
-                headers: header.as_slice(),
+                headers: &[],
             };
-            let before = builder.size();
             builder.push(&record).map_err(|_| too_large.clone())?;
-            if value.is_none() {
-                written.tombstones += (builder.size() - before) as u64;
-            }
         }
         let bytes = builder.build().map_err(|_| too_large)?;
         let checked = check_trusted(&bytes).expect("a batch that was just built is whole");
@@ -309,7 +251,6 @@ impl<E: Env> Journal<E> {
                 .ending_transaction(|| self.partition.append(&checked, Acks::All))?,
             None => self.partition.append(&checked, Acks::All)?,
         };
-        self.proposed_bytes.set(Written { all: written.all + bytes.len() as u64, ..written });
         Ok(ticket.appended.base)
     }
 
@@ -415,7 +356,7 @@ impl<E: Env> Journal<E> {
             };
             for batch in chunk.slices.iter().flat_map(|slice| batches(slice)) {
                 let batch = batch.expect("a log reads whole batches");
-                replay_batch(&batch, from, self.owners.as_deref(), &mut each)?;
+                replay_batch(&batch, from, &mut each)?;
                 // A marker of 78 bytes may commit thousands of offsets.
                 env.turn().await;
             }
@@ -446,7 +387,6 @@ impl<E: Env> Journal<E> {
 fn replay_batch<R: Stored>(
     batch: &Batch<'_>,
     from: Offset,
-    owners: Option<&dyn Owners>,
     each: &mut impl FnMut(Entry<R>),
 ) -> Result<(), ReplayError<R::Error>> {
     let mut scratch = Vec::new();
@@ -460,18 +400,11 @@ fn replay_batch<R: Stored>(
     let of = producer.map(|producer| producer.id);
     let fault = |error| ReplayError::Fault { at, error };
     for record in batch.records(&mut scratch, BATCH_BYTES_MAX.into()).map_err(fault)? {
-        let mut record = record.map_err(fault)?;
+        let record = record.map_err(fault)?;
         let at = record.offset;
         if at >= from {
-            let header = record.headers.find(|(name, _)| *name == OWNER_HEADER.as_bytes());
-            let owner = header.and_then(|(_, it)| it?.try_into().ok()).map(i64::from_be_bytes);
             let record = R::load(record.key, record.value);
             let record = record.map_err(|error| ReplayError::Record { at, error })?;
-            match owners.zip(record.subject()) {
-                Some((owners, subject)) if record.ends_subject() => owners.on_ended(subject),
-                Some((owners, subject)) => owners.on_loaded(subject, owner),
-                None => {}
-            }
             each(Entry::Record { at, of, record });
         }
     }

@@ -45,15 +45,6 @@ pub trait Stored: Sized {
     /// The record that a key and a value stand for.
     fn load(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Self, Self::Error>;
 
-    /// The group or transactional id that it is about, if any: its [key](Footprint::key).
-    fn subject(&self) -> Option<&str> {
-        None
-    }
-
-    /// Whether it is the last tombstone of its subject.
-    fn ends_subject(&self) -> bool {
-        false
-    }
     /// Whether it helps to end an open transaction. Compaction waits for that, so a full disk still takes it.
     fn ends_transaction(&self) -> bool {
         false
@@ -62,7 +53,7 @@ pub trait Stored: Sized {
 
 /// A deterministic machine whose memory is a log.
 pub trait Machine: Sized + 'static {
-    /// Its limits and defaults; the same for its whole life.
+    /// Its limits and defaults.
     type Config: 'static;
     /// The state that the log stores. Only [`Machine::apply`] changes it.
     type Hard: Default + Clone + 'static;
@@ -150,8 +141,6 @@ pub trait Footprint: Machine {
         soft: &'s Self::Soft,
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)>;
-    /// The key of a request of a kind that may have [growth](Footprint::growth).
-    fn key(request: &Self::Request) -> &str;
     /// The bytes that a request would add: none if it only uses state that is there.
     fn growth(hard: &Self::Hard, soft: &Self::Soft, request: &Self::Request) -> usize;
     /// Makes a request do without some growth that its client has not asked for. False: there is no more of that.
@@ -160,8 +149,8 @@ pub trait Footprint: Machine {
     }
 }
 
-/// A name that appears in lists counts this many times, so that the list of a full broker is short enough.
-pub const LISTED_WEIGHT: usize = 16;
+/// How many copies of a name a machine keeps: in its hard state and in its soft state.
+pub const LISTED_WEIGHT: usize = 2;
 
 /// The inputs that a machine may read while it decides.
 pub struct Observed<'a, M: Machine> {

@@ -93,7 +93,7 @@ pub enum Record {
         /// Names with their new values; `None`: the broker's again.
         changes: Vec<(String, Option<String>)>,
     },
-    /// Existing metadata counts for this client from now on.
+    /// An older release has noted which client made some metadata grow. It has no effect, and is not written any more.
     OwnerChanged {
         /// The metadata.
         part: Part,

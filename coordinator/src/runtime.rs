@@ -33,7 +33,7 @@ use futures_lite::future;
 use replication::partition::{Commit, Lost};
 
 use crate::config::REQUESTS_WAITING_MAX;
-use crate::journal::{InTransaction, Journal, ProposeError, ReplayError, Written};
+use crate::journal::{InTransaction, Journal, ProposeError, ReplayError};
 use crate::machine::{Machine, Stored};
 use driver::{Driver, Log, PendingCommit};
 pub use mutant::Mutant;
@@ -152,16 +152,6 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         self.0.journal.epoch()
     }
 
-    /// The bytes that it has written to its log.
-    pub fn written_bytes(&self) -> Written {
-        self.0.journal.proposed_bytes()
-    }
-
-    /// See [`Journal::unstable_records`].
-    pub fn unstable_records(&self) -> u64 {
-        self.0.journal.unstable_records()
-    }
-
     /// Waits until it has ended. Returns whether that was for damage to this copy of its log.
     pub async fn ends_damaged(&self) -> bool {
         self.0.driver.ended().await;
@@ -183,6 +173,11 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     /// Looks at the state, committed or not. It is empty while the machine loads.
     pub fn with_state<T>(&self, look: impl FnOnce(&M::Hard, &M::Soft) -> T) -> T {
         self.0.driver.with_soft(|soft| look(&self.0.hard.borrow(), soft))
+    }
+
+    /// Changes the settings for later decisions.
+    pub fn configure(&self, change: impl FnOnce(&mut M::Config)) {
+        self.0.driver.configure(change);
     }
 
     /// Changes the soft state in a way that needs no record, no reply and no timer.

@@ -108,7 +108,7 @@ impl Machine for Transactions {
         match request {
             Request::InitProducerId(_) | Request::EndTxn(_) | Request::MarkersWritten(_) => true,
             Request::AddPartitions(all) => all.iter().any(|one| !one.verify_only),
-            Request::AbortBlocking(_) | Request::Describe(_) | Request::List(_) => false,
+            Request::Describe(_) | Request::List(_) => false,
         }
     }
 
@@ -139,10 +139,6 @@ impl Machine for Transactions {
             Request::MarkersWritten(decision) => {
                 end::complete(seen, &decision, out);
                 Reply::Completed
-            }
-            Request::AbortBlocking(producers) => {
-                end::abort_blocking(seen, soft, &producers);
-                return out.reply_now(from, Reply::Completed);
             }
             Request::Describe(ids) => Reply::Described(describe::describe(seen.hard, ids)),
             Request::List(list) => Reply::Listed(describe::list(seen, &list)),
@@ -192,8 +188,11 @@ impl Machine for Transactions {
     }
 }
 
-/// The memory of a transactional id with a few partitions, beyond its name, in bytes.
-const ID_BYTES: usize = 2 << 10;
+/// The memory of a transactional id beyond its name, in bytes: its state with the allocations' counters, and
+/// entries in two trees whose nodes may be half full.
+const ID_BYTES: usize = size_of::<Transaction>() + 160;
+/// The same for an open transaction: the first node of its tree of topics, and its timer.
+const OPEN_BYTES: usize = 768;
 
 /// The memory of some partitions of a topic in a transaction, in bytes. Two thirds are for markers that wait.
 fn topic_bytes(name: &str, partitions: usize) -> usize {
@@ -201,7 +200,8 @@ fn topic_bytes(name: &str, partitions: usize) -> usize {
 }
 
 fn partitions_bytes(transaction: &Transaction) -> usize {
-    transaction.partitions.iter().map(|(topic, all)| topic_bytes(topic, all.len())).sum()
+    let topics = transaction.partitions.iter().map(|(topic, all)| topic_bytes(topic, all.len()));
+    topics.sum::<usize>() + if transaction.partitions.is_empty() { 0 } else { OPEN_BYTES }
 }
 
 impl Footprint for Transactions {
@@ -211,24 +211,14 @@ impl Footprint for Transactions {
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)> {
         hard.range::<str, _>((from, Bound::Unbounded))
-            .map(|(id, it)| (&**id, LISTED_WEIGHT * id.len() + ID_BYTES.max(partitions_bytes(it))))
-    }
-
-    fn key(request: &Request) -> &str {
-        match request {
-            Request::InitProducerId(init) => &init.transactional_id,
-            Request::AddPartitions(all) => all.first().map_or("", |add| &add.transactional_id),
-            _ => "",
-        }
+            .map(|(id, it)| (&**id, LISTED_WEIGHT * id.len() + ID_BYTES + partitions_bytes(it)))
     }
 
     fn growth(hard: &Hard, _: &Soft, request: &Request) -> usize {
         let added = |add: &request::AddPartitions| {
-            let before =
-                partitions_bytes(hard.get(&*add.transactional_id).filter(|_| !add.verify_only)?);
-            let more: usize =
-                add.partitions.iter().map(|(topic, all)| topic_bytes(topic, all.len())).sum();
-            (before + more).checked_sub(before.max(ID_BYTES))
+            let known = hard.get(&*add.transactional_id).filter(|_| !add.verify_only)?;
+            let topics = add.partitions.iter().map(|(topic, all)| topic_bytes(topic, all.len()));
+            Some(topics.sum::<usize>() + if known.partitions.is_empty() { OPEN_BYTES } else { 0 })
         };
         match request {
             Request::InitProducerId(init)

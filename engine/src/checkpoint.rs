@@ -31,8 +31,11 @@ const HEAD_BYTES: usize = 16;
 /// The two files.
 pub(crate) const SLOTS: [&str; 2] = ["checkpoint.a", "checkpoint.b"];
 
-/// Largest checkpoint that is read, in bytes: bounds memory against a damaged length.
-pub const CHECKPOINT_BYTES_MAX: u64 = 64 << 20;
+/// Largest checkpoint that is read, in bytes: bounds memory against a damaged length. It has room
+/// for [`PRODUCERS_MAX`] producers.
+pub const CHECKPOINT_BYTES_MAX: u64 = 1 << 30;
+/// Most producers that a log may be configured to remember.
+pub const PRODUCERS_MAX: usize = 4_000_000;
 
 /// The state that a log needs when it is opened.
 #[derive(Debug, Clone, PartialEq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -316,4 +319,10 @@ mod tests {
             assert_eq!(Facts::decode(&damaged), None, "flipped bit in byte {at}");
         }
     }
+}
+
+#[test]
+fn the_checkpoint_of_a_full_table_can_be_read() {
+    let epochs = crate::epochs::EPOCHS_MAX;
+    assert!(Checkpoint::bytes_for(PRODUCERS_MAX, epochs) <= CHECKPOINT_BYTES_MAX);
 }

@@ -43,7 +43,7 @@ impl Default for EngineLimits {
     fn default() -> EngineLimits {
         EngineLimits {
             decompressed_bytes_max: 64 << 20,
-            producers_max: 10_000,
+            producers_max: 1_000_000,
             producer_expiration_ms: 86_400_000,
             checkpoint_ms: 60_000,
             retention_check_ms: 300_000,
@@ -104,7 +104,7 @@ pub struct LogConfig {
     /// Whether it stores a transaction coordinator. A follower then has room for all that [ends a
     /// transaction](crate::log::Log::ending_transaction) at the leader.
     pub holds_decisions: bool,
-    /// Any number that names the client whose log it is. The logs of one owner run only a few flushes at once.
+    /// Any number that groups logs, such as those of one topic. Groups take turns at flushes and checkpoints.
     pub owner: u64,
     /// [`EngineLimits::producers_max`].
     pub producers_max: usize,

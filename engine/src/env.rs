@@ -239,12 +239,22 @@ pub trait Env: Clone + 'static {
     /// (500 µs) since the last one; otherwise returns at once. Every loop that can stay ready
     /// calls it.
     fn turn(&self) -> impl Future<Output = ()>;
-    /// Names the client that the calling task works for. Busy tasks of one tenant share one part of
-    /// the shard's time. A new task has tenant 0, the broker itself. The simulator ignores it.
-    fn set_tenant(&self, _tenant: u64) {}
-    /// The tenant of the calling task.
-    fn tenant(&self) -> u64 {
+    /// Puts the calling task into a group. A busy shard divides its CPU time evenly among groups. A new
+    /// task is in group 0, which waits only when it keeps the shard busy itself. The simulator ignores groups.
+    fn set_task_group(&self, _group: u64) {}
+    /// The group of the calling task.
+    fn task_group(&self) -> u64 {
         0
+    }
+    /// The former name of [`Env::set_task_group`].
+    #[deprecated = "use `set_task_group`"]
+    fn set_tenant(&self, group: u64) {
+        self.set_task_group(group);
+    }
+    /// The former name of [`Env::task_group`].
+    #[deprecated = "use `task_group`"]
+    fn tenant(&self) -> u64 {
+        self.task_group()
     }
     /// Runs work that would stall the shard for more than a turn on one of its blocking threads.
     /// They are few: see [`crate::log::Shared::aside`]. Started work runs to

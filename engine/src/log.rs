@@ -17,7 +17,7 @@
 //! [`transactions`], `cursor` (walking a file), `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
-//! on purpose), `aside` (long work on other threads), `owners` (clients share the device).
+//! on purpose), `aside` (long work on other threads), `permits` (few logs flush at once).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -36,7 +36,7 @@ use crate::mutants::armed;
 use crate::producers::{ProducerError, Producers, SequenceCheck, Written};
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
-use crate::wait::{Closed, Gate, Turns, Watch};
+use crate::wait::{Closed, FairSemaphore, Gate, Turns, Watch};
 
 pub mod compact;
 pub mod moving;
@@ -58,7 +58,7 @@ mod disk;
 mod files;
 mod holes;
 mod index_file;
-mod owners;
+mod permits;
 mod swap;
 mod syncs;
 mod write_behind;
@@ -144,10 +144,11 @@ pub struct Shared<E: Env> {
     journal: Rc<OnceCell<Journal<E>>>,
     write_behind: Option<WriteBehind>,
     /// Work on other threads, by [`Aside`].
-    aside: [Rc<aside::Lane>; 5],
+    aside: [FairSemaphore<u64>; 5],
     files: Rc<OpenFiles<E>>,
     scans: Rc<index_file::Scans>,
-    lines: Rc<owners::Lines>,
+    /// By [`permits::Work`].
+    permits: [FairSemaphore<u64>; 2],
     /// Each small closed segment has a clone of the inner one.
     #[expect(clippy::redundant_allocation, reason = "clones of `Shared` must not count")]
     small: Rc<Rc<()>>,
@@ -163,15 +164,15 @@ impl<E: Env> Shared<E> {
 
     /// The same on a given disk.
     pub fn on(disk: Disk, bounds: Bounds) -> Shared<E> {
-        let (journal, files, scans, lines, small) = Default::default();
+        let (journal, files, scans, small) = Default::default();
         Shared {
             disk,
             journal,
             write_behind: None,
-            aside: aside::Lane::all(),
+            aside: aside::threads(),
             files,
             scans,
-            lines,
+            permits: permits::semaphores(),
             small,
             bounds,
         }
@@ -386,11 +387,8 @@ pub enum AppendError {
     /// The log is being truncated, and its new end is not known yet.
     #[error("the log is being truncated")]
     Truncating,
-    /// The partition is at its limit of idempotent producers, and each of them may still retry a
-    /// batch. Later attempts of this producer may succeed.
-    #[error(
-        "the partition or its shard has reached its limit of active producers; try again later"
-    )]
+    /// The partition is at its limit of idempotent producers, and none of them has expired.
+    #[error("the partition has reached its limit of idempotent producers")]
     TooManyProducers,
     /// Idempotence refuses it.
     #[error(transparent)]

@@ -9,9 +9,8 @@
 //! differences:
 //! - Idle time runs on the broker's clock, not on record timestamps: a producer that writes old
 //!   timestamps would otherwise be forgotten at once.
-//! - The number of producers has a maximum. Beyond it the longest-idle producer is evicted, but not
-//!   while it may still retry a batch ([`RETRY_MS`]). An evicted producer that comes back is
-//!   unknown, and is accepted at any sequence, as in Kafka.
+//! - The number of producers has a maximum. At it a new producer is refused until another has expired.
+//!   A producer that comes back after that is unknown, and is accepted at any sequence, as in Kafka.
 //! - A snapshot keeps the whole window, not only its last batch, so that a retry is recognised
 //!   across a restart.
 //! - A marker that a coordinator repeats is not written again.
@@ -19,18 +18,16 @@
 //! [`transactions`] follows the transactions. A producer with an open one is neither expired nor
 //! evicted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::batch::{Batch, EndMarker, Header, Producer, Sequence};
 use crate::compaction::filter::LastWritten;
 use crate::ids::{Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
 
-mod idle;
 mod snapshot;
 pub mod transactions;
 
-use idle::Idle;
 use transactions::Transactions;
 
 pub use snapshot::{ProducerSnapshot, ProducersSnapshot, SnapshotError, WrittenSnapshot};
@@ -39,17 +36,20 @@ pub use snapshot::{ProducerSnapshot, ProducersSnapshot, SnapshotError, WrittenSn
 /// (`max.in.flight.requests.per.connection` of an idempotent producer).
 pub const WINDOW_BATCHES: usize = 5;
 
-/// How long a producer may still retry its last batch, in ms: twice the `request.timeout.ms` of
-/// Kafka's clients. No producer is evicted for a new one before that, because its retry would be a
-/// duplicate.
+/// How long a producer counts as active after its last batch, in ms: twice the `request.timeout.ms` of
+/// Kafka's clients. It may retry for longer than that.
 pub const RETRY_MS: u64 = 60_000;
+
+/// The most memory of one producer in a table, in bytes: its entries in two trees whose nodes may be half
+/// full, and a whole window.
+pub const PRODUCER_BYTES: usize = 2 * size_of::<(ProducerId, Entry, Timestamp, ProducerId)>()
+    + WINDOW_BATCHES * size_of::<Written>();
 
 /// The limits of the producer table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerLimits {
-    /// Most producers that one partition remembers; at least 1. At the limit a new producer
-    /// replaces the longest-idle one without an open transaction, or waits until that one has been
-    /// idle for [`RETRY_MS`]. This also limits open transactions. About 480 bytes each.
+    /// Most producers that one partition remembers; at least 1. At the limit a new producer is refused
+    /// until another has expired. This also limits open transactions.
     pub producers_max: usize,
     /// How long an idle producer is remembered, in ms (`producer.id.expiration.ms`).
     pub expiration_ms: u64,
@@ -193,33 +193,29 @@ impl Entry {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Window {
-    batches: [Option<Written>; WINDOW_BATCHES],
+    /// On the heap, because a short-lived producer has only one.
+    batches: Vec<Written>,
 }
 
 impl Window {
     fn iter(&self) -> impl DoubleEndedIterator<Item = &Written> {
-        self.batches.iter().flatten()
+        self.batches.iter()
     }
 
     fn last(&self) -> Option<&Written> {
-        self.iter().next_back()
+        self.batches.last()
     }
 
     fn push(&mut self, batch: Written) {
-        if let Some(free) = self.batches.iter_mut().find(|slot| slot.is_none()) {
-            *free = Some(batch);
-            return;
+        if self.batches.len() == WINDOW_BATCHES {
+            self.batches.remove(0);
         }
-        self.batches.rotate_left(1);
-        self.batches[WINDOW_BATCHES - 1] = Some(batch);
+        self.batches.reserve_exact(1);
+        self.batches.push(batch);
     }
 
     fn truncate_to(&mut self, end: Offset) {
-        for slot in &mut self.batches {
-            if slot.is_some_and(|batch| batch.last_offset() >= end) {
-                *slot = None;
-            }
-        }
+        self.batches.retain(|batch| batch.last_offset() < end);
     }
 }
 
@@ -257,7 +253,7 @@ pub struct Producers {
     limits: ProducerLimits,
     entries: BTreeMap<ProducerId, Entry>,
     /// Producers without an open transaction, by last activity. The first is evicted next.
-    idle: Idle,
+    idle: BTreeSet<(Timestamp, ProducerId)>,
     transactions: Transactions,
     /// All batches below this offset have been passed to `update`.
     end: Offset,
@@ -376,16 +372,13 @@ impl Producers {
     ) -> Option<ProducerId> {
         self.end = batch.next_offset();
         let producer = batch.producer()?;
-        // Markers belong to no client's share, so those that end nothing get only half of the table.
-        let half = self.limits.producers_max / 2;
+        // Markers are never refused, so those that end nothing get only half of the table.
         let is_crowded = batch.attributes().is_control()
-            && (self.is_crowded
-                || self.entries.len() > half && self.busy_without(producer.id, now) > Some(half));
+            && (self.is_crowded || self.entries.len() > self.limits.producers_max / 2);
         let known = is_crowded.then(|| self.entries.get(&producer.id)).flatten();
         let now = known.map_or(now, |entry| entry.last_active);
         if is_crowded && known.is_none() {
-            // A marker is never refused. This one ends nothing here, and must not push out a producer
-            // that may still try a batch again.
+            // This one ends nothing here, and must not push out a producer that may still retry a batch.
             self.on_control(producer.id, batch.base_offset(), marker);
             return None;
         }
@@ -438,18 +431,21 @@ impl Producers {
     /// Whether a batch of this producer, which a client sends at the broker's time `now`, finds room in
     /// the table.
     pub fn has_room_for(&self, id: ProducerId, now: Timestamp) -> bool {
-        let is_idle = |&(active, _): &(Timestamp, ProducerId)| now.millis_since(active) >= RETRY_MS;
+        let has_expired = |&(active, _): &(Timestamp, ProducerId)| {
+            now.millis_since(active) >= self.limits.expiration_ms
+        };
         self.entries.len() < self.limits.producers_max
             || self.entries.contains_key(&id)
-            || self.idle.first().is_some_and(is_idle)
+            || self.idle.first().is_some_and(has_expired)
     }
 
-    /// How many producers cannot be evicted at `now`; `None` if this producer is one of them.
+    /// How many producers are [active](RETRY_MS) at `now` or have an open transaction; `None` if this producer is one of them.
     pub fn busy_without(&self, id: ProducerId, now: Timestamp) -> Option<usize> {
         let since = Timestamp(now.0.saturating_sub_unsigned(RETRY_MS - 1));
         let is_busy = |it: &Entry| it.transaction.is_some() || it.last_active >= since;
+        let recent = self.idle.range((since, ProducerId(i64::MIN))..);
         (!self.entries.get(&id).is_some_and(is_busy))
-            .then(|| self.idle.count_since(since) + self.transactions.open.len())
+            .then(|| recent.count() + self.transactions.open.len())
     }
 
     fn make_room_for(&mut self, id: ProducerId) -> Option<ProducerId> {

@@ -1,6 +1,6 @@
 //! Waiting without a runtime: [`Watch`] wakes tasks when a number reaches a value, [`Gate`] lets a
-//! shutdown wait for everyone who is still inside, [`Turns`] lets them in a few at a time. Only wakers are
-//! used, so all behave alike under io_uring and under the simulator. Shard-local (`Rc`): never
+//! shutdown wait for everyone who is still inside, [`Turns`] lets them in a few at a time, and a
+//! [`FairSemaphore`] does so round robin by key. Only wakers are used, so all behave alike under io_uring and under the simulator. Shard-local (`Rc`): never
 //! crosses a lane.
 
 use std::cell::{Cell, RefCell};
@@ -10,6 +10,10 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 use crate::env::{Env, Queue};
+
+mod semaphore;
+
+pub use semaphore::{FairSemaphore, Permit};
 
 /// A number that only rises, and the tasks that wait for it to reach theirs.
 ///
@@ -215,12 +219,10 @@ struct TurnsState {
     now: Watch,
     /// Numbers of the tasks that left before their turn.
     left: RefCell<BTreeSet<u64>>,
-    /// All tasks that ask work for one client.
-    is_private: bool,
 }
 
-/// The shared [`Turns`] that a task has or waits for. Tasks of other clients may wait behind it, so a
-/// scheduler must not delay it for its own client's sake (priority inheritance).
+/// The [`Turns`] that a task has or waits for. Tasks of other groups may wait behind it, so a
+/// scheduler must not delay it for its own group's sake (priority inheritance).
 #[derive(Default)]
 pub(crate) struct Claims(Option<Rc<()>>);
 
@@ -247,7 +249,7 @@ impl Claims {
 pub struct Turn {
     of: Turns,
     number: u64,
-    _claim: Option<Rc<()>>,
+    _claim: Rc<()>,
 }
 
 impl Turns {
@@ -258,28 +260,16 @@ impl Turns {
         turns
     }
 
-    /// The same for tasks that all work for one client. They get no precedence over its other tasks.
-    pub fn private(at_once: u64) -> Turns {
-        let state = TurnsState { is_private: true, ..TurnsState::default() };
-        state.now.raise(at_once - 1);
-        Turns(Rc::new(state))
-    }
-
     /// Whether a task would get its turn at once.
     pub fn is_free(&self) -> bool {
         self.0.next.get() <= self.0.now.value()
     }
 
-    /// Whether a task waits for its turn, or has given up waiting since the last one began.
-    pub fn has_waiters(&self) -> bool {
-        self.0.next.get() > self.0.now.value() + 1
-    }
-
     /// Waits for the next free turn.
     pub async fn take(&self) -> Turn {
         let number = self.0.next.replace(self.0.next.get() + 1);
-        let claim = || CLAIMS.with_borrow_mut(|claims| claims.get_or_insert_default().clone());
-        let turn = Turn { of: self.clone(), number, _claim: (!self.0.is_private).then(claim) };
+        let claim = CLAIMS.with_borrow_mut(|claims| claims.get_or_insert_default().clone());
+        let turn = Turn { of: self.clone(), number, _claim: claim };
         // This watch is never closed.
         let _ = self.0.now.reach(number).await;
         turn
@@ -294,28 +284,26 @@ impl Turn {
         env: &E,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        self.apart_then(env, work, || ()).await
+        apart_holding(env, self, work).await
     }
+}
 
-    /// The same, and calls `then` before the next turn begins.
-    pub(crate) async fn apart_then<E: Env, T: Send + 'static>(
-        self,
-        env: &E,
-        work: impl FnOnce() -> T + Send + 'static,
-        then: impl FnOnce() + 'static,
-    ) -> T {
-        let done = Rc::new((Watch::new(0), Cell::new(None)));
-        let (its_env, its_done) = (env.clone(), done.clone());
-        env.spawn(Queue::Request, async move {
-            its_done.1.set(Some(its_env.apart(work).await));
-            its_done.0.raise(1);
-            then();
-            drop(self);
-        });
-        // This watch is never closed.
-        let _ = done.0.reach(1).await;
-        done.1.take().expect("it is set before the watch rises")
-    }
+/// Runs `work` on a blocking thread, and drops `guard` when it has ended.
+async fn apart_holding<E: Env, T: Send + 'static>(
+    env: &E,
+    guard: impl Sized + 'static,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let done = Rc::new((Watch::new(0), Cell::new(None)));
+    let (its_env, its_done) = (env.clone(), done.clone());
+    env.spawn(Queue::Request, async move {
+        its_done.1.set(Some(its_env.apart(work).await));
+        its_done.0.raise(1);
+        drop(guard);
+    });
+    // This watch is never closed.
+    let _ = done.0.reach(1).await;
+    done.1.take().expect("it is set before the watch rises")
 }
 
 impl Drop for Turn {

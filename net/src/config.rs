@@ -29,6 +29,7 @@ pub mod connections;
 pub mod dynamic;
 mod images;
 pub mod internal;
+pub mod limits;
 pub mod listeners;
 pub mod log;
 pub mod loggers;
@@ -113,12 +114,12 @@ pub struct BrokerConfig {
     /// Bytes of requests and responses of one connection beyond which its socket is not read. One
     /// request of any permitted length is always read.
     pub connection_queued_bytes_max: usize,
-    /// Limit on the request and response bytes of all connections of one shard. Beyond it, large
-    /// requests and responses wait. After a while, the connections that hold most are closed. Small hosts
-    /// keep a share when large ones have used it up, so all together may hold twice as much.
+    /// Limit on the request and response bytes of all connections of one shard; 0: it follows the memory.
     pub shard_queued_bytes_max: usize,
-    /// Most idempotent producers of one shard, over all its partitions. Each takes about 470 bytes.
+    /// The idempotent producers that each shard adds to the broker's table; 0: they follow the memory.
     pub shard_producers_max: usize,
+    /// Further limits.
+    pub limits: limits::LimitsConfig,
     /// Most record bytes in one fetch response; its first batch is always whole.
     pub fetch_bytes_max: usize,
     /// Most incremental fetch sessions of the broker.
@@ -169,8 +170,9 @@ impl Default for BrokerConfig {
             connections: connections::ConnectionLimits::default(),
             connection_idle_max: Some(Duration::from_secs(600)),
             connection_queued_bytes_max: 16 << 20,
-            shard_queued_bytes_max: 256 << 20,
-            shard_producers_max: 1_000_000,
+            shard_queued_bytes_max: 0,
+            shard_producers_max: 0,
+            limits: Default::default(),
             fetch_bytes_max: 55 << 20,
             fetch_sessions_max: 1000,
             describe_partitions_max: 2000,

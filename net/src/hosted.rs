@@ -7,11 +7,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use coordinator::cluster::Topic;
+use coordinator::config::REQUEST_RECORDS_BYTES_MAX;
 use coordinator::controller::{self, NewTopic, Why};
+use coordinator::group::config::RECORDS_BYTES_MAX;
 use coordinator::group::partition_of;
 use coordinator::image::delta::Delta;
 use coordinator::journal::Journal;
@@ -25,20 +26,17 @@ use replication::Partition;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::config::internal::InternalTopic;
 use crate::env::NetEnv;
+use crate::limits::Tenant;
 use crate::wire::ErrorCode;
 
-pub(crate) mod blockers;
 pub mod groups;
 pub mod markers;
 mod memory;
 pub mod patterns;
 pub mod transactions;
-mod uncompacted;
 pub mod verification;
-mod writes;
 
 /// How long a client that looks for a coordinator waits for the topic's creation, in milliseconds.
 const CREATION_WAIT_MS: i32 = 5_000;
@@ -61,12 +59,8 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     fn topic(shard: &Shard<E>) -> &InternalTopic;
     /// Starts a machine on the log that stores its state.
     fn begin(shard: &Shard<E>, id: TopicPartition, journal: Journal<E>) -> Runtime<E, Self>;
-    /// Whether a request may wait for other clients, which has its own limits.
+    /// Whether a request may wait for other clients, for as long as its own client stays.
     fn waits(_request: &Self::Request) -> bool {
-        false
-    }
-    /// Whether a broker may send such a request for its client.
-    fn is_relayed(_request: &Self::Request) -> bool {
         false
     }
     /// Whether the machine's shard must have the image with which another shard has checked the request.
@@ -77,31 +71,32 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     fn epoch_min(_request: &Self::Request) -> i32 {
         0
     }
-    /// Whether a request makes its sender the only user of its key.
-    fn takes_over(_request: &Self::Request) -> bool {
+    /// Whether a refusal would cost a member its session, or stop a producer that is known. Such a request may
+    /// take all of the reserve of `coordinator.state.bytes.max`.
+    fn is_vital(_request: &Self::Request) -> bool {
         false
-    }
-    /// Whether a timer may soon end the state that a request adds. No client is known for those tombstones.
-    fn may_expire(_request: &Self::Request) -> bool {
-        false
-    }
-    /// Whether a refusal would cost a member its session, or keep a transaction open.
-    fn is_vital(request: &Self::Request) -> bool;
-    /// The bytes that a request has to write because of its own length.
-    fn carries(_request: &Self::Request) -> usize {
-        0
     }
 }
 
 /// Notifies the machines of a new image, and of its created and deleted topics.
 pub fn on_image<E: NetEnv>(shard: &Shard<E>, delta: &Delta) {
     shard.groups().on_topics(shard);
+    shard.transactions().on_settings(shard);
     // A change of ACLs may show or hide topics, too.
     if !delta.created.is_empty() || shard.options().broker.security.authorizer {
         patterns::look_soon(shard);
     }
     let names = delta.deleted.iter().map(|topic| topic.name.clone());
     shard.groups().forget_topics(shard, names.collect());
+}
+
+/// Most bytes of records that one request may write to an internal topic: its `max.message.bytes`, as in Kafka.
+fn records_bytes_max<E: NetEnv>(shard: &Shard<E>, topic: &str) -> usize {
+    /// That setting also counts a batch's offset and length.
+    const LOG_OVERHEAD_BYTES: usize = 12;
+    let setting =
+        shard.image().topic(topic).map_or(0, |it| shard.log_config(it).message_bytes_max as usize);
+    setting.saturating_sub(LOG_OVERHEAD_BYTES).clamp(RECORDS_BYTES_MAX, REQUEST_RECORDS_BYTES_MAX)
 }
 
 /// Ends all machines of a shard that stops.
@@ -137,8 +132,6 @@ pub struct Host<E: NetEnv, M: Machine> {
     machines: RefCell<BTreeMap<TopicPartition, Running<E, M>>>,
     /// Whether the reason for the missing topic has been logged.
     told: Cell<bool>,
-    parked: memory::Parked,
-    owners: memory::Owners,
 }
 
 struct Running<E: NetEnv, M: Machine> {
@@ -148,8 +141,7 @@ struct Running<E: NetEnv, M: Machine> {
 
 impl<E: NetEnv, M: Machine> Default for Host<E, M> {
     fn default() -> Host<E, M> {
-        let (machines, told, parked, owners) = Default::default();
-        Host { machines, told, parked, owners }
+        Host { machines: RefCell::default(), told: Cell::new(false) }
     }
 }
 
@@ -168,9 +160,7 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
         if self.machines.borrow().contains_key(&id) {
             return;
         }
-        let owners = memory::OfMachine { env: shard.env().clone(), all: self.owners.clone(), id };
-        let journal = Journal::new(partition.clone()).with_owners(Rc::new(owners));
-        let journal = journal.with_loads(shard.options().loads.clone());
+        let journal = Journal::new(partition.clone()).with_loads(shard.options().loads.clone());
         let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone());
         self.machines.borrow_mut().insert(id, Running { journal, runtime: runtime.clone() });
         let its = shard.clone();
@@ -285,7 +275,7 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
             let reached = deadline::in_time(shard, until, image_offset.reach(offset)).await;
             reached.and_then(Result::ok).ok_or(ErrorCode::CoordinatorLoadInProgress)?;
         }
-        writes::paced(shard, tenant, serve::<E, M>(shard, tenant, id, request)).await
+        serve::<E, M>(shard, tenant, id, request).await
     };
     // The pipeline drops such a request when its client hangs up. No budget would count the copy that went on.
     let call = if waits { shard.park(owner, there) } else { shard.call(owner, there) };
@@ -315,40 +305,14 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
     id: TopicPartition,
     mut request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
-    let (mut tenant, mut debtor) = (tenant, tenant);
-    if M::takes_over(&request) {
-        memory::take_over::<E, M>(shard, id, tenant, &request);
-    }
-    if M::is_relayed(&request) {
-        if tenant == Tenant::BROKER {
-            // The other broker does not say who its client is.
-            let owner = memory::owner::<E, M>(shard, id, M::key(&request));
-            tenant = owner.unwrap_or_else(|| Tenant::of_key(""));
-            debtor = owner.unwrap_or_else(|| Tenant::of_key(M::key(&request)));
-        }
-        // A broker has few places for such calls, so none waits.
-        if M::writes(&request) && writes::is_in_debt(shard, debtor) {
-            return Err(ErrorCode::CoordinatorLoadInProgress);
-        }
-    } else if M::writes(&request) {
-        writes::turn(shard, tenant).await?;
-    }
     let machine = machine::<E, M>(shard, id).await?;
     if machine.epoch().0 < M::epoch_min(&request) {
         return Err(ErrorCode::NotCoordinator);
     }
-    let growth = memory::admit(shard, (id, &machine), tenant, &mut request)?;
-    let _place = M::waits(&request).then(|| M::host(shard).parked.enter(tenant)).transpose()?;
+    memory::admit(shard, &machine, tenant, &mut request)?;
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));
-    let expiring = if M::may_expire(&request) { growth } else { 0 };
-    let carried = M::carries(&request);
-    let from = writes::Writer { tenant: debtor, carried, expiring, transaction: None };
-    if M::writes(&request) {
-        uncompacted::admit(shard, &from, M::is_vital(&request))?;
-    }
-    let answer = writes::charged(shard, (id, &machine), from, machine.request(request));
-    match deadline::in_time(shard, deadline, answer).await {
+    match deadline::in_time(shard, deadline, machine.request(request)).await {
         Some(answer) => {
             answer.map(|answer| answer.reply).map_err(|error| errors::of_hosted(&error))
         }

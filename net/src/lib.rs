@@ -12,7 +12,7 @@
 //! |---|---|
 //! | [`wire`] | frames to messages and back, and the table of APIs |
 //! | [`env`](mod@env) | traits for sockets and for queues between shards: on epoll, io_uring and the simulator |
-//! | [`config`], [`metrics`] | the settings; the counters |
+//! | [`config`], [`limits`], [`metrics`] | the settings; the limits and their primitives; the counters |
 //! | [`client`], [`history`] | a small blocking client, and a checker of what clients saw: for tests and tools |
 //! | [`transport`] | TLS, framing, the memory budget, links to other nodes |
 //! | [`broker`] | a shard, its partitions, and calls between shards |
@@ -54,6 +54,7 @@ pub mod config;
 pub mod env;
 pub mod history;
 pub mod hosted;
+pub mod limits;
 pub mod metrics;
 pub mod process;
 pub mod replica;

@@ -12,6 +12,7 @@ use coordinator::image::Image;
 use engine::histogram::{Counted, Histogram, raise};
 use replication::Acks;
 
+use crate::limits::hits::Hits;
 use crate::wire::ErrorCode;
 use crate::wire::apis::APIS;
 
@@ -183,6 +184,8 @@ impl ShardMetrics {
 pub struct Metrics {
     /// By shard.
     pub shards: Vec<ShardMetrics>,
+    /// The limits that have acted.
+    pub limits: Hits,
     image: Mutex<Arc<Image>>,
 }
 
@@ -190,7 +193,7 @@ impl Metrics {
     /// For so many shards.
     pub fn new(shards: usize) -> Metrics {
         let shards = (0..shards).map(|_| ShardMetrics::default()).collect();
-        Metrics { shards, image: Mutex::new(Arc::new(Image::empty())) }
+        Metrics { shards, limits: Hits::default(), image: Mutex::new(Arc::new(Image::empty())) }
     }
 
     /// Records shard 0's current image.

@@ -34,6 +34,7 @@ use crate::process::watchdog::Watchdog;
 
 pub mod checks;
 pub mod log_lines;
+pub mod memory;
 pub mod node;
 mod ports;
 mod reload;
@@ -140,6 +141,7 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
     let hangup = reload::ReloadSignal::block()?;
     let signals = StopSignals::block()?;
     let config = &mut resolved.config;
+    memory::detect(config);
     let shards = shards::count(config);
     let security = Arc::new(Security::load(&config.security)?);
     security.watch()?;
@@ -186,6 +188,16 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
     let mut banner = Banner::new(config, &identity, addresses.clone(), shards, notes);
     let quorum = quorum_options(config, &session);
     let options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);
+    if serves {
+        let sizing = options.sizing;
+        let worst_case: usize = sizing.worst_case(&options.broker).iter().map(|it| it.1).sum();
+        tracing::info!(
+            memory_mib = sizing.memory_bytes >> 20,
+            worst_case_mib = worst_case >> 20,
+            connections_max = sizing.connections(options.broker.connections.max),
+            "the limits are sized"
+        );
+    }
     let dirs = Arc::new(others.all());
     let options = Arc::new(Options { quorum, security, dirs: dirs.clone(), ..options });
     let node = Arc::new(Node {

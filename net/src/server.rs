@@ -11,8 +11,8 @@
 //! the same poll. Responses that are ready together go out in one write.
 //!
 //! Memory is bounded. Each connection has a limit on requests and on bytes, and all connections of
-//! a shard draw from one [`Budget`](crate::transport::budget::Budget). Large requests and responses
-//! wait for the budget. Small requests never do, so no client can block the heartbeats of others.
+//! a shard draw from one [`Budget`](crate::transport::budget::Budget). Large requests
+//! wait for the budget. Small ones never do, so no client can block the heartbeats of others.
 //! No frame is read while too many appended bytes of this shard wait for the device. While another shard
 //! is behind with this one's calls, a connection has one request at a time. The only back-pressure is to
 //! stop reading the socket.
@@ -25,13 +25,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, Shutdown};
+use std::net::Shutdown;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use engine::env::Queue;
-use engine::time::Instant;
+use engine::env::{Queue, Region};
 use engine::wait::{Pass, Watch};
 use futures_lite::{FutureExt, future};
 use security::Principal;
@@ -39,13 +38,14 @@ use security::Principal;
 use crate::api::context::{Client, Listener, Policy};
 use crate::api::fetch::KeptTail;
 use crate::api::refusals::Refusals;
+use crate::broker::admission::Counted;
+use crate::broker::queues::{Place, Work};
 use crate::broker::shard::Shard;
-use crate::broker::shares::{Tenant, host_of};
-use crate::broker::usage::Counted;
 use crate::env::{NetEnv, Stream};
+use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
 use crate::replica::leader::Session;
-use crate::transport::budget::{self, Account, Held};
+use crate::transport::budget::Account;
 use crate::transport::channel::{Channel, Tls};
 use crate::transport::frame::Frame;
 use crate::transport::inbox::{Inbox, InboxError};
@@ -61,11 +61,8 @@ mod shared_listener;
 
 use affinity::Affinity;
 use authentication::Authentication;
-use guard::Times;
+use guard::{Times, Transfer};
 use pipeline::Started;
-
-/// Memory reserved while a response of unknown length is built, in bytes.
-const ANSWER_BYTES: usize = 4 << 20;
 
 /// The state that the reader and the writer share.
 pub(crate) struct Connection<E: NetEnv> {
@@ -81,11 +78,13 @@ pub(crate) struct Connection<E: NetEnv> {
     is_peer: Cell<bool>,
     /// The client that both tasks work for.
     tenant: Cell<Tenant>,
+    /// Keeps its name known for warnings.
+    name: Cell<Option<Arc<String>>>,
     /// Whether one of its two tasks has ended.
     is_half_done: Cell<bool>,
     /// Whether the guard has closed it.
     is_ended: Cell<bool>,
-    /// Its place among `max.connections`. Other brokers need none.
+    /// Its charge in the pool of connections, unless it has moved to another shard.
     counted: Cell<Option<Counted>>,
     queue: RefCell<VecDeque<Started<E>>>,
     /// Requests started over all time.
@@ -103,15 +102,15 @@ pub(crate) struct Connection<E: NetEnv> {
     /// Raised to 1 when the client has disconnected, which ends all waits on its behalf.
     left: Watch,
     times: Times,
-    /// Since when the large request that is arriving may exceed the budget.
-    goes_on: Cell<Option<Instant>>,
+    receiving: Transfer,
+    sending: Transfer,
+    /// The files of the response that is being sent.
+    sent_files: RefCell<Vec<Region>>,
     /// The number of answered requests at the guard's last check.
     looked_at: Cell<u64>,
     /// Another shard has the socket now.
     has_moved: Cell<bool>,
     refusals: RefCell<Refusals>,
-    /// Whether a large request waits for memory.
-    lacks_room: Cell<bool>,
 }
 
 /// Why a connection ends. Each end logs one line and does not affect other connections.
@@ -121,8 +120,6 @@ enum End {
     Closed,
     #[error("the broker is stopping")]
     Stopping,
-    #[error("its request waited too long behind others of the same client")]
-    Queued,
     #[error("its authentication failed")]
     Unauthenticated,
     #[error("its session expired while a request waited")]
@@ -143,8 +140,6 @@ enum End {
     Answer(usize),
     #[error("there is no memory for a response of {0} bytes: other clients do not read theirs")]
     NoRoom(usize),
-    #[error("its client is slow to read a response that keeps a deleted segment on the disk")]
-    KeepsDeleted,
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -163,7 +158,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
     let Arrival { authentication, counted, tls, unhandled } = arrival;
     let channel = Channel::<E>::new(stream);
     channel.set_tls(tls);
-    let account = shard.0.budget.account(host_of(channel.socket.peer().ip()));
+    let account = shard.0.budget.account(Tenant::of_host(channel.socket.peer().ip()));
     let connection = Rc::new(Connection {
         number: shard.connections().number(),
         shard: shard.clone(),
@@ -172,6 +167,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         is_stranger: Cell::new(authentication.is_stranger()),
         is_peer: Cell::new(false),
         tenant: Cell::new(Tenant::BROKER),
+        name: Cell::new(None),
         is_half_done: Cell::new(false),
         is_ended: Cell::new(false),
         counted: Cell::new(counted),
@@ -184,11 +180,12 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         account,
         left: Watch::new(0),
         times: Times::new(shard.env().now()),
-        goes_on: Cell::new(None),
+        receiving: Transfer::default(),
+        sending: Transfer::default(),
+        sent_files: RefCell::default(),
         looked_at: Cell::new(u64::MAX),
         has_moved: Cell::new(false),
         refusals: Refusals::new(shard.state()).into(),
-        lacks_room: Cell::new(false),
     });
     shard.connections().enter(&connection);
     let writer = connection.clone();
@@ -222,11 +219,6 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
 }
 
 impl<E: NetEnv> Connection<E> {
-    /// The host that the connection counts for.
-    fn host(&self) -> IpAddr {
-        host_of(self.channel.socket.peer().ip())
-    }
-
     /// The connection counts until both tasks have ended, because either one keeps its descriptor.
     fn end_task(&self) {
         if self.is_half_done.replace(true) {
@@ -296,9 +288,7 @@ impl<E: NetEnv> Connection<E> {
                 self.move_to(to, detached, authentication, inbox.arrived_from(&frame));
                 return Ok(());
             }
-            self.times.starts.set(Some(self.times.asked.get()));
             let started = self.start(&authentication, frame).await?;
-            self.times.starts.set(None);
             let count = self.started.value();
             // The first request is always counted: it shows whether the peer is a follower.
             if count > 0 && count == self.answered.value() && inbox.is_empty() && started.is_ready()
@@ -318,22 +308,22 @@ impl<E: NetEnv> Connection<E> {
         self.is_peer.set(!self.is_stranger.get() && policy.is_peer(client));
         self.tenant.set(match self.is_peer.get() {
             true => Tenant::BROKER,
-            false => Tenant::of(&client.principal, client.peer.ip()),
+            false => client.tenant(),
         });
         self.tenant.get().adopt_task(self.shard.env());
+        let name = || Tenant::name_of(&client.principal, client.peer.ip());
+        self.name.set(Some(self.shard.options().metrics.limits.introduce(client.tenant(), name)));
         if client.principal != Principal::anonymous() {
-            let user = self.tenant.get().to_wire();
-            self.shard.0.budget.log_in(&self.account, host_of(client.peer.ip()), user);
+            self.shard.0.budget.log_in(&self.account, client.tenant());
         }
     }
 
     /// Waits until the connection may take another request. The first request is always admitted.
     async fn admit(&self) -> Result<(), End> {
         let options = self.shard.options();
-        let budget = &self.shard.0.budget;
         loop {
             let (started, answered) = (self.started.value(), self.answered.value());
-            let is_short = budget.left_for(&self.account) == 0 && !self.may_follow();
+            let is_short = self.account.left() == 0 && !self.may_follow();
             let is_rich = self.account.held() > options.broker.connection_queued_bytes_max;
             let is_congested = || self.shard.mesh().is_congested() && !self.may_follow();
             let full = started - answered >= options.requests_in_flight_max as u64
@@ -351,7 +341,7 @@ impl<E: NetEnv> Connection<E> {
     }
 
     async fn next_frame(&self, inbox: &mut Inbox) -> Result<Frame, End> {
-        let mut begun = None;
+        let (mut begun, mut overdraft) = (None, None);
         let frame = loop {
             if let Some(frame) = inbox.take()? {
                 break frame;
@@ -362,13 +352,12 @@ impl<E: NetEnv> Connection<E> {
                 begun.get_or_insert(now);
             }
             let growth = inbox.growth();
-            if growth > 0 {
-                self.times.arrives(self.shard.env().now());
-                self.lacks_room.set(true);
-                self.room(growth).await?;
-                self.lacks_room.set(false);
+            if growth > 0 && overdraft.is_none() && !self.has_room(growth) {
+                overdraft = Box::pin(self.wait_for_room(growth)).await?;
             }
+            self.receiving.step(!inbox.is_empty());
             let read = self.unless_stopping(self.channel.receive(inbox)).await?;
+            self.receiving.step(false);
             if read == 0 {
                 return Err(if inbox.is_empty() { End::Closed } else { InboxError::Half.into() });
             }
@@ -379,48 +368,47 @@ impl<E: NetEnv> Connection<E> {
             self.shard.took(i16::from(*key), Stage::Receive, begun);
         }
         self.times.arrived(self.shard.env().now());
-        self.goes_on.set(None);
         Ok(frame)
     }
 
-    /// Waits until a large request may grow by `bytes`. It never waits if no other connection holds
-    /// memory. A follower's request never waits either: the others may be waiting only for its
-    /// acknowledgements. The request of a client that has left is dropped rather than wait.
-    async fn room(&self, bytes: usize) -> Result<(), End> {
+    /// Whether a large request may grow by `bytes`. A follower's always may: the others may be waiting only for
+    /// its acknowledgements.
+    fn has_room(&self, bytes: usize) -> bool {
+        bytes <= self.account.left() || self.may_follow()
+    }
+
+    /// Waits for that, or for the permit to receive all of the request beyond the budget. The request of a client
+    /// that has left is dropped rather than wait.
+    async fn wait_for_room(&self, bytes: usize) -> Result<Option<Place>, End> {
         let budget = &self.shard.0.budget;
-        while budget.left_for(&self.account) < bytes
-            && budget.held() > self.account.held()
-            && self.goes_on.get().is_none()
-            && !self.may_follow()
-        {
-            if self.left.value() > 0 {
-                return Err(End::Closed);
+        let overdraft = async {
+            let place = self.shard.0.queues.enter(self.tenant.get(), Work::Overdraft).await;
+            while !budget.may_overdraw() {
+                budget.change().await;
             }
-            budget.change().await;
-        }
-        Ok(())
+            Ok(Some(place))
+        };
+        let freed = async {
+            self.shard.hit(Limit::RequestMemory, self.tenant.get());
+            while !self.has_room(bytes) {
+                budget.change().await;
+            }
+            Ok(None)
+        };
+        let left = self.unless_stopping(async {
+            let _ = self.left.reach(1).await;
+            Err(io::ErrorKind::ConnectionAborted.into())
+        });
+        future::or(overdraft, future::or(freed, left)).await
     }
 
     /// Whether a response of this size may stay in memory until the client reads it.
     fn takes(&self, bytes: usize) -> bool {
-        let budget = &self.shard.0.budget;
-        budget.takes(&self.account, bytes)
-            || budget.held() <= self.account.held()
-            || self.may_follow()
-    }
-
-    /// Reserves memory for a response of unknown length. Waits a short time if none is free.
-    async fn set_aside(&self, received_at: Instant) -> Held {
-        let (env, budget) = (self.shard.env(), &self.shard.0.budget);
-        let until = received_at.after(budget::WAIT_MAX);
-        while budget.left_for(&self.account) < ANSWER_BYTES
-            && budget.held() > self.account.held()
-            && self.left.value() == 0
-            && env.now() < until
-        {
-            budget.change().await;
+        let fits = self.may_follow() || self.account.takes(bytes);
+        if !fits {
+            self.shard.hit(Limit::RequestMemory, self.tenant.get());
         }
-        self.account.hold(ANSWER_BYTES)
+        fits
     }
 
     /// Waits for `work`, unless the shard stops. The guard closes idle connections, so a read needs no timer.

@@ -22,6 +22,8 @@ mod entries;
 mod frames;
 #[path = "simulated/late.rs"]
 mod late;
+#[path = "simulated/limits.rs"]
+mod limits;
 #[path = "simulated/long_batches.rs"]
 mod long_batches;
 #[path = "simulated/owners.rs"]
@@ -34,8 +36,6 @@ mod replicas;
 mod rights;
 #[path = "simulated/sim_cluster.rs"]
 mod sim_cluster;
-#[path = "simulated/uncompacted.rs"]
-mod uncompacted;
 
 use engine::env::sim::seeds;
 

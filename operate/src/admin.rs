@@ -29,7 +29,7 @@ pub use configs::{Alter, Config, Resource};
 pub use error::{Error, Result, check};
 pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use groups::{Group, GroupListing, Member};
-pub use health::{Finding, Severity, Snapshot, USED_PERCENT_MAX, health};
+pub use health::{Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, health};
 pub use lifecycle::NewTopic;
 pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
 pub use produce::Producer;

@@ -1,10 +1,11 @@
-//! Keeps the manual's pages of settings, metrics and APIs equal to the tables in the code. With
+//! Keeps the manual's pages of settings, limits, metrics and APIs equal to the tables in the code. With
 //! `UPDATE=1` it rewrites each page from its marker on.
 
 use std::path::Path;
 
 use net::config::settings::{SETTINGS, Setting};
 use net::config::{dynamic, names, trust};
+use net::limits::table::LIMITS;
 use net::wire::apis::APIS;
 use operate::markdown::{code, code_list, table};
 
@@ -28,6 +29,45 @@ fn generated_pages_are_current() {
         assert!(std::env::var_os("UPDATE").is_some(), "docs/{name} is stale: run `{COMMAND}`");
         std::fs::write(&path, format!("{introduction}{marker}{wanted}")).expect("it is writable");
     }
+}
+
+/// Its table stands before the written sections, so it has a marker at each end.
+#[test]
+fn the_table_of_limits_is_current() {
+    let (begin, end) =
+        (format!("<!-- Generated: {COMMAND} -->\n"), "<!-- End of the generated part -->");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/limits.md");
+    let page = std::fs::read_to_string(&path).expect("there is a page");
+    let (before, rest) = page.split_once(&begin).expect("the page has the first marker");
+    let (found, after) = rest.split_once(end).expect("the page has the second marker");
+    let wanted = limits() + "\n";
+    if found != wanted {
+        assert!(std::env::var_os("UPDATE").is_some(), "docs/limits.md is stale: run `{COMMAND}`");
+        std::fs::write(&path, format!("{before}{begin}{wanted}{end}{after}"))
+            .expect("it is writable");
+    }
+}
+
+fn limits() -> String {
+    let rows = LIMITS.iter().map(|row| {
+        let setting = match row.setting.map(|it| it.split_once(" of ").ok_or(it)) {
+            Some(Ok((name, topic))) => format!("{} of {}", code(name), code(topic)),
+            Some(Err(name)) => code(name),
+            None => String::new(),
+        };
+        [
+            code(row.name),
+            row.subject.to_owned(),
+            setting,
+            row.default.to_owned(),
+            row.effect.to_owned(),
+        ]
+    });
+    table(
+        "Limits that report themselves",
+        ["limit", "bounds", "setting", "default", "beyond it"],
+        rows,
+    )
 }
 
 fn apis() -> String {

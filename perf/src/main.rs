@@ -41,6 +41,7 @@ mod raw;
 mod recording;
 mod regression;
 mod report;
+mod scale;
 mod scenario;
 mod schedule;
 mod start;
@@ -87,6 +88,8 @@ enum Command {
     Scenario(scenario::Args),
     /// The cost of an idle broker with many partitions
     Idle(idle::Args),
+    /// CPU time and memory at ten times the usual connections, producers, groups and transactional ids
+    Scale(scale::Args),
     /// Consumer groups: offset commits, rebalances, churn, and compaction
     Groups(groups::Args),
     /// Transactional copies, also on Apache Kafka, and an open transaction's effect on other
@@ -119,6 +122,7 @@ fn main() -> ExitCode {
         Command::Workload(args) => workload::run(&args),
         Command::Scenario(args) => scenario::run(&args),
         Command::Idle(args) => idle::run(&args),
+        Command::Scale(args) => scale::run(&args),
         Command::Groups(args) => groups::run(&args),
         Command::Transactions(args) => transactions::run(&args),
         Command::Cluster(args) => cluster::run(&args),

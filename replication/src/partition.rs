@@ -88,7 +88,6 @@ struct Inner<E: Env> {
     wanted_start: Cell<Option<Offset>>,
     /// That task has the turn.
     is_moving_start: Cell<bool>,
-    writer: Cell<Option<u64>>,
     uncommitted: Uncommitted,
     newcomers: RefCell<Newcomers>,
     verifications: RefCell<Verifications>,
@@ -145,7 +144,6 @@ impl<E: Env> Partition<E> {
             deletions: Watch::new(0),
             wanted_start: Cell::new(None),
             is_moving_start: Cell::new(false),
-            writer: Cell::new(None),
             uncommitted: Uncommitted::new(notices.uncommitted()),
             newcomers: RefCell::new(Newcomers::new(notices.newcomers())),
             verifications: RefCell::default(),
@@ -289,16 +287,6 @@ impl<E: Env> Partition<E> {
     fn may_run_ahead(&self) -> bool {
         self.0.log.config().reserve_percent == 100
             && self.0.replica.borrow().leader().is_some_and(Leader::has_followers)
-    }
-
-    /// Names the client that has just appended, by any number of its own. Replication divides its work among clients.
-    pub fn set_writer(&self, writer: u64) {
-        self.0.writer.set(Some(writer));
-    }
-
-    /// The client that has appended last, if any has since the partition was opened.
-    pub fn writer(&self) -> Option<u64> {
-        self.0.writer.get()
     }
 
     /// The underlying log.

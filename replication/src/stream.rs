@@ -11,8 +11,7 @@
 //! later one, so a batch costs one exchange, and the next can leave while the follower still syncs.
 //!
 //! When a limit cuts a response short, the partitions that got nothing come first in the next one.
-//! A response has only a part of a wide topic, and of all that one client writes to, because the follower applies
-//! all of it before the next.
+//! A response has only a part of a wide topic, because the follower applies all of it before the next.
 //!
 //! Only cursors that may have data are read: new ones, and those that had batches. A cursor that
 //! found nothing is *calm*. The stream's driver watches its partition and reports changes
@@ -27,9 +26,9 @@ use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 use crate::leader::LogMatch;
 use crate::messages::{FetchAsk, FetchFault, FetchPart, Outcome, ReplicaFetch};
 
-/// A response may always read this many partitions of one topic, or of one writer.
+/// A response may always read this many partitions of one topic.
 const TOPIC_READS_MIN: usize = 128;
-/// It may read more, so that no topic or writer needs more responses than this.
+/// It may read more, so that no topic needs more responses than this.
 const RESPONSES_PER_TOPIC_MAX: usize = 16;
 
 /// One follower's session.
@@ -63,8 +62,6 @@ struct Cursor {
     trouble: Option<Trouble>,
     /// `None`: it is calm.
     turn: Option<u64>,
-    /// See [`Stream::on_writer`].
-    writer: Option<u64>,
 }
 
 /// The offsets that a follower receives along with a partition's batches.
@@ -187,7 +184,7 @@ impl Stream {
         let leader_epoch = part.leader_epoch;
         // Without a position it is stopped: the partition's verdict will say so.
         let (next, told, trouble, turn) = (None, None, None, Some(turn));
-        let cursor = Cursor { leader_epoch, next, placed: seq, told, trouble, turn, writer: None };
+        let cursor = Cursor { leader_epoch, next, placed: seq, told, trouble, turn };
         self.cursors.insert(part.id, cursor);
         self.last_placed = seq;
     }
@@ -267,23 +264,17 @@ impl Stream {
         told
     }
 
-    /// The reads for the response to `seq`: the cursors that are not calm, up to the share of each topic and writer.
+    /// The reads for the response to `seq`: the cursors that are not calm, up to the share of each topic.
     /// Skips cursors that a newer request positioned, since the follower waits for the newer response.
     pub fn reads(&self, seq: u64) -> Vec<Read> {
         let share = TOPIC_READS_MIN.max(self.cursors.len() / RESPONSES_PER_TOPIC_MAX);
-        let (mut reads, mut topics, mut writers) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        let (mut reads, mut topics) = (Vec::new(), BTreeMap::new());
         for id in self.turns.values() {
             let of_topic = topics.entry(id.topic).or_insert(0);
-            if *of_topic == share {
-                continue;
-            }
-            let writer = self.cursors[id].writer;
-            let of_writer = writers.entry(writer).or_insert(0);
-            if *of_writer < share
+            if *of_topic < share
                 && let Some(read) = self.read(*id, seq)
             {
                 *of_topic += 1;
-                *of_writer += usize::from(writer.is_some());
                 reads.push(read);
             }
         }
@@ -319,11 +310,6 @@ impl Stream {
             self.stir(read.id);
         }
         news
-    }
-
-    /// Notes the client that has written to a partition last. `None`: it is not known.
-    pub fn on_writer(&mut self, id: TopicPartition, writer: Option<u64>) {
-        self.cursors.entry(id).and_modify(|cursor| cursor.writer = writer);
     }
 
     /// A partition could not be read.

@@ -50,7 +50,7 @@ impl Default for Settings {
             authorizer: false,
             super_users: Vec::new(),
             allow_if_no_acl: false,
-            producer_owners: true,
+            producer_owners: false,
             audit_file: None,
             failed_authentication_delay: Duration::from_millis(100),
             token_secret: None,

@@ -97,7 +97,7 @@ pub const ACCESS: i16 = 27;
 /// ignores them: under an empty `cleanup.policy` it would delete records by their age.
 pub const NEWER_SETTINGS: i16 = 28;
 
-/// The `metadata.version` from which on topics and settings have [owners](super::usage).
+/// The `metadata.version` from which on an older release records the owners of topics and settings.
 pub const OWNERS: i16 = 29;
 
 /// The feature with this name.

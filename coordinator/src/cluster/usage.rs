@@ -1,6 +1,4 @@
-//! How much of the cluster's limits is used: in all, and by each client.
-//!
-//! The log stores the owner of each [`Part`]. The sums follow from the parts, and change with them.
+//! How much of the cluster's limits is used. The sums follow from the [`Part`]s, and change with them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,11 +8,11 @@ use engine::ids::{BrokerId, TopicId};
 use super::map::SharedMap;
 use super::{Overrides, Partition, settings_bytes};
 
-/// A client as limits see it: a hash of its principal, or of its host if it has not logged in.
+/// The sender of a change who is no operator: a hash of its principal, or of its host if it has not logged in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner(pub i64);
 
-/// Metadata that counts for the last client that made it grow.
+/// A piece of metadata that has a size.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     /// A topic with its partitions.
@@ -72,61 +70,36 @@ pub(crate) fn of_settings(group: &str, overrides: &Overrides) -> Amounts {
     }
 }
 
-/// The owners of parts, and the sums. Copies are cheap.
+/// The sums. Copies are cheap.
 #[derive(Clone, Default, Debug)]
 pub struct Usage {
-    owners: SharedMap<Part, Owner>,
-    /// `None` has the sums of the whole cluster. No sum is 0.
-    sums: SharedMap<(Option<Owner>, Measure), usize>,
+    /// No sum is 0.
+    sums: SharedMap<Measure, usize>,
 }
 
 impl PartialEq for Usage {
     fn eq(&self, other: &Usage) -> bool {
-        self.owners().eq(other.owners()) && self.sums.iter().eq(other.sums.iter())
+        self.sums.iter().eq(other.sums.iter())
     }
 }
 
 impl Usage {
-    /// The use of one client; with `None`, of the whole cluster.
-    pub fn of(&self, owner: Option<Owner>, measure: Measure) -> usize {
-        self.sums.get(&(owner, measure)).copied().unwrap_or(0)
+    /// The use of the whole cluster.
+    pub fn of(&self, measure: Measure) -> usize {
+        self.sums.get(&measure).copied().unwrap_or(0)
     }
 
-    /// The owner of a part. Those that an operator or an older release has made have none.
-    pub fn owner(&self, part: &Part) -> Option<Owner> {
-        self.owners.get(part).copied()
+    /// A part has changed its size.
+    pub(super) fn resize(&mut self, before: &Amounts, after: &Amounts) {
+        self.add(after, 1);
+        self.add(before, -1);
     }
 
-    /// The parts that have an owner, in order.
-    pub fn owners(&self) -> impl Iterator<Item = (&Part, &Owner)> {
-        self.owners.iter()
-    }
-
-    /// A part has changed its size. An empty one loses its owner.
-    pub(super) fn resize(&mut self, part: &Part, before: &Amounts, after: &Amounts) {
-        for owner in self.owner(part).map(Some).into_iter().chain([None]) {
-            self.add(owner, after, 1);
-            self.add(owner, before, -1);
-        }
-        if after.is_empty() {
-            self.owners.remove(part);
-        }
-    }
-
-    /// A part of this size passes to a client.
-    pub(super) fn pass(&mut self, part: &Part, size: &Amounts, to: Owner) {
-        assert!(!size.is_empty(), "there is no {part:?}");
-        if let Some(from) = self.owners.insert(part.clone(), to) {
-            self.add(Some(from), size, -1);
-        }
-        self.add(Some(to), size, 1);
-    }
-
-    fn add(&mut self, owner: Option<Owner>, amounts: &Amounts, sign: isize) {
+    fn add(&mut self, amounts: &Amounts, sign: isize) {
         for (&measure, amount) in amounts {
-            match self.of(owner, measure).strict_add_signed(sign * amount.cast_signed()) {
-                0 => self.sums.remove(&(owner, measure)),
-                sum => self.sums.insert((owner, measure), sum),
+            match self.of(measure).strict_add_signed(sign * amount.cast_signed()) {
+                0 => self.sums.remove(&measure),
+                sum => self.sums.insert(measure, sum),
             };
         }
     }

@@ -9,13 +9,12 @@ use engine::config::{ConfigError, Kind, setting, setting_of_broker};
 
 use super::changes::Changes;
 use super::durability::{self, flush_messages};
-use super::shares::Share;
 use super::topics::{distinct, unknown_topic};
 use super::{
     Change, ConfigChange, Controller, Edit, Refusal, Rules, Why, check_topic_name, features,
 };
 use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS};
-use crate::cluster::usage::{Measure, Part, of_settings};
+use crate::cluster::usage::Measure;
 use crate::cluster::{
     NO_GROUP, Overrides, Topic, broker_settings, change_overrides, settings_bytes,
 };
@@ -50,7 +49,7 @@ impl SettingsRoom {
 
     fn of_groups(seen: Observed<'_, Controller>) -> SettingsRoom {
         let (all, max) = (SettingsRoom::of_topics(seen), seen.config.group_bytes_max());
-        let left = max.saturating_sub(seen.hard.usage().of(None, Measure::GroupBytes));
+        let left = max.saturating_sub(seen.hard.usage().of(Measure::GroupBytes));
         if left < all.left { SettingsRoom { left, max, ..all } } else { all }
     }
 
@@ -107,14 +106,13 @@ pub(super) fn alter(
     seen: Observed<'_, Controller>,
     changes: Vec<ConfigChange>,
     validate_only: bool,
-    share: &mut Share<'_>,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
     let mut bytes = SettingsRoom::of_topics(seen);
     each(changes, |change| {
         let stored = seen.hard.topic(&change.name).into_iter().flat_map(|it| it.overrides.values());
         bytes.check(stored.chain(change.change.values()))?;
-        let record = alter_topic(seen, change, &mut bytes, share)?;
+        let record = alter_topic(seen, change, &mut bytes)?;
         if !validate_only && let Some(record) = record {
             follow(seen, &record, records);
         }
@@ -126,7 +124,6 @@ pub(super) fn alter_groups(
     seen: Observed<'_, Controller>,
     changes: Vec<ConfigChange>,
     validate_only: bool,
-    share: &mut Share<'_>,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
     let (most, there) = (seen.config.configured_groups_max, seen.hard.configured_group_count());
@@ -135,7 +132,7 @@ pub(super) fn alter_groups(
         let stored = seen.hard.group_overrides(&change.name).into_iter().flat_map(|it| it.values());
         // Its record has the name, and no failover passes a long entry on its way to the quorum.
         bytes.check(stored.chain(change.change.values()).chain([&change.name]))?;
-        let record = alter_group(seen, change, &mut room, &mut bytes, share)?;
+        let record = alter_group(seen, change, &mut room, &mut bytes)?;
         if !validate_only && let Some(record) = record {
             follow_brokers(seen, &record, records);
             records.push(record);
@@ -225,7 +222,6 @@ fn alter_topic(
     seen: Observed<'_, Controller>,
     change: ConfigChange,
     bytes: &mut SettingsRoom,
-    share: &mut Share<'_>,
 ) -> Result<Option<Record>, Refusal> {
     if change.name.is_empty() {
         let message = "Default topic resources are not allowed.";
@@ -255,7 +251,6 @@ fn alter_topic(
     )?;
     let topic = topic.id;
     bytes.take("", &before, &after)?;
-    share.take([(Part::TopicSettings(topic), of_settings("", &after))])?;
     let changes = difference(&before, &after);
     Ok(changes.map(|changes| Record::TopicOverridesChanged { topic, changes }))
 }
@@ -270,7 +265,6 @@ fn alter_group(
     change: ConfigChange,
     room: &mut usize,
     bytes: &mut SettingsRoom,
-    share: &mut Share<'_>,
 ) -> Result<Option<Record>, Refusal> {
     let group = change.name;
     if group.is_empty() {
@@ -316,7 +310,6 @@ fn alter_group(
     let mut brokers = seen.hard.brokers().map(|broker| Some(broker.id)).chain([None]);
     if is_group || !brokers.any(|id| broker_settings(id) == group) {
         bytes.take(&group, &before, &after)?;
-        share.take([(Part::GroupSettings(group.as_str().into()), of_settings(&group, &after))])?;
     }
     Ok(Some(Record::GroupOverridesChanged { group, changes }))
 }

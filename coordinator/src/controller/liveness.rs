@@ -38,7 +38,6 @@ pub struct Soft {
     next_token_sweep: Option<Instant>,
     /// Runs of brokers that found their id taken, and since when.
     rivals: BTreeMap<BrokerId, (Incarnation, Instant)>,
-    pub(super) unpurged: super::shares::Unpurged,
 }
 
 #[derive(Clone, Copy, Debug)]

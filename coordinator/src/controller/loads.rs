@@ -47,7 +47,7 @@ impl<'a> Loads<'a> {
     ) -> Result<(), Refusal> {
         let (usage, loads) = (self.seen.hard.usage(), &mut self.bytes);
         let added = growth(partitions);
-        let load = |id: &BrokerId| usage.of(None, Measure::Load(*id)) + loads.get(id).unwrap_or(&0);
+        let load = |id: &BrokerId| usage.of(Measure::Load(*id)) + loads.get(id).unwrap_or(&0);
         if let Some((broker, _)) =
             added.iter().find(|(id, (more, max))| load(id) + more > max + extra)
         {

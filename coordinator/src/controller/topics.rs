@@ -8,12 +8,10 @@ use engine::ids::{BrokerId, PartitionIndex, TopicId};
 
 use super::loads::{INTERNAL_BYTES, Loads};
 use super::random::Random;
-use super::shares::{Share, Unpurged};
 use super::{
     Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, TopicRef, Why,
     check_topic_name, configs, is_internal, placement,
 };
-use crate::cluster::usage::{self, Part};
 use crate::cluster::{Cluster, Overrides, Partition, Topic, unify};
 use crate::machine::Observed;
 use crate::records::Record;
@@ -63,11 +61,11 @@ impl<'a> Taking<'a> {
         } else if !self.is_internal
             && cluster.topic_count() + self.topics + topics > config.topics_max
         {
-            limit("topics in the cluster", config.topics_max)
+            limit("topics in the cluster (topics.max)", config.topics_max)
         } else if !self.is_internal
             && cluster.partition_count() + self.partitions + partitions > config.partitions_max
         {
-            limit("partitions in the cluster", config.partitions_max)
+            limit("partitions in the cluster (partitions.max)", config.partitions_max)
         } else {
             self.tried += partitions;
             Ok(())
@@ -108,7 +106,6 @@ pub(super) fn create(
     seen: Observed<'_, Controller>,
     topics: Vec<NewTopic>,
     validate_only: bool,
-    share: &mut Share<'_>,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<CreatedTopic, Refusal>)> {
     let mut random = Random::new(seen.at.random);
@@ -119,7 +116,7 @@ pub(super) fn create(
             if duplicate {
                 return (name, Err(duplicate_name()));
             }
-            let created = create_one(&mut taking, share, topic, &mut random).map(|topic| {
+            let created = create_one(&mut taking, topic, &mut random).map(|topic| {
                 if !validate_only {
                     records.push(Record::TopicCreated(topic.clone()));
                 }
@@ -132,7 +129,6 @@ pub(super) fn create(
 
 fn create_one(
     taking: &mut Taking<'_>,
-    share: &mut Share<'_>,
     new: NewTopic,
     random: &mut Random,
 ) -> Result<Arc<Topic>, Refusal> {
@@ -168,12 +164,6 @@ fn create_one(
     }
     taking.take(1, &placed)?;
     let id = new_topic_id(seen.hard, random);
-    if !taking.is_internal {
-        share.take([
-            (Part::Topic(id), usage::of_topic(&placed)),
-            (Part::TopicSettings(id), usage::of_settings("", &overrides)),
-        ])?;
-    }
     if let Some(unified) = unified {
         taking.unified.insert(unified, new.name.clone());
     }
@@ -308,7 +298,6 @@ pub(super) fn widen(
     seen: Observed<'_, Controller>,
     topics: Vec<MorePartitions>,
     validate_only: bool,
-    share: &mut Share<'_>,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
     let mut random = Random::new(seen.at.random);
@@ -319,7 +308,7 @@ pub(super) fn widen(
             if duplicate {
                 return (name, Err(duplicate_name()));
             }
-            let widened = widen_one(&mut taking, share, &topic, &mut random).map(|record| {
+            let widened = widen_one(&mut taking, &topic, &mut random).map(|record| {
                 if !validate_only {
                     records.push(record);
                 }
@@ -331,7 +320,6 @@ pub(super) fn widen(
 
 fn widen_one(
     taking: &mut Taking<'_>,
-    share: &mut Share<'_>,
     wanted: &MorePartitions,
     random: &mut Random,
 ) -> Result<Record, Refusal> {
@@ -384,8 +372,6 @@ fn widen_one(
         }
     };
     taking.take(0, &placed)?;
-    share
-        .take([(Part::Topic(topic.id), usage::of_topic(topic.partitions.iter().chain(&placed)))])?;
     Ok(Record::PartitionsAdded { topic: topic.id, first: index_of(present), partitions: placed })
 }
 
@@ -399,7 +385,6 @@ pub(super) fn unknown_topic() -> Refusal {
 
 pub(super) fn delete(
     seen: Observed<'_, Controller>,
-    unpurged: &mut Unpurged,
     topics: Vec<TopicRef>,
     records: &mut Vec<Record>,
 ) -> Vec<Deletion> {
@@ -413,7 +398,6 @@ pub(super) fn delete(
     for found in topics.iter().filter_map(|(topic, _)| find(topic)) {
         *mentions.entry(found.id).or_default() += 1;
     }
-    unpurged.begin(seen, mentions.len());
     let mut deletions = seen.hard.deleted_topic_count();
     let lacking = (deletions + mentions.len()).saturating_sub(seen.config.deleted_topics_max);
     deletions -= forget_deleted(seen.hard, lacking, records);
@@ -422,8 +406,7 @@ pub(super) fn delete(
         .map(|(topic, duplicate)| {
             let found = find(&topic);
             let twice = found.is_some_and(|found| mentions[&found.id] > 1);
-            let result = check_deletion(seen, &topic, found, duplicate, twice, deletions)
-                .and_then(|found| unpurged.take(seen, found.id).map(|()| found));
+            let result = check_deletion(seen, &topic, found, duplicate, twice, deletions);
             let deleted = result.as_ref().ok().copied();
             if let Some(deleted) = deleted {
                 deletions += 1;

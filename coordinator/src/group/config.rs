@@ -30,8 +30,6 @@ pub struct GroupConfig {
     pub records_bytes_max: usize,
     /// The settings of groups of the consumer protocol.
     pub consumer: ConsumerConfig,
-    /// Most bytes of all groups and transactions of a broker (`coordinator.state.bytes.max`).
-    pub state_bytes_max: usize,
     /// A mutant, for tests that prove that they detect it. `None` everywhere else.
     pub mutant: Option<Mutant>,
     /// The same for the runtime that drives the machine.
@@ -50,15 +48,13 @@ impl Default for GroupConfig {
             offsets_retention_check: Duration::from_secs(600),
             records_bytes_max: RECORDS_BYTES_MAX,
             consumer: ConsumerConfig::default(),
-            state_bytes_max: 512 << 20,
             mutant: None,
             runtime_mutant: None,
         }
     }
 }
 
-/// Most bytes of records that one request may write: one batch of the internal topic, as in Kafka
-/// (its `max.message.bytes`).
+/// The default of [`GroupConfig::records_bytes_max`], and the most metadata of a group that changes its protocol.
 pub const RECORDS_BYTES_MAX: usize = 1 << 20;
 
 /// How long a new member's first JoinGroup may be parked: it cannot send heartbeats before, so

@@ -11,7 +11,6 @@ use super::classic::{CONSUMER, Live};
 use super::config::RECORDS_BYTES_MAX;
 use super::consumer::embedded::ENTRIES_MAX;
 use super::consumer::names::stored_bytes;
-use super::consumer::patterns::{Amount, MACHINE_MAX};
 use super::consumer::records::MemberValue;
 use super::consumer::topics::{Postponed, Topics};
 use super::consumer::{ConsumerGroup, JOIN_EPOCH};
@@ -69,7 +68,7 @@ impl Footprint for Groups {
                         + consumer_group(group)
                         + group.members().len() * each
                         + group.matched_bytes()
-                        + patterns(soft, group.patterns(), soft.patterns_of_all)
+                        + group.patterns().names * NAME_BYTES
                 }
             };
             let (count, strings) = hard.offsets.size_of(name);
@@ -84,16 +83,6 @@ impl Footprint for Groups {
             let parts = [stored.next_if(|it| it.0 == name), pending.next_if(|it| it.0 == name)];
             Some((name, parts.into_iter().flatten().map(|it| it.1).sum()))
         })
-    }
-
-    fn key(request: &Request) -> &str {
-        match request {
-            Request::Join(it) => &it.group,
-            Request::ConsumerHeartbeat(it) => &it.group,
-            Request::CommitOffsets(it) => &it.group,
-            Request::Sync(it) => &it.group,
-            _ => "",
-        }
     }
 
     fn growth(hard: &Hard, soft: &Soft, request: &Request) -> usize {
@@ -113,17 +102,19 @@ impl Footprint for Groups {
                 let own = consumers::find(hard, &it.group).map_or(CONSUMER_GROUP_BYTES, |_| 0);
                 new(&it.group) + own + classic + heartbeat(hard, soft, it, topics)
             }
-            Request::CommitOffsets(it) => new(&it.group) + commit(hard, it, it.transactional),
+            Request::CommitOffsets(it) => new(&it.group) + commit(hard, it),
             Request::Sync(it) => it.assignments.iter().map(|(_, one)| assignment(one)).sum(),
             _ => 0,
         }
     }
 
     fn postpone_growth(hard: &Hard, request: &mut Request) -> bool {
-        let Some((_, group)) = consumers::find(hard, Self::key(request)) else { return false };
         match request {
-            Request::ConsumerHeartbeat(it) => it.topics.postpone(it.beat.postponable(group)),
-            Request::Join(it) => it.topics.postpone(Postponed::Matches),
+            Request::ConsumerHeartbeat(it) => consumers::find(hard, &it.group)
+                .is_some_and(|(_, group)| it.topics.postpone(it.beat.postponable(group))),
+            Request::Join(it) => {
+                consumers::find(hard, &it.group).is_some() && it.topics.postpone(Postponed::Matches)
+            }
             _ => false,
         }
     }
@@ -175,18 +166,6 @@ fn stored_group(value: &ClassicValue) -> usize {
     });
     let trees = if value.members.is_empty() { 0 } else { CLASSIC_GROUP_BYTES };
     trees + LISTED_WEIGHT * value.protocol_type.len() + members.sum::<usize>()
-}
-
-/// The upper half of a machine's regular expressions counts as all of a broker's state, which is more than
-/// one client gets. Returns the part of that for `some` of `all` that it has.
-fn patterns(soft: &Soft, some: Amount, all: Amount) -> usize {
-    let price = 2 * soft.state_bytes_max.clamp(1 << 29, 1 << 40);
-    let upper = |some: usize, all: usize, max: usize| {
-        all.saturating_sub(max / 2) * (price / max) * some / all.max(1)
-    };
-    some.names * NAME_BYTES
-        + upper(some.patterns, all.patterns, MACHINE_MAX.patterns)
-        + upper(some.names, all.names, MACHINE_MAX.names)
 }
 
 fn has_members(live: &Live) -> bool {
@@ -275,11 +254,8 @@ fn due(
         Postponed::Target => return 0,
     };
     let partitions = group.untargeted(life, view);
-    let before = soft.patterns_of_all;
-    let after = Amount { names: before.names + matched.len(), ..before };
-    let new: usize = matched.iter().map(|(name, count)| name + count * ASSIGNED_BYTES).sum();
-    new + partitions * ASSIGNED_BYTES + patterns(soft, after, after)
-        - patterns(soft, before, before)
+    let new = matched.iter().map(|(name, count)| NAME_BYTES + name + count * ASSIGNED_BYTES);
+    new.sum::<usize>() + partitions * ASSIGNED_BYTES
 }
 
 fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
@@ -373,27 +349,14 @@ fn heartbeat(
     let matched = found.iter().flat_map(|all| all.iter());
     let matched = Vec::from_iter(matched.filter(|name| topics.is_visible(name)));
     let wanted = list.into_iter().flatten().filter(is_new).chain(matched.iter().copied());
-    let before = soft.patterns_of_all;
-    let after = Amount {
-        patterns: before.patterns + usize::from(found.is_some()),
-        names: before.names + matched.len(),
-    };
     own + list.map_or(0, names)
         + due
-        + matched.iter().map(|name| name.len()).sum::<usize>()
+        + names(&matched)
         + wanted.map(assigned).sum::<usize>() * ASSIGNED_BYTES
-        + patterns(soft, after, after)
-        - patterns(soft, before, before)
 }
 
-impl CommitOffsets {
-    /// The estimated bytes that its offsets add once their transaction has committed.
-    pub fn lasting_growth(&self, hard: &Hard) -> usize {
-        commit(hard, self, false)
-    }
-}
-
-fn commit(hard: &Hard, commit: &CommitOffsets, is_pending: bool) -> usize {
+fn commit(hard: &Hard, commit: &CommitOffsets) -> usize {
+    let is_pending = commit.transactional;
     let committed = hard.offsets.lookup(&commit.group);
     let mut bytes = if is_pending { pending::producer_bytes(&commit.group) } else { 0 };
     for (topic, all) in &commit.topics {

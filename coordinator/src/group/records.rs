@@ -275,23 +275,6 @@ fn open(bytes: &[u8]) -> Result<(i16, Reader<'_>), RecordError> {
 impl Stored for Record {
     type Error = RecordError;
 
-    fn subject(&self) -> Option<&str> {
-        match self {
-            Record::Offset(OffsetKey { group, .. }, _) | Record::Classic(group, _) => Some(group),
-            Record::Consumer(record) => Some(&record.group),
-            Record::Unknown(_) => None,
-        }
-    }
-
-    fn ends_subject(&self) -> bool {
-        match self {
-            Record::Consumer(record) => {
-                matches!(record.change, consumer::records::Change::Group(None))
-            }
-            other => matches!(other, Record::Classic(_, None)),
-        }
-    }
-
     fn store(&self) -> (Option<Vec<u8>>, Option<Vec<u8>>) {
         match self {
             Record::Offset(key, value) => {

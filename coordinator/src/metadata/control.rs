@@ -25,7 +25,6 @@ use futures_lite::future;
 use super::published::Published;
 use crate::cluster::Cluster;
 use crate::cluster::features::METADATA_VERSION;
-use crate::cluster::usage::Owner;
 use crate::config::{BATCH_BYTES_MAX, Config};
 use crate::controller::{AccessEdit, Controller, Reply, Request};
 use crate::journal;
@@ -41,31 +40,20 @@ const ENTRY_BYTES: usize = 1 << 20;
 /// Most changes that pass on a nearly full volume, and the longest of them, in bytes.
 const REPAIRS_MAX: usize = 50;
 const REPAIR_BYTES_MAX: usize = 512;
-/// Of these, the most for all clients and for one.
+/// Beyond so many of these, only those of operators pass.
 const CLIENTS_REPAIRS_MAX: usize = 40;
-const CLIENT_REPAIRS_MAX: usize = 15;
 /// The same for the time of deciding: refused requests cost time and make no records.
 const ENTRY_TIME: Duration = Duration::from_millis(5);
 /// After clients' requests have taken longer than that, they pause for as long again, but at most for this time.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
 
-/// The sender of a change, on a nearly full volume.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Asker {
-    Operator,
-    Client(Owner),
-    /// Any user may create and renew delegation tokens. All count as one client.
-    Tokens,
-}
-
-impl Asker {
-    fn of(request: &Request) -> Asker {
-        let is_token =
-            |edit: &_| matches!(edit, AccessEdit::CreateToken(_) | AccessEdit::ExpireToken { .. });
-        match request {
-            Request::AlterAccess { edits, .. } if edits.iter().any(is_token) => Asker::Tokens,
-            _ => request.by().map_or(Asker::Operator, Asker::Client),
-        }
+/// Whether an operator has sent a change. Any user may create and renew delegation tokens.
+fn is_of_operator(request: &Request) -> bool {
+    let is_token =
+        |edit: &_| matches!(edit, AccessEdit::CreateToken(_) | AccessEdit::ExpireToken { .. });
+    match request {
+        Request::AlterAccess { edits, .. } if edits.iter().any(is_token) => false,
+        _ => request.by().is_none(),
     }
 }
 
@@ -85,8 +73,8 @@ struct Inner<E: Env> {
     driver: Driver<E, Controller, EntryCommit>,
     /// The commit of the newest entry. A stop fails it without waiting for the quorum.
     in_flight: RefCell<EntryCommit>,
-    /// The askers of the changes that have passed since the volume is nearly full.
-    repairs: RefCell<Vec<Asker>>,
+    /// How many changes have passed since the volume is nearly full.
+    repairs: Cell<usize>,
     /// The end of the pause for clients' requests.
     clients_from: Cell<Instant>,
 }
@@ -171,7 +159,7 @@ impl<E: Env> Control<E> {
             published: published.clone(),
             driver: Driver::new(env, config, |never| match never {}),
             in_flight: RefCell::default(),
-            repairs: RefCell::default(),
+            repairs: Cell::new(0),
             clients_from: Cell::new(Instant::ZERO),
         }));
         // It decides on heartbeats, so it must not wait behind the clients of a broker in this process.
@@ -213,24 +201,19 @@ impl<E: Env> Control<E> {
             _ => return true,
         };
         let Inner { quorum, repairs, .. } = &*self.0;
-        let asker = Asker::of(request);
+        let is_operator = is_of_operator(request);
         match quorum.room().await {
             Room::Enough => {
-                repairs.borrow_mut().clear();
+                repairs.set(0);
                 return true;
             }
-            Room::Low if asker == Asker::Operator => return true,
+            Room::Low if is_operator => return true,
             Room::Low | Room::Short => {}
         }
-        let mut repairs = repairs.borrow_mut();
-        let has_share = asker == Asker::Operator
-            || repairs.len() < CLIENTS_REPAIRS_MAX
-                && repairs.iter().filter(|it| **it == asker).count() < CLIENT_REPAIRS_MAX;
-        let passes = may_repair
-            && has_share
-            && repairs.len() < REPAIRS_MAX
-            && request.encode().len() <= REPAIR_BYTES_MAX;
-        repairs.extend(passes.then_some(asker));
+        let repairs_max = if is_operator { REPAIRS_MAX } else { CLIENTS_REPAIRS_MAX };
+        let passes =
+            may_repair && repairs.get() < repairs_max && request.encode().len() <= REPAIR_BYTES_MAX;
+        repairs.update(|count| count + usize::from(passes));
         passes
     }
 

@@ -158,7 +158,7 @@ impl From<(&Part, &Owner)> for OwnerChangedV1 {
 }
 
 impl OwnerChangedV1 {
-    pub(super) fn split(self) -> (Part, Owner) {
+    fn split(self) -> (Part, Owner) {
         match self {
             Self::Topic(by, id) => (Part::Topic(TopicId::from_bytes(id)), Owner(by)),
             Self::TopicSettings(by, id) => {

@@ -63,6 +63,7 @@ struct SnapshotV4 {
     access: Vec<AccessChangeV1>,
 }
 
+/// Only older releases write this version. The owners are ignored.
 #[derive(Archive, Serialize, Deserialize)]
 struct SnapshotV5 {
     rest: SnapshotV4,
@@ -116,14 +117,9 @@ pub fn encode(cluster: &Cluster, offset: Offset) -> Vec<u8> {
     let known = cluster.feature(METADATA_VERSION) >= GROUP_SETTINGS || !groups.is_empty();
     // There are none of these before the cluster has switched them on.
     let access: Vec<_> = cluster.access().changes().map(|change| change.plain()).collect();
-    let owners = Vec::from_iter(cluster.usage().owners().map(OwnerChangedV1::from));
     let (version, archive) = match known {
-        _ if !owners.is_empty() => {
-            let rest = SnapshotV4 { rest: SnapshotV3 { rest, groups }, access };
-            (VERSION, layout::write(&SnapshotV5 { rest, owners }))
-        }
         _ if !access.is_empty() => {
-            (4, layout::write(&SnapshotV4 { rest: SnapshotV3 { rest, groups }, access }))
+            (4_u32, layout::write(&SnapshotV4 { rest: SnapshotV3 { rest, groups }, access }))
         }
         true => (3, layout::write(&SnapshotV3 { rest, groups })),
         false => (2, layout::write(&rest)),
@@ -167,10 +163,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Cluster, Offset), SnapshotError> {
         2 => layout::read::<SnapshotV2>(archive).map(Parts::from),
         3 => layout::read::<SnapshotV3>(archive).map(Parts::from),
         4 => layout::read(archive).and_then(with_access),
-        _ => layout::read(archive).and_then(|SnapshotV5 { rest, owners }| {
-            let owners = owners.into_iter().map(OwnerChangedV1::split).collect();
-            Ok(Parts { owners, ..with_access(rest)? })
-        }),
+        _ => layout::read(archive).and_then(|SnapshotV5 { rest, .. }| with_access(rest)),
     };
     Ok((Cluster::restore(parts.map_err(SnapshotError::Corrupt)?, offset), offset))
 }
@@ -197,7 +190,6 @@ impl From<SnapshotV1> for Parts {
             deleted: deleted(snapshot.deleted),
             groups: Vec::new(),
             access: Vec::new(),
-            owners: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }
@@ -214,7 +206,6 @@ impl From<SnapshotV2> for Parts {
             deleted: deleted(snapshot.deleted),
             groups: Vec::new(),
             access: Vec::new(),
-            owners: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }

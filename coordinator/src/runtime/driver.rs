@@ -48,7 +48,7 @@ pub trait PendingCommit: Clone + 'static {
 /// Drives one machine on one shard.
 pub struct Driver<E: Env, M: Machine, C> {
     env: E,
-    config: M::Config,
+    config: RefCell<M::Config>,
     sink: Rc<dyn Fn(M::Effect)>,
     state: RefCell<State<M, C>>,
     /// Rises with each decision and each queued request. Closed when the driver ends.
@@ -93,11 +93,16 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         let (soft, queued, waiting) = Default::default();
         let state = State { soft, begun: false, next_token: 0, queued, waiting, ended: None };
         let (sink, activity) = (Rc::new(sink), Watch::new(0));
-        Driver { env: env.clone(), config, sink, state: state.into(), activity }
+        Driver { env: env.clone(), config: config.into(), sink, state: state.into(), activity }
     }
 
     pub fn mutant(&self) -> Option<Mutant> {
-        M::runtime_mutant(&self.config)
+        M::runtime_mutant(&self.config.borrow())
+    }
+
+    /// Changes the settings for later decisions.
+    pub fn configure(&self, change: impl FnOnce(&mut M::Config)) {
+        change(&mut self.config.borrow_mut());
     }
 
     /// Decides a request now.
@@ -222,9 +227,9 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         let env = &self.env;
         let random = [env.random(), env.random()];
         let at = Moment { now: env.now(), wall: env.wall(), ages_by: env.wall_for_ages(), random };
-        let (mut out, config) = (Outcome::default(), &self.config);
+        let mut out = Outcome::default();
         act(
-            Observed { hard: &*log.hard(), config, at },
+            Observed { hard: &*log.hard(), config: &self.config.borrow(), at },
             &mut self.state.borrow_mut().soft,
             &mut out,
         );

@@ -37,10 +37,6 @@ impl Default for TransactionConfig {
     }
 }
 
-/// How long a transaction's offsets may hold compaction back while a disk fills. This is the default of
-/// `transaction.timeout.ms`, so only a producer that asks for more can notice it.
-pub const BLOCKING_MAX: Duration = Duration::from_secs(60);
-
 /// Most tombstones that one step of expiry writes.
 pub const TOMBSTONES_MAX: usize = 1_000;
 

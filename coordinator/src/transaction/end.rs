@@ -1,13 +1,10 @@
 //! How transactions end: EndTxn, the fence that aborts them, and their completion. Kafka:
 //! `TransactionCoordinator.endTransaction`.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use engine::ids::ProducerId;
 use engine::mutants::armed;
 
-use super::config::BLOCKING_MAX;
 use super::request::{Decision, EndTxn, Fault, Producer};
 use super::state::{EPOCH_MAX, State, Transaction};
 use super::{Alarm, Mutant, Soft, Transactions, remember};
@@ -101,25 +98,6 @@ pub(super) fn fence(
         ..known.clone()
     };
     decide(soft, id, aborted, out);
-}
-
-/// Ends the time of these producers' transactions. The request may be late, and must not hit the next ones.
-pub(super) fn abort_blocking(
-    seen: Observed<'_, Transactions>,
-    soft: &mut Soft,
-    producers: &BTreeSet<ProducerId>,
-) {
-    let is_old = |begun| u128::from(seen.at.wall.millis_since(begun)) >= BLOCKING_MAX.as_millis();
-    for (id, known) in seen.hard {
-        if known.state == State::Ongoing
-            && producers.contains(&known.producer.id)
-            && known.started.is_some_and(is_old)
-            && known.partitions.contains_key("__consumer_offsets")
-        {
-            tracing::warn!(%id, "a transaction times out early: its offsets hold compaction back while a disk fills");
-            soft.timers.set(Alarm::Timeout(id.clone()), seen.at.now);
-        }
-    }
 }
 
 /// Records a decision and emits its markers. Returns the client's producer from now on.

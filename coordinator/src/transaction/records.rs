@@ -124,17 +124,6 @@ fn load(bytes: &[u8]) -> Result<Transaction, RecordError> {
 impl Stored for Record {
     type Error = RecordError;
 
-    fn subject(&self) -> Option<&str> {
-        match self {
-            Record::Transaction(id, _) => Some(id),
-            Record::Unknown(_) => None,
-        }
-    }
-
-    fn ends_subject(&self) -> bool {
-        matches!(self, Record::Transaction(_, None))
-    }
-
     fn ends_transaction(&self) -> bool {
         // Not the completions: a client can abort any number of empty transactions, and markers do not wait for them.
         let is_decision = |state| matches!(state, State::PrepareCommit | State::PrepareAbort);

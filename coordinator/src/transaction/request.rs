@@ -1,8 +1,6 @@
 //! The requests of the transaction machine and its replies, without Kafka's wire. `net` translates,
 //! and gives each [`Fault`] its number. Nothing here is tied to a shard.
 
-use std::collections::BTreeSet;
-
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
 
@@ -20,9 +18,6 @@ pub enum Request {
     EndTxn(EndTxn),
     /// All partitions have the markers of this decision, or are deleted. From the marker sender.
     MarkersWritten(Decision),
-    /// The offsets of these producers hold compaction back. Their transactions time out now, if they have offsets
-    /// and are older than [`BLOCKING_MAX`](super::config::BLOCKING_MAX). From a group coordinator; Kafka has no such request.
-    AbortBlocking(BTreeSet<ProducerId>),
     /// DescribeTransactions, by transactional id.
     Describe(Vec<String>),
     /// ListTransactions.
@@ -38,7 +33,7 @@ pub enum Reply {
     PartitionsAdded(Vec<(String, Result<Missing, Fault>)>),
     /// To [`Request::EndTxn`]: the producer of the next transaction.
     Ended(Result<Producer, Fault>),
-    /// To [`Request::MarkersWritten`] and [`Request::AbortBlocking`].
+    /// To [`Request::MarkersWritten`].
     Completed,
     /// To [`Request::Describe`], id by id as asked.
     Described(Vec<(String, Result<Described, Fault>)>),

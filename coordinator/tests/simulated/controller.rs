@@ -1,7 +1,6 @@
 //! The requests that the controller allows and refuses, case by case. Expectations are Kafka's.
 
 pub mod alone;
-mod shares;
 
 use std::time::Duration;
 

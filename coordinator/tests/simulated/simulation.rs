@@ -7,7 +7,7 @@ mod checker;
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::{History, Shard};
-use coordinator::cluster::usage::{Measure, Owner, Part};
+use coordinator::cluster::usage::Owner;
 use coordinator::cluster::{Cluster, Incarnation};
 use coordinator::config::Config;
 use coordinator::controller::{Change, ConfigChange, Edit, Heartbeat, NewTopic, Request};

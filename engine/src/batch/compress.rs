@@ -32,7 +32,7 @@ impl From<Codec> for Compression {
 const WINDOW_BYTES: usize = 32 * 1024;
 /// Largest zstd window, as a power of two: 128 MiB, as zstd and Kafka have it by default.
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
-/// Most bytes that zstd may inflate to without stating its size. librdkafka triples its buffer until the
+/// A zstd frame that is written here states its size above so many bytes. Otherwise librdkafka triples its buffer until the
 /// records fit, and gives up above `receive.message.max.bytes` (100,000,000).
 const UNSIZED_BYTES_MAX: u64 = 33_000_000;
 /// Highest zstd level that a broker uses, whatever a topic asks for. Above it a megabyte costs up
@@ -297,9 +297,6 @@ pub(super) fn size_fault(codec: Codec, bytes: &[u8], inflated: u64) -> Option<&'
     match zstd::zstd_safe::get_frame_content_size(bytes) {
         Ok(Some(stated)) if stated == inflated => None,
         Ok(Some(_)) | Err(_) if is_one_frame => Some("the frame states a wrong size"),
-        _ if inflated > UNSIZED_BYTES_MAX => {
-            Some("it inflates to over 33 MB, and does not state its size")
-        }
         _ => None,
     }
 }

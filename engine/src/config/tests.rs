@@ -63,7 +63,7 @@ fn the_defaults_are_kafkas_but_for_syncing() {
         reserve_percent: 0,
         holds_decisions: false,
         owner: 0,
-        producers_max: 10_000,
+        producers_max: 1_000_000,
         producer_expiration_ms: 86_400_000,
     };
     assert_eq!(LogConfig::default(), expected);

@@ -237,12 +237,12 @@ impl Env for RealEnv {
         }
     }
 
-    fn tenant(&self) -> u64 {
-        line::tenant()
+    fn task_group(&self) -> u64 {
+        line::group()
     }
 
-    fn set_tenant(&self, tenant: u64) {
-        line::set_tenant(tenant);
+    fn set_task_group(&self, group: u64) {
+        line::set_group(group);
     }
 
     async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {

@@ -1,22 +1,12 @@
 //! Work on batches that would stall the shard runs on other threads, one job of each kind at a time.
 //!
-//! A job cannot be interrupted, and one client's jobs may take a thousand times as long as another's. So a
-//! client whose job has kept others waiting rests for as long again. [`Aside::Long`] has a second thread for
-//! a second client, because even one such job is too long to wait for.
-
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::{Rc, Weak};
-use std::time::Duration;
+//! [Task groups](Env::task_group) are served round robin. A job cannot be interrupted, so [`Aside::Long`] has a
+//! second thread for a second group.
 
 use super::Shared;
 use crate::batch::{Codec, Header};
 use crate::env::Env;
-use crate::time::Instant;
-use crate::wait::Turns;
-
-/// A job that takes no longer than this costs its client no rest.
-const SHORT_MAX: Duration = Duration::from_millis(10);
+use crate::wait::FairSemaphore;
 
 /// Work that runs off the shard's thread, by how long it may take. Each kind has its own queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,32 +38,9 @@ impl Aside {
     }
 }
 
-/// The queue of one kind.
-#[derive(Default)]
-pub(super) struct Lane {
-    turns: Turns,
-    /// Until when tenants rest.
-    rests: RefCell<BTreeMap<u64, Instant>>,
-    /// Each tenant's own line, as long as it has jobs.
-    lines: RefCell<BTreeMap<u64, Weak<Turns>>>,
-}
-
-impl Lane {
-    /// One for each kind.
-    pub fn all() -> [Rc<Lane>; 5] {
-        std::array::from_fn(|kind| {
-            let threads = if kind == Aside::Long as usize { 2 } else { 1 };
-            Rc::new(Lane { turns: Turns::new(threads), ..Lane::default() })
-        })
-    }
-
-    fn line_of(&self, tenant: u64) -> Rc<Turns> {
-        let mut lines = self.lines.borrow_mut();
-        lines.retain(|_, line| line.strong_count() > 0);
-        let line = lines.get(&tenant).and_then(Weak::upgrade).unwrap_or_default();
-        lines.insert(tenant, Rc::downgrade(&line));
-        line
-    }
+/// The threads of each kind.
+pub(super) fn threads() -> [FairSemaphore<u64>; 5] {
+    std::array::from_fn(|kind| FairSemaphore::new(1, usize::from(kind == Aside::Long as usize)))
 }
 
 impl<E: Env> Shared<E> {
@@ -98,80 +65,39 @@ impl<E: Env> Shared<E> {
         kind: Aside,
         prepare: impl FnOnce() -> W,
     ) -> T {
-        let (lane, tenant) = (self.aside[kind as usize].clone(), env.tenant());
-        let line = lane.line_of(tenant);
-        let first_in_line = line.take().await;
-        let turn = loop {
-            let turn = lane.turns.take().await;
-            lane.rests.borrow_mut().retain(|_, until| *until > env.now());
-            let Some(until) = lane.rests.borrow().get(&tenant).copied() else { break turn };
-            drop(turn);
-            env.sleep_until(until).await;
-        };
-        let (its_env, begun) = (env.clone(), env.now());
-        let rest = move || {
-            let now = its_env.now();
-            // Tenant 0 is the broker itself.
-            if tenant != 0 && now.since(begun) > SHORT_MAX && lane.turns.has_waiters() {
-                lane.rests.borrow_mut().insert(tenant, now.after(now.since(begun)));
-            }
-            drop((first_in_line, line));
-        };
-        turn.apart_then(env, prepare(), rest).await
+        let permit = self.aside[kind as usize].acquire(env.task_group()).await;
+        permit.apart(env, prepare()).await
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+    use std::rc::Rc;
+    use std::time::Duration;
 
     use super::*;
     use crate::env::Queue;
     use crate::env::real::{RealEnv, Runtime, run};
 
     #[test]
-    fn one_clients_long_jobs_leave_a_thread_for_others() {
+    fn one_group_s_long_jobs_leave_a_thread_for_others() {
         let body = async |env: RealEnv| {
             let (shared, ended) = (Shared::new(Default::default()), Rc::new(Cell::new(false)));
             let _releases = [(); 2].map(|()| {
                 let (release, released) = std::sync::mpsc::channel::<()>();
                 let (its, shared, ended) = (env.clone(), shared.clone(), ended.clone());
                 env.spawn(Queue::Request, async move {
-                    its.set_tenant(1);
+                    its.set_task_group(1);
                     let job = move || released.recv_timeout(Duration::from_secs(10)).is_err();
                     ended.set(shared.aside(&its, Aside::Long, job).await);
                 });
                 release
             });
-            env.sleep_until(env.now().after(SHORT_MAX)).await;
+            env.sleep_until(env.now().after(Duration::from_millis(10))).await;
             shared.aside(&env, Aside::Long, || ()).await;
             ended.get()
         };
         assert!(!run(Runtime::Epoll, body).expect("it runs"));
-    }
-
-    #[test]
-    fn quick_jobs_do_not_each_wait_for_a_slow_one() {
-        let body = async |env: RealEnv| {
-            let (shared, slow) = (Shared::new(Default::default()), Rc::new(Cell::new(0)));
-            for _ in 0..2 {
-                let (its, shared, slow) = (env.clone(), shared.clone(), slow.clone());
-                env.spawn(Queue::Request, async move {
-                    its.set_tenant(1);
-                    loop {
-                        shared
-                            .aside(&its, Aside::Look, || std::thread::sleep(10 * SHORT_MAX))
-                            .await;
-                        slow.update(|count| count + 1);
-                    }
-                });
-            }
-            for _ in 0..20 {
-                shared.aside(&env, Aside::Look, || ()).await;
-            }
-            slow.get()
-        };
-        let slow = run(Runtime::Epoll, body).expect("it runs");
-        assert!((1..10).contains(&slow), "{slow} slow jobs ran meanwhile");
     }
 }

@@ -6,7 +6,7 @@
 use std::io;
 
 use super::disk::BLOCK_BYTES;
-use super::owners::Work;
+use super::permits::Work;
 use super::{Inner, Mutant, ReadError, State};
 use crate::checkpoint::Checkpoint;
 use crate::env::{Env, Queue, Trouble};
@@ -60,7 +60,7 @@ impl<E: Env> Inner<E> {
         }
         let log = self.strong();
         self.start(Queue::Background, async move {
-            let Some(_place) = log.line_up(Work::Checkpoint).await else { return };
+            let Some(_permit) = log.permit(Work::Checkpoint).await else { return };
             let turn = log.checkpoint_turns.take().await;
             log.state.borrow_mut().checkpoint_waits = false;
             if let Err(error) = log.write_checkpoint(&turn).await {

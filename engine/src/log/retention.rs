@@ -19,8 +19,8 @@ use crate::time::Timestamp;
 /// Most segments that are removed at once: a truncation or a checkpoint may wait for that.
 const REMOVED_AT_ONCE_MAX: usize = 16;
 
-/// Most idle producers that one round of maintenance expires.
-const EXPIRED_PER_ROUND_MAX: usize = 10_000;
+/// Most idle producers that expire in one turn of the shard.
+const EXPIRED_PER_TURN_MAX: usize = 10_000;
 
 /// How many of the oldest segments go so that the rest is at least `retention.bytes` large. `sizes`
 /// are bytes of batches in offset order; the active segment goes only if the limit is 0 (Kafka's
@@ -105,7 +105,10 @@ impl<E: Env> Log<E> {
         if self.0.shared.bounds.has(Mutant::ExpireOpen) {
             self.0.state.borrow_mut().producers.forget_open();
         }
-        self.0.state.borrow_mut().producers.expire(now, EXPIRED_PER_ROUND_MAX);
+        let expire = || self.0.state.borrow_mut().producers.expire(now, EXPIRED_PER_TURN_MAX);
+        while expire() == EXPIRED_PER_TURN_MAX {
+            self.0.env.turn().await;
+        }
         let end = self.end();
         self.0.state.borrow_mut().ages.note(end, self.0.env.now());
         self.0.keep_room(&self.0.state.borrow());
@@ -119,11 +122,12 @@ impl<E: Env> Log<E> {
         Ok(stored.and(deleted)?)
     }
 
-    /// Forgets the producers that cannot retry a batch any more, because memory is short. Returns how many.
+    /// Forgets producers that have been idle for [`RETRY_MS`](crate::producers::RETRY_MS), and returns how many.
+    /// A later retry of theirs is stored twice, so the broker never calls this.
     pub fn evict_idle_producers(&self) -> usize {
         let (now, producers) =
             (self.0.env.wall_for_ages(), &mut self.0.state.borrow_mut().producers);
-        producers.forget_idle(now, crate::producers::RETRY_MS, EXPIRED_PER_ROUND_MAX)
+        producers.forget_idle(now, crate::producers::RETRY_MS, EXPIRED_PER_TURN_MAX)
     }
 
     /// While memory is short, a marker of an unknown producer does not make the log remember it.

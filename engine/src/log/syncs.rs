@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use futures_lite::future::{or, poll_once};
 
-use super::owners::{Place, Work};
+use super::permits::Work;
 use super::{AppendError, Inner, Mutant, State};
 use crate::env::{Env, File, Queue};
 use crate::ids::Offset;
 use crate::segment::Segment;
-use crate::wait::Watch;
+use crate::wait::{Permit, Watch};
 
 /// How far a log has become durable, in which way. All are exclusive end offsets.
 #[derive(Clone, Copy, Debug)]
@@ -154,24 +154,24 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// Lets the flush that is due go ahead of its [owner's](super::owners) others. Only for callers that are few.
+    /// Lets the flush that is due go ahead without a [permit](super::permits). Only for callers that are few.
     pub(super) fn hurry_sync(&self) {
         let hurried = self.state.borrow().syncing.clone();
         hurried.inspect(|it| it.raise(1));
     }
 
-    /// Waits in the owner's line, unless the flush is hurried. A hurry counts for one flush.
-    async fn line_up_to_sync(&self) -> Option<Place> {
+    /// Waits for a permit, unless the flush is hurried. A hurry counts for one flush.
+    async fn permit_to_flush(&self) -> Option<Permit<u64>> {
         let hurried = self.state.borrow().syncing.clone().expect("the flush is noted");
         let is_hurried = async {
             let _ = hurried.reach(1).await;
             None
         };
-        let place = or(is_hurried, self.line_up(Work::Flush)).await;
+        let permit = or(is_hurried, self.permit(Work::Flush)).await;
         if hurried.value() > 0 {
             self.state.borrow_mut().syncing = Some(Watch::new(0));
         }
-        place
+        permit
     }
 
     /// Begins to flush everything that was put; the watch reaches the number then, and is closed when
@@ -235,7 +235,7 @@ impl<E: Env> Inner<E> {
     async fn flush_segments(
         &self,
         mark: Mark,
-        place: Option<Place>,
+        permit: Option<Permit<u64>>,
     ) -> io::Result<Vec<Rc<Segment<E>>>> {
         let (segments, rolled) = {
             let state = self.state.borrow();
@@ -252,7 +252,7 @@ impl<E: Env> Inner<E> {
             self.patient_file(segment).await?.sync().await?;
         }
         // The next step may wait for a descriptor that a log in the line holds until it is flushed.
-        drop(place);
+        drop(permit);
         let ended =
             Vec::from_iter(segments.into_iter().filter(|segment| segment.base < mark.active));
         // Now: syncing the names waits for a descriptor, and these files may hold the last ones.
@@ -286,12 +286,12 @@ impl<E: Env> Inner<E> {
 async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
     let mut is_due = true;
     while is_due {
-        // Before the line: a writer may wait for a descriptor that a log in the line holds.
+        // Before the permit: a writer may wait for a descriptor that a waiting log holds.
         let (mut mark, written) = (log.mark(), log.write_out());
         if !log.shared.bounds.has(Mutant::FlushUnwritten) && written.await.is_err() {
             break;
         }
-        let place = log.line_up_to_sync().await;
+        let permit = log.permit_to_flush().await;
         if !log.state.borrow().status.is_at_work() {
             break;
         }
@@ -299,7 +299,7 @@ async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
             mark = log.mark();
         }
         let skips = log.shared.bounds.has(Mutant::SkipSync);
-        let flushed = if skips { Ok(Vec::new()) } else { log.flush_segments(mark, place).await };
+        let flushed = if skips { Ok(Vec::new()) } else { log.flush_segments(mark, permit).await };
         let finished = match flushed {
             Err(_) if log.shared.bounds.has(Mutant::IgnoreFailedSync) => Vec::new(),
             Err(error) => {

@@ -148,16 +148,16 @@ fn at_the_limit_the_idlest_goes_and_expiry_follows_the_brokers_clock() {
 }
 
 #[test]
-fn a_newcomer_waits_while_the_idlest_may_still_try_again() {
+fn a_full_table_refuses_a_newcomer_until_a_producer_has_expired() {
     let mut producers = table();
     for id in 1..=3 {
         assert!(producers.has_room_for(ProducerId(id), Timestamp(0)));
         append_at(&mut producers, id, 0, 0, 1, Timestamp(id));
     }
     assert!(producers.has_room_for(ProducerId(2), Timestamp(4)), "it is known");
-    let retry = RETRY_MS as i64;
-    assert!(!producers.has_room_for(ProducerId(4), Timestamp(retry)));
-    assert!(producers.has_room_for(ProducerId(4), Timestamp(retry + 1)));
+    let expiration = LIMITS.expiration_ms as i64;
+    assert!(!producers.has_room_for(ProducerId(4), Timestamp(expiration)));
+    assert!(producers.has_room_for(ProducerId(4), Timestamp(expiration + 1)));
 }
 
 #[test]

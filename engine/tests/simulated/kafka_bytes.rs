@@ -114,9 +114,9 @@ fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// librdkafka finds the size of such a batch by trial, and may give up.
+/// Otherwise librdkafka finds the size by trial, and may give up. Java's producer never states it.
 #[test]
-fn a_huge_zstd_batch_states_its_size() {
+fn a_huge_zstd_batch_that_is_built_here_states_its_size() {
     let value = vec![0; 33_000_000];
     let build = |codec| {
         let mut builder = BatchBuilder::new(u32::MAX >> 1).codec(codec);
@@ -125,10 +125,11 @@ fn a_huge_zstd_batch_states_its_size() {
     };
     let rules = Rules { decompressed_bytes_max: 64 << 20, ..rules(TimestampType::CreateTime) };
     let mut batch = build(Codec::Zstd);
-    assert!(check(&batch, &rules).is_ok(), "a batch that is built here states it");
+    assert!(check(&batch, &rules).is_ok());
+    assert!(matches!(zstd::zstd_safe::get_frame_content_size(&batch[HEADER_BYTES..]), Ok(Some(_))));
     batch.truncate(HEADER_BYTES);
     batch.extend(zstd::encode_all(&build(Codec::None)[HEADER_BYTES..], 1).unwrap());
-    assert!(matches!(check(&sealed(batch), &rules), Err(BatchError::Foreign { .. })));
+    assert!(check(&sealed(batch), &rules).is_ok(), "a client's need not");
 }
 
 /// librdkafka inflates a batch in one call, which is stricter than the streaming decoder.

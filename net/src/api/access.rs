@@ -9,7 +9,6 @@ use coordinator::controller::{AccessEdit, Edited, Refusal, Reply, Request, admit
 use engine::log::Aside;
 
 use super::context::RequestContext;
-use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
@@ -66,7 +65,6 @@ pub(super) async fn list<E: NetEnv>(
     if entries(shard.image().cluster()) <= IN_TURN_ENTRIES_MAX {
         return build(shard.image().cluster(), encoder);
     }
-    let _place = shard.0.queues.enter(context.tenant(), Work::Aside(Aside::Long)).await;
     let image = shard.image();
     let build = move || build(image.cluster(), encoder);
     shard.0.stores.shared(0).aside(shard.env(), Aside::Long, build).await

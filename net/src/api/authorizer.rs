@@ -22,6 +22,7 @@ use super::context::{Client, Policy, RequestContext, Role};
 use crate::broker::errors;
 use crate::broker::shard::Options;
 use crate::broker::usage::Meter;
+use crate::limits::Limit;
 use crate::wire::ErrorCode;
 use crate::wire::metadata::OPERATIONS_UNKNOWN;
 
@@ -34,9 +35,7 @@ pub const AUDIT_CHANGE: &str = "audit::change";
 /// The log target of changes through the console. Its lines have a rate limit of their own.
 pub const AUDIT_CONSOLE: &str = "audit::console";
 
-/// Bytes that one client's changes may add to a node's audit trail in a second: about 300 lines.
-const TRAIL_BYTES_MAX: f64 = 48e3;
-/// How far a client may be ahead of that: about 30,000 lines.
+/// How far a client may be ahead of `audit.log.bytes.per.second`: about 30,000 lines.
 const TRAIL_AHEAD_MAX: Duration = Duration::from_secs(100);
 /// Bytes that the log adds to each line.
 const STAMP_BYTES: usize = 50;
@@ -71,7 +70,7 @@ fn decide<'i>(
 
 impl Policy<'_> {
     /// Whether the client is another broker on the listener for those.
-    pub(crate) fn is_peer(&self, Client { listener, peer, principal }: &Client) -> bool {
+    pub(crate) fn is_peer(&self, Client { listener, peer, principal, .. }: &Client) -> bool {
         let (operation, who) = (Operation::ClusterAction, (principal, *peer));
         listener.role == Role::Replica
             && decide(self.settings, &self.image.borrow(), who, operation, Resource::Cluster).0
@@ -156,7 +155,7 @@ impl RequestContext<'_> {
         self.decide(&self.policy.image.borrow(), operation, resource).0
     }
 
-    /// The client as the limits on metadata see it. `None`: the authorizer lets it alter the cluster.
+    /// The sender of a change. `None`: an operator, whom the authorizer lets alter the cluster.
     pub(super) fn owner(&self) -> Option<Owner> {
         let is_operator = self.has_authorizer() && self.may(Operation::Alter, Resource::Cluster);
         (!is_operator).then(|| Owner(self.tenant().to_wire()))
@@ -203,10 +202,11 @@ impl RequestContext<'_> {
 
     /// Refuses with THROTTLING_QUOTA_EXCEEDED while the client has used up its part of the trail.
     pub(super) fn may_change(&self) -> Result<(), ErrorCode> {
-        match self.has_trail() && !self.charge_trail(0).is_zero() {
-            true => Err(ErrorCode::ThrottlingQuotaExceeded),
-            false => Ok(()),
+        if !self.has_trail() || self.charge_trail(0).is_zero() {
+            return Ok(());
         }
+        self.policy.hits.record(Limit::AuditRate, self.tenant(), self.begun_at);
+        Err(ErrorCode::ThrottlingQuotaExceeded)
     }
 
     /// A node keeps an audit trail if it has an authorizer or an `audit.log.file`.
@@ -216,7 +216,8 @@ impl RequestContext<'_> {
 
     /// Returns how long the client then has to pause.
     fn charge_trail(&self, bytes: usize) -> Duration {
-        let meter = Meter::new((AUDIT_CHANGE, self.tenant()), TRAIL_BYTES_MAX, TRAIL_AHEAD_MAX);
+        let rate = self.policy.limits.audit_bytes_per_second as f64;
+        let meter = Meter::new((AUDIT_CHANGE, self.tenant()), rate, TRAIL_AHEAD_MAX);
         self.policy.usage.charge(meter, bytes as f64, self.begun_at)
     }
 

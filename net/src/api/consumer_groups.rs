@@ -24,6 +24,7 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition};
 use crate::hosted::patterns;
+use crate::limits::Limit;
 use crate::wire::consumer_group_describe as describe;
 use crate::wire::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup, Member,
@@ -122,6 +123,9 @@ pub async fn heartbeat<E: NetEnv>(
             ..Default::default()
         },
         Ok(Reply::ConsumerHeartbeat(Err(fault))) => {
+            if matches!(fault, Fault::GroupTooLarge) {
+                shard.hit(Limit::GroupRecords, context.tenant());
+            }
             failed(of_consumer(&fault), Some(fault.to_string()))
         }
         Ok(_) => unreachable!("a reply is of its request's kind"),

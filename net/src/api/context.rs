@@ -11,9 +11,11 @@ use engine::time::Instant;
 use security::{Principal, Protocol, Settings};
 
 use crate::broker::shard::{Options, Shard};
-use crate::broker::shares::Tenant;
 use crate::broker::usage::Usage;
+use crate::config::limits::LimitsConfig;
 use crate::env::NetEnv;
+use crate::limits::Tenant;
+use crate::limits::hits::Hits;
 use crate::wire::apis::Api;
 use crate::wire::{Encoded, Message, RequestHeader, encode_response};
 
@@ -49,12 +51,39 @@ pub struct Client {
     pub peer: SocketAddr,
     /// `User:ANONYMOUS`, unless a certificate or SASL has proved another name.
     pub principal: Principal,
+    /// Follows `principal`: see [`Client::log_in`].
+    tenant: Tenant,
+}
+
+impl Client {
+    /// A client that has not logged in.
+    pub fn new(listener: Listener, peer: SocketAddr) -> Client {
+        Client {
+            listener,
+            peer,
+            principal: Principal::anonymous(),
+            tenant: Tenant::of_host(peer.ip()),
+        }
+    }
+
+    /// Gives it the name that it has proved.
+    pub fn log_in(&mut self, principal: Principal) {
+        self.tenant = Tenant::of(&principal, self.peer.ip());
+        self.principal = principal;
+    }
+
+    /// The client as limits see it.
+    pub fn tenant(&self) -> Tenant {
+        self.tenant
+    }
 }
 
 /// The ACLs and quotas that one request is checked against.
 pub struct Policy<'p> {
     pub(super) settings: &'p Settings,
     pub(super) usage: &'p Usage,
+    pub(super) limits: &'p LimitsConfig,
+    pub(super) hits: &'p Hits,
     /// Always the newest. Thousands of requests that wait must not each keep another version.
     /// So a verdict may change at any `await`: a handler keeps those that shape its response.
     pub(super) image: &'p RefCell<Arc<Image>>,
@@ -66,7 +95,8 @@ impl<'p> Policy<'p> {
     /// The rules of a node with these options and this metadata.
     pub fn new(options: &'p Options, image: &'p RefCell<Arc<Image>>) -> Policy<'p> {
         let (settings, usage) = (&options.broker.security, &*options.usage);
-        Policy { settings, usage, image, is_denied: Cell::new(false) }
+        let (limits, hits) = (&options.broker.limits, &options.metrics.limits);
+        Policy { settings, usage, limits, hits, image, is_denied: Cell::new(false) }
     }
 
     /// The rules of a shard.
@@ -94,13 +124,14 @@ pub struct RequestContext<'c> {
     pub peer: SocketAddr,
     /// When its handler began. For Produce and Fetch, when the last byte of the request arrived.
     pub begun_at: Instant,
+    pub(super) tenant: Tenant,
     pub(super) policy: &'c Policy<'c>,
 }
 
 impl<'c> RequestContext<'c> {
-    /// The client as shared limits see it.
+    /// The client as limits see it.
     pub fn tenant(&self) -> Tenant {
-        Tenant::of(self.principal, self.peer.ip())
+        self.tenant
     }
 
     /// The context of the request with this header.
@@ -111,7 +142,7 @@ impl<'c> RequestContext<'c> {
         begun_at: Instant,
     ) -> Self {
         let RequestHeader { api, version, correlation_id, client_id } = *header;
-        let Client { listener, peer, principal } = client;
+        let Client { listener, peer, principal, tenant } = client;
         RequestContext {
             api,
             version,
@@ -121,6 +152,7 @@ impl<'c> RequestContext<'c> {
             listener,
             peer: *peer,
             begun_at,
+            tenant: *tenant,
             policy,
         }
     }
@@ -135,15 +167,14 @@ impl<'c> RequestContext<'c> {
     pub(super) fn of_test(version: i16) -> RequestContext<'static> {
         let listener =
             Listener { name: "here".into(), protocol: Protocol::Plaintext, role: Role::Client };
-        let client = Client {
-            listener,
-            peer: ([127, 0, 0, 1], 1).into(),
-            principal: Principal::anonymous(),
-        };
-        let (settings, usage) = Box::leak(Box::<(Settings, Usage)>::default());
+        let client = Client::new(listener, ([127, 0, 0, 1], 1).into());
+        let (settings, usage, limits, hits) =
+            Box::leak(Box::<(Settings, Usage, LimitsConfig, Hits)>::default());
         let policy = Policy {
             settings,
             usage,
+            limits,
+            hits,
             image: Box::leak(Box::new(Arc::new(Image::empty()).into())),
             is_denied: Cell::new(false),
         };

@@ -28,13 +28,13 @@ use crate::broker::errors;
 use crate::broker::fetch_session::{Key, Plan, Reported, TopicKey, Want};
 use crate::broker::partitions::Unavailable;
 use crate::broker::queues::{Place, Work};
-use crate::broker::read::{self, Fault, Found, ReadPart, ReadSpec};
+use crate::broker::read::{self, Fault, Found, ReadPart, ReadSpec, Reader};
 use crate::broker::ready_set::{Urgency, Watcher};
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
+use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
-use crate::transport::budget::{self, Account, Held};
+use crate::transport::budget::{Account, Held, SMALL_BYTES};
 use crate::wire::fetch::{
     AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, ResponsePartition,
     ResponseTopic,
@@ -49,11 +49,6 @@ use tail::{Reads, Tail, Targets, WATCH_BYTES};
 /// First version whose response names the current leader (KIP-951).
 const LEADERS_VERSION_MIN: i16 = 16;
 
-/// A Fetch takes at most this fraction of the memory that is left for all connections. When memory
-/// is short, its client gets less at a time, and other clients get some too.
-const SHARE_OF_ROOM: usize = 4;
-/// A Fetch waits while its share is smaller than this, in bytes.
-const ROOM_BYTES_MIN: usize = 64 << 10;
 /// A Fetch that has read too little reads it all again when more arrives. It pauses this long per
 /// MiB first, so that a client that wants very much at once does not keep the shard reading.
 const LOOK_PAUSE_PER_MIB: Duration = Duration::from_millis(10);
@@ -267,6 +262,7 @@ impl Fetch {
         };
         let deadline = shard.env().now().after(self.max_wait);
         let mut tail = kept.take().unwrap_or_else(|| Tail::new(shard, self.isolation));
+        let reader = Reader { tenant: self.tenant, account: account.clone() };
         let mut watch_memory = account.hold(0);
         let mut resolved: Option<Arc<Targets>> = None;
         // Positions to read even if the ready set does not name them.
@@ -277,7 +273,8 @@ impl Fetch {
             let round = match relayed.take().filter(|_| tail.is_current(self.isolation, begun)) {
                 Some(round) => round,
                 None => {
-                    let (room, (held, _place)) = self.room(shard, account, left).await;
+                    let (room, _place) = self.room(shard, account).await;
+                    let held = account.hold(room);
                     begun = shard.env().now();
                     if !tail.is_current(self.isolation, begun) {
                         tail = Tail::new(shard, self.isolation);
@@ -289,7 +286,7 @@ impl Fetch {
                         due = tail.unseen(&targets);
                         Arc::new(targets)
                     });
-                    Round { reads: tail.read(targets, self.tenant, due, room).await, room, held }
+                    Round { reads: tail.read(targets, &reader, due, room).await, room, held }
                 }
             };
             let Round { mut reads, room, held } = round;
@@ -308,7 +305,7 @@ impl Fetch {
             let has_records =
                 |(at, part): &(usize, ReadPart)| targets.spec(*at).from < part.end(self.isolation);
             due = reads.into_iter().filter(has_records).map(|(at, _)| at).collect();
-            let read = self.relayed_read(targets, due.is_empty().then(|| account.clone()));
+            let read = self.relayed_read(targets, due.is_empty().then(|| reader.clone()));
             let over = sleep_unless_left(shard, deadline, left);
             if let Some((ready, round)) = tail.ready_set.wait(Urgency::Urgent, over, read).await {
                 tail.on_changed(&ready);
@@ -323,25 +320,25 @@ impl Fetch {
         }
     }
 
-    /// The read for another shard to run when its partitions end the wait. Without an `account`, or while memory is
+    /// The read for another shard to run when its partitions end the wait. Without a `reader`, or while memory is
     /// short, that shard only names them.
     fn relayed_read<E: NetEnv>(
         &self,
         targets: &Arc<Targets>,
-        account: Option<Arc<Account>>,
+        reader: Option<Reader>,
     ) -> impl AsyncFnOnce(&Shard<E>, &Arc<Watcher<E>>, Vec<TopicPartition>) -> Relayed + Send + use<E>
     {
-        let Fetch { tenant, bytes_max, .. } = *self;
+        let bytes_max = self.bytes_max;
         let targets = targets.clone();
         async move |shard: &Shard<E>, watcher: &Arc<Watcher<E>>, ready: Vec<TopicPartition>| {
-            let room = account.as_ref().map_or(0, |it| it.left_on_shard() / SHARE_OF_ROOM);
-            let Some(account) = account.filter(|_| room >= ROOM_BYTES_MIN) else {
+            let room = reader.as_ref().map_or(0, |it| it.account.fetch_bytes_max());
+            let Some(reader) = reader.filter(|_| room > SMALL_BYTES) else {
                 return (ready, None);
             };
             let room = room.min(bytes_max);
-            let mut held = account.hold(room);
+            let mut held = reader.account.hold(room);
             let positions = targets.positions(&ready, Vec::new());
-            let reads = targets.read(shard, watcher, tenant, positions, room).await;
+            let reads = targets.read(shard, watcher, &reader, positions, room).await;
             held.resize(room.min(reads.iter().map(|(_, part)| part.bytes()).sum()));
             (ready, Some(Round { reads, room, held }))
         }
@@ -379,29 +376,15 @@ impl Fetch {
         (self.allowed, self.allowed_at) = (authorize(context, &image, plan), image.offset());
     }
 
-    /// Reserves memory for the read: as much as the client wants, or less while memory is short.
-    async fn room<E: NetEnv>(
-        &self,
-        shard: &Shard<E>,
-        account: &Arc<Account>,
-        left: &Watch,
-    ) -> (usize, (Held, Option<Place>)) {
-        let budget = &shard.0.budget;
-        let until = shard.env().now().after(budget::WAIT_MAX);
-        loop {
-            let room = budget.left_for(account) / SHARE_OF_ROOM;
-            let is_alone = budget.held() == account.held();
-            let over = left.value() > 0 || shard.env().now() >= until;
-            if room >= ROOM_BYTES_MIN || is_alone || over {
-                let place = match room < ROOM_BYTES_MIN {
-                    true => Some(Box::pin(shard.0.queues.enter(self.tenant, Work::Read)).await),
-                    false => None,
-                };
-                let room = self.bytes_max.min(room.max(ROOM_BYTES_MIN));
-                return (room, (account.hold(room), place));
-            }
-            budget.change().await;
+    /// The bytes to read: as many as the client wants, or fewer while memory is short. Only a few reads at a
+    /// time get the minimum for which the budget has no room.
+    async fn room<E: NetEnv>(&self, shard: &Shard<E>, account: &Account) -> (usize, Option<Place>) {
+        let mut place = None;
+        if account.left() < SMALL_BYTES {
+            shard.hit(Limit::RequestMemory, self.tenant);
+            place = Some(Box::pin(shard.0.queues.enter(self.tenant, Work::Read)).await);
         }
+        (self.bytes_max.min(account.fetch_bytes_max()), place)
     }
 
     /// Finds and authorizes the partitions in the present image.

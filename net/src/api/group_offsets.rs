@@ -20,9 +20,9 @@ use super::describe_groups::ANSWER_BYTES_MAX;
 use super::groups::ENTRIES_MAX;
 use crate::broker::errors::{of_group, of_offset_commit};
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition, locate};
+use crate::limits::Tenant;
 use crate::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,

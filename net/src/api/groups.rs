@@ -18,6 +18,7 @@ use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
+use crate::limits::Limit;
 use crate::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use crate::wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
 use crate::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
@@ -29,7 +30,7 @@ use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 /// connection.
 pub(super) const ENTRIES_MAX: usize = 100_000;
 
-/// A SyncGroup with more assignments waits in its client's queue before they are copied.
+/// A SyncGroup with more assignments waits for a permit before they are copied.
 const ASSIGNMENTS_FREE_MAX: usize = 100;
 
 /// Passes a member's request to its group, if the client may read that group.
@@ -52,8 +53,11 @@ async fn ask_and_wait<E: NetEnv>(
     request: impl FnOnce(View) -> Request,
 ) -> Result<Reply, ErrorCode> {
     context.authorize(Operation::Read, Resource::Group(group))?;
-    let hash =
-        BuildHasherDefault::<DefaultHasher>::new().hash_one((group, instance.unwrap_or(member)));
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((
+        context.tenant(),
+        group,
+        instance.unwrap_or(member),
+    ));
     let _place = match instance.is_some() || !member.is_empty() {
         true => Some(shard.0.queues.enter(context.tenant(), Work::Member(hash)).await),
         false => None,
@@ -194,7 +198,12 @@ pub async fn sync<E: NetEnv>(
             assignment: synced.assignment.into(),
             ..Default::default()
         },
-        Ok(Reply::Synced(Err(fault))) => failed(of_group(fault)),
+        Ok(Reply::Synced(Err(fault))) => {
+            if fault == GroupFault::GroupTooLarge {
+                shard.hit(Limit::GroupRecords, context.tenant());
+            }
+            failed(of_group(fault))
+        }
         Ok(_) => unreachable!("a reply is of its request's kind"),
         // As in Kafka. Java's consumer would throw; with this code it joins again.
         Err(ErrorCode::CoordinatorLoadInProgress) => failed(ErrorCode::RebalanceInProgress),

@@ -20,7 +20,8 @@ use crate::wire::alter_replica_log_dirs::{
     ResponsePartition as MovedPartition, ResponseTopic as MovedTopic,
 };
 use crate::wire::describe_log_dirs::{
-    DescribeLogDirsRequest, DescribeLogDirsResponse, LogDir, ResponsePartition, ResponseTopic,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, LogDir, ReachedLimit, ResponsePartition,
+    ResponseTopic,
 };
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
@@ -119,7 +120,15 @@ pub async fn describe_log_dirs<E: NetEnv>(
         });
     }
     let results = results.into();
-    Ok(context.encode(&DescribeLogDirsResponse { results, ..Default::default() }))
+    let recent = shard.options().metrics.limits.recent(shard.env().now());
+    let reached_limits = recent.map(|(row, status)| ReachedLimit {
+        limit: row.name.into(),
+        count: status.count as i64,
+        client: status.client.map(|name| name.to_string().into()),
+        advice: row.advice().into(),
+    });
+    let reached_limits = reached_limits.collect();
+    Ok(context.encode(&DescribeLogDirsResponse { results, reached_limits, ..Default::default() }))
 }
 
 /// Answers AlterReplicaLogDirs (Kafka's `ReplicaManager.alterReplicaLogDirs`). The partitions begin

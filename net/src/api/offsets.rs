@@ -23,8 +23,8 @@ use crate::broker::errors;
 use crate::broker::query::{Found, Point, Query, QueryResult};
 use crate::broker::queues::{Work, unless_left};
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
+use crate::limits::Tenant;
 use crate::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
 use crate::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
 use crate::wire::offset_for_leader_epoch::{

@@ -1,6 +1,6 @@
 //! Produce appends batches and returns their offsets, at the durability that the acks ask for.
 //!
-//! There are two steps. [`start`] finds each partition's owner and forwards the batches of other
+//! There are two steps. [`start`] resolves each topic once, and forwards the batches of other
 //! shards, one message per shard. It validates and appends the rest ([`crate::broker::append`]).
 //! The next request starts only after that. So the batches of one connection reach a partition in
 //! the order sent, even while earlier ones wait for the device. [`Produce::finish`] then waits for
@@ -8,7 +8,7 @@
 //!
 //! Before a transaction's first batch, the leader asks its coordinator whether the transaction is open
 //! (KIP-890, [`crate::hosted::verification`]). Its yes is a *guard*, which the append shows to the log.
-//! A *tenant* is the client as shared limits see it ([`crate::broker::shares::Tenant`]).
+//! A *tenant* is the client as limits see it ([`crate::limits::Tenant`]).
 //!
 //! Deliberately absent: batches of the formats 0 and 1 (Kafka 4 has no down-conversion either).
 
@@ -41,9 +41,8 @@ use crate::broker::errors;
 use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
 use crate::broker::topic_of;
-use crate::broker::usage::Meter;
 use crate::env::NetEnv;
-use crate::hosted::verification::{self, Verified};
+use crate::hosted::verification;
 use crate::transport::budget::Account;
 use crate::transport::frame::Frame;
 use crate::wire::produce::{
@@ -74,7 +73,20 @@ type Sent<E> = (Vec<(usize, usize)>, Awaited<E, Vec<Outcome>>);
 struct Topic {
     name: String,
     id: TopicId,
+    /// The id and the number of partitions of the topic that the request means, if there is one.
+    found: Option<(TopicId, usize)>,
+    /// Whether all its partitions have the same [`Denial`].
+    is_denied: bool,
     partitions: Vec<(i32, Option<Outcome>)>,
+}
+
+impl Topic {
+    /// The partition with this index, if it exists.
+    fn partition(&self, index: i32) -> Option<TopicPartition> {
+        let (topic, count) = self.found?;
+        let exists = usize::try_from(index).is_ok_and(|index| index < count);
+        exists.then_some(TopicPartition { topic, partition: PartitionIndex(index) })
+    }
 }
 
 /// One shard's part of a request: where its outcomes belong, and what to append.
@@ -87,55 +99,54 @@ fn headers<'r>(topic: &RequestTopic<'r>) -> impl Iterator<Item = &'r Header> {
     topic.partitions.iter().filter_map(|part| Header::peek(part.records?.bytes()).ok())
 }
 
-/// For each topic of the request, the error if the client may not write to it. Empty without an
-/// authorizer.
-fn authorize(
+/// Checks the right to the transactional id, if the request has a transactional batch.
+fn authorize_transaction(
     context: RequestContext<'_>,
-    image: &Image,
     request: &ProduceRequest<'_>,
-) -> Vec<Option<Denial>> {
-    if !context.has_authorizer() {
-        return Vec::new();
+) -> Result<(), ErrorCode> {
+    let is_transactional =
+        |topic| headers(&topic).any(|header| header.attributes().is_transactional());
+    if !context.has_authorizer() || !request.topics.iter().any(is_transactional) {
+        return Ok(());
     }
-    let write = |resource| context.authorize(Operation::Write, resource).err();
-    let is_transactional = request
-        .topics
-        .iter()
-        .any(|topic| headers(&topic).any(|header| header.attributes().is_transactional()));
-    let transaction = match request.transactional_id {
-        _ if !is_transactional => None,
-        Some(id) => write(Resource::TransactionalId(id)),
-        // Kafka refuses a transactional batch without an id in the same way.
-        None => Some(ErrorCode::TransactionalIdAuthorizationFailed),
-    };
-    let each = request.topics.iter().map(|asked| {
-        transaction.or_else(|| match topic_of(image, asked.name, asked.topic_id) {
-            Some(topic) => write(Resource::Topic(&topic.name)),
-            None if context.version >= 13 => Some(ErrorCode::UnknownTopicId),
-            None => write(Resource::Topic(asked.name)),
-        })
-    });
-    each.map(|code| Some((code?, DENIED))).collect()
+    // Kafka refuses a transactional batch without an id in the same way.
+    let id = request.transactional_id.ok_or(ErrorCode::TransactionalIdAuthorizationFailed)?;
+    context.authorize(Operation::Write, Resource::TransactionalId(id))
 }
 
-/// Also denies the topics that have a batch of another principal's producer.
+/// Checks the right to write to a topic that the request has `asked` for, and that has this name if it exists.
+fn authorize_topic(
+    context: RequestContext<'_>,
+    asked: &str,
+    found: Option<&str>,
+) -> Result<(), ErrorCode> {
+    match found {
+        _ if !context.has_authorizer() => Ok(()),
+        None if context.version >= 13 => Err(ErrorCode::UnknownTopicId),
+        _ => context.authorize(Operation::Write, Resource::Topic(found.unwrap_or(asked))),
+    }
+}
+
+/// Denies the topics that have a batch of another principal's producer.
 async fn authorize_producers<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     request: &ProduceRequest<'_>,
-    denied: &mut [Option<Denial>],
+    topics: &mut [Topic],
 ) {
     // A request has one producer, so each check runs once.
     let (mut own, mut taken_over) = (None, None);
-    for (topic, denial) in request.topics.iter().zip(denied).filter(|(_, it)| it.is_none()) {
-        for header in headers(&topic) {
+    for (asked, topic) in request.topics.iter().zip(topics).filter(|(_, it)| !it.is_denied) {
+        for header in headers(&asked) {
             let Some(by) = header.producer().filter(|it| Some(it.id) != own) else { continue };
             if !context.is_foreign(by.id) {
                 own = Some(by.id);
                 continue;
             }
             let name = request.transactional_id.filter(|_| header.attributes().is_transactional());
-            let found = topic_of(&shard.image(), topic.name, topic.topic_id).map(Known::of);
+            let found = topic
+                .found
+                .and_then(|(id, _)| shard.image().topic_by_id(id).map(|it| Known::of(it)));
             let checked = match (name, taken_over, found) {
                 (None, ..) => context.authorize(Operation::ClusterAction, Resource::Cluster),
                 (_, Some((id, checked)), _) if id == by.id => checked,
@@ -143,69 +154,37 @@ async fn authorize_producers<E: NetEnv>(
                 (_, None, None) => Err(ErrorCode::UnknownTopicOrPartition),
                 (Some(name), None, Some(found)) => {
                     let who = (name, Producer { id: by.id, epoch: by.epoch });
-                    let checked = Box::pin(check_taken_over(shard, context, who, &found)).await;
+                    let checked = check_taken_over(shard, context, who, &found).await;
                     taken_over = Some((by.id, checked));
                     checked
                 }
             };
             if let Err(code) = checked {
-                *denial = Some((verification::code_for(code, context.version), FOREIGN));
+                let failure =
+                    Failure::Request(verification::code_for(code, context.version), FOREIGN);
+                topic.partitions.iter_mut().for_each(|(_, it)| *it = Some(Err(failure.clone())));
+                topic.is_denied = true;
                 break;
             }
         }
     }
 }
 
-/// The partitions of these topics that this shard owns and has not opened yet.
-fn unopened<'r, E: NetEnv>(
-    shard: &Shard<E>,
-    topics: impl Iterator<Item = RequestTopic<'r>>,
-) -> Vec<TopicPartition> {
-    let image = shard.image();
-    let mut own = Vec::new();
-    for topic in topics {
-        let Some(found) = topic_of(&image, topic.name, topic.topic_id) else { continue };
-        for partition in topic.partitions.iter() {
-            let id = TopicPartition { topic: found.id, partition: PartitionIndex(partition.index) };
-            if shard.owns(id) && shard.0.partitions.opened(id).is_none() {
-                own.push(id);
-            }
-        }
-    }
-    own
-}
-
 /// Forwards the batches of other shards and appends those of this shard. `connection` is the number
-/// of the request's connection, `account` its memory, and `quota` the one that has paid for the frame.
+/// of the request's connection, and `account` its memory.
 pub async fn start<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
-    (connection, account, quota): (u64, &Arc<Account>, Option<Meter>),
+    connection: u64,
+    account: &Arc<Account>,
     frame: &Frame,
     request: &ProduceRequest<'_>,
 ) -> Produce<E> {
     let RequestContext { version, correlation_id, .. } = context;
-    let mut denied = authorize(context, &shard.image(), request);
-    if !denied.is_empty() {
-        authorize_producers(shard, context, request, &mut denied).await;
-    }
-    let allowed = || {
-        let each = request.topics.iter().enumerate();
-        each.filter(|(at, _)| denied.get(*at).is_none_or(Option::is_none)).map(|(_, topic)| topic)
-    };
-    append::open_all(shard, unopened(shard, allowed()).into_iter()).await;
-    // Boxed, so that connections without transactions do not pay for its state.
-    let verified = match request.transactional_id {
-        Some(id) => {
-            Box::pin(verification::verify(shard, allowed(), (context.tenant(), id), version)).await
-        }
-        None => Verified::new(),
-    };
-    let (acks, refused) = match request.acks {
-        0 => (Acks::None, None),
-        1 => (Acks::Leader, None),
-        -1 => (Acks::All, None),
-        _ => (Acks::All, Some((ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1 (all)"))),
+    let acks = match request.acks {
+        0 => Acks::None,
+        1 => Acks::Leader,
+        _ => Acks::All,
     };
     let timeout = (acks == Acks::All).then(|| deadline::wait(request.timeout_ms));
     let mut produce = Produce {
@@ -219,17 +198,24 @@ pub async fn start<E: NetEnv>(
         bytes: frame.len(),
         calls: Vec::new(),
     };
-    let refused = |topic: usize| denied.get(topic).copied().flatten().or(refused);
-    let mut shares = BTreeMap::new();
-    produce.resolve(shard, frame, request, (refused, &verified), &mut shares);
+    let mut shares = produce.resolve(shard, context, frame, request);
+    produce.refuse_repeated(&mut shares);
+    // The rare steps are boxed, so that other connections do not pay for their state.
+    if context.has_producer_owners() {
+        Box::pin(authorize_producers(shard, context, request, &mut produce.topics)).await;
+        produce.drop_refused(&mut shares);
+    }
+    if let Some((_, parts)) = shares.get(&shard.0.index) {
+        append::open_all(shard, parts.iter().map(|part| part.id)).await;
+    }
+    if let Some(id) = request.transactional_id {
+        Box::pin(produce.verify(shard, context, id, frame, &mut shares)).await;
+    }
     let own = shares.remove(&shard.0.index);
-    let connection = (shard.0.index, connection);
-    let tenant = context.tenant();
     let call = |parts| ProduceCall {
-        connection,
+        connection: (shard.0.index, connection),
         account: account.clone(),
-        tenant,
-        quota,
+        tenant: context.tenant(),
         time: shard.0.meter.get(),
         frame: frame.clone(),
         version,
@@ -255,22 +241,9 @@ const NAMED_MAX: usize = 70_000;
 const UNVERIFIED: &str = "the partition could not be added to the transaction";
 const FOREIGN: &str =
     "the producer id was given to another principal (producer.id.ownership.enable)";
+const BAD_ACKS: Denial = (ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1 (all)");
+const REPEATED: &str = "the request names the partition more than once";
 const DENIED: &str = "the client may not write to this topic, or not with this transactional id";
-
-/// The partitions that a request names more than once.
-fn named_twice(image: &Image, request: &ProduceRequest<'_>) -> Vec<(TopicId, i32)> {
-    let count: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    if count < 2 {
-        return Vec::new();
-    }
-    let mut all = Vec::with_capacity(count);
-    for asked in request.topics.iter() {
-        if let Some(topic) = topic_of(image, asked.name, asked.topic_id) {
-            all.extend(asked.partitions.iter().map(|part| (topic.id, part.index)));
-        }
-    }
-    super::named_twice(all)
-}
 
 impl<E: NetEnv> Produce<E> {
     /// Whether the client expects a response.
@@ -293,38 +266,36 @@ impl<E: NetEnv> Produce<E> {
         self.topics.iter().map(size).sum()
     }
 
+    /// Finds and authorizes each topic. Returns the batches that may be appended, by the shard of their partition.
     fn resolve(
         &mut self,
         shard: &Shard<E>,
+        context: RequestContext<'_>,
         frame: &Frame,
         request: &ProduceRequest<'_>,
-        (refused, verified): (impl Fn(usize) -> Option<Denial>, &Verified),
-        shares: &mut BTreeMap<usize, Share>,
-    ) {
-        let image = shard.image();
-        let me = shard.options().me;
-        let twice = named_twice(&image, request);
-        for asked in request.topics.iter() {
+    ) -> BTreeMap<usize, Share> {
+        let (image, me) = (shard.image(), shard.options().me);
+        let transaction = authorize_transaction(context, request);
+        let bad_acks = (!matches!(request.acks, -1..=1)).then_some(BAD_ACKS);
+        let mut shares = BTreeMap::<_, Share>::new();
+        for (at, asked) in request.topics.iter().enumerate() {
             let found = topic_of(&image, asked.name, asked.topic_id);
-            let at = self.topics.len();
+            let allowed = transaction
+                .and_then(|()| authorize_topic(context, asked.name, found.map(|it| &*it.name)));
+            let denial = allowed.err().map(|code| (code, DENIED)).or(bad_acks);
+            let is_internal = found.is_some_and(|topic| admin::is_internal(&topic.name));
             let mut partitions = Vec::with_capacity(asked.partitions.len());
             for part in asked.partitions.iter() {
                 let index = PartitionIndex(part.index);
                 let known = found.and_then(|topic| Some((topic.id, topic.partition(index)?)));
-                let failure = match (refused(at), known, part.records) {
+                let failure = match (denial, known, part.records) {
                     (Some((code, why)), ..) => Failure::Request(code, why),
                     (None, None, _) if found.is_none() && self.version >= 13 => {
                         Failure::Request(ErrorCode::UnknownTopicId, "no topic has this id")
                     }
                     (None, None, _) => Unavailable::Unknown.into(),
-                    (None, Some((topic, _)), _)
-                        if twice.binary_search(&(topic, part.index)).is_ok() =>
-                    {
-                        let why = "the request names the partition more than once";
-                        Failure::Request(ErrorCode::InvalidRequest, why)
-                    }
                     // Only the coordinators write to internal topics (Kafka refuses clients too).
-                    (None, Some(_), _) if found.is_some_and(|t| admin::is_internal(&t.name)) => {
+                    (None, Some(_), _) if is_internal => {
                         Failure::Request(ErrorCode::InvalidTopic, "the topic is an internal one")
                     }
                     // On a follower the owning shard refuses, so that the partition knows which
@@ -340,24 +311,95 @@ impl<E: NetEnv> Produce<E> {
                     }
                     (None, Some((topic, _)), Some(records)) => {
                         let id = TopicPartition { topic, partition: index };
-                        match verified.get(&id).copied().transpose() {
-                            Err(code) => Failure::Request(code, UNVERIFIED),
-                            Ok(guard) => {
-                                let range = frame.range_of(records.bytes());
-                                let share = shares.entry(shard.owner(id)).or_default();
-                                share.0.push((at, partitions.len()));
-                                share.1.push(Part { id, range, guard });
-                                partitions.push((part.index, None));
-                                continue;
-                            }
-                        }
+                        let (places, parts) = shares.entry(shard.owner(id)).or_default();
+                        places.push((at, partitions.len()));
+                        parts.push(Part {
+                            id,
+                            range: frame.range_of(records.bytes()),
+                            guard: None,
+                        });
+                        partitions.push((part.index, None));
+                        continue;
                     }
                 };
                 partitions.push((part.index, Some(Err(failure))));
             }
-            let (name, id) = (asked.name.to_owned(), asked.topic_id);
-            self.topics.push(Topic { name, id, partitions });
+            self.topics.push(Topic {
+                name: asked.name.to_owned(),
+                id: asked.topic_id,
+                found: found.map(|topic| (topic.id, topic.partitions.len())),
+                is_denied: denial.is_some(),
+                partitions,
+            });
         }
+        shares
+    }
+
+    /// Refuses the partitions that the request names more than once.
+    fn refuse_repeated(&mut self, shares: &mut BTreeMap<usize, Share>) {
+        if self.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() < 2 {
+            return;
+        }
+        let named = self.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().filter_map(|(index, _)| topic.partition(*index))
+        });
+        let twice = super::named_twice(named.collect());
+        if twice.is_empty() {
+            return;
+        }
+        for topic in self.topics.iter_mut().filter(|topic| !topic.is_denied) {
+            for at in 0..topic.partitions.len() {
+                if topic
+                    .partition(topic.partitions[at].0)
+                    .is_some_and(|id| twice.binary_search(&id).is_ok())
+                {
+                    topic.partitions[at].1 =
+                        Some(Err(Failure::Request(ErrorCode::InvalidRequest, REPEATED)));
+                }
+            }
+        }
+        self.drop_refused(shares);
+    }
+
+    /// Gives each batch that begins a transaction its guard, or refuses it.
+    async fn verify(
+        &mut self,
+        shard: &Shard<E>,
+        context: RequestContext<'_>,
+        transactional_id: &str,
+        frame: &Frame,
+        shares: &mut BTreeMap<usize, Share>,
+    ) {
+        let parts = shares.values().flat_map(|(_, parts)| parts);
+        let batches = parts.map(|part| (part.id, &frame[part.range.clone()]));
+        let verified =
+            verification::verify(shard, batches, context.tenant(), transactional_id, self.version)
+                .await;
+        for (places, parts) in shares.values_mut() {
+            for (&(topic, partition), part) in places.iter().zip(parts) {
+                match verified.get(&part.id).copied().transpose() {
+                    Ok(guard) => part.guard = guard,
+                    Err(code) => {
+                        self.topics[topic].partitions[partition].1 =
+                            Some(Err(Failure::Request(code, UNVERIFIED)))
+                    }
+                }
+            }
+        }
+        self.drop_refused(shares);
+    }
+
+    /// Takes the batches out of `shares` that have got an outcome since they were resolved.
+    fn drop_refused(&self, shares: &mut BTreeMap<usize, Share>) {
+        let is_open = |&(topic, partition): &(usize, usize)| {
+            self.topics[topic].partitions[partition].1.is_none()
+        };
+        shares.retain(|_, (places, parts)| {
+            let mut are_open = places.iter().map(is_open);
+            parts.retain(|_| are_open.next() == Some(true));
+            places.retain(is_open);
+            !parts.is_empty()
+        });
     }
 
     /// Waits until everything is as durable as requested or the timeout expires, and encodes the
@@ -384,7 +426,7 @@ impl<E: NetEnv> Produce<E> {
         }
         let image = shard.image();
         if armed(shard.options().broker.replication.mutant) != Some(Mutant::RefusalsForgotten) {
-            self.share_refusals(&image, &mut refusals.borrow_mut());
+            self.share_refusals(&mut refusals.borrow_mut());
         }
         // Quick refusals would make an outage look fast. They count as errors.
         let mut outcomes = self.topics.iter().flat_map(|topic| &topic.partitions);
@@ -398,15 +440,13 @@ impl<E: NetEnv> Produce<E> {
         self.encode(&image, listener)
     }
 
-    fn share_refusals(&mut self, image: &Image, refusals: &mut Refusals) {
-        for Topic { name, id, partitions } in &mut self.topics {
-            for (index, outcome) in partitions {
-                if let Some(outcome) = outcome
+    fn share_refusals(&mut self, refusals: &mut Refusals) {
+        for topic in &mut self.topics {
+            for at in 0..topic.partitions.len() {
+                if let Some(id) = topic.partition(topic.partitions[at].0)
+                    && let Some(outcome) = &mut topic.partitions[at].1
                     && (outcome.is_err() || !refusals.is_empty())
-                    && let Some(topic) = topic_of(image, name, *id)
-                    && topic.partition(PartitionIndex(*index)).is_some()
                 {
-                    let id = TopicPartition { topic: topic.id, partition: PartitionIndex(*index) };
                     refusals.on_outcome(id, outcome);
                 }
             }
@@ -429,7 +469,7 @@ impl<E: NetEnv> Produce<E> {
             .topics
             .iter()
             .map(|topic| {
-                let id = topic_of(image, &topic.name, topic.id).map(|found| found.id);
+                let id = topic.found.map(|(id, _)| id);
                 let partitions =
                     topic.partitions.iter().map(|of| response_of(of, id, &mut leaders, &mut named));
                 ResponseTopic {

@@ -4,7 +4,7 @@
 //! sequence, so that the real batch is acknowledged as a duplicate and lost. It can also fence that producer, or
 //! write into its transaction.
 //!
-//! With an authorizer, an id carries a tag of the principal that it was given to. So every leader knows the owner
+//! With an authorizer and `producer.id.ownership.enable`, an id carries a tag of the principal that it was given to. So every leader knows the owner
 //! without any state. The tag needs no secret, because a client chooses neither its principal nor the other's id.
 //! It fits another principal for one id in a million.
 //!
@@ -25,9 +25,9 @@ use engine::ids::ProducerId;
 use super::context::RequestContext;
 use super::group_offsets::Known;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::hosted::transactions::{Confirm, confirm};
+use crate::limits::Tenant;
 use crate::wire::ErrorCode;
 
 const TAGGED: i64 = 1 << 62;
@@ -46,7 +46,8 @@ fn tagged(number: i64, principal: &str) -> ProducerId {
 }
 
 impl RequestContext<'_> {
-    fn has_producer_owners(&self) -> bool {
+    /// Whether producer ids belong to principals.
+    pub(super) fn has_producer_owners(&self) -> bool {
         self.has_authorizer() && self.policy.settings.producer_owners
     }
 

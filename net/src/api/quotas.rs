@@ -12,7 +12,6 @@ use engine::time::Instant;
 
 use super::context::{RequestContext, Role};
 use crate::broker::usage::{Meter, Usage};
-use crate::wire::add_partitions_to_txn::AddPartitionsToTxnRequest;
 use crate::wire::api_versions::ApiVersionsRequest;
 use crate::wire::client_quotas::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use crate::wire::create_partitions::CreatePartitionsRequest;
@@ -69,11 +68,6 @@ impl Quotas {
         self.own.map_or(usize::MAX, |(_, meter)| meter.per_second as usize)
     }
 
-    /// The meter of the API's own quota.
-    pub fn own(&self) -> Option<Meter> {
-        self.own.map(|(_, meter)| meter)
-    }
-
     /// How long the request has to wait, because earlier ones exceeded a quota.
     pub fn delay(&self, usage: &Usage, now: Instant) -> Duration {
         Quotas { own: self.own.filter(|_| !self.refuses), ..*self }.throttle_time(usage, now)
@@ -106,8 +100,6 @@ impl RequestContext<'_> {
         }
         let (kind, refuses) = match self.api.key {
             ProduceRequest::KEY => (Some(Kind::Produce), false),
-            // Each partition gets a marker of 78 bytes, even if nothing is written to it. Kafka charges nothing.
-            AddPartitionsToTxnRequest::KEY => (Some(Kind::Produce), false),
             FetchRequest::KEY => (Some(Kind::Fetch), false),
             CreateTopicsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 6),
             DeleteTopicsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 5),

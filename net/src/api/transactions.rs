@@ -23,11 +23,11 @@ use super::producers;
 use crate::broker::errors;
 use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::hosted::groups::OFFSETS_TOPIC;
 use crate::hosted::transactions::{TRANSACTIONS_TOPIC, is_same_topic};
-use crate::hosted::{self, ask, ask_partition, blockers, markers, patterns};
+use crate::hosted::{self, ask, ask_partition, markers, patterns};
+use crate::limits::Tenant;
 use crate::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use crate::wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -86,13 +86,8 @@ pub async fn add_partitions<E: NetEnv>(
     let count = |one: AddPartitionsToTxnTransaction<'_>| {
         1 + one.topics.iter().map(|topic| 1 + topic.partitions.len()).sum::<usize>()
     };
-    if transactions.iter().map(count).sum::<usize>() > ENTRIES_MAX
-        || request.blocking_producers.len() > blockers::PRODUCERS_MAX
-    {
+    if transactions.iter().map(count).sum::<usize>() > ENTRIES_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
-    }
-    if !request.blocking_producers.is_empty() && context.listener.role == Role::Replica {
-        blockers::abort_here(shard, request.blocking_producers.iter()).await;
     }
     let mut results = Vec::with_capacity(transactions.len());
     for transaction in transactions.iter() {
@@ -184,9 +179,9 @@ async fn add<E: NetEnv>(
         coordinator_epoch_min: transaction.coordinator_epoch_min,
     };
     let request = Request::AddPartitions(vec![add]);
-    let is_relayed = version >= BATCHED_VERSION_MIN && context.listener.role == Role::Replica;
-    let tenant = if is_relayed { Tenant::BROKER } else { context.tenant() };
-    match ask::<E, Transactions>(shard, tenant, transaction.transactional_id, request).await {
+    match ask::<E, Transactions>(shard, context.tenant(), transaction.transactional_id, request)
+        .await
+    {
         Ok(Reply::PartitionsAdded(all)) => match all.into_iter().next().expect("one was asked").1 {
             Ok(missing) => Added::But(missing),
             Err(fault) => {
@@ -340,9 +335,8 @@ pub async fn write_markers<E: NetEnv>(
     };
     let mut wanted = Vec::new();
     let is_of_peers = is_broker && context.listener.role == Role::Replica;
-    // Otherwise the markers of all clients of that coordinator would wait in the same queues.
-    if let Some(tenant) = Tenant::from_wire(request.tenant).filter(|_| is_of_peers) {
-        tenant.adopt_task(shard.env());
+    if is_of_peers {
+        Tenant::COORDINATORS.adopt_task(shard.env());
     }
     for marker in request.markers.iter() {
         let written = match is_of_peers {
@@ -481,11 +475,10 @@ pub async fn list<E: NetEnv>(
             patterns::among(shard, &shard.searches().long_steps, pattern, all.clone(), |all| {
                 Box::new(all.iter().map(|one| one.transactional_id.as_str()))
             });
-        let (found, took) = found.await;
+        let (found, _) = found.await;
         listed = Arc::unwrap_or_clone(all);
         listed.retain(|one| found.as_ref().is_ok_and(|all| all.contains(&one.transactional_id)));
         drop(turn);
-        patterns::give_way(shard, took).await;
         if found.is_err() {
             return Ok(context.encode(&failed(ErrorCode::InvalidRegularExpression)));
         }
@@ -515,7 +508,6 @@ async fn list_all<E: NetEnv>(shard: &Shard<E>, wanted: &List) -> Result<Vec<List
         if left == 0 {
             return Err(ErrorCode::MessageTooLarge);
         }
-        // Not paced: the caller may have a turn that other clients wait for.
         match ask_partition::<E, Transactions>(
             shard,
             Tenant::BROKER,

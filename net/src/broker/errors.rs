@@ -88,10 +88,10 @@ pub fn of_refused(refused: &Refused) -> ErrorCode {
 fn of_append(error: &AppendError) -> ErrorCode {
     match error {
         // Clients retry after each of these.
-        AppendError::DiskFailed
-        | AppendError::NoSpace
-        | AppendError::NoDescriptor
-        | AppendError::TooManyProducers => ErrorCode::KafkaStorageError,
+        AppendError::DiskFailed | AppendError::NoSpace | AppendError::NoDescriptor => {
+            ErrorCode::KafkaStorageError
+        }
+        AppendError::TooManyProducers => ErrorCode::PolicyViolation,
         // The log is closing because the topic is deleted or the broker stops, or it already
         // follows another leader. The client must look for the leader again.
         AppendError::Closed | AppendError::Truncating => ErrorCode::NotLeaderOrFollower,

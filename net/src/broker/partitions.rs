@@ -1,4 +1,11 @@
 //! The partitions that a shard owns: opened when first needed, configured, closed, removed.
+//!
+//! * [`append`], [`read`] and [`query`] use a partition. `ready_set` tells a consumer or follower which have changed.
+//! * [`roles`] applies the metadata image to partitions, and sends their ISR changes to the controller.
+//! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
+//! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one. `inventory` tells a lost partition from a new one.
+//! * `extents` expose an older copy of a partition, and `lost` decides the fate of a replica that lacks records.
+//! * `producers` counts their idempotent producers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,14 +31,32 @@ use replication::role::PartitionEpoch;
 use crate::broker::concurrency::bounded;
 use crate::broker::files::{discard, discarded, keep, remove_files, set_aside};
 use crate::broker::log_dirs::{Twice, range_of};
-use crate::broker::lost::{self, Opened};
+use crate::broker::lost::Opened;
 use crate::broker::opening::open_later;
 use crate::broker::queues::Work;
-use crate::broker::roles;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::broker::strays::{Stale, is_spare};
 use crate::env::NetEnv;
+use crate::limits::Tenant;
+
+pub mod append;
+pub(super) mod cleaner;
+pub(super) mod extents;
+pub(crate) mod files;
+pub(super) mod inventory;
+pub mod log_dirs;
+pub(super) mod lost;
+pub mod maintenance;
+pub mod moves;
+pub mod opening;
+pub(crate) mod producers;
+pub mod query;
+pub mod read;
+pub(crate) mod ready_set;
+pub mod roles;
+pub mod strays;
+pub mod survey;
+pub mod throttle;
 
 /// Partitions that are closed concurrently. Their syncs share commits of the file system's journal.
 const CLOSING_MAX: usize = 32;
@@ -154,7 +179,7 @@ fn is_short(error: &io::Error) -> bool {
     Trouble::of(error) != Trouble::Device
 }
 
-/// Opens a partition behind few of the calling client's other openings.
+/// Opens a partition behind few other openings.
 async fn open_for_caller<E: NetEnv>(
     shard: &Shard<E>,
     id: TopicPartition,
@@ -529,7 +554,7 @@ impl<E: NetEnv> Partitions<E> {
         open.collect()
     }
 
-    /// The partition's copy is [stale](super::strays): removes its files in the background.
+    /// The partition's copy is [stale](strays): removes its files in the background.
     pub(crate) fn give_up(&self, shard: &Shard<E>, id: TopicPartition) {
         if let Some(partition) = self.opened(id) {
             partition.retire();

@@ -2,17 +2,19 @@
 //! locks on its logs. It shares the immutable [`Image`], the mesh and its readers' ready sets with other shards.
 //!
 //! Any shard takes any connection. A request for a partition of another shard costs one message
-//! there and one back, grouped by shard; its own partitions are function calls.
+//! there and one back, grouped by shard; its own partitions are function calls. [`calls`] travel over the
+//! [`mesh`], and `placement` says which shard owns a partition.
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation, Overrides, Topic};
@@ -25,14 +27,15 @@ use engine::ids::{BrokerId, TopicId, TopicPartition};
 use engine::journal;
 use engine::log::Bounds;
 use engine::time::{Clock, Instant};
-use engine::wait::{Gate, Turn, Turns, Watch};
+use engine::wait::{Gate, Turns, Watch};
 use nix::sys::resource::{Resource, getrlimit};
 use replication::config::ReplicationConfig;
 use replication::partition::Notices;
 use security::Security;
 
+use crate::broker::admission::Pools;
 use crate::broker::append::Lines;
-use crate::broker::calls::{self, ShardEnds, ShardMesh};
+use crate::broker::calls::{ShardEnds, ShardMesh};
 use crate::broker::fetch_session::Sessions;
 use crate::broker::log_dirs::{LogDir, LogDirs, Stores};
 use crate::broker::moves::Moves;
@@ -40,21 +43,28 @@ use crate::broker::opening::Unopened;
 use crate::broker::partitions::Partitions;
 use crate::broker::peers::Peers;
 use crate::broker::placement::Placement;
-use crate::broker::producers::ProducerShares;
+use crate::broker::producers::Recount;
 use crate::broker::query::{self, Query, QueryResult};
 use crate::broker::queues::{Place, Queues, Work};
-use crate::broker::read::Oversized;
 use crate::broker::roles;
-use crate::broker::shares::{Account, Shares, Tenant};
 use crate::broker::throttle::{Throttle, Throttled};
 use crate::broker::usage::{Meter, Usage};
 use crate::config::dynamic::Dynamic;
 use crate::config::topic as topic_config;
 use crate::config::{BrokerConfig, Resolved, Shown};
 use crate::env::NetEnv;
+use crate::limits::sizing::Sizing;
+use crate::limits::{Limit, Tenant};
 use crate::metrics::survey::Traffic;
 use crate::metrics::{Metrics, ShardMetrics, Stage};
 use crate::transport::budget::Budget;
+
+pub mod calls;
+pub(crate) mod concurrency;
+pub mod deadline;
+pub mod mesh;
+pub mod peers;
+pub(super) mod placement;
 
 /// The operator's settings, and the per-shard values derived from them. Constant for the life of
 /// the process.
@@ -74,8 +84,8 @@ pub struct Options {
     pub bounds: Bounds,
     /// Requests of one connection that may wait for their responses.
     pub requests_in_flight_max: usize,
-    /// Most connections of one shard.
-    pub connections_max: usize,
+    /// The capacities that follow from the machine.
+    pub sizing: Sizing,
     /// Most incremental fetch sessions of one shard.
     pub fetch_sessions_max: usize,
     /// Limits of each shard's journal.
@@ -105,10 +115,8 @@ pub struct Options {
     pub security: Arc<Security>,
     /// How much of their quotas the clients of all shards have used.
     pub usage: Arc<Usage>,
-    /// The memory of groups and transactions on all shards, and when it may be counted again.
-    pub coordinators: Arc<Mutex<(Shares, Instant)>>,
-    /// Each client's uncompacted records and tombstones in the coordinators' logs, as parts of the free space.
-    pub uncompacted: Arc<Mutex<BTreeMap<Tenant, [u64; 3]>>>,
+    /// The connections, producers and coordinator state of all shards.
+    pub pools: Arc<Pools>,
     /// All of the operator's settings.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
@@ -145,9 +153,18 @@ pub struct QuorumOptions {
 impl Options {
     /// Derives the options for each of `shards` from the settings.
     pub fn new(resolved: Resolved, cluster: ClusterId, shards: usize) -> Options {
-        let settings = resolved.described();
-        let broker = resolved.config;
-        let (descriptors, bounds) = (descriptors(shards), Bounds::default());
+        let mut settings = resolved.described();
+        let mut broker = resolved.config;
+        let sizing = Sizing::new(&broker, shards, descriptors());
+        broker.shard_queued_bytes_max = sizing.request_bytes;
+        broker.engine.decompressed_bytes_max = sizing.decompressed_bytes as u64;
+        for shown in &mut settings {
+            if let Some(value) = sizing.value_of(shown.name) {
+                shown.value = Some(value.to_string());
+            }
+        }
+        // Logs that are written to may take 6/16 of a shard's descriptors, and those that are read 1/16.
+        let (descriptors, bounds) = (descriptors() / shards, Bounds::default());
         let old_files_max = bounds.old_files_max.min(descriptors / 16);
         Options {
             me: broker.node_id,
@@ -157,7 +174,7 @@ impl Options {
             limits: broker.engine,
             bounds: Bounds { old_files_max, written_files_max: descriptors / 8 * 3, ..bounds },
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
-            connections_max: (descriptors / 8 * 3).clamp(1, CONNECTIONS_MAX),
+            sizing,
             fetch_sessions_max: broker.fetch_sessions_max.div_ceil(shards),
             journal: journal::Limits::default(),
             maintain_every: Duration::from_millis(broker.engine.checkpoint_ms),
@@ -171,8 +188,7 @@ impl Options {
             throttle: Arc::default(),
             security: Arc::default(),
             usage: Arc::default(),
-            coordinators: Arc::default(),
-            uncompacted: Arc::default(),
+            pools: Arc::new(Pools::new(&sizing)),
             metrics: Arc::new(Metrics::new(shards)),
             broker,
             settings,
@@ -186,14 +202,11 @@ const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 /// Most requests of one shard's clients that wait for the controller. Each needs a connection there, and the
 /// controller must keep some for heartbeats.
 const DECIDING_MAX: u64 = 8;
-/// Most connections of one shard; each costs a descriptor and about 20 KiB, with TLS up to 100 KiB.
-const CONNECTIONS_MAX: usize = 8_000;
 
-/// A shard's share of the process's descriptors. Connections may take three eighths, and a quarter more
-/// until the closed ones have ended. Logs that are written to may take three eighths, and those that are read a sixteenth.
-fn descriptors(shards: usize) -> usize {
+/// The most files that the process may open.
+fn descriptors() -> usize {
     let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
-    usize::try_from(limit).unwrap_or(usize::MAX) / shards
+    usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
 /// Sends a request to the controller; lives on shard 0.
@@ -233,8 +246,6 @@ pub(crate) struct MetadataView {
     pub image: RefCell<Arc<Image>>,
     /// Raised to the image's offset.
     pub image_offset: Watch,
-    /// How many images the shard has taken.
-    pub images: Watch,
     /// On shard 0: raised to the offset of the image that every shard has.
     pub published: Watch,
     /// Settings that may change while the broker runs, as the image has them.
@@ -269,13 +280,10 @@ pub(crate) struct Inner<E: NetEnv> {
     /// Where they are stored.
     pub stores: Stores<E>,
     pub sessions: RefCell<Sessions>,
-    /// Costly work, by client.
+    /// The permits for costly work.
     pub queues: Queues,
     /// The `request_percentage` that pays for the present poll: see [`Shard::metered`].
     pub(crate) meter: Cell<Option<Meter>>,
-    /// Long descriptions are built two at a time: each takes much memory until it is encoded. A client has
-    /// at most one of the turns, so its slow request delays no other client.
-    describing: Turns,
     /// Clients' requests on their way to the controller.
     pub deciding: Turns,
     /// Batches that wait for others to be appended.
@@ -288,12 +296,10 @@ pub(crate) struct Inner<E: NetEnv> {
     pub throttled: Throttled,
     /// The memory that connections hold on this shard.
     pub budget: Budget,
-    /// As much again for first batches that exceed their Fetch's limit.
-    pub oversized: Oversized,
     /// The bytes that this shard has appended, and has sent to consumers.
     pub traffic: RefCell<BTreeMap<TopicId, Traffic>>,
-    /// The clients' shares of the remembered producers.
-    pub producers: ProducerShares,
+    /// Asks for a count of the shard's producers.
+    pub producers: Recount,
     /// Rises when retention should not wait for its next round.
     pub retention: Watch,
     /// The state of higher modules: [`Shard::state`].
@@ -329,7 +335,6 @@ impl<E: NetEnv> Shard<E> {
             metadata: MetadataView {
                 image: RefCell::new(Arc::new(Image::empty())),
                 image_offset: Watch::new(0),
-                images: Watch::new(0),
                 published: Watch::new(0),
                 dynamic: RefCell::new(Rc::new(dynamic)),
                 control: RefCell::new(None),
@@ -346,15 +351,13 @@ impl<E: NetEnv> Shard<E> {
             sessions: sessions.into(),
             queues: Queues::default(),
             meter: Cell::default(),
-            describing: Turns::new(2),
             deciding: Turns::new(DECIDING_MAX),
             lines: Lines::default(),
             peers: Peers::default(),
             throttled: Throttled::default(),
-            oversized: Oversized::new(budget.bytes_max()),
             budget,
             traffic: RefCell::default(),
-            producers: ProducerShares::default(),
+            producers: Recount::default(),
             retention: Watch::default(),
             states: Default::default(),
             on_image,
@@ -394,6 +397,11 @@ impl<E: NetEnv> Shard<E> {
         now
     }
 
+    /// Notes that a limit has refused or delayed a tenant.
+    pub fn hit(&self, limit: Limit, tenant: Tenant) {
+        self.options().metrics.limits.record(limit, tenant, self.env().now());
+    }
+
     /// Whether anything may be deleted because of its age: in a cluster only when its nodes have
     /// agreed on the time.
     pub fn knows_time(&self) -> bool {
@@ -403,7 +411,8 @@ impl<E: NetEnv> Shard<E> {
     /// The effective configuration of a topic's logs.
     pub fn log_config(&self, topic: &Topic) -> LogConfig {
         let dynamic = self.0.metadata.dynamic.borrow();
-        let owner = Account::of(&self.image(), topic.id).number();
+        // Topics take turns at flushes.
+        let owner = BuildHasherDefault::<DefaultHasher>::new().hash_one(topic.id);
         LogConfig { owner, ..topic_config::effective(topic, &dynamic.log, &dynamic.limits) }
     }
 
@@ -417,8 +426,8 @@ impl<E: NetEnv> Shard<E> {
         self.0.metadata.dynamic.borrow().clone()
     }
 
-    /// The present image of the cluster. A request must not keep it, or a topic of it, while it waits, unless its
-    /// client's queue admits only a few. Thousands may wait, each with another version of megabytes.
+    /// The present image of the cluster. A request must not keep it, or a topic of it, while it waits, unless it
+    /// holds one of few permits. Thousands may wait, each with another version of megabytes.
     pub fn image(&self) -> Arc<Image> {
         self.0.metadata.image.borrow().clone()
     }
@@ -493,9 +502,9 @@ impl<E: NetEnv> Shard<E> {
         result.take().expect("the watch is never closed")
     }
 
-    /// Waits until a long description may be built for this client.
-    pub(crate) async fn describing(&self, tenant: Tenant) -> (Place, Turn) {
-        (self.0.queues.enter(tenant, Work::Describe).await, self.0.describing.take().await)
+    /// Waits until a long description may be built. Each takes much memory until it is encoded.
+    pub(crate) async fn describing(&self, tenant: Tenant) -> Place {
+        self.0.queues.enter(tenant, Work::Describe).await
     }
 
     /// The quorum as this node sees it. `None`: it has no vote.
@@ -568,11 +577,7 @@ impl<E: NetEnv> Shard<E> {
                 }
             }
             match (replica.before, replica.after) {
-                (None, Some(_)) => self
-                    .0
-                    .unopened
-                    .borrow_mut()
-                    .insert(replica.id, Account::of(&image, replica.id.topic)),
+                (None, Some(_)) => self.0.unopened.borrow_mut().insert(replica.id),
                 (Some(_), Some(_)) => {}
                 (_, None) => self.0.unopened.borrow_mut().remove(replica.id),
             }
@@ -596,11 +601,9 @@ impl<E: NetEnv> Shard<E> {
         }
         for topic in &delta.deleted {
             self.0.partitions.forget(topic.id);
-            self.0.producers.forget(topic.id);
             self.0.traffic.borrow_mut().remove(&topic.id);
         }
         (self.0.on_image)(self, &delta);
-        self.0.metadata.images.raise(self.0.metadata.images.value() + 1);
         self.0.metadata.image_offset.raise(image.offset().value());
     }
 

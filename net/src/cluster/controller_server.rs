@@ -34,10 +34,10 @@ use crate::api::quorum;
 use crate::broker::errors;
 use crate::broker::queues::Handshakes;
 use crate::broker::shard::Options;
-use crate::broker::shares::host_of;
 use crate::cluster::controller_client::DECIDE_MAX;
 use crate::cluster::upgrade;
 use crate::env::{Listener, NetEnv, Stream};
+use crate::limits::host_of;
 use crate::server::authentication::{
     Authentication, Intercepted, STRANGER_FRAME_BYTES_MAX, STRANGER_TIME_MAX,
 };

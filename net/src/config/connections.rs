@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::settings::{Apply, Setting, Values};
 
 /// Kafka's value for "no limit".
-const UNLIMITED: i64 = i32::MAX as i64;
+pub(crate) const UNLIMITED: i64 = i32::MAX as i64;
 
 /// The reason why a `max.connections.per.ip` that lets no address in is refused.
 pub const NO_ADDRESS: &str = "can be set to zero only if max.connections.per.ip.overrides is set";
@@ -79,7 +79,7 @@ pub(super) const MAX: Setting = Setting {
     values: Values::Number(1, UNLIMITED),
     default: "2147483647",
     unit: "connections",
-    sentence: "Most connections of clients to this broker; further clients wait.",
+    sentence: "Most connections of clients to this broker; further ones wait. The default follows the machine.",
     apply: Apply::Number(|config, n| config.connections.max = n as usize),
 };
 

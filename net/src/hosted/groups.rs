@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use coordinator::group::Groups;
 use coordinator::group::consumer::JOIN_EPOCH;
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{CommitOffsets, Reply, Request};
+use coordinator::group::{GroupConfig, Groups};
 use coordinator::journal::{self, Journal};
 use coordinator::runtime::Runtime;
 use coordinator::transaction::request::Producer;
@@ -14,13 +14,13 @@ use engine::ids::TopicPartition;
 use replication::partition::Verification;
 
 use super::transactions::Confirm;
-use super::{Host, Hosted, InternalTopic, Location, machine, patterns, writes};
+use super::{Host, Hosted, InternalTopic, Location, machine, patterns, records_bytes_max};
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::hosted::verification;
+use crate::limits::Tenant;
 use crate::wire::ErrorCode;
 
 impl<E: NetEnv> Shard<E> {
@@ -31,10 +31,6 @@ impl<E: NetEnv> Shard<E> {
 
 /// Name of the topic that stores groups (Kafka's `Topic.GROUP_METADATA_TOPIC_NAME`).
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-
-/// The record of an offset whose group and topic have names of 50 bytes together. On the wire an offset
-/// takes as few as 14 bytes, so all beyond this counts towards the client's rate.
-const OFFSET_BYTES: usize = 128;
 
 impl<E: NetEnv> Hosted<E> for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
@@ -48,7 +44,8 @@ impl<E: NetEnv> Hosted<E> for Groups {
     }
 
     fn begin(shard: &Shard<E>, _: TopicPartition, journal: Journal<E>) -> Runtime<E, Groups> {
-        let config = shard.options().broker.groups.clone();
+        let mut config = shard.options().broker.groups.clone();
+        set_records_bytes_max(&mut config, records_bytes_max(shard, OFFSETS_TOPIC));
         let runtime = Runtime::lead(shard.env(), journal, config);
         // The machine needs the groups' own settings to tell which members have timed out.
         let (shard, loading) = (shard.clone(), runtime.clone());
@@ -64,32 +61,27 @@ impl<E: NetEnv> Hosted<E> for Groups {
         matches!(request, Request::Join(_) | Request::Sync(_))
     }
 
-    fn may_expire(request: &Request) -> bool {
-        matches!(
-            request,
-            Request::Join(_) | Request::ConsumerHeartbeat(_) | Request::CommitOffsets(_)
-        )
-    }
-
     fn is_vital(request: &Request) -> bool {
         match request {
             Request::ConsumerHeartbeat(it) => it.beat.epoch != JOIN_EPOCH,
-            other => matches!(other, Request::Leave(_)),
+            Request::CommitOffsets(it) => it.transactional,
+            other => matches!(other, Request::Sync(_)),
         }
     }
+}
 
-    fn carries(request: &Request) -> usize {
-        let Request::CommitOffsets(commit) = request else { return 0 };
-        let offsets = commit.topics.iter().flat_map(|(_, all)| all);
-        offsets.map(|one| OFFSET_BYTES + one.metadata.as_ref().map_or(0, String::len)).sum()
-    }
+fn set_records_bytes_max(config: &mut GroupConfig, bytes: usize) {
+    config.records_bytes_max = bytes;
+    config.consumer.records_bytes_max = bytes;
 }
 
 impl<E: NetEnv> Host<E, Groups> {
     /// Gives all machines the present image.
     pub(super) fn on_topics(&self, shard: &Shard<E>) {
         let view = View::new(shard.image());
+        let bytes = records_bytes_max(shard, OFFSETS_TOPIC);
         for running in self.machines.borrow().values() {
+            running.runtime.configure(|config| set_records_bytes_max(config, bytes));
             running.runtime.change_soft(|soft| soft.on_topics(&view));
         }
     }
@@ -162,10 +154,8 @@ pub async fn commit_in_transaction<E: NetEnv>(
     if owner == shard.0.index {
         return commit_here(shard, location.partition, by, commit).await;
     }
-    let there = async move |shard: &Shard<E>| {
-        let (tenant, id) = (by.tenant, location.partition);
-        writes::paced(shard, tenant, commit_here(shard, id, by, commit)).await
-    };
+    let there =
+        async move |shard: &Shard<E>| commit_here(shard, location.partition, by, commit).await;
     shard.call(owner, there).answer().await
 }
 
@@ -200,21 +190,16 @@ pub(crate) async fn commit_here<E: NetEnv>(
         }
     };
     let writer = journal::InTransaction { producer, epoch, guard };
-    writes::turn(shard, by.tenant).await?;
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
-    let expiring = runtime.with_state(|hard, _| commit.lasting_growth(hard));
     let mut request = Request::CommitOffsets(commit);
-    super::memory::admit(shard, (id, &runtime), by.tenant, &mut request)?;
+    super::memory::admit(shard, &runtime, by.tenant, &mut request)?;
     if let Some(partition) = guard.and_then(|_| shard.0.partitions.opened(id)) {
         let new = engine::batch::Producer { id: producer, epoch, base_sequence: None };
-        let admitted = crate::broker::producers::admit(shard, &partition, by.tenant, new);
-        admitted.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+        if !crate::broker::producers::admit(shard, &partition, by.tenant, new) {
+            return Err(ErrorCode::PolicyViolation);
+        }
     }
-    let carried = <Groups as Hosted<E>>::carries(&request);
-    let from = writes::Writer { tenant: by.tenant, carried, expiring, transaction: Some(producer) };
-    super::uncompacted::admit(shard, &from, false)?;
-    let answer = writes::charged(shard, (id, &runtime), from, runtime.request_for(writer, request));
-    match deadline::in_time(shard, Some(deadline), answer).await {
+    match deadline::in_time(shard, Some(deadline), runtime.request_for(writer, request)).await {
         Some(answer) => {
             answer.map(|answer| answer.reply).map_err(|error| errors::of_hosted(&error))
         }

@@ -2,8 +2,7 @@
 //! retries until every partition has its marker, and the partition leaders' side.
 //!
 //! Kafka has a queue for each broker and one sender for all (`TransactionMarkerChannelManager`).
-//! Here each decision has its own task, which lives as long as the coordinator's leader epoch. It works for
-//! the client that owns the transactional id, and waits in that client's queues.
+//! Here each decision has its own task, which lives as long as the coordinator's leader epoch.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,15 +20,15 @@ use replication::Marker;
 
 use super::groups::OFFSETS_TOPIC;
 use super::transactions::TRANSACTIONS_TOPIC;
-use super::{Hosted, ask_partition, machine, memory};
+use super::{Hosted, ask_partition, machine};
 use crate::broker::append;
 use crate::broker::concurrency::together;
 use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
+use crate::limits::Tenant;
 use crate::wire::ErrorCode;
 use crate::wire::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -94,10 +93,7 @@ async fn send_once<E: NetEnv>(
         commit: effect.commit,
         bumped: effect.bumped,
     };
-    let owner =
-        memory::owner::<E, Transactions>(shard, location, &effect.decision.transactional_id);
-    let tenant = owner.unwrap_or_else(|| Tenant::of_key(""));
-    tenant.adopt_task(shard.env());
+    Tenant::COORDINATORS.adopt_task(shard.env());
     let partitions = effect.partitions.into_iter();
     let mut left: Left = partitions
         .map(|(topic, all)| (Rc::<str>::from(topic), all))
@@ -106,7 +102,7 @@ async fn send_once<E: NetEnv>(
     let mut pause = PAUSE_MIN;
     loop {
         let seen = shard.0.metadata.image_offset.value();
-        left = write_all(shard, tenant, &marker, left).await;
+        left = write_all(shard, &marker, left).await;
         if left.is_empty() {
             let done = Request::MarkersWritten(effect.decision.clone());
             match ask_partition::<E, Transactions>(shard, Tenant::BROKER, location, done).await {
@@ -130,12 +126,7 @@ async fn send_once<E: NetEnv>(
 }
 
 /// Tries every partition once, all brokers at the same time; returns those to be tried again.
-async fn write_all<E: NetEnv>(
-    shard: &Shard<E>,
-    tenant: Tenant,
-    marker: &Marker,
-    left: Left,
-) -> Left {
+async fn write_all<E: NetEnv>(shard: &Shard<E>, marker: &Marker, left: Left) -> Left {
     let image = shard.image();
     let mut by_leader: BTreeMap<Option<BrokerId>, Left> = BTreeMap::new();
     for (topic, index) in left {
@@ -152,7 +143,7 @@ async fn write_all<E: NetEnv>(
         let leader = leader.expect("taken out above");
         async move {
             let work = if partitions.len() > FEW_MAX { Work::MarkMany } else { Work::Mark };
-            let _place = shard.0.queues.enter(tenant, work(leader)).await;
+            let _place = shard.0.queues.enter(Tenant::COORDINATORS, work(leader)).await;
             let mut codes = Vec::with_capacity(partitions.len());
             for some in partitions.chunks(REQUEST_PARTITIONS_MAX) {
                 codes.extend(match leader == shard.options().me {
@@ -217,8 +208,7 @@ async fn write_there<E: NetEnv>(
         coordinator_epoch: marker.coordinator_epoch,
         transaction_version: if marker.bumped { BUMPS_VERSION } else { 0 },
     };
-    let tenant = Tenant::of_task(shard.env()).to_wire();
-    let request = WriteTxnMarkersRequest { markers: vec![written].into(), tenant };
+    let request = WriteTxnMarkersRequest { markers: vec![written].into(), ..Default::default() };
     let failed = || partitions.iter().map(|_| ErrorCode::RequestTimedOut).collect();
     let answer = match shard.0.peers.call(shard, leader, &request, VERSION, ANSWER_MAX).await {
         Ok(answer) => answer,
@@ -324,7 +314,7 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
     };
     append::claim_file(shard, Tenant::of_task(shard.env()), &partition).await;
     if !partition.log().with_producers(|all| all.knows(marker.producer)) {
-        shard.0.producers.on_uncharged();
+        shard.0.producers.request();
     }
     match partition.append_marker(marker) {
         Ok(ticket) => ticket

@@ -2,15 +2,14 @@
 //!
 //! Names are matched on another thread, in slices of time: the worst expression takes milliseconds
 //! per name. Only the member that brings a new expression waits. When topics are created, each
-//! expression that the shard's groups use is evaluated once. Clients get equal parts of the time and of the
-//! memory for that, so that one client's slow or many expressions do not keep new topics from other groups.
+//! expression that the shard's groups use is evaluated once. Quick expressions come first, so that slow
+//! ones do not keep new topics from other groups.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::group::Groups;
 use coordinator::group::consumer::patterns::{Found, LOOK_PAUSE, Search};
 use coordinator::group::consumer::topics::{Matches, Topics, View};
 use coordinator::group::request::{Reply, Request};
@@ -18,9 +17,7 @@ use engine::env::Queue;
 use engine::time::Instant;
 use engine::wait::Turns;
 
-use super::memory;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 
 impl<E: NetEnv> Shard<E> {
@@ -37,9 +34,8 @@ const SLICE: Duration = Duration::from_millis(50);
 const ASSUMED: Duration = Duration::from_millis(10);
 /// How long the groups wait for the matches that are known already.
 const UNTOLD_MAX: Duration = Duration::from_secs(1);
-/// Bytes of matches that a look divides among its expressions. As many again go to the first
-/// that need more.
-const MATCHES_BYTES_MAX: usize = 32 << 20;
+/// Most bytes of the matches of one look.
+const MATCHES_BYTES_MAX: usize = 64 << 20;
 /// The memory of a matched name beside its text, in bytes.
 const NAME_BYTES: usize = 48;
 
@@ -61,52 +57,28 @@ pub struct Searches {
     costs: RefCell<Costs>,
 }
 
-/// Each expression's part of [`MATCHES_BYTES_MAX`], in bytes.
-type Parts = BTreeMap<Arc<str>, usize>;
-
-/// Divides evenly among the clients, and then among each one's expressions.
-fn parts(used: BTreeMap<Option<Tenant>, BTreeSet<Arc<str>>>) -> Parts {
-    let (mut parts, clients) = (Parts::new(), used.len());
-    for own in used.into_values() {
-        let each = MATCHES_BYTES_MAX.div_ceil(clients * own.len().max(1));
-        own.into_iter().for_each(|text| *parts.entry(text).or_default() += each);
-    }
-    parts
-}
-
 /// For each expression in use: how long it took, and how many looks have begun since.
 #[derive(Default)]
 struct Costs(BTreeMap<Arc<str>, (Duration, u32)>);
 
 impl Costs {
-    /// Orders the expressions for a look, by their time per part. A slow one moves forward with each look
+    /// Orders the expressions for a look, by their time. A slow one moves forward with each look
     /// that ends before it (Brinch Hansen's "highest response ratio next").
-    fn order(&mut self, used: &Parts) -> Vec<Arc<str>> {
+    fn order(&mut self, used: &BTreeSet<Arc<str>>) -> Vec<Arc<str>> {
         let older = |text: Arc<str>| {
             let (took, looks) = self.0.get(&text).copied().unwrap_or((ASSUMED, 0));
             (text, (took, looks.saturating_add(1)))
         };
-        self.0 = used.keys().cloned().map(older).collect();
-        let mut all = Vec::from_iter(self.0.iter().zip(used.values()));
-        all.sort_by_cached_key(|((text, (took, looks)), part)| {
-            ((*took / *looks).as_nanos() * (MATCHES_BYTES_MAX / **part).max(1) as u128, text.len())
-        });
-        all.into_iter().map(|((text, _), _)| text.clone()).collect()
+        self.0 = used.iter().cloned().map(older).collect();
+        let mut all = Vec::from_iter(&self.0);
+        all.sort_by_cached_key(|(text, (took, looks))| (*took / *looks, text.len()));
+        all.into_iter().map(|(text, _)| text.clone()).collect()
     }
 }
 
 /// Finds the topics that match a client's expression. The caller has its place for `Work::Search`.
 pub async fn search<E: NetEnv>(shard: &Shard<E>, text: &str) -> Found {
-    let (found, took) = timed_search(shard, text).await;
-    give_way(shard, took).await;
-    found
-}
-
-/// Delays a client after a slow search for as long again, so that it has at most half of the thread.
-pub async fn give_way<E: NetEnv>(shard: &Shard<E>, took: Duration) {
-    if took > SLICE {
-        shard.env().sleep_until(shard.env().now().after(took)).await;
-    }
+    timed_search(shard, text).await.0
 }
 
 async fn timed_search<E: NetEnv>(shard: &Shard<E>, text: &str) -> (Found, Duration) {
@@ -168,32 +140,27 @@ pub fn look_soon<E: NetEnv>(shard: &Shard<E>) {
 
 async fn look<E: NetEnv>(shard: &Shard<E>) {
     let (machines, view) = (shard.groups().all(), View::new(shard.image()));
-    let mut used = BTreeMap::<_, BTreeSet<_>>::new();
-    for (id, machine) in &machines {
+    let mut used = BTreeSet::new();
+    for (_, machine) in &machines {
         // A machine that is still loading triggers another round later.
         if let Ok(answer) = machine.request(Request::Patterns(view.clone())).await
             && let Reply::Patterns(patterns) = answer.reply
         {
-            for (group, texts) in patterns {
-                used.entry(memory::owner::<E, Groups>(shard, *id, &group))
-                    .or_default()
-                    .extend(texts);
-            }
+            used.extend(patterns.into_iter().flat_map(|(_, texts)| texts));
         }
         shard.env().turn().await;
     }
-    let (env, searches, parts) = (shard.env(), shard.searches(), parts(used));
-    let mut order = searches.costs.borrow_mut().order(&parts).into_iter().peekable();
+    let (env, searches) = (shard.env(), shard.searches());
+    let mut order = searches.costs.borrow_mut().order(&used).into_iter().peekable();
     let (mut matches, begun, mut has_warned) = (Matches::new(), env.now(), false);
     let (mut told, mut spare) = (begun, MATCHES_BYTES_MAX);
     while let Some(text) = order.next() {
         let (found, took) = timed_search(shard, &text).await;
         searches.costs.borrow_mut().0.insert(text.clone(), (took, 0));
         let names = found.topics.iter().flat_map(|names| names.iter());
-        let beyond =
-            names.map(|name| name.len() + NAME_BYTES).sum::<usize>().saturating_sub(parts[&text]);
-        if beyond <= spare {
-            spare -= beyond;
+        let bytes = names.map(|name| name.len() + NAME_BYTES).sum::<usize>();
+        if bytes <= spare {
+            spare -= bytes;
             matches.insert(text, found);
         } else if !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(%text, "regular expressions match too many topics; some groups miss new ones");
@@ -218,24 +185,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_with_one_expression_comes_before_one_with_many() {
-        let many = BTreeSet::from_iter((0..100).map(|it| it.to_string().into()));
-        let used = parts([(None, many), (Some(Tenant::BROKER), ["slow".into()].into())].into());
-        assert_eq!(used["slow"], MATCHES_BYTES_MAX / 2);
-        assert_eq!(&*Costs([("slow".into(), (ASSUMED * 50, 0))].into()).order(&used)[0], "slow");
-    }
-
-    #[test]
     fn quick_expressions_come_first_and_slow_ones_in_the_end() {
         let [quick, slow, new] = ["quick", "a slow one", "new"].map(Arc::<str>::from);
         let mut costs = Costs([(slow.clone(), (ASSUMED * 3, 0))].into());
         let mut look = || {
             costs.0.insert(quick.clone(), (ASSUMED / 2, 0));
             costs.0.remove(&new);
-            costs.order(&[&quick, &slow, &new].map(|it| (it.clone(), 1)).into())
+            costs.order(&[&quick, &slow, &new].map(Arc::clone).into())
         };
         assert_eq!(look(), [&quick, &new, &slow].map(Arc::clone));
         assert_eq!((0..6).map(|_| look()).last().expect("six")[0], slow);
-        assert!(costs.order(&Parts::new()).is_empty() && costs.0.is_empty());
+        assert!(costs.order(&BTreeSet::new()).is_empty() && costs.0.is_empty());
     }
 }

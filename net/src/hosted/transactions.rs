@@ -15,13 +15,13 @@ use coordinator::transaction::request::{
 use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
 
-use super::{Host, Hosted, InternalTopic, ask_partition, locate, markers};
+use super::{Host, Hosted, InternalTopic, ask_partition, locate, markers, records_bytes_max};
 use crate::broker::deadline::in_time;
 use crate::broker::errors;
 use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
+use crate::limits::Tenant;
 use crate::wire::ErrorCode;
 use crate::wire::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
@@ -53,15 +53,7 @@ impl<E: NetEnv> Hosted<E> for Transactions {
         shard.transactions()
     }
 
-    fn takes_over(request: &Request) -> bool {
-        matches!(request, Request::InitProducerId(_))
-    }
-
     fn is_vital(request: &Request) -> bool {
-        !matches!(request, Request::AddPartitions(_))
-    }
-
-    fn is_relayed(request: &Request) -> bool {
         matches!(request, Request::AddPartitions(_))
     }
 
@@ -81,7 +73,8 @@ impl<E: NetEnv> Hosted<E> for Transactions {
 
     fn begin(shard: &Shard<E>, id: TopicPartition, journal: Journal<E>) -> Runtime<E, Self> {
         let (sending, epoch) = (Rc::downgrade(&shard.0), journal.epoch());
-        let config = shard.options().broker.transactions.machine.clone();
+        let mut config = shard.options().broker.transactions.machine.clone();
+        config.records_bytes_max = records_bytes_max(shard, TRANSACTIONS_TOPIC);
         let sink = move |effect: WriteMarkers| {
             // The shard owns this machine.
             let Some(sending) = sending.upgrade().map(Shard) else { return };
@@ -89,6 +82,16 @@ impl<E: NetEnv> Hosted<E> for Transactions {
             sending.env().spawn(Queue::Request, sent);
         };
         Runtime::lead_with(shard.env(), journal, config, sink)
+    }
+}
+
+impl<E: NetEnv> Host<E, Transactions> {
+    /// Gives all machines the present settings of their topic.
+    pub(super) fn on_settings(&self, shard: &Shard<E>) {
+        let bytes = records_bytes_max(shard, TRANSACTIONS_TOPIC);
+        for running in self.machines.borrow().values() {
+            running.runtime.configure(|config| config.records_bytes_max = bytes);
+        }
     }
 }
 

@@ -2,25 +2,24 @@
 //! transaction coordinator knows of the partition (KIP-890). Otherwise the transaction would never
 //! end there, and no reader of committed data would get past it.
 //!
-//! This happens before [`crate::api::produce::start`], in the turn of the request on its connection, so
+//! This happens in [`crate::api::produce::start`], in the turn of the request on its connection, so
 //! that batches which a producer has sent one after the other keep their order.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::transaction::request::Producer;
 use engine::batch::{self, Header};
-use engine::ids::{PartitionIndex, TopicId, TopicPartition};
+use engine::ids::{TopicId, TopicPartition};
 use replication::partition::{Guard, Verification};
 
 use crate::broker::errors;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
-use crate::broker::topic_of;
 use crate::env::NetEnv;
 use crate::hosted::transactions::{Confirm, confirm};
+use crate::limits::Tenant;
 use crate::wire::ErrorCode;
-use crate::wire::produce::RequestTopic;
 
 /// First version of Produce whose clients leave it to the leader to add partitions to transactions
 /// (`transaction.version` 2).
@@ -54,27 +53,38 @@ pub type Verified = BTreeMap<TopicPartition, Result<Guard, ErrorCode>>;
 
 /// Verifies the batches of a request with a transactional id. Errors in a batch itself are found
 /// when it is appended.
-pub async fn verify<'r, E: NetEnv>(
+pub async fn verify<'b, E: NetEnv>(
     shard: &Shard<E>,
-    topics: impl Iterator<Item = RequestTopic<'r>>,
-    (tenant, transactional_id): (Tenant, &str),
+    batches: impl Iterator<Item = (TopicPartition, &'b [u8])>,
+    tenant: Tenant,
+    transactional_id: &str,
     version: i16,
 ) -> Verified {
     let bumps = version >= ADDING_VERSION_MIN;
-    let (begins, names) = begins(shard, topics, bumps);
+    let begins = batches.filter_map(|(id, batch)| {
+        let header = Header::peek(batch).ok().filter(|it| it.attributes().is_transactional())?;
+        Some(Begin { id, producer: header.producer()?, bumps })
+    });
+    let mut names: BTreeMap<TopicId, Arc<str>> = BTreeMap::new();
     let mut verified = Verified::new();
     let mut needed: Vec<(TopicPartition, batch::Producer, Guard)> = Vec::new();
-    for (Begin { id, producer, .. }, found) in look_all(shard, begins).await {
+    for (Begin { id, producer, .. }, found) in look_all(shard, begins.collect()).await {
         match found {
             Ok(Verification::Ongoing) => {}
-            Ok(Verification::Needed(guard)) => needed.push((id, producer, guard)),
+            Ok(Verification::Needed(guard)) => match shard.image().topic_by_id(id.topic) {
+                Some(topic) => {
+                    names.insert(id.topic, topic.name.clone());
+                    needed.push((id, producer, guard));
+                }
+                None => _ = verified.insert(id, Err(ErrorCode::UnknownTopicOrPartition)),
+            },
             Err(code) => _ = verified.insert(id, Err(code)),
         }
     }
     let Some(&(_, by, _)) = needed.first() else { return verified };
     let mut partitions: BTreeMap<(&str, TopicId), Vec<i32>> = BTreeMap::new();
     for (id, ..) in &needed {
-        partitions.entry((&names[id], id.topic)).or_default().push(id.partition.0);
+        partitions.entry((&names[&id.topic], id.topic)).or_default().push(id.partition.0);
     }
     let partitions =
         partitions.into_iter().map(|((name, id), all)| (name.to_owned(), id, all)).collect();
@@ -98,7 +108,7 @@ pub async fn verify<'r, E: NetEnv>(
             _ if (producer.id, producer.epoch) != (by.id, by.epoch) => {
                 Err(ErrorCode::InvalidProducerIdMapping)
             }
-            Ok(_) if missing.contains(&(&names[&id], id.partition.0)) => {
+            Ok(_) if missing.contains(&(&names[&id.topic], id.partition.0)) => {
                 Err(ErrorCode::TransactionAbortable)
             }
             Ok(_) => Ok(guard),
@@ -143,36 +153,6 @@ pub(crate) fn code_for(code: ErrorCode, version: i16) -> ErrorCode {
         }
         code => code,
     }
-}
-
-/// The transactional batches of a request for partitions that exist, and the names of their topics.
-fn begins<'r, E: NetEnv>(
-    shard: &Shard<E>,
-    topics: impl Iterator<Item = RequestTopic<'r>>,
-    bumps: bool,
-) -> (Vec<Begin>, BTreeMap<TopicPartition, String>) {
-    let image = shard.image();
-    let (mut begins, mut names) = (Vec::new(), BTreeMap::new());
-    for asked in topics {
-        let Some(topic) = topic_of(&image, asked.name, asked.topic_id) else { continue };
-        if coordinator::controller::is_internal(&topic.name) {
-            // The batch will be refused, and must not bring its partition into the transaction.
-            continue;
-        }
-        for part in asked.partitions.iter() {
-            let id = TopicPartition { topic: topic.id, partition: PartitionIndex(part.index) };
-            let header = part.records.and_then(|records| Header::peek(records.bytes()).ok());
-            let header = header.filter(|header| header.attributes().is_transactional());
-            let producer = header.and_then(Header::producer);
-            if let Some(producer) = producer
-                && topic.partition(id.partition).is_some()
-                && names.insert(id, topic.name.to_string()).is_none()
-            {
-                begins.push(Begin { id, producer, bumps });
-            }
-        }
-    }
-    (begins, names)
 }
 
 type Found = Result<Verification, ErrorCode>;

@@ -322,7 +322,7 @@ impl<E: NetEnv> Upstream<E> {
             return self.fetcher.borrow_mut().remove(id);
         };
         if partition.log().end() < delivery.answer.aged {
-            self.shard.0.producers.on_uncharged();
+            self.shard.0.producers.request();
         }
         let accepted = partition.accept_within(delivery, Some(buffer)).await;
         let now = self.shard.env().now();

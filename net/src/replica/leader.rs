@@ -89,8 +89,8 @@ pub struct ReplicaRead {
     pub partition_bytes_max: usize,
 }
 
-/// The result for one partition: batches, the offset after them, the head, and [`Partition::writer`].
-pub type ReadOne = Result<(Vec<Piece>, Offset, Head, Option<u64>), FetchFault>;
+/// The result for one partition: batches, the offset after them, and the head.
+pub type ReadOne = Result<(Vec<Piece>, Offset, Head), FetchFault>;
 
 /// A request that waits for its response.
 pub struct ReplicaRequest<E: NetEnv> {
@@ -351,15 +351,12 @@ impl<E: NetEnv> ReplicaRequest<E> {
                 stream.on_unreadable(read, fault);
                 None
             }
-            Ok((pieces, next, head, writer)) => {
-                stream.on_writer(read.id, writer);
-                stream.on_read(read, next, head).then(|| {
-                    stream.on_watched(read.id);
-                    let len: usize = pieces.iter().map(Piece::size).sum();
-                    let outcome = Outcome::Records((len > 0).then_some(len));
-                    Part { id: read.id, head, outcome, pieces }
-                })
-            }
+            Ok((pieces, next, head)) => stream.on_read(read, next, head).then(|| {
+                stream.on_watched(read.id);
+                let len: usize = pieces.iter().map(Piece::size).sum();
+                let outcome = Outcome::Records((len > 0).then_some(len));
+                Part { id: read.id, head, outcome, pieces }
+            }),
         }
     }
 
@@ -410,7 +407,7 @@ async fn read_and_watch<E: NetEnv>(
 ) -> Vec<(Read, ReadOne)> {
     let found = read(shard, &call).await;
     for (read, found) in call.reads.iter().zip(&found) {
-        if let Ok((_, from, told, _)) = *found {
+        if let Ok((_, from, told)) = *found {
             let wait = Wait { id: read.id, from, told, replica: call.replica };
             watcher.watch(shard, read.id, next_events(shard, &wait));
         }
@@ -464,7 +461,7 @@ async fn read_one<E: NetEnv>(
     partition.may_show(replica, epoch)?;
     raise(&shard.metrics().partition_reads, 1);
     if bytes_max == 0 || from == partition.log().end() {
-        return Ok((Vec::new(), from, partition.head(), partition.writer()));
+        return Ok((Vec::new(), from, partition.head()));
     }
     // Only a replica that catches up gets a span: batches above the high watermark may be truncated.
     let (pieces, next) = match partition.span(from, bytes_max, Isolation::Uncommitted).await {
@@ -478,7 +475,7 @@ async fn read_one<E: NetEnv>(
     if bytes > 0 {
         throttle::spend(shard, partition, read.id, replica, bytes);
     }
-    Ok((pieces, next, partition.head(), partition.writer()))
+    Ok((pieces, next, partition.head()))
 }
 
 /// The watches that signal a partition's next change; `None` if it has already changed.

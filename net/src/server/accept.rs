@@ -2,13 +2,11 @@
 //!
 //! At `max.connections` and `max.connection.creation.rate` new clients wait in a backlog. An
 //! address that exceeds `max.connections.per.ip` or its `connection_creation_rate` loses the new
-//! connection. Other brokers are exempt. Source: KIP-402, KIP-612.
+//! connection. The inter-broker listener has a pool of its own. Source: KIP-402, KIP-612.
 //!
-//! Kafka leaves the backlog to the kernel, so one host can use up the rate. Here hosts take turns. No open
-//! connection gives way to one that waits: a client without a login could then close those of others.
-//! Instead, small hosts may exceed `max.connections` while large ones hold it ([`Usage::room`]).
-//!
-//! [`Usage::room`]: crate::broker::usage::Usage::room
+//! Kafka leaves the backlog to the kernel. Here hosts take turns, and those with few connections may use the
+//! [pool's reserve](crate::limits::pool), so an operator still reaches a full broker. No open connection is
+//! closed for one that waits.
 
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
@@ -23,10 +21,11 @@ use super::backlog::Backlog;
 use super::{Arrival, serve};
 use crate::api::context::Role;
 use crate::api::quotas::BURST;
+use crate::broker::admission::Counted;
 use crate::broker::shard::Shard;
-use crate::broker::shares::host_of;
-use crate::broker::usage::{Counted, Meter};
+use crate::broker::usage::Meter;
 use crate::env::{Listener, NetEnv, Stream};
+use crate::limits::{Limit, Tenant, host_of};
 
 /// The pause after a failed accept, and between two looks at a full broker.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -53,7 +52,8 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name:
     let options = shard.options();
     let is_of_peers = options.quorum.as_ref().is_some_and(|quorum| quorum.peer_listener == name);
     let role = if is_of_peers { Role::Replica } else { Role::Client };
-    let backlog = Backlog::new((options.connections_max / 8).clamp(2, WAITING_MAX)).into();
+    let spare = options.sizing.connections_max / 32 / options.sizing.shards;
+    let backlog = Backlog::new(spare.clamp(2, WAITING_MAX)).into();
     let acceptor = Acceptor { shard, name, role, backlog, queued: Watch::new(0) };
     let stopping = async { _ = acceptor.shard.0.phase.stopping.reach(1).await };
     future::or(stopping, future::or(acceptor.serve_backlog(), acceptor.accept(&listener))).await;
@@ -66,13 +66,13 @@ impl<E: NetEnv> Acceptor<E> {
         loop {
             shard.env().turn().await;
             match listener.accept().await {
-                Ok(stream) if self.role != Role::Client => self.begin((stream, Duration::ZERO)),
-                Ok(stream) if self.is_crowding(stream.peer().ip()) => {}
+                Ok(stream) if self.role != Role::Client => self.on_peer(stream),
                 // This comes first: a connection that is refused must not use up the broker's rate.
-                Ok(stream) => match admit(shard, stream.peer().ip().to_canonical()) {
-                    Ok(delay) => self.on_client((stream, delay)).await,
-                    Err(limit) => complain(shard, stream.peer(), limit),
-                },
+                Ok(stream) => {
+                    if let Some(delay) = admit(shard, stream.peer()) {
+                        self.on_client((stream, delay));
+                    }
+                }
                 Err(error) => {
                     tracing::warn!(%error, "a connection was not accepted");
                     self.sleep(PAUSE).await;
@@ -81,31 +81,30 @@ impl<E: NetEnv> Acceptor<E> {
         }
     }
 
-    /// The connections that the shard may still take. Those that have made way keep their descriptors until their
-    /// requests end, so it may have half as many again as its limit.
-    fn descriptors_left(&self) -> usize {
-        let max = self.shard.options().connections_max;
-        (max + max / 2 + 1)
-            .saturating_sub(self.shard.connections().len() + self.backlog.borrow().len())
+    /// The most connections of clients, by the present `max.connections`.
+    fn connections_max(&self) -> usize {
+        self.shard.options().sizing.connections(self.shard.dynamic().connections.max)
     }
 
-    /// Whether a host has had its share of a crowded shard: half of the limit, or a third of the last
-    /// descriptors that the others have left. Its earlier connections do not count against that third.
-    fn is_crowding(&self, from: IpAddr) -> bool {
-        let (shard, host) = (&self.shard, host_of(from));
-        shard.is_crowded()
-            && (shard.0.budget.accounts(host) > shard.options().connections_max / 2
-                || shard.connections().latecomers(host) > self.descriptors_left() / 2)
-    }
-
-    async fn on_client(&self, accepted: Accepted<E>) {
-        while self.descriptors_left() == 0 {
-            self.sleep(PAUSE).await;
+    fn on_peer(&self, stream: E::Stream) {
+        let (options, from) = (self.shard.options(), stream.peer().ip());
+        options
+            .pools
+            .peers
+            .set_capacity(self.connections_max().max(options.sizing.connections_default));
+        match options.pools.connect_peer(from) {
+            Some(counted) => self.begin((stream, Duration::ZERO), counted),
+            None => hit(&self.shard, Limit::Connections, from),
         }
+    }
+
+    fn on_client(&self, accepted: Accepted<E>) {
         let host = host_of(accepted.0.peer().ip());
-        if self.backlog.borrow().len() == 0 && self.room()(host) && self.charge(0.0).is_zero() {
+        if !self.has_room_for(host) {
+            hit(&self.shard, Limit::Connections, host);
+        } else if self.backlog.borrow().len() == 0 && self.charge(0.0).is_zero() {
             self.charge(1.0);
-            return self.begin(accepted);
+            return self.begin_client(accepted);
         }
         if let Some((stream, _)) = self.backlog.borrow_mut().push(host, accepted) {
             complain(&self.shard, stream.peer(), "its share of the connections that may wait");
@@ -121,17 +120,19 @@ impl<E: NetEnv> Acceptor<E> {
             }
             self.sleep(self.charge(1.0).min(DELAY_MAX)).await;
             loop {
-                let next = self.backlog.borrow_mut().pop(self.room());
+                let next = self.backlog.borrow_mut().pop(|host| self.has_room_for(host));
                 match next {
-                    Some(accepted) => break self.begin(accepted),
+                    Some(accepted) => break self.begin_client(accepted),
                     None => self.sleep(PAUSE).await,
                 }
             }
         }
     }
 
-    fn room(&self) -> impl Fn(IpAddr) -> bool {
-        self.shard.options().usage.room(self.shard.dynamic().connections.max)
+    fn has_room_for(&self, host: IpAddr) -> bool {
+        let pools = &self.shard.options().pools;
+        pools.clients.set_capacity(self.connections_max());
+        pools.has_room_for(host)
     }
 
     /// Charges connections to the broker's rate, and returns the pause that is due.
@@ -145,19 +146,20 @@ impl<E: NetEnv> Acceptor<E> {
         self.shard.env().sleep_until(self.shard.env().now().after(pause)).await;
     }
 
-    /// Counts a connection, and starts its task.
-    fn begin(&self, (stream, delay): Accepted<E>) {
-        let (shard, options, peer) = (self.shard.clone(), self.shard.options(), stream.peer());
-        let counted = (self.role == Role::Client).then(|| count(&shard, peer.ip().to_canonical()));
-        let Ok(counted) = counted.transpose().map_err(|limit| complain(&shard, peer, limit)) else {
-            return;
-        };
-        if shard.connections().len() >= options.connections_max {
-            shard.connections().make_way();
+    /// Counts a client's connection, and starts its task. Its address may have got others while it waited.
+    fn begin_client(&self, accepted: Accepted<E>) {
+        let from = accepted.0.peer().ip();
+        if may_add(&self.shard, from) {
+            self.begin(accepted, self.shard.options().pools.connect_client(from));
         }
+    }
+
+    fn begin(&self, (stream, delay): Accepted<E>, counted: Counted) {
+        let (shard, options, peer) = (self.shard.clone(), self.shard.options(), stream.peer());
         let Some(pass) = shard.0.phase.gate.enter() else { return };
         let authentication = Authentication::new(&options.security, &self.name, self.role, peer);
-        let arrival = Arrival { authentication, counted, tls: None, unhandled: None };
+        let arrival =
+            Arrival { authentication, counted: Some(counted), tls: None, unhandled: None };
         self.shard.env().spawn(Queue::Request, async move {
             if !delay.is_zero() {
                 shard.env().sleep_until(shard.env().now().after(delay)).await;
@@ -173,22 +175,36 @@ fn complain<E: NetEnv>(shard: &Shard<E>, peer: SocketAddr, limit: &str) {
     }
 }
 
-/// Counts a client's connection. The error names the limit that it exceeds.
-fn count<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> Result<Counted, &'static str> {
-    let max = shard.dynamic().connections.max_of(from);
-    shard.options().usage.connect(from, max).ok_or("max.connections.per.ip")
+/// Notes that a limit has acted on a host, which may have no connection yet that tells its name.
+fn hit<E: NetEnv>(shard: &Shard<E>, limit: Limit, from: IpAddr) {
+    let tenant = Tenant::of_host(from);
+    let _name = shard.options().metrics.limits.introduce(tenant, || host_of(from).to_string());
+    shard.hit(limit, tenant);
 }
 
-/// Checks the limits of a connection's address, and returns its delay. It does not count while it waits for the broker.
-fn admit<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> Result<Duration, &'static str> {
-    let (usage, now) = (&shard.options().usage, shard.env().now());
-    drop(count(shard, from)?);
+/// Whether an address is below its `max.connections.per.ip`.
+fn may_add<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> bool {
+    let fits =
+        shard.options().pools.connections_of(from) < shard.dynamic().connections.max_of(from);
+    if !fits {
+        hit(shard, Limit::ConnectionsPerIp, from);
+    }
+    fits
+}
+
+/// Checks the limits of a connection's address, and returns its delay. `None`: it is to be closed.
+fn admit<E: NetEnv>(shard: &Shard<E>, peer: SocketAddr) -> Option<Duration> {
+    let (usage, now, from) = (&shard.options().usage, shard.env().now(), peer.ip().to_canonical());
+    if !may_add(shard, from) {
+        return None;
+    }
     let Some(rate) = shard.image().cluster().quotas().connection_rate(from) else {
-        return Ok(Duration::ZERO);
+        return Some(Duration::ZERO);
     };
     let meter = Meter::new(from, rate, BURST);
     if usage.charge(meter, 0.0, now) >= DELAY_MAX {
-        return Err("its connection_creation_rate");
+        complain(shard, peer, "its connection_creation_rate");
+        return None;
     }
-    Ok(usage.charge(meter, 1.0, now).min(DELAY_MAX))
+    Some(usage.charge(meter, 1.0, now).min(DELAY_MAX))
 }

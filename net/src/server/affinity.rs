@@ -104,8 +104,7 @@ impl<E: NetEnv> Connection<E> {
     /// connection has to stay.
     pub(super) async fn detach_for(&self, to: usize) -> Option<<E::Stream as Stream>::Detached> {
         let has_room = |shard: &Shard<E>| {
-            shard.connections().len() < shard.options().connections_max / 2
-                && shard.0.budget.left() > shard.0.budget.bytes_max() / 2
+            shard.0.budget.left() > shard.0.budget.bytes_max() / 2
                 && shard.0.phase.stopping.value() == 0
         };
         self.answered.reach(self.started.value()).await.ok()?;

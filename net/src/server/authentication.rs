@@ -21,7 +21,6 @@ use crate::api::authorizer::AUDIT_DENIED;
 use crate::api::context::{Client, Listener, Role};
 use crate::api::credentials::Stored;
 use crate::broker::queues::Handshakes;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::transport::channel::Channel;
 use crate::wire::apis::API_VERSIONS;
@@ -91,7 +90,7 @@ impl Authentication {
         };
         Authentication {
             acceptor,
-            client: Arc::new(Client { listener, peer, principal: Principal::anonymous() }),
+            client: Arc::new(Client::new(listener, peer)),
             stranger_frames: (!matches!(state, State::Done)).then_some(0),
             state,
             refusals: 0,
@@ -140,7 +139,7 @@ impl Authentication {
             .acceptor
             .tls()?
             .ok_or_else(|| io::Error::other("the listener has no certificate"))?;
-        let host = self.tenant();
+        let host = self.client.tenant();
         let tls = channel
             .handshake(env, tls.into(), async || handshakes.turn(host).await)
             .await
@@ -159,12 +158,12 @@ impl Authentication {
     }
 
     fn admit(&mut self, principal: Principal) {
-        Arc::make_mut(&mut self.client).principal = principal;
+        Arc::make_mut(&mut self.client).log_in(principal);
         (self.state, self.stranger_frames, self.refusals) = (State::Done, None, 0);
     }
 
     fn audit(&self, why: &str) {
-        let Client { listener, peer, principal } = &*self.client;
+        let Client { listener, peer, principal, .. } = &*self.client;
         let line = format!(
             "{} from {peer} on {}: authentication failed: {why}",
             principal.name, listener.name
@@ -198,15 +197,10 @@ impl Authentication {
         if self.passes(frame, env.now()) {
             return None;
         }
-        let _place = handshakes.login(self.tenant()).await;
+        let _place = handshakes.login(self.client.tenant()).await;
         let intercepted = self.on_frame(frame, stored, env.now(), env.wall());
         env.turn().await;
         intercepted
-    }
-
-    /// The host, until the client has logged in.
-    fn tenant(&self) -> Tenant {
-        Tenant::of(&self.client.principal, self.client.peer.ip())
     }
 
     fn on_frame(

@@ -1,20 +1,17 @@
 //! Checks the connections of a shard once a second. The guard notices clients that disconnected
-//! while their requests wait. It closes connections that are idle or hold memory that others need.
+//! while their requests wait. It closes connections that are idle, or stalled while they hold something scarce.
 //!
-//! A connection may keep its memory until another one waits for it. Then the guard closes
-//! connections whose current request or response has taken longer than [`HOLD_MAX`], largest
-//! holders first. It spares hosts that hold no more than a fair part. The request that has been
-//! arriving for longest may exceed the limit, unless its host exceeds it by a whole request already. So
-//! several large requests that each lack a little memory do not wait for each other. A small host has [`HOLD_MAX`] for that.
+//! A transfer is *stalled* when its client has moved no byte for `connections.max.stall.ms`. A slow one is
+//! never closed, and neither is one that waits for the broker.
 
 use std::cell::{Cell, RefCell};
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Shutdown};
+use std::collections::BTreeMap;
+use std::net::Shutdown;
 use std::rc::{Rc, Weak};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use engine::env::Region;
 use engine::time::Instant;
 use futures_lite::future;
 
@@ -24,30 +21,16 @@ use crate::api::context::Role;
 use crate::broker::queues::Handshakes;
 use crate::broker::shard::Shard;
 use crate::env::{NetEnv, Stream};
-use crate::transport::budget::Budget;
+use crate::limits::Limit;
 
 impl<E: NetEnv> Shard<E> {
     pub(crate) fn connections(&self) -> &Connections<E> {
         self.state()
     }
-
-    /// Whether the shard is over its limit of connections by a quarter.
-    pub(super) fn is_crowded(&self) -> bool {
-        let max = self.options().connections_max;
-        self.connections().len() > max + max / 4
-    }
 }
 
 /// Time between two checks.
 const EVERY: Duration = Duration::from_secs(1);
-/// Longest time to receive one request or send one response while others wait for its memory.
-const HOLD_MAX: Duration = Duration::from_secs(5);
-/// A connection that holds fewer bytes than this is not closed for its memory, unless there are so many
-/// connections that such ones could hold a quarter of it.
-const HELD_BYTES_MIN: usize = 64 << 10;
-/// How many connections are closed at once when there are too many. The search costs more than the
-/// connections do.
-const ENDED_TOGETHER: usize = 16;
 /// Most log lines per second about clients that broke the protocol. The rest are only counted.
 const COMPLAINTS_MAX: u64 = 20;
 
@@ -55,8 +38,6 @@ const COMPLAINTS_MAX: u64 = 20;
 pub(crate) struct Connections<E: NetEnv> {
     /// Each connection is owned by its tasks.
     open: RefCell<BTreeMap<u64, Weak<Connection<E>>>>,
-    /// The open ones of each host that came since the shard [is crowded](Shard::is_crowded).
-    latecomers: RefCell<BTreeMap<IpAddr, BTreeSet<u64>>>,
     next: Cell<u64>,
     /// Complaints since the last check.
     complaints: Cell<u64>,
@@ -68,7 +49,6 @@ impl<E: NetEnv> Default for Connections<E> {
     fn default() -> Connections<E> {
         Connections {
             open: RefCell::default(),
-            latecomers: RefCell::default(),
             next: Cell::new(0),
             complaints: Cell::new(0),
             handshakes: Default::default(),
@@ -77,11 +57,6 @@ impl<E: NetEnv> Default for Connections<E> {
 }
 
 impl<E: NetEnv> Connections<E> {
-    /// The number of open connections.
-    pub fn len(&self) -> usize {
-        self.open.borrow().len()
-    }
-
     /// Allocates a number for a new connection.
     pub(super) fn number(&self) -> u64 {
         let number = self.next.get();
@@ -91,27 +66,11 @@ impl<E: NetEnv> Connections<E> {
 
     /// Adds a connection.
     pub(super) fn enter(&self, connection: &Rc<Connection<E>>) {
-        let mut latecomers = self.latecomers.borrow_mut();
-        match connection.shard.is_crowded() {
-            true => _ = latecomers.entry(connection.host()).or_default().insert(connection.number),
-            false => latecomers.clear(),
-        }
         self.open.borrow_mut().insert(connection.number, Rc::downgrade(connection));
     }
 
     pub(super) fn leave(&self, connection: &Connection<E>) {
         self.open.borrow_mut().remove(&connection.number);
-        if let Entry::Occupied(mut of_host) = self.latecomers.borrow_mut().entry(connection.host())
-            && of_host.get_mut().remove(&connection.number)
-            && of_host.get().is_empty()
-        {
-            of_host.remove();
-        }
-    }
-
-    /// The number of a host's open connections that came since the shard is crowded.
-    pub(super) fn latecomers(&self, host: IpAddr) -> usize {
-        self.latecomers.borrow().get(&host).map_or(0, BTreeSet::len)
     }
 
     /// The queue of a listener's TLS handshakes. A flood of clients does not delay a follower's.
@@ -128,35 +87,9 @@ impl<E: NetEnv> Connections<E> {
         self.complaints.set(self.complaints.get() + 1);
         self.complaints.get() <= COMPLAINTS_MAX
     }
-
-    /// Closes some connections to make room for new ones. Picks the address with the most
-    /// connections, and closes those that have been silent for longest. So one client cannot lock
-    /// out all others. If over a 16th have not authenticated, only they are candidates. Fewer may be
-    /// the new connections of an honest host.
-    pub fn make_way(&self) {
-        let mut all = self.all();
-        let is_stranger = |one: &Rc<Connection<E>>| one.is_stranger.get() && !one.is_ended.get();
-        if all.iter().filter(|one| is_stranger(one)).count() > ENDED_TOGETHER.max(all.len() / 16) {
-            all.retain(is_stranger);
-        }
-        let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
-        for connection in &all {
-            *counts.entry(connection.host()).or_default() += 1;
-        }
-        let most = counts.into_iter().max_by_key(|(_, count)| *count).map(|(ip, _)| ip);
-        let is_of_most = |one: &&Rc<Connection<E>>| {
-            Some(one.host()) == most && !one.is_ended.get() && one.follower.borrow().is_none()
-        };
-        let mut silent: Vec<_> = all.iter().filter(is_of_most).collect();
-        silent.sort_by_key(|one| (!one.is_stranger.get(), one.times.asked.get()));
-        silent.truncate(ENDED_TOGETHER.max(all.len() / 128));
-        for connection in silent {
-            connection.end("there are too many connections, and this one was silent for longest");
-        }
-    }
 }
 
-/// When each current activity of a connection began.
+/// The times of a connection.
 pub(super) struct Times {
     /// When the connection came to this shard.
     opened: Instant,
@@ -164,48 +97,51 @@ pub(super) struct Times {
     pub asked: Cell<Instant>,
     /// When bytes last came or went.
     pub active: Cell<Instant>,
-    /// When a large request began to arrive.
-    arrives: Cell<Option<Instant>>,
-    /// When the reader began to start a request.
-    pub starts: Cell<Option<Instant>>,
-    /// When the oldest request began to wait for its response.
-    pub waits: Cell<Option<Instant>>,
-    /// When the broker began to send a response.
-    pub sends: Cell<Option<Instant>>,
+    /// When the files of a stalled response were last checked.
+    files_checked: Cell<Instant>,
 }
 
 impl Times {
     pub fn new(now: Instant) -> Times {
-        let (asked, nothing) = (Cell::new(now), || Cell::new(None));
         Times {
             opened: now,
-            asked,
+            asked: Cell::new(now),
             active: Cell::new(now),
-            arrives: nothing(),
-            starts: nothing(),
-            waits: nothing(),
-            sends: nothing(),
+            files_checked: Cell::new(now),
         }
-    }
-
-    /// Notes that more of a large request is arriving.
-    pub fn arrives(&self, now: Instant) {
-        self.arrives.set(self.arrives.get().or(Some(now)));
     }
 
     /// Notes that a whole request has arrived.
     pub fn arrived(&self, now: Instant) {
         self.asked.set(now);
         self.active.set(now);
-        self.arrives.set(None);
+    }
+}
+
+/// The progress of one direction of a connection. Only the guard reads the clock for it.
+#[derive(Default)]
+pub(super) struct Transfer {
+    /// Whether the broker waits for the client.
+    is_waiting: Cell<bool>,
+    /// Since when the guard has seen no step.
+    still_since: Cell<Option<Instant>>,
+}
+
+impl Transfer {
+    /// Notes progress, and whether the broker now waits for more of the same request or response.
+    pub fn step(&self, is_waiting: bool) {
+        self.is_waiting.set(is_waiting);
+        self.still_since.set(None);
     }
 
-    /// When the oldest current activity began.
-    fn since(&self) -> Option<Instant> {
-        [&self.arrives, &self.starts, &self.waits, &self.sends]
-            .into_iter()
-            .filter_map(Cell::get)
-            .min()
+    /// For how long the broker has waited without a step, at least.
+    fn stalled_for(&self, now: Instant) -> Duration {
+        if !self.is_waiting.get() {
+            return Duration::ZERO;
+        }
+        let since = self.still_since.get().unwrap_or(now);
+        self.still_since.set(Some(since));
+        now.since(since)
     }
 }
 
@@ -242,9 +178,18 @@ impl<E: NetEnv> Connection<E> {
             self.left.raise(1);
         }
         let idle_max = self.shard.options().broker.connection_idle_max;
-        let sends = self.times.sends.get().map(|since| now.since(since));
-        if sends.zip(idle_max).is_some_and(|(sends, max)| sends > max) {
+        let stall_max = self.shard.options().broker.limits.stall_max;
+        self.receiving.stalled_for(now);
+        let unread_for = self.sending.stalled_for(now);
+        if idle_max.is_some_and(|max| unread_for > max) {
             self.end("its client does not read the response");
+        }
+        if unread_for >= stall_max && now.since(self.times.files_checked.get()) >= stall_max {
+            self.times.files_checked.set(now);
+            if self.sent_files.borrow().iter().any(Region::is_deleted) {
+                self.shard.hit(Limit::Stall, self.tenant.get());
+                self.end("its unread response keeps a deleted segment on the disk");
+            }
         }
         // A connection that waits for a response is not idle.
         let is_silent = idle_max.is_some_and(|max| now.since(self.times.active.get()) > max);
@@ -272,13 +217,16 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             connection.look(shard.env().now());
             shard.env().turn().await;
         }
-        if budget.waiting() > 0 || budget.left() == 0 {
-            make_room(&all, shard.env().now(), budget);
+        if budget.take_shortage() {
+            close_stalled(&shard, &all);
         }
         shard.metrics().has(all.len(), budget.held());
+        if shard.0.index == 0 {
+            let (metrics, clients) = (&shard.options().metrics, &shard.options().pools.clients);
+            metrics.limits.set_usage(Limit::Connections, clients.held(), clients.capacity());
+        }
         // Memory that other shards free wakes no waiter.
         budget.look_again();
-        budget.forget_hosts();
         shard.0.peers.close_idle(shard.env().now());
         let untold = connections.complaints.replace(0).saturating_sub(COMPLAINTS_MAX);
         if untold > 0 {
@@ -287,41 +235,21 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
     }
 }
 
-/// Frees memory for waiting connections. Closes those that have held memory for too long, until
-/// a quarter of the budget is free. Lets the request that has been arriving for longest continue.
-fn make_room<E: NetEnv>(all: &[Rc<Connection<E>>], now: Instant, budget: &Budget) {
-    let (max, fair) = (budget.bytes_max(), budget.fair_bytes());
-    let wanted = budget.held().saturating_sub(max) + max / 4;
-    let has_had_its_turn =
-        |one: &Connection<E>| one.goes_on.get().is_some_and(|since| now.since(since) >= HOLD_MAX);
-    let is_late = |one: &&Rc<Connection<E>>| {
-        let (held, part) = (one.account.held(), max / 4 / all.len());
-        one.times.since().is_some_and(|since| now.since(since) >= HOLD_MAX)
-            && held >= part.clamp(1, HELD_BYTES_MIN)
+/// Frees memory for waiting connections: closes stalled ones, the largest first, until half of the budget is free.
+fn close_stalled<E: NetEnv>(shard: &Shard<E>, all: &[Rc<Connection<E>>]) {
+    let (now, budget) = (shard.env().now(), &shard.0.budget);
+    let is_stalled = |one: &&Rc<Connection<E>>| {
+        let stalled_for = one.receiving.stalled_for(now).max(one.sending.stalled_for(now));
+        stalled_for >= shard.options().broker.limits.stall_max
+            && one.account.held() > 0
             && !one.may_follow()
-            && (one.account.held_by_host() > fair || has_had_its_turn(one))
     };
-    let mut late: Vec<_> = all.iter().filter(is_late).collect();
-    late.sort_by_key(|one| std::cmp::Reverse(one.account.held()));
-    let mut freed = 0;
-    for connection in late {
-        if freed >= wanted {
-            break;
-        }
-        freed += connection.account.held();
-        connection.end("it holds memory that others wait for");
-    }
-    // Only one request may exceed the budget at a time. It keeps that right only while its
-    // connection holds enough memory to be closed for it.
-    let mut arriving = Vec::new();
-    for one in all.iter().filter(|one| one.left.value() == 0) {
-        let since = one.goes_on.take().filter(|_| one.account.held() >= HELD_BYTES_MIN);
-        let host_max = max + one.shard.options().broker.request_bytes_max;
-        if since.is_some() || one.lacks_room.get() && one.account.held_by_host() < host_max {
-            arriving.push(((since.is_none(), one.times.arrives.get()), since, one));
-        }
-    }
-    if let Some((_, since, eldest)) = arriving.into_iter().min_by_key(|(rank, ..)| *rank) {
-        eldest.goes_on.set(since.or(Some(now)));
+    let mut stalled: Vec<_> = all.iter().filter(is_stalled).collect();
+    stalled.sort_by_cached_key(|one| one.account.held());
+    let mut excess = budget.held().saturating_sub(budget.bytes_max() / 2);
+    while let Some(connection) = stalled.pop().filter(|_| excess > 0) {
+        excess = excess.saturating_sub(connection.account.held());
+        shard.hit(Limit::Stall, connection.tenant.get());
+        connection.end("it makes no progress, and holds memory that others wait for");
     }
 }

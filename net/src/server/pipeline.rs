@@ -5,7 +5,7 @@
 //! | authenticate | `authenticate` | answers SASL, and lets only known clients pass: [`super::authentication`] |
 //! | decode | `start` | reads the header, and builds the [`RequestContext`] |
 //! | quota | `throttle` | delays a client that is over a quota: [`crate::api::quotas`] |
-//! | queue | `enter` | lets few costly requests of one client run at once: [`crate::broker::queues`] |
+//! | queue | `enter` | lets few costly requests run at once: [`crate::broker::queues`] |
 //! | authorize, handle | `start`, `write_all` | the handler checks each resource ([`crate::api::authorizer`]) and does the work |
 //! | encode | `seal` | charges the response, and sets its throttle time |
 //! | measure | `send` | writes the response, and records its times and bytes |
@@ -16,8 +16,7 @@
 //! answers with what there is. A waiting JoinGroup is dropped without a response,
 //! and so is a request that still waits in its queue. DeleteRecords stops waiting for followers.
 
-use std::cell::Cell;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,14 +35,12 @@ use crate::api::dispatch::dispatch;
 use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
 use crate::api::quotas::Quotas;
-use crate::broker::deadline::in_time;
 use crate::broker::queues::{Place, Work, unless_left};
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::metrics::Stage;
 use crate::replica;
 use crate::replica::leader::{ReplicaRequest, Session};
-use crate::transport::budget::Held;
+use crate::transport::budget::{Held, SMALL_BYTES};
 use crate::transport::frame::Frame;
 use crate::transport::inbox::Inbox;
 use crate::wire::apis::Handling;
@@ -54,22 +51,18 @@ use crate::wire::{DecodeErrorKind, Message, Outgoing, Reader, RequestHeader, Run
 
 /// Responses that are ready together leave in one write, up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
-/// Most topics and partitions ([`Reader::weight`]) of a Produce or Fetch that is never paced: some 50 µs of work.
+/// Most topics and partitions ([`Reader::weight`]) of a Produce or Fetch whose memory is not reserved before it starts.
 const NARROW_ENTRIES_MAX: usize = 128;
 /// The memory of a wide request for each topic and partition while it starts, in bytes.
 const ENTRY_BYTES: usize = 160;
-/// Longest request that needs no place in its client's queue, in bytes.
+/// Longest request that needs no permit, in bytes.
 const SHORT_BYTES_MAX: usize = 2 << 10;
-/// Longest wait in that queue: half of the clients' default `request.timeout.ms`.
-const QUEUED_MAX: Duration = Duration::from_secs(15);
 /// How often a delayed request checks whether its quota has changed.
 const THROTTLE_STEP: Duration = Duration::from_secs(1);
 /// Longest delay that a request waits out after its client has hung up, as one with acks=0 may.
 const ORPHAN_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a Fetch may still wait for records after its session has ended.
 const EXPIRED_WAIT_MAX: Duration = Duration::from_secs(1);
-/// An unread response keeps a deleted segment on its device for at least so long, and at most twice that.
-const DELETED_HOLD: Duration = Duration::from_secs(5);
 
 /// The work that is left of a started request.
 enum Pending<E: NetEnv> {
@@ -95,8 +88,6 @@ pub(super) struct Started<E: NetEnv> {
     /// The end of its last timed stage.
     since: Instant,
     quotas: Quotas,
-    /// Its client, if it is a Produce or Fetch that has to be paced.
-    wide: Option<Tenant>,
     /// The end of the session in which it came.
     expires_at: Option<Instant>,
 }
@@ -178,40 +169,27 @@ impl<E: NetEnv> Connection<E> {
         let quotas = self.throttle(&header, client, frame.len()).await?;
         let policy = Policy::of(shard);
         let context = RequestContext::new(&header, client, &policy, received_at);
-        let wide = Cell::new(None);
-        let count = |entries: usize| {
-            if entries > NARROW_ENTRIES_MAX && !self.is_peer.get() {
-                wide.set(Some(context.tenant()));
-            }
-            wide.get()
-        };
         let handle = pin!(async {
             Ok::<_, End>(match key {
                 ProduceRequest::KEY => {
                     let request = ProduceRequest::decode(&mut body, version).map_err(malformed)?;
-                    let entries = body.weight();
-                    let wide = count(entries);
-                    let mut memory = self.reserve(client, wide.map(|_| entries)).await?;
-                    let start = pin!(async {
-                        let from = (self.number, &self.account, quotas.own());
-                        produce::start(shard, context, from, &frame, &request).await
-                    });
-                    let produce = self.paced(wide, start).await;
+                    let mut memory = self.reserve(client, body.weight()).await?;
+                    let produce = produce::start(
+                        shard,
+                        context,
+                        self.number,
+                        &self.account,
+                        &frame,
+                        &request,
+                    )
+                    .await;
                     memory.held.resize(produce.size());
                     Pending::Produce(produce, memory)
                 }
                 FetchRequest::KEY => {
                     let request = FetchRequest::decode(&mut body, version).map_err(malformed)?;
-                    let entries = body.weight();
-                    let wide = count(entries);
-                    let memory = self.reserve(client, wide.map(|_| entries)).await?;
-                    let start = pin!(self.start_fetch(context, client, &request, memory));
-                    let pending = self.paced(wide, start).await;
-                    if let Pending::Fetch(fetch, ..) = &pending {
-                        // Those of its session count, too.
-                        count(fetch.partitions());
-                    }
-                    pending
+                    let memory = self.reserve(client, body.weight()).await?;
+                    self.start_fetch(context, client, &request, memory).await
                 }
                 _ => {
                     self.last_other.set(self.started.value() + 1);
@@ -225,7 +203,7 @@ impl<E: NetEnv> Connection<E> {
             Pending::Other(..) => received_at,
             _ => shard.took(key, Stage::Local, received_at),
         };
-        Ok(Started { pending, key, since, quotas, wide: wide.get(), expires_at })
+        Ok(Started { pending, key, since, quotas, expires_at })
     }
 
     /// Fails if a request's turn has come only after its session. Kafka takes one request at a time, and checks then.
@@ -236,40 +214,17 @@ impl<E: NetEnv> Connection<E> {
         }
     }
 
-    /// Counts the memory of a request with so many entries, if it is `wide`. It takes up to twenty times
-    /// its frame, and many may be half started at once. So only few of a client's exceed the budget.
-    async fn reserve(&self, client: &Client, wide: Option<usize>) -> Result<Memory, End> {
-        let bytes = wide.unwrap_or(0) * ENTRY_BYTES;
-        let fits = || bytes == 0 || bytes <= self.shard.0.budget.left_for(&self.account);
+    /// Counts the memory of a request with so many entries. A wide one takes up to twenty times
+    /// its frame, and many may be half started at once. So only few exceed the budget.
+    async fn reserve(&self, client: &Client, entries: usize) -> Result<Memory, End> {
+        let is_wide = entries > NARROW_ENTRIES_MAX && !self.is_peer.get();
+        let bytes = if is_wide { entries * ENTRY_BYTES } else { 0 };
+        let fits = || bytes == 0 || bytes <= self.account.left();
         let mut place = None;
         if !fits() {
-            place = Some(Box::new(Box::pin(self.enter(client, Work::Overdraw)).await?));
+            place = Some(Box::new(Box::pin(self.enter(client, Work::Wide)).await?));
         }
         Ok(Memory { _overdrawn: place.filter(|_| !fits()), held: self.account.hold(bytes) })
-    }
-
-    /// Starts a Produce or Fetch. A wide one waits behind its client's other slow work.
-    async fn paced<T>(&self, wide: Option<Tenant>, work: Pin<&mut impl Future<Output = T>>) -> T {
-        match wide {
-            None => work.await,
-            // Boxed: every connection would carry its memory otherwise.
-            Some(tenant) => {
-                Box::pin(self.shard.0.queues.paced(self.shard.env(), tenant, work)).await
-            }
-        }
-    }
-
-    /// Finishes a Produce or Fetch. A wide one waits likewise, before each step.
-    async fn paced_in_steps<T>(
-        &self,
-        wide: Option<Tenant>,
-        work: Pin<&mut impl Future<Output = T>>,
-    ) -> T {
-        let (env, queues) = (self.shard.env(), &self.shard.0.queues);
-        match wide {
-            None => work.await,
-            Some(tenant) => Box::pin(queues.paced_in_steps(env, tenant, work)).await,
-        }
     }
 
     /// Waits until the client's earlier requests are paid off, and charges the `bytes` to a produce quota.
@@ -300,8 +255,7 @@ impl<E: NetEnv> Connection<E> {
             {
                 return Err(End::Closed);
             }
-            // If memory runs short, the connection may be closed to free this frame.
-            self.times.arrives(env.now());
+            self.times.active.set(env.now());
             env.sleep_until(until.min(env.now().after(THROTTLE_STEP))).await;
         }
         self.times.arrived(env.now());
@@ -352,16 +306,15 @@ impl<E: NetEnv> Connection<E> {
         let shard = &self.shard;
         while self.started.reach(self.answered.value() + 1).await.is_ok() {
             let next = self.queue.borrow_mut().pop_front();
-            let Started { pending, key, mut since, quotas, wide, expires_at } =
+            let Started { pending, key, mut since, quotas, expires_at } =
                 next.expect("a started request is queued");
-            self.times.waits.set(Some(since));
             self.tenant.get().adopt_task(shard.env());
             if matches!(pending, Pending::Fetch(..) | Pending::Other(..)) {
                 self.check_session(expires_at)?;
             }
             let response = match pending {
                 Pending::Produce(..) => {
-                    let first = Started { pending, key, since, quotas, wide, expires_at };
+                    let first = Started { pending, key, since, quotas, expires_at };
                     let count = self.answer_produces(first).await?;
                     self.answered.raise(self.answered.value() + count);
                     continue;
@@ -372,13 +325,12 @@ impl<E: NetEnv> Connection<E> {
                     }
                     let finish =
                         pin!(fetch.serve(shard, &client, &self.account, &self.left, &self.tail));
-                    let finish = pin!(self.shard.metered(quotas.time(), finish));
-                    Some(self.paced_in_steps(wide, finish).await)
+                    Some(self.shard.metered(quotas.time(), finish).await)
                 }
                 Pending::Replica(request) => Some(request.finish(shard).await),
                 Pending::Other(frame, client) => {
                     // Boxed, or the state of all other APIs would be part of every connection.
-                    let mut handle = self.handle(&client, frame, since, expires_at).boxed_local();
+                    let mut handle = self.handle(&client, frame, expires_at).boxed_local();
                     since = shard.took(key, Stage::Local, since);
                     self.shard.metered(quotas.time(), handle.as_mut()).await?
                 }
@@ -401,15 +353,10 @@ impl<E: NetEnv> Connection<E> {
         let (key, mut ready, mut next) = (first.key, first.since, Some(first));
         let mut ended = Ok(());
         while let Some(Started {
-            pending: Pending::Produce(produce, _held),
-            since,
-            quotas,
-            wide,
-            ..
+            pending: Pending::Produce(produce, _held), since, quotas, ..
         }) = next.take()
         {
-            let finish = pin!(produce.finish(&self.shard, &self.listener.name, &self.refusals));
-            let finished = self.paced_in_steps(wide, finish).await;
+            let finished = produce.finish(&self.shard, &self.listener.name, &self.refusals).await;
             (ready, count) = (self.shard.took(key, Stage::Remote, since), count + 1);
             match finished {
                 Ok(Some(response)) if !self.takes(response.len()) => {
@@ -438,7 +385,6 @@ impl<E: NetEnv> Connection<E> {
         &self,
         client: &Client,
         frame: Frame,
-        received_at: Instant,
         expires_at: Option<Instant>,
     ) -> Result<Option<Outgoing>, End> {
         let mut body = Reader::of_request(&frame);
@@ -456,23 +402,9 @@ impl<E: NetEnv> Connection<E> {
             Some(work) => Some(self.enter(client, work).await?),
             None => None,
         };
-        let held = match handling {
-            Handling::Gathers => Some(self.set_aside(received_at).await),
-            _ => None,
-        };
-        let (env, queues) = (self.shard.env(), &self.shard.0.queues);
-        let tenant = Tenant::of(&client.principal, client.peer.ip());
-        if !self.is_peer.get() {
-            let (until, had_left) = (Some(env.now().after(QUEUED_MAX)), self.left.value() > 0);
-            in_time(&self.shard, until, queues.pace(env, tenant)).await.ok_or(End::Queued)?;
-            if work == Some(Work::Decide) && !had_left && self.left.value() > 0 {
-                return Err(End::Closed);
-            }
-        }
         let policy = Policy::of(&self.shard);
-        let context = RequestContext::new(&header, client, &policy, env.now());
-        let handler = pin!(dispatch(&self.shard, context, body, &self.left));
-        let handled = async { queues.timed(env, tenant, handler).await.transpose() };
+        let context = RequestContext::new(&header, client, &policy, self.shard.env().now());
+        let handled = async { dispatch(&self.shard, context, body, &self.left).await.transpose() };
         let left = async {
             if handling != Handling::Waits {
                 future::pending::<()>().await;
@@ -481,17 +413,14 @@ impl<E: NetEnv> Connection<E> {
             None
         };
         let response = future::or(handled, left).await.transpose();
-        drop(held);
         Ok(response.map_err(|error| End::Body { api: header.api.name, error })?.map(Outgoing::from))
     }
 
-    /// Waits in the client's queue. A request that its client has given up must not run later: the client
+    /// Waits for a permit. A request that its client has given up must not run later: the client
     /// may have sent a newer change elsewhere.
     async fn enter(&self, client: &Client, work: Work) -> Result<Place, End> {
-        let tenant = Tenant::of(&client.principal, client.peer.ip());
-        let entered = unless_left(&self.left, self.shard.0.queues.enter(tenant, work));
-        let until = Some(self.shard.env().now().after(QUEUED_MAX));
-        in_time(&self.shard, until, entered).await.ok_or(End::Queued)?.ok_or(End::Closed)
+        let entered = self.shard.0.queues.enter(client.tenant(), work);
+        unless_left(&self.left, entered).await.ok_or(End::Closed)
     }
 
     /// The same for a request to the controller. Those ahead in the queue may have used up its quota of mutations.
@@ -526,19 +455,28 @@ impl<E: NetEnv> Connection<E> {
         response
     }
 
-    /// Fails once these unsent responses keep a deleted segment on its device.
-    async fn keeps_deleted(&self, answers: &[Outgoing]) -> Result<(), End> {
-        let is_deleted = |run| matches!(run, Run::File(region) if region.is_deleted());
-        let runs = || answers.iter().flat_map(Outgoing::runs);
-        let env = self.shard.env();
-        while runs().any(|run| matches!(run, Run::File(_))) {
-            env.sleep_until(env.now().after(DELETED_HOLD)).await;
-            if runs().any(is_deleted) {
-                env.sleep_until(env.now().after(DELETED_HOLD)).await;
-                return Err(End::KeepsDeleted);
+    /// Writes responses of so many `bytes`, and shows the guard their progress and their files.
+    async fn write(&self, answers: &[Outgoing], bytes: usize) -> std::io::Result<()> {
+        let mut memory = bytes;
+        for run in answers.iter().flat_map(Outgoing::runs) {
+            if let Run::File(region) = run {
+                // Its bytes are in the page cache. It takes a descriptor, and with TLS a buffer.
+                memory -=
+                    ((region.range.end - region.range.start) as usize).saturating_sub(SMALL_BYTES);
+                self.sent_files.borrow_mut().push(region.clone());
             }
         }
-        future::pending().await
+        let _held = self.account.hold(memory);
+        let mut write = pin!(self.channel.write_frames(answers));
+        // The task is woken only when the socket has taken more.
+        let written = future::poll_fn(|context| {
+            let polled = write.as_mut().poll(context);
+            self.sending.step(polled.is_pending());
+            polled
+        });
+        let written = written.await;
+        self.sent_files.take();
+        written
     }
 
     /// Sends responses of one API. `ready` is the time at which they became ready.
@@ -550,14 +488,9 @@ impl<E: NetEnv> Connection<E> {
             .iter()
             .filter_map(Outgoing::error)
             .for_each(|it| self.shard.metrics().failed(key, it));
-        self.times.waits.set(None);
         if !answers.is_empty() {
             let bytes = answers.iter().map(Outgoing::len).sum();
-            let _held = self.account.hold(bytes);
-            self.times.sends.set(Some(ready));
-            let write = async { Ok(self.channel.write_frames(answers).await?) };
-            future::or(write, self.keeps_deleted(answers)).await?;
-            self.times.sends.set(None);
+            self.write(answers, bytes).await?;
             self.times.active.set(self.shard.took(key, Stage::Send, ready));
             self.shard.metrics().sent(bytes);
         }

@@ -6,10 +6,11 @@ use std::cell::RefCell;
 use std::io::{self, IoSlice, Read, Write};
 
 use engine::env::Region;
-use engine::wait::Turn;
+use engine::wait::Permit;
 use security::rustls;
 
 use crate::env::{NetEnv, Stream};
+use crate::limits::Tenant;
 use crate::transport::inbox::Inbox;
 use crate::wire::{Outgoing, Run};
 
@@ -43,12 +44,12 @@ impl<E: NetEnv> Channel<E> {
     }
 
     /// Runs a handshake to its end. Signatures take up to milliseconds, so a blocking thread computes
-    /// them. Each such step first waits for a `turn`, and holds it.
-    pub async fn handshake<T>(
+    /// them. Each such step first waits for a `permit`, and holds it.
+    pub async fn handshake(
         &self,
         env: &E,
         mut tls: Tls,
-        turn: impl AsyncFn() -> (T, Turn),
+        permit: impl AsyncFn() -> Permit<Tenant>,
     ) -> io::Result<Tls> {
         let (mut total, mut outcome) = (0, Ok(()));
         loop {
@@ -67,7 +68,7 @@ impl<E: NetEnv> Channel<E> {
             if total > HANDSHAKE_BYTES_MAX {
                 return Err(invalid(format!("the handshake exceeds {HANDSHAKE_BYTES_MAX} bytes")));
             }
-            let (_place, turn) = turn().await;
+            let permit = permit().await;
             let step = move || {
                 let (mut rest, mut outcome) = (&bytes[..read], Ok(()));
                 while !rest.is_empty() && outcome.is_ok() {
@@ -75,7 +76,7 @@ impl<E: NetEnv> Channel<E> {
                 }
                 (tls, outcome)
             };
-            (tls, outcome) = turn.apart(env, step).await;
+            (tls, outcome) = permit.apart(env, step).await;
         }
     }
 

@@ -322,7 +322,8 @@ mod tests {
 
     #[test]
     fn memory_counts_while_a_frame_arrives_and_until_it_is_dropped() {
-        let account = crate::transport::budget::Budget::new(0).account([127, 0, 0, 1].into());
+        let account =
+            crate::transport::budget::Budget::new(0).account(crate::limits::Tenant::BROKER);
         let mut inbox = Inbox::counted(1 << 20, &account);
         let len = 500_000;
         let frame = [(len as i32).to_be_bytes().as_slice(), &vec![1; len]].concat();

@@ -9,12 +9,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::time::Instant;
-use engine::wait::Turns;
+use engine::wait::FairSemaphore;
 use futures_lite::{FutureExt, future};
 use security::zeroize::Zeroizing;
 use security::{Connector, sasl};
 
 use crate::env::NetEnv;
+use crate::limits::Tenant;
 use crate::transport::channel::Channel;
 use crate::transport::dial::connect_any;
 use crate::transport::frame::Frame;
@@ -97,7 +98,7 @@ impl<E: NetEnv> Link<E> {
     async fn secure(&mut self, connector: &Connector, address: &str) -> Result<(), LinkError> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         if let Some(tls) = connector.tls(host.trim_matches(['[', ']']))? {
-            let at_once = async || ((), Turns::default().take().await);
+            let at_once = async || FairSemaphore::new(1, 0).acquire(Tenant::BROKER).await;
             let tls = self.stream.handshake(&self.env, tls.into(), at_once).await?;
             self.stream.set_tls(Some(tls));
         }

@@ -26,7 +26,7 @@ message! {
         v3_and_below_producer_epoch: i16 [..=3],
         /// The partitions, by topic.
         v3_and_below_topics: Array<'a, AddPartitionsToTxnTopic<'a>> [..=3],
-        /// Ringbolt's own: the producers whose offsets have held compaction back for too long.
+        /// Ignored. With it, an older release of Ringbolt asks to abort the transactions of these producers.
         blocking_producers: Array<'a, i64> [4.., tag 10_000],
     }
 

@@ -33,10 +33,10 @@ pub struct Api {
 pub enum Handling {
     /// The handler needs nothing special.
     Plain,
-    /// The handler may gather much more than the request holds. It waits in its client's queue, and the
+    /// The handler may gather much more than the request holds. It waits for a permit, and the
     /// pipeline reserves memory first.
     Gathers,
-    /// The handler asks the controller. It waits in its client's queue.
+    /// The handler asks the controller. It waits for a permit.
     Decides,
     /// The response depends on other clients. The pipeline drops the handler when its client hangs up.
     Waits,

@@ -34,6 +34,20 @@ message! {
         error_code: ErrorCode [3..],
         /// By directory.
         results: Array<'a, LogDir<'a>>,
+        /// Ringbolt's own: the broker's limits that have acted lately.
+        reached_limits: Array<'a, ReachedLimit<'a>> [2.., tag 10_000],
+    }
+
+    /// A limit that has refused or delayed a client.
+    pub struct ReachedLimit<'a> {
+        /// Its name.
+        limit: Cow<'a, str>,
+        /// How often it has acted since the broker's start.
+        count: i64,
+        /// The last client that it has acted on; null if unknown.
+        client: Option<Cow<'a, str>>,
+        /// Its effect, and the remedy.
+        advice: Cow<'a, str>,
     }
 
     /// A directory.

@@ -14,7 +14,7 @@ message! {
     {
         /// By transaction.
         markers: Array<'a, WritableTxnMarker<'a>>,
-        /// Private, between brokers: the client for which they are written; -1 if not given.
+        /// Ignored. With it, an older release of Ringbolt names the client that the markers count for.
         tenant: i64 [1.., tag 10_000] = -1,
     }
 

@@ -36,8 +36,6 @@ pub struct Broker {
     may_fail: Rc<Cell<bool>>,
     /// See [`Options::compacting`].
     pub compacting: [Arc<AtomicBool>; 3],
-    /// Replaces [`Options::connections_max`] from the next start on.
-    pub connections_max: Option<usize>,
     sim: Sim,
 }
 
@@ -47,17 +45,8 @@ impl Broker {
         let sim = Sim::new(seed);
         let (machine, clients) = (sim.node(), sim.node());
         let settings = settings.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let (may_fail, compacting, connections_max) = Default::default();
-        let broker = Broker {
-            machine,
-            clients,
-            shards,
-            settings,
-            may_fail,
-            compacting,
-            connections_max,
-            sim,
-        };
+        let (may_fail, compacting) = Default::default();
+        let broker = Broker { machine, clients, shards, settings, may_fail, compacting, sim };
         broker.begin();
         broker
     }
@@ -80,7 +69,6 @@ impl Broker {
         let mut options = Options::new(self.configuration(), cluster, self.shards);
         options.security = Arc::new(Security::load(&options.broker.security).expect("no files"));
         options.compacting = self.compacting.clone();
-        options.connections_max = self.connections_max.unwrap_or(options.connections_max);
         // The simulated disk is memory.
         options.journal.part_bytes = 256 << 10;
         options.journal.batch_bytes_max = 64 << 10;
@@ -209,8 +197,12 @@ impl Connection {
 
     /// Asks, and does not wait.
     pub async fn send<'a>(&self, request: &impl Request<'a>, version: i16) {
-        let frame = encode_request(request, version, 7, Some("test")).into_bytes();
-        self.0.write_all(&[IoSlice::new(&frame)]).await.expect("the connection is open");
+        self.send_bytes(&encode_request(request, version, 7, Some("test")).into_bytes()).await;
+    }
+
+    /// Sends a frame, or a part of one.
+    pub async fn send_bytes(&self, bytes: &[u8]) {
+        self.0.write_all(&[IoSlice::new(bytes)]).await.expect("the connection is open");
     }
 
     /// The next response; `None` if the broker closes the connection instead.

@@ -553,14 +553,18 @@ fn the_protocol_is_off_where_the_operator_says_so() {
 /// A connection whose client has used 630 KB of a share of 700 KB.
 async fn nearly_full(client: &Client) -> Connection {
     let (on, _) = begin(client).await;
-    for number in 0..36 {
-        assert!(crate::uncompacted::commit(&on, &format!("{number:1000}")).await);
-    }
+    let names = crate::limits::fill_coordinators(client, &on).await;
+    let groups_names = names[..22].iter().map(String::as_str).collect();
+    on.call(&DeleteGroupsRequest { groups_names }, 2).await;
+    // A request that adds state has it counted.
+    client.sleep(Duration::from_secs(2)).await;
+    crate::limits::commit(&on, "small").await;
+    client.sleep(Duration::from_secs(2)).await;
     on
 }
 
 #[test]
-fn topics_that_outgrow_a_clients_share_leave_its_members_what_they_have() {
+fn topics_that_outgrow_the_coordinator_state_leave_members_what_they_have() {
     for pattern in [Some("[tuv]"), None] {
         let settings = [AT_ONCE[0], ("coordinator.state.bytes.max", "1048576")];
         Broker::start(1, 1, &settings).client(async |client| {
@@ -629,38 +633,5 @@ fn topics_that_match_leave_a_client_room_and_no_member_waits_without_an_error() 
             assert_eq!(beat(&on, living(id, -1)).await.code, ErrorCode::None);
         }
         assert_eq!(beat(&on, join("a")).await.code, ErrorCode::PolicyViolation);
-    });
-}
-
-#[test]
-fn the_many_expressions_of_one_client_keep_no_new_topic_from_another() {
-    async fn create(on: &Connection, name: &str, num_partitions: i32) {
-        let topic =
-            RequestTopic { name, num_partitions, replication_factor: 1, ..Default::default() };
-        on.call(&CreateTopicsRequest { topics: vec![topic].into(), ..Default::default() }, 7).await;
-    }
-    async fn join(on: &Connection, group_id: &str, id: &str, pattern: &str) -> i32 {
-        let subscribed_topic_regex = Some(pattern);
-        let join =
-            ConsumerGroupHeartbeatRequest { group_id, subscribed_topic_regex, ..joining(id, &[]) };
-        let told = beat(on, join).await;
-        assert_eq!(told.code, ErrorCode::None);
-        told.epoch
-    }
-    let broker = Broker::start(1, 1, &[("group.consumer.session.timeout.ms", "60000")]);
-    broker.client(async |client| {
-        let ((on, _), other) = (begin(&client).await, broker.other_host().connect().await);
-        for number in 0..200 {
-            create(&on, &format!("{number:0249}"), 1).await;
-        }
-        // Their matches take more than the 64 MiB of one look.
-        for number in 0..1_200 {
-            let [group, id] = [number / 4, number].map(|it| it.to_string());
-            join(&other, &group, &id, &format!("0.*|{id}")).await;
-        }
-        let epoch = join(&on, "g", "a", "0.*|the-newest").await;
-        create(&on, "the-newest", 7).await;
-        client.sleep(Duration::from_secs(20)).await;
-        assert_eq!(beat(&on, living("a", epoch)).await.has.map(|it| it.len()), Some(7));
     });
 }

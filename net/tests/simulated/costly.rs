@@ -26,12 +26,10 @@ use net::wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
 use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use net::wire::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use net::wire::list_groups::ListGroupsRequest;
 use net::wire::metadata::MetadataRequest;
 use net::wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
 };
 use net::wire::produce::{self, ProduceRequest};
 use net::wire::{ErrorCode, Records, encode_request};
@@ -71,40 +69,6 @@ async fn first_offset(on: &Connection, topic: &str) -> u64 {
     let part = response.topics.first().and_then(|topic| topic.partitions.first());
     let records = part.and_then(|part| part.records).expect("records");
     Batch::first(records.bytes()).expect("one").base_offset().value()
-}
-
-#[test]
-fn a_client_that_makes_a_coordinator_write_much_more_than_it_sends_waits() {
-    const PARTITIONS: i32 = 32;
-    let one = [("offsets.topic.num.partitions", "1")];
-    Broker::start(1, 1, &one).client(async |client| {
-        let on = client.connect().await;
-        create(&on, PARTITIONS, &[]).await;
-        find(&client, &on).await;
-        let commit = async |group_id: &str, count| {
-            let since = client.now();
-            let of = |partition_index| OffsetCommitRequestPartition {
-                partition_index,
-                ..Default::default()
-            };
-            let partitions = Vec::from_iter((0..PARTITIONS).map(of)).into();
-            let topics = [OffsetCommitRequestTopic { name: "t", partitions, ..Default::default() }];
-            let request =
-                OffsetCommitRequest { group_id, topics: (&topics).into(), ..Default::default() };
-            for _ in 0..count {
-                let answer = on.call(&request, 8).await;
-                let response: OffsetCommitResponse<'_> = answer.read();
-                let first = response.topics.first().and_then(|topic| topic.partitions.first());
-                assert_eq!(first.expect("one").error_code, ErrorCode::None);
-            }
-            client.now().since(since).as_secs()
-        };
-        // Each commit writes almost 1 MiB.
-        let long = "g".repeat(32_000);
-        assert!(commit(&long, 128).await < 5, "the first 128 MiB are free");
-        assert!((10..21).contains(&commit(&long, 80).await), "then 4 MiB a second");
-        assert!(commit(&long[..100], 100).await < 3, "ordinary commits add no debt");
-    });
 }
 
 #[test]
@@ -181,8 +145,8 @@ fn the_last_of_a_disk_is_for_deletions_and_a_few_repairs() {
         let (on, other) = (log_in(&client, NODE).await, log_in(&client, INTRUDER).await);
         assert!(alter(&on, 100).await, "it finds the disk low");
         assert!(!create(&other, "u").await);
-        for days in 1..=16 {
-            assert_eq!(alter(&other, days).await, days <= 15);
+        for days in 1..=15 {
+            assert!(alter(&other, days).await);
         }
         assert!(alter(&log_in(&client, "sure").await, 99).await);
         assert!(create(&on, "v").await);
@@ -305,55 +269,6 @@ fn offsets_are_compacted_while_the_rounds_of_other_topics_last() {
 }
 
 #[test]
-fn requests_that_wait_for_their_debt_keep_few_versions_of_the_metadata() {
-    for (changes, expected) in [(15, false), (16, true)] {
-        Broker::start(1, 1, &[("offsets.topic.num.partitions", "1")]).client(async |client| {
-            let (mut on, admin) = (client.connect().await, client.connect().await);
-            create(&on, 32, &[]).await;
-            find(&client, &on).await;
-            let of = |partition_index| OffsetCommitRequestPartition {
-                partition_index,
-                ..Default::default()
-            };
-            let (partitions, group_id) = ((0..32).map(of).collect(), &*"g".repeat(32_000));
-            let topics =
-                vec![OffsetCommitRequestTopic { name: "t", partitions, ..Default::default() }];
-            let request =
-                OffsetCommitRequest { group_id, topics: topics.into(), ..Default::default() };
-            let mut others = Vec::new();
-            for _ in 0..160 {
-                others.push(std::mem::replace(&mut on, client.connect().await));
-                on.send(&request, 8).await;
-            }
-            client.sleep(Duration::from_secs(1)).await;
-            for name in (0..changes).map(|n| n.to_string()) {
-                let topics = [NewTopic {
-                    name: &name,
-                    num_partitions: 1,
-                    replication_factor: 1,
-                    ..Default::default()
-                }];
-                admin
-                    .call(
-                        &CreateTopicsRequest { topics: (&topics).into(), ..Default::default() },
-                        7,
-                    )
-                    .await;
-            }
-            let mut is_refused = false;
-            for on in &others[1..] {
-                let answer = on.receive(8).await.expect("an answer");
-                let response: OffsetCommitResponse<'_> = answer.read();
-                let first = response.topics.first().and_then(|topic| topic.partitions.first());
-                is_refused |=
-                    first.expect("one").error_code == ErrorCode::CoordinatorLoadInProgress;
-            }
-            assert_eq!(is_refused, expected);
-        });
-    }
-}
-
-#[test]
 fn groups_that_come_and_go_leave_nothing_on_the_disk() {
     let settings =
         [("offsets.topic.num.partitions", "1"), ("offsets.topic.segment.bytes", "1048576")];
@@ -401,33 +316,7 @@ fn a_producer_id_does_not_tell_the_next() {
 }
 
 #[test]
-fn short_records_that_have_whole_logs_rewritten_get_little_of_the_cleaner_s_time() {
-    let broker = Broker::start(1, 1, &[("log.cleaner.backoff.ms", "10")]);
-    broker.client(async |client| {
-        let on = client.connect().await;
-        let eager = [
-            ("cleanup.policy", "compact"),
-            ("segment.ms", "1"),
-            ("min.cleanable.dirty.ratio", "0"),
-        ];
-        create(&on, 4, &eager).await;
-        let mut busy = 0;
-        for number in 0..2_000 {
-            let (key, value) = if number < 4 { (b"a", vec![1; 100_000]) } else { (b"b", vec![1]) };
-            let (mut builder, timestamp) = (BatchBuilder::new(1 << 20), Timestamp(number.into()));
-            let record =
-                NewRecord { timestamp, key: Some(key), value: Some(&value), ..Default::default() };
-            builder.push(&record).expect("room");
-            on.exchange(&produce(number % 4, &builder.build().expect("uncompressed"))).await;
-            client.sleep(Duration::from_millis(10)).await;
-            busy += usize::from(broker.compacting[0].load(Ordering::Relaxed));
-        }
-        assert!((1..400).contains(&busy), "busy at {busy} of 2,000 looks");
-    });
-}
-
-#[test]
-fn many_dirty_logs_of_one_client_or_topic_do_not_come_before_all_others() {
+fn many_dirty_logs_of_one_topic_do_not_come_before_all_others() {
     /// Gives each partition a closed segment whose first record is obsolete.
     async fn dirty(on: &Connection, name: &str, partitions: i32) {
         create_named(on, name, partitions, &[("cleanup.policy", "compact"), ("segment.ms", "5")])
@@ -448,32 +337,25 @@ fn many_dirty_logs_of_one_client_or_topic_do_not_come_before_all_others() {
             .await;
         }
     }
-    for (user, topics) in [(INTRUDER, 100), ("sure", 1)] {
-        let broker = shared_on(1, &[("log.cleaner.backoff.ms", "100")]);
-        broker.compacting[0].store(true, Ordering::Relaxed);
-        broker.client(async |client| {
-            let (many, few) = (log_in(&client, user).await, log_in(&client, "sure").await);
-            for number in 0..topics {
-                dirty(&many, &format!("many{number}"), 400 / topics).await;
+    let broker = Broker::start(1, 1, &[("log.cleaner.backoff.ms", "100")]);
+    broker.compacting[0].store(true, Ordering::Relaxed);
+    broker.client(async |client| {
+        let on = client.connect().await;
+        dirty(&on, "many", 400).await;
+        let names = Vec::from_iter(('A'..='Z').map(String::from));
+        for name in &names {
+            dirty(&on, name, 1).await;
+        }
+        broker.compacting[0].store(false, Ordering::Relaxed);
+        // All rounds together take 2.7 s.
+        let begun = client.now();
+        for name in &names {
+            while first_offset(&on, name).await == 0 {
+                assert!(client.now().since(begun) < Duration::from_millis(1_500), "{name}");
+                client.sleep(Duration::from_millis(50)).await;
             }
-            let names = Vec::from_iter(('A'..='Z').map(String::from));
-            for name in &names {
-                dirty(&few, name, 1).await;
-            }
-            broker.compacting[0].store(false, Ordering::Relaxed);
-            // All rounds together take 2.7 s.
-            let begun = client.now();
-            for name in &names {
-                while first_offset(&few, name).await == 0 {
-                    assert!(
-                        client.now().since(begun) < Duration::from_millis(1_500),
-                        "{name} beside {user}"
-                    );
-                    client.sleep(Duration::from_millis(50)).await;
-                }
-            }
-        });
-    }
+        }
+    });
 }
 
 /// Asks for one setting of each topic.
@@ -548,42 +430,6 @@ fn batches_with_a_foreign_producer_id_cost_no_more_in_a_wide_topic() {
         };
         let ratio = least_ratio(took, "wide", "thin").await;
         assert!(ratio < 2.0, "{ratio} times a narrow topic");
-    });
-}
-
-#[test]
-fn a_join_that_waits_on_another_shard_ends_when_its_client_leaves() {
-    Broker::start(1, 3, &[("offsets.topic.num.partitions", "1")]).client(async |client| {
-        let on = client.connect().await;
-        create(&on, 32, &[]).await;
-        find(&client, &on).await;
-        let of = |partition_index| OffsetCommitRequestPartition {
-            partition_index,
-            ..Default::default()
-        };
-        let (partitions, group_id) = ((0..32).map(of).collect(), &*"g".repeat(32_000));
-        let topics =
-            vec![OffsetCommitRequestTopic { name: "t", partitions, ..Default::default() }].into();
-        let commit = OffsetCommitRequest { group_id, topics, ..Default::default() };
-        for round in 0..170 {
-            on.call(&commit, 8).await;
-            // From here on, the client's next write waits for a quarter of a second.
-            if round >= 160 {
-                let join = JoinGroupRequest {
-                    group_id: "abandoned",
-                    session_timeout_ms: 60_000,
-                    rebalance_timeout_ms: 60_000,
-                    protocol_type: "any",
-                    protocols: vec![JoinGroupRequestProtocol { name: "p", metadata: &[] }].into(),
-                    ..Default::default()
-                };
-                let leaving = client.connect().await;
-                leaving.send(&join, 3).await;
-                client.sleep(Duration::from_millis(20)).await;
-            }
-        }
-        let answer = on.call(&ListGroupsRequest::default(), 5).await;
-        assert_eq!(answer.read::<ListGroupsResponse<'_>>().groups.len(), 1, "a join went on");
     });
 }
 

@@ -342,7 +342,7 @@ fn sasl_requests_after_the_login_are_few_and_short() {
 
 #[test]
 fn a_user_who_holds_all_memory_delays_no_other_at_its_address() {
-    secure_with(1, &[("shard.queued.bytes.max", "4194304")]).client(async |client| {
+    secure_with(1, &[("shard.queued.bytes.max", "16777216")]).client(async |client| {
         let on = log_in(&client, NODE).await;
         create(&on, 1, &[]).await;
         let (part, mut stalled) = ([&900_000u32.to_be_bytes()[..], &[0; 200_000]].concat(), vec![]);
@@ -352,7 +352,7 @@ fn a_user_who_holds_all_memory_delays_no_other_at_its_address() {
             stalled.push(new);
         }
         let begun = client.now();
-        write(&on, 500_000).await;
+        write(&on, 400_000).await;
         assert!(client.now().since(begun) < SECOND / 10, "{:?}", client.now().since(begun));
     });
 }

@@ -54,7 +54,7 @@ pub fn shared_on(shards: usize, settings: &[(&'static str, &str)]) -> Broker {
 
 /// A connection, and what its requests claim.
 #[derive(Clone)]
-pub struct Writer {
+struct Writer {
     on: Connection,
     transactional_id: Option<&'static str>,
     id: i64,
@@ -62,24 +62,11 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub async fn init(
-        client: &Client,
-        user: &str,
-        transactional_id: Option<&'static str>,
-    ) -> Writer {
-        Writer::with_timeout(client, user, transactional_id, 60_000).await
-    }
-
-    pub async fn with_timeout(
-        client: &Client,
-        user: &str,
-        transactional_id: Option<&'static str>,
-        transaction_timeout_ms: i32,
-    ) -> Writer {
+    async fn init(client: &Client, user: &str, transactional_id: Option<&'static str>) -> Writer {
         let on = log_in(client, user).await;
         let request = InitProducerIdRequest {
             transactional_id,
-            transaction_timeout_ms,
+            transaction_timeout_ms: 60_000,
             ..Default::default()
         };
         let answer = on.call(&request, 4).await;
@@ -89,7 +76,7 @@ impl Writer {
     }
 
     /// Writes one record, and returns its offset.
-    pub async fn write(&self, sequence: i32) -> Result<i64, ErrorCode> {
+    async fn write(&self, sequence: i32) -> Result<i64, ErrorCode> {
         let (id, epoch) = (ProducerId(self.id), ProducerEpoch(self.epoch));
         let producer = Producer { id, epoch, base_sequence: Sequence::from_wire(sequence) };
         let mut builder = BatchBuilder::new(1 << 10).producer(producer);
@@ -109,7 +96,7 @@ impl Writer {
         one.error_code.is_none().then_some(one.base_offset).ok_or(one.error_code)
     }
 
-    pub async fn commit_offset(&self, group_id: &str) -> ErrorCode {
+    async fn commit_offset(&self, group_id: &str) -> ErrorCode {
         let partitions = vec![Default::default()].into();
         let request = TxnOffsetCommitRequest {
             transactional_id: self.transactional_id.expect("it has one"),
@@ -186,7 +173,7 @@ fn a_transactional_id_passes_to_another_user_with_its_producer() {
 }
 
 #[test]
-fn a_super_user_may_use_any_id_and_so_may_all_if_the_operator_says_so() {
+fn a_super_user_may_use_any_id_and_so_may_all_without_ownership() {
     for (user, is_on) in [(NODE, "true"), (INTRUDER, "false")] {
         shared(&[("producer.id.ownership.enable", is_on)]).client(async |client| {
             let other = Writer { id: i64::MAX, ..Writer::init(&client, user, None).await };

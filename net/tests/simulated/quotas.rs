@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::batch::{BatchBuilder, Codec, NewRecord};
+use engine::batch::{BatchBuilder, NewRecord};
 use net::wire::client_quotas::{AlterClientQuotasRequest, Alteration, EntityPart, QuotaOp};
 use net::wire::message::Float;
 
@@ -11,7 +11,7 @@ use crate::costly::create;
 use crate::long_batches::{base_of, produce};
 
 /// All clients with the same id share 10 KB a second.
-pub async fn limit_bytes(on: &Connection) {
+async fn limit_bytes(on: &Connection) {
     let entity = [EntityPart { entity_type: "client-id", entity_name: None }];
     let ops = [QuotaOp { key: "producer_byte_rate", value: Float(10_000.0), remove: false }];
     let entries = [Alteration { entity: (&entity).into(), ops: (&ops).into() }];
@@ -20,8 +20,8 @@ pub async fn limit_bytes(on: &Connection) {
 }
 
 /// Writes a record of so many zeros, and returns how long that took.
-async fn write(client: &Client, on: &Connection, codec: Codec, bytes: usize) -> Duration {
-    let (mut builder, value) = (BatchBuilder::new(1 << 20).codec(codec), vec![0; bytes]);
+async fn write(client: &Client, on: &Connection, bytes: usize) -> Duration {
+    let (mut builder, value) = (BatchBuilder::new(1 << 20), vec![0; bytes]);
     let record = NewRecord { key: Some(b"k"), value: Some(&value), ..Default::default() };
     builder.push(&record).expect("it has room");
     let (frame, begun) = (produce(0, &builder.build().expect("a batch")), client.now());
@@ -37,29 +37,10 @@ fn a_host_that_exceeds_a_shared_quota_delays_only_itself() {
         let (on, modest) = (greedy.connect().await, other.connect().await);
         create(&on, 1, &[]).await;
         limit_bytes(&on).await;
-        write(&greedy, &on, Codec::None, 900_000).await;
+        write(&greedy, &on, 900_000).await;
         for _ in 0..20 {
-            assert_eq!(write(&other, &modest, Codec::None, 100).await.as_secs(), 0);
+            assert_eq!(write(&other, &modest, 100).await.as_secs(), 0);
         }
-        assert_eq!(write(&greedy, &on, Codec::None, 100).await.as_secs(), 89);
+        assert_eq!(write(&greedy, &on, 100).await.as_secs(), 89);
     });
-}
-
-#[test]
-fn a_quota_pays_for_a_sixteenth_of_what_a_batch_may_grow_to() {
-    let pause = |setting, bytes| {
-        Broker::start(1, 2, &[]).client(async |client| {
-            let on = client.connect().await;
-            create(&on, 1, &[setting]).await;
-            limit_bytes(&on).await;
-            write(&client, &on, Codec::Zstd, bytes).await;
-            write(&client, &on, Codec::Zstd, 1).await.as_secs()
-        })
-    };
-    // The shard checks the first size itself, and another thread the second.
-    for (bytes, seconds) in [(400_000, 1), (880_000, 4)] {
-        assert_eq!(pause(("cleanup.policy", "delete"), bytes), 0);
-        assert_eq!(pause(("cleanup.policy", "compact"), bytes), seconds);
-        assert_eq!(pause(("compression.type", "uncompressed"), bytes), seconds);
-    }
 }

@@ -20,8 +20,6 @@ use net::wire::fetch::{FetchRequest, FetchResponse, ReplicaState, RequestPartiti
 use net::wire::produce::{LeaderIdAndEpoch, NodeEndpoint, ProduceResponse};
 use replication::Partition;
 
-#[path = "replicas/blockers.rs"]
-mod blockers;
 #[path = "replicas/costs.rs"]
 mod costs;
 #[path = "replicas/incomplete.rs"]

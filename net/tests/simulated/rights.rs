@@ -159,8 +159,8 @@ fn only_an_operator_defines_an_internal_topic() {
 }
 
 #[test]
-fn only_an_operator_uses_up_the_topics() {
-    for (settings, expected) in [(&[][..], [12, 3]), (&OPEN, [16, 0])] {
+fn one_client_can_use_all_topics() {
+    for settings in [&[][..], &OPEN] {
         let broker = Broker::start(1, 2, &[settings, &[("topics.max", "16")]].concat());
         let other = broker.other_host();
         let create = async |client: Client, prefix| {
@@ -176,7 +176,7 @@ fn only_an_operator_uses_up_the_topics() {
             response.topics.iter().filter(|it| it.error_code.is_none()).count()
         };
         let made = broker.client(async |one| [create(one, "a").await, create(other, "b").await]);
-        assert_eq!(made, expected);
+        assert_eq!(made, [16, 0]);
     }
 }
 

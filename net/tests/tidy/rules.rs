@@ -48,7 +48,7 @@ fn is_core(path: &str) -> bool {
     const NET_FILES: [&str; 5] = [
         "net/src/transport/inbox.rs",
         "net/src/broker/errors.rs",
-        "net/src/broker/fetch_session.rs",
+        "net/src/broker/admission/fetch_session.rs",
         "net/src/transport/frame.rs",
         "net/src/config/topic.rs",
     ];
@@ -161,10 +161,11 @@ fn unexplained_todos(source: &Source) -> Vec<usize> {
 }
 
 /// The rooms of `net`; each imports only those before it.
-const ROOMS: [&str; 14] = [
+const ROOMS: [&str; 15] = [
     "wire",
     "env",
     "config",
+    "limits",
     "metrics",
     "client",
     "history",
@@ -225,6 +226,15 @@ pub const RULES: &[Rule] = &[
             ("net/src/attic.rs", "fn f() {}"),
         ],
         good: &[("net/src/api/fetch.rs", "/// See [`crate::server`].\nuse crate::broker::read;")],
+    },
+    Rule {
+        name: "admission knows no shard and no partition",
+        applies: |path| is_of(path, "net/src/broker/", &["admission"]),
+        find: |source| {
+            lines_with_any(source, &[&["crate", ":", ":", "broker"], &["super", ":", ":", "super"]])
+        },
+        bad: &[("net/src/broker/admission/queues.rs", "use crate::broker::shard::Shard;")],
+        good: &[("net/src/broker/admission.rs", "use crate::limits::Tenant;")],
     },
     Rule {
         name: "cores do not wait: no async, no await",

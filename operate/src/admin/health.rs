@@ -10,7 +10,10 @@ use super::{
 };
 use crate::units;
 
+mod limits;
 mod redundancy;
+
+pub use limits::ReachedLimit;
 
 /// Most use of a volume without a warning, in percent.
 pub const USED_PERCENT_MAX: u64 = 85;
@@ -40,6 +43,8 @@ pub struct Snapshot {
     pub reassignments: Vec<Reassignment>,
     /// The numbers of voters and of internal replicas that the brokers are configured with, by setting.
     pub redundancy: BTreeMap<String, usize>,
+    /// The limits that have acted lately, by broker.
+    pub limits: BTreeMap<i32, Vec<ReachedLimit>>,
 }
 
 /// The weight of a finding.
@@ -58,8 +63,8 @@ pub struct Finding {
     /// Its weight.
     pub severity: Severity,
     /// `no-controller`, `voter-silent`, `broker-down`, `dir-offline`, `dir-full`, `dir-nearly-full`,
-    /// `offline`, `under-min-isr`, `under-replicated`, `skew`, `voters-missing`, `voters-even` or
-    /// `too-few-replicas`.
+    /// `offline`, `under-min-isr`, `under-replicated`, `skew`, `voters-missing`, `voters-even`,
+    /// `too-few-replicas` or `limit-reached`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
     pub incident: &'static str,
@@ -119,6 +124,8 @@ impl Admin {
         let reached = dirs.iter().filter(|(_, dirs)| matters && dirs.is_ok());
         let reached = Vec::from_iter(reached.map(|(id, _)| Resource::Broker(*id)));
         let redundancy = redundancy::configured(self, &reached);
+        let asked = dirs.iter().filter(|(_, dirs)| !is_of_one_topic && dirs.is_ok());
+        let limits = limits::reached(self, &Vec::from_iter(asked.map(|(id, _)| *id)));
         Ok(Snapshot {
             cluster,
             quorum,
@@ -128,6 +135,7 @@ impl Admin {
             min_isr,
             reassignments,
             redundancy,
+            limits,
         })
     }
 }
@@ -159,7 +167,10 @@ pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
     brokers.extend(snapshot.cluster.brokers.iter().map(|broker| &broker.id));
     for &id in brokers {
         found.extend(
-            of_broker(snapshot, id).into_iter().map(|it| Finding { broker: Some(id), ..it }),
+            of_broker(snapshot, id)
+                .into_iter()
+                .chain(limits::of_broker(snapshot, id))
+                .map(|it| Finding { broker: Some(id), ..it }),
         );
     }
     let sizes = snapshot.sizes();

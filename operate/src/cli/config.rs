@@ -3,6 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use net::config::BrokerConfig;
+use net::limits::sizing::Sizing;
+use net::process;
+
 use super::output::{self, list, progress, table};
 use super::{Connection, Outcome, settings};
 use crate::admin::{Alter, Config, Resource};
@@ -15,6 +19,7 @@ use crate::units;
 
 Examples:
   ringbolt config --config node.properties
+  ringbolt config --memory
   ringbolt config describe --broker 1
   ringbolt config set --topic hits retention.ms=3d retention.bytes=10GiB"
 )]
@@ -24,6 +29,9 @@ pub(super) struct Line {
     /// Explain every setting of a node
     #[arg(long)]
     docs: bool,
+    /// Show the limits that follow from this machine, and the most memory that a broker takes with them
+    #[arg(long, conflicts_with = "docs")]
+    memory: bool,
     #[command(flatten)]
     flags: settings::Flags,
 }
@@ -86,6 +94,7 @@ impl Line {
     pub(super) fn run(self) -> Outcome {
         match self.verb {
             None if self.docs => output::say(settings::docs()),
+            None if self.memory => output::say(memory(self.flags.of_any_node()?.config)),
             None => output::say(settings::effective(&self.flags.of_any_node()?)),
             Some(Verb::Describe { names, changed, of }) => {
                 let mut admin = of.connection.admin()?;
@@ -106,6 +115,29 @@ impl Line {
             }
         }
     }
+}
+
+/// The limits of a broker on this machine, and its worst-case memory.
+fn memory(mut config: BrokerConfig) -> String {
+    process::memory::detect(&mut config);
+    let sizing =
+        Sizing::new(&config, process::shards::count(&config), process::memory::descriptors());
+    let bytes = |count: usize| units::bytes(count as u64);
+    let limits = [
+        ("memory.bytes", bytes(sizing.memory_bytes)),
+        ("shards", units::count(sizing.shards)),
+        ("max.connections", units::count(sizing.connections(config.connections.max))),
+        ("shard.queued.bytes.max", bytes(sizing.request_bytes)),
+        ("shard.producers.max", units::count(sizing.producers / sizing.shards)),
+        ("coordinator.state.bytes.max", bytes(sizing.coordinator_bytes)),
+        ("batch.decompressed.bytes.max", bytes(sizing.decompressed_bytes)),
+    ];
+    let uses = sizing.worst_case(&config);
+    let total = ("all at once", uses.iter().map(|it| it.1).sum());
+    let uses = uses.into_iter().chain([total]).map(|(name, most)| [name.to_owned(), bytes(most)]);
+    let limits =
+        table(["SETTING", ">IN FORCE"], limits.map(|(name, value)| [name.to_owned(), value]));
+    format!("{limits}\n\n{}", table(["MEMORY FOR", ">AT MOST"], uses))
 }
 
 impl Subject {

@@ -154,35 +154,16 @@ fn write(client: &mut Client, batch: &[u8]) -> (ErrorCode, i64) {
 }
 
 #[test]
-fn producers_of_many_partitions_share_the_limit_of_their_shard() {
+fn producers_of_many_partitions_share_the_limit_of_their_broker() {
     let data = tempfile::tempdir().expect("a directory");
     let variables = [("RINGBOLT_SHARD_PRODUCERS_MAX", "900"), ("RINGBOLT_SHARDS", "1")];
     let broker = Broker::start_with(data.path(), &variables);
     let mut client = broker.client();
     super::hostile_answers::create_with(&mut client, "t", 10);
     let takes = |id: &i64| write_to(&mut client, (id % 10) as i32, &numbered(*id, 0)).0.is_none();
-    assert_eq!((0..1_000).take_while(takes).count(), 600, "two thirds");
+    assert_eq!((0..1_000).take_while(takes).count(), 928, "all, and its part of the reserve");
     assert_eq!(write(&mut client, &numbered(0, 1)).0, ErrorCode::None, "it is known");
     assert_eq!(write(&mut broker.client_elsewhere(), &numbered(2_000, 0)).0, ErrorCode::None);
-}
-
-#[test]
-fn thousands_of_producers_push_out_nobody_who_may_try_again() {
-    let data = tempfile::tempdir().expect("a directory");
-    let broker = Broker::start(data.path());
-    let mut good = broker.client();
-    create(&mut good, "t");
-    let mine = numbered(1, 0);
-    assert_eq!(write(&mut good, &mine), (ErrorCode::None, 0));
-    let mut others = broker.client();
-    let taken = (2..=10_000)
-        .take_while(|id| write(&mut others, &numbered(*id, 0)).0.is_none())
-        .count() as i64;
-    assert_eq!(taken, 6_665, "two thirds of those that a partition remembers");
-    assert_eq!(write(&mut others, &numbered(10_001, 0)).0, ErrorCode::KafkaStorageError);
-    assert_eq!(write(&mut good, &mine), (ErrorCode::None, 0), "its retry is no second record");
-    assert_eq!(write(&mut good, &numbered(1, 1)), (ErrorCode::None, taken + 1));
-    assert_eq!(write(&mut broker.client_elsewhere(), &numbered(20_000, 0)).0, ErrorCode::None);
 }
 
 #[test]

@@ -9,8 +9,11 @@ use super::*;
 
 /// A broker whose topic `t` has four segments of 4 MiB.
 fn with_segments(data: &Path) -> (Broker, Client) {
-    let variables =
-        [("RINGBOLT_LOG_SEGMENT_BYTES", "4300000"), ("RINGBOLT_LOG_CLEANER_BACKOFF_MS", "50")];
+    let variables = [
+        ("RINGBOLT_LOG_SEGMENT_BYTES", "4300000"),
+        ("RINGBOLT_LOG_CLEANER_BACKOFF_MS", "50"),
+        ("RINGBOLT_CONNECTIONS_MAX_STALL_MS", "3000"),
+    ];
     let broker = Broker::start_with(data, &variables);
     let mut client = broker.client();
     create(&mut client, "t");

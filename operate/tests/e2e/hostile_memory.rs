@@ -15,7 +15,11 @@ const SHARDS: usize = 2;
 
 fn start(data: &Path) -> Broker {
     let (bytes, shards) = ((SHARD_MIB * MIB).to_string(), SHARDS.to_string());
-    let variables = [("RINGBOLT_SHARD_QUEUED_BYTES_MAX", &*bytes), ("RINGBOLT_SHARDS", &shards)];
+    let variables = [
+        ("RINGBOLT_SHARD_QUEUED_BYTES_MAX", &*bytes),
+        ("RINGBOLT_SHARDS", &shards),
+        ("RINGBOLT_CONNECTIONS_MAX_STALL_MS", "2000"),
+    ];
     Broker::start_with(data, &variables)
 }
 
@@ -141,40 +145,4 @@ fn outcomes_of_produces_that_nobody_reads_are_counted() {
     }
     let grown = broker.resident_bytes().saturating_sub(before);
     assert!(grown < (2 * SHARDS * SHARD_MIB + 150) * MIB, "{} MiB more", grown / MIB);
-}
-
-#[test]
-fn requests_behind_long_polls_make_room_for_others() {
-    let data = tempfile::tempdir().expect("a directory");
-    let variables = [("RINGBOLT_SHARD_QUEUED_BYTES_MAX", "16777216"), ("RINGBOLT_SHARDS", "1")];
-    let broker = Broker::start_with(data.path(), &variables);
-    create(&mut broker.client(), "t");
-    create(&mut broker.client(), "other");
-    let partitions = vec![fetch::RequestPartition::default()].into();
-    let topics = vec![fetch::RequestTopic { topic: "t", partitions, ..Default::default() }].into();
-    let poll = FetchRequest { max_wait_ms: 300_000, min_bytes: 1, topics, ..Default::default() };
-    let mut behind = encode_request(&MetadataRequest::default(), 9, 2, None).into_bytes();
-    behind.resize(4 + 900_000, 0);
-    behind[..4].copy_from_slice(&900_000u32.to_be_bytes());
-    let frames = [encode_request(&poll, 11, 1, None).into_bytes(), behind].concat();
-    let add = || {
-        let mut stream = connect(&broker);
-        stream.write_all(&frames).expect("it reads");
-        stream.set_nonblocking(true).expect("it can be set");
-        stream
-    };
-    // These fit into the budget: they arrive in full, and then only wait.
-    let mut hostile = Vec::from_iter((0..18).map(|_| add()));
-    std::thread::sleep(Duration::from_secs(1));
-    let begun = Instant::now();
-    while !hostile.iter_mut().any(|stream| stream.read(&mut [0]).is_ok()) {
-        assert!(begun.elapsed() < PATIENCE, "they keep all the memory");
-        let asked = Instant::now();
-        produce_bytes(&mut broker.client(), "other", &vec![1; 900 << 10], 1);
-        // There is still room. A connection that finds none for a moment reads nothing behind its poll.
-        if asked.elapsed() < Duration::from_millis(300) {
-            hostile.push(add());
-            std::thread::sleep(Duration::from_millis(300));
-        }
-    }
 }

@@ -79,7 +79,7 @@ fn transactional(client: &mut Client, key: &str) -> ErrorCode {
 }
 
 #[test]
-fn one_host_cannot_fill_the_coordinators() {
+fn one_host_fills_the_coordinators_and_locks_no_other_out() {
     for (kind, add) in [offset, classic, consumer, transactional].into_iter().enumerate() {
         let data = tempfile::tempdir().expect("a directory");
         let (broker, mut hostile) = with_8_megabytes(data.path());
@@ -87,18 +87,13 @@ fn one_host_cannot_fill_the_coordinators() {
             let name = format!("{number:x<30000}");
             until("a coordinator", || Some(add(client, &name)).filter(|code| !code.is_retriable()))
         };
-        let mut taken = 0;
-        // The limit also holds after the state has been counted.
-        for _ in 0..3 {
-            taken += (taken..100).take_while(|number| add(&mut hostile, *number).is_none()).count();
-            std::thread::sleep(Duration::from_millis(550));
-        }
-        taken += (taken..100).take_while(|number| add(&mut hostile, *number).is_none()).count();
-        let expected = if kind == 2 { 40..48 } else { 8..13 };
-        assert!(expected.contains(&taken), "kind {kind}: {taken}");
-        assert_eq!(add(&mut hostile, 100), ErrorCode::PolicyViolation);
+        let taken = (0..200).take_while(|number| add(&mut hostile, *number).is_none()).count();
+        // They take 90, 480, 125 and 60 KB each.
+        assert!([85..95, 15..19, 60..70, 130..140][kind].contains(&taken), "kind {kind}: {taken}");
+        assert_eq!(add(&mut hostile, 200), ErrorCode::PolicyViolation);
         commit(&mut hostile, "old", "t", 1, "");
-        assert_eq!(add(&mut broker.client_elsewhere(), 100), ErrorCode::None, "kind {kind}");
+        let other = &mut broker.client_elsewhere();
+        assert_eq!(offset(other, "of another host"), ErrorCode::None, "kind {kind}");
         until("a list", || {
             hostile.call(&ListGroupsRequest::default()).ok()?.error_code.is_none().then_some(())
         });
@@ -106,26 +101,26 @@ fn one_host_cannot_fill_the_coordinators() {
 }
 
 #[test]
-fn a_restart_gives_a_host_no_new_share() {
-    for add in [offset, transactional] {
+fn a_restart_makes_no_new_room() {
+    for (add, expected) in [offset, transactional].into_iter().zip([85..105, 130..155]) {
         let data = tempfile::tempdir().expect("a directory");
         let (mut broker, _) = with_8_megabytes(data.path());
         let mut taken = 0;
         for _ in 0..3 {
             let client = &mut broker.client();
             let mut add = |number: &usize| {
-                let name = format!("{number:x<10000}");
+                let name = format!("{number:x<30000}");
                 until("an answer", || Some(add(client, &name)).filter(|it| !it.is_retriable()))
                     .is_none()
             };
             // These wait until all is loaded. The next one has it counted.
             (0..=taken).for_each(|number| _ = add(&number));
             std::thread::sleep(Duration::from_millis(200));
-            taken += (taken..100).take_while(add).count();
+            taken += (taken..200).take_while(add).count();
             broker.signal(Signal::SIGKILL);
             broker = start_with_8_megabytes(data.path());
         }
-        assert!((30..=36).contains(&taken), "{taken}");
+        assert!(expected.contains(&taken), "{taken}");
     }
 }
 
@@ -148,19 +143,13 @@ fn with_8_megabytes(data: &Path) -> (Broker, Client) {
 }
 
 /// A heartbeat of the only member of a group. Returns its epoch.
-fn beat(
-    client: &mut Client,
-    group: usize,
-    member_epoch: i32,
-    pattern: Option<&str>,
-) -> Result<i32, ErrorCode> {
+fn beat(client: &mut Client, group: usize, member_epoch: i32) -> Result<i32, ErrorCode> {
     let request = ConsumerGroupHeartbeatRequest {
         group_id: &group.to_string(),
         member_id: "m",
         member_epoch,
         rebalance_timeout_ms: 600_000,
         subscribed_topic_names: Some(vec!["late"].into()),
-        subscribed_topic_regex: pattern,
         topic_partitions: Some(Vec::new().into()),
         ..Default::default()
     };
@@ -180,49 +169,48 @@ fn epoch_after(
 }
 
 #[test]
-fn assignments_of_a_later_topic_and_regular_expressions_are_charged() {
+fn assignments_of_a_later_topic_are_charged() {
     let data = tempfile::tempdir().expect("a directory");
     let (broker, mut hostile) = with_8_megabytes(data.path());
     let epochs: Vec<_> =
-        (0..1_000).map_while(|group| beat(&mut hostile, group, 0, Some("z")).ok()).collect();
-    assert!((500..510).contains(&epochs.len()), "{}", epochs.len());
+        (0..1_200).map(|group| beat(&mut hostile, group, 0).expect("room")).collect();
     create_with(&mut hostile, "late", 300);
     std::thread::sleep(Duration::from_millis(1_100));
     // Each group would take 144 KB more. Those without room stay in their epoch.
     let grows = |&(group, epoch): &(usize, &i32)| {
-        beat(&mut hostile, group, *epoch, None).expect("it stays") > *epoch
+        beat(&mut hostile, group, *epoch).expect("it stays") > *epoch
     };
     let grown = epochs.iter().enumerate().filter(grows).count();
-    assert!(grown < 20, "{grown}");
-    assert!(beat(&mut broker.client_elsewhere(), 2_000, 0, None).is_ok());
+    assert!((1..20).contains(&grown), "{grown}");
+    assert!(beat(&mut broker.client_elsewhere(), 2_000, 0).is_ok());
 }
 
 #[test]
-fn converted_groups_count_for_the_host_that_converted_them() {
+fn converted_groups_are_charged() {
     let data = tempfile::tempdir().expect("a directory");
     let (broker, mut hostile) = with_8_megabytes(data.path());
     create_with(&mut hostile, "wide", 2_000);
     let converted = (0..30).map_while(|group| {
         assert_eq!(subscribe(&mut hostile, group), ErrorCode::None);
-        beat(&mut hostile, group, 0, None).ok()
+        beat(&mut hostile, group, 0).ok()
     });
-    assert_eq!(converted.count(), 5, "each takes a megabyte");
-    assert!(beat(&mut broker.client_elsewhere(), 2_000, 0, None).is_ok());
+    assert_eq!(converted.count(), 8, "each takes a megabyte");
+    assert!(beat(&mut broker.client_elsewhere(), 2_000, 0).is_ok());
 }
 
 #[test]
-fn a_static_member_returns_although_its_host_has_had_its_share() {
+fn a_static_member_returns_although_the_coordinators_are_full() {
     let data = tempfile::tempdir().expect("a directory");
     let (broker, mut client) = with_8_megabytes(data.path());
     create_with(&mut client, "wide", 100);
     assert_eq!([0, 1].map(|group| subscribe(&mut client, group)), [ErrorCode::None; 2]);
-    beat(&mut client, 1, 0, None).expect("the second group is converted");
+    beat(&mut client, 1, 0).expect("the second group is converted");
     let fill = |client: &mut Client, from: usize, until: usize| {
-        (from..until).all(|group| beat(client, group, 0, None).is_ok())
+        (from..until).all(|group| beat(client, group, 0).is_ok())
     };
     assert!(!fill(&mut client, 2, 10_000));
-    // Others take more, so that the host is well beyond its share.
-    assert!(fill(&mut broker.client_elsewhere(), 10_000, 10_050));
+    // Others take from the reserve.
+    assert!(fill(&mut broker.client_elsewhere(), 10_000, 10_040));
     assert_eq!([0, 1].map(|group| subscribe(&mut client, group)), [ErrorCode::None; 2]);
 }
 
@@ -340,7 +328,7 @@ fn a_subscription_that_is_padded_with_duplicates_is_charged() {
         };
         epoch_after(&mut hostile, &request)
     };
-    let epochs: Vec<_> = (0..3).map(|member| subscribe(member, 0, None).unwrap()).collect();
-    let mut codes = (0..3).map(|member| subscribe(member, epochs[member], Some(member)));
+    let epochs: Vec<_> = (0..5).map(|member| subscribe(member, 0, None).unwrap()).collect();
+    let mut codes = (0..5).map(|member| subscribe(member, epochs[member], Some(member)));
     assert_eq!(codes.find_map(Result::err), Some(ErrorCode::PolicyViolation));
 }

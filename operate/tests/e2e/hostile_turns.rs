@@ -241,7 +241,6 @@ fn a_quick_search_of_many_names_waits_for_few_slow_expressions() {
 fn answers_between(good: &mut Client, mut crowd: Vec<std::net::TcpStream>) -> usize {
     let mut between = 0;
     while !crowd.is_empty() {
-        // A narrow Produce does not wait in the host's queue.
         good.call_in(&ProduceRequest { acks: 1, ..Default::default() }, 9).expect("an answer");
         crowd.retain(|stream| {
             stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0])).is_err()
@@ -256,7 +255,7 @@ fn a_crowd_of_short_requests_that_take_long_keeps_nobody_waiting() {
     const CROWD: usize = 200;
     let data = tempfile::tempdir().expect("a directory");
     let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
-    let mut good = broker.client();
+    let mut good = broker.client_elsewhere();
     let names: Vec<_> = (0..10_000).map(|n| format!("{n}")).collect();
     let quota = |name| Alteration {
         entity: vec![EntityPart { entity_type: "user", entity_name: Some(name) }].into(),
@@ -319,7 +318,7 @@ fn short_fetches_of_a_long_batch_cost_little() {
 fn a_crowd_of_wide_produces_keeps_nobody_waiting() {
     let data = tempfile::tempdir().expect("a directory");
     let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "1")]);
-    let mut good = broker.client();
+    let mut good = broker.client_elsewhere();
     create(&mut good, "t");
     let of = |index| produce::RequestPartition { index, ..Default::default() };
     let partitions = (1..20_000).map(of).collect();

@@ -185,21 +185,3 @@ fn a_wide_topic_leaves_room_for_others_and_is_read_to_its_end() {
         assert_eq!(seen.len(), width + 1);
     }
 }
-
-#[test]
-fn a_writer_to_many_topics_has_the_share_of_one() {
-    let ids =
-        (0..=u8::MAX).map(|n| TopicPartition { topic: TopicId::from_bytes([n; 16]), ..id(0) });
-    let ids = Vec::from_iter(ids);
-    let mut stream = new();
-    fits(
-        &mut stream,
-        &ask(7, 0, ids.iter().map(|&id| FetchPart { id, ..part(0, Some(0)) }).collect()),
-    );
-    assert_eq!(stream.reads(0).len(), ids.len(), "unknown writers may be many");
-    ids.iter().for_each(|&id| stream.on_writer(id, Some(u64::from(id == ids[255]))));
-    let first = stream.reads(0);
-    assert_eq!((first.len(), first[TOPIC_READS_MIN].id), (TOPIC_READS_MIN + 1, ids[255]));
-    first.iter().for_each(|read| _ = stream.on_read(read, read.from.plus(1), head(0)));
-    assert_eq!(stream.reads(0)[0].id, ids[TOPIC_READS_MIN]);
-}

@@ -540,9 +540,11 @@ async fn reopened(world: &World, config: LogConfig) -> Partition<SimEnv> {
 }
 
 #[test]
-fn a_full_table_of_producers_takes_markers_at_once_and_newcomers_soon() {
+fn a_full_table_of_producers_takes_markers_at_once_and_newcomers_after_an_expiry() {
     in_world(1, async |world, _| {
-        let partition = reopened(&world, LogConfig { producers_max: 2, ..world.config }).await;
+        let config =
+            LogConfig { producers_max: 2, producer_expiration_ms: RETRY_MS, ..world.config };
+        let partition = reopened(&world, config).await;
         let append = |id| {
             let producer =
                 Producer { id: ProducerId(id), base_sequence: Some(Sequence::ZERO), ..OLD_CLIENT };
@@ -569,7 +571,9 @@ fn a_full_table_of_producers_takes_markers_at_once_and_newcomers_soon() {
 #[test]
 fn a_producer_that_was_evicted_goes_on_with_its_next_sequence() {
     in_world(1, async |world, _| {
-        let partition = reopened(&world, LogConfig { producers_max: 2, ..world.config }).await;
+        let config =
+            LogConfig { producers_max: 2, producer_expiration_ms: RETRY_MS, ..world.config };
+        let partition = reopened(&world, config).await;
         let producer = |id, sequence| Producer {
             id: ProducerId(id),
             base_sequence: Sequence::from_wire(sequence),

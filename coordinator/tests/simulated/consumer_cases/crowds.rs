@@ -800,13 +800,3 @@ fn a_machine_does_not_keep_the_hidden_matches_that_a_join_has_brought() {
     f.beat_seeing("g", matching("a", "t.*"), view).unwrap();
     assert_eq!(names.strong_count(), 0);
 }
-
-#[test]
-fn all_expressions_of_a_machine_exceed_a_raised_limit_too() {
-    let state_bytes_max = 8 << 30;
-    let mut fixture = Fixture::with(GroupConfig { state_bytes_max, ..GroupConfig::default() });
-    for at in 0..MACHINE_MAX.patterns {
-        fixture.beat_in(&format!("g{at}"), matching("m", "t")).expect("there is room");
-    }
-    assert!(bytes(&fixture) > state_bytes_max);
-}

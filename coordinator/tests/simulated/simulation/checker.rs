@@ -42,12 +42,6 @@ impl History {
         assert_eq!(cluster.partition_count(), partitions);
         assert_eq!(cluster.topic_count(), alive.len());
         assert!(partitions <= config.partitions_max && alive.len() <= config.topics_max);
-        for owner in [1, 2].map(|it| Some(Owner(it))) {
-            let own =
-                cluster.topics().filter(|it| cluster.usage().owner(&Part::Topic(it.id)) == owner);
-            let count: usize = own.map(|it| it.partitions.len()).sum();
-            assert_eq!(cluster.usage().of(owner, Measure::Partitions), count);
-        }
         assert!(cluster.deleted_topic_count() <= config.deleted_topics_max);
         assert!(cluster.next_producer_id().0 >= self.next_producer_id);
         self.next_producer_id = cluster.next_producer_id().0;

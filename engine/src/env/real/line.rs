@@ -4,15 +4,15 @@
 //! pieces of work, at each of its steps. So these tasks wait in a line before they are polled:
 //!
 //! - a task that gives way twice in a row;
-//! - any task of a client, while more than [`READY_MAX`] tasks are ready;
-//! - any task of a client, after one so slow that all ready tasks would take [`OVERRUN_MAX`] at its pace.
+//! - any task outside group 0, while more than [`READY_MAX`] tasks are ready;
+//! - any task outside group 0, after one so slow that all ready tasks would take [`OVERRUN_MAX`] at its pace.
 //!
 //! Between two looks at sockets and timers the line gets one budget, and as many more as the other tasks have
 //! used. Tasks of [`Queue::Replication`] and [`Queue::Storage`] never enter it.
 //!
-//! Each tenant ([`Env::set_tenant`]) has two places in the line, one for heavy tasks and one for light ones.
-//! The places get a budget in turn. So a client with a thousand busy connections delays a step of another
-//! client by two budgets. A task that others may wait for counts as the broker's own: see [`Claims`].
+//! Each group ([`Env::set_task_group`]) has two places in the line, one for heavy tasks and one for light ones.
+//! The places get a budget in turn. So a group with a thousand busy tasks delays a step of another
+//! group by two budgets. A task that others may wait for counts for group 0: see [`Claims`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -36,7 +36,7 @@ const REST: Duration = Duration::from_millis(5);
 
 /// Most budgets that the line gets between two looks.
 const BUDGETS_MAX: u32 = 32;
-/// Most ready tasks beside which a client's task is polled at once. Those in the line count.
+/// Most ready tasks beside which a task outside group 0 is polled at once. Those in the line count.
 const READY_MAX: u64 = 64;
 /// A task whose last poll took longer is heavy.
 const LIGHT_MAX: Duration = Duration::from_micros(100);
@@ -44,8 +44,8 @@ const LIGHT_MAX: Duration = Duration::from_micros(100);
 /// The facts about a task.
 #[derive(Clone, Copy, Default)]
 struct Polled {
-    /// See [`Env::set_tenant`].
-    tenant: u64,
+    /// See [`Env::set_task_group`].
+    group: u64,
     /// Its queue may be delayed.
     may_wait: bool,
     /// How often it has been polled.
@@ -63,7 +63,7 @@ thread_local! {
     static POLLED: Cell<Polled> = Cell::default();
 }
 
-/// A tenant, and whether the place is that of its heavy tasks.
+/// A group, and whether the place is that of its heavy tasks.
 type Place = (u64, bool);
 
 /// The tasks that wait to be polled.
@@ -81,13 +81,13 @@ pub(super) struct Line {
     slow_until: Cell<Option<Instant>>,
 }
 
-/// The tenant of the task that is being polled.
-pub(super) fn tenant() -> u64 {
-    POLLED.get().tenant
+/// The group of the task that is being polled.
+pub(super) fn group() -> u64 {
+    POLLED.get().group
 }
 
-pub(super) fn set_tenant(tenant: u64) {
-    POLLED.set(Polled { tenant, ..POLLED.get() });
+pub(super) fn set_group(group: u64) {
+    POLLED.set(Polled { group, ..POLLED.get() });
 }
 
 /// Polls `task` when it is its turn. The task must swallow wake-ups until its next poll, as a
@@ -102,14 +102,14 @@ pub(super) fn watched(
     let (mut is_in_line, mut is_heavy) = (false, false);
     poll_fn(move |cx| {
         let (line, is_released) = (&env.0.line, std::mem::take(&mut is_in_line));
-        let tenant = if claims.is_any() { 0 } else { last.tenant };
+        let group = if claims.is_any() { 0 } else { last.group };
         let ready = env.activity().runnable();
         // A task that nobody waits behind does not read the clock.
-        let now = (last.tenant != 0 && ready > 1 && !is_released).then(|| env.now());
+        let now = (last.group != 0 && ready > 1 && !is_released).then(|| env.now());
         let is_slow = now.is_some() && now < line.slow_until.get();
-        let is_crowded = tenant != 0 && (ready > READY_MAX || is_slow);
+        let is_crowded = group != 0 && (ready > READY_MAX || is_slow);
         if may_wait && !is_released && (last.must_wait || is_crowded) {
-            line.enter(&env, (tenant, is_heavy), cx.waker().clone());
+            line.enter(&env, (group, is_heavy), cx.waker().clone());
             is_in_line = true;
             return Poll::Pending;
         }
@@ -123,7 +123,7 @@ pub(super) fn watched(
         if is_released {
             line.spent.update(|spent| spent + took);
         }
-        if last.tenant != 0 && took * ready.min(READY_MAX) as u32 > OVERRUN_MAX {
+        if last.group != 0 && took * ready.min(READY_MAX) as u32 > OVERRUN_MAX {
             line.slow_until.set(Some(env.now().after(took)));
         }
         is_heavy = last.gives_way || took > LIGHT_MAX;

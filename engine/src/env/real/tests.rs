@@ -57,13 +57,13 @@ fn spin(env: &RealEnv, time: Duration) {
     while env.now() < until {}
 }
 
-/// Starts tasks of the caller's tenant that never wait. Returns the pieces of work that each has done.
+/// Starts tasks of the caller's group that never wait. Returns the pieces of work that each has done.
 fn crowd(env: &RealEnv, tasks: usize, piece: Duration) -> Rc<[Cell<u64>]> {
     let done: Rc<[Cell<u64>]> = (0..tasks).map(|_| Cell::new(0)).collect();
     for task in 0..tasks {
-        let (its, done, tenant) = (env.clone(), done.clone(), env.tenant());
+        let (its, done, group) = (env.clone(), done.clone(), env.task_group());
         env.spawn(Queue::Request, async move {
-            its.set_tenant(tenant);
+            its.set_task_group(group);
             loop {
                 spin(&its, piece);
                 done[task].update(|done| done + 1);
@@ -103,12 +103,12 @@ fn a_crowd_of_busy_tasks_delays_another_by_few_budgets() {
 }
 
 #[test]
-fn a_tenant_with_one_busy_task_works_as_much_as_one_with_a_hundred() {
+fn a_group_with_one_busy_task_works_as_much_as_one_with_a_hundred() {
     for runtime in [Runtime::Epoll, Runtime::Uring] {
         let body = async |env: RealEnv| {
-            env.set_tenant(3);
+            env.set_task_group(3);
             let many = crowd(&env, 100, TURN_BUDGET);
-            env.set_tenant(7);
+            env.set_task_group(7);
             let one = crowd(&env, 1, TURN_BUDGET);
             let sum = || many.iter().map(Cell::get).sum::<u64>();
             while sum() < 1_000 {
@@ -129,7 +129,7 @@ fn few_slow_tasks_that_wake_together_let_others_in_between() {
             for _ in 0..40 {
                 let (its, go, done) = (env.clone(), go.clone(), done.clone());
                 env.spawn(Queue::Request, async move {
-                    its.set_tenant(3);
+                    its.set_task_group(3);
                     go.reach(1).await.unwrap();
                     spin(&its, Duration::from_millis(3));
                     done.update(|done| done + 1);
@@ -183,13 +183,13 @@ fn the_line_moves_while_other_tasks_use_up_every_budget() {
     .unwrap();
 }
 
-/// Starts tasks of tenant 3 that work for less than a budget, and then wait for a timer.
+/// Starts tasks of group 3 that work for less than a budget, and then wait for a timer.
 fn modest_crowd(env: &RealEnv, tasks: usize) -> Rc<[Cell<u64>]> {
     let done: Rc<[Cell<u64>]> = (0..tasks).map(|_| Cell::new(0)).collect();
     for task in 0..tasks {
         let (its, done) = (env.clone(), done.clone());
         env.spawn(Queue::Request, async move {
-            its.set_tenant(3);
+            its.set_task_group(3);
             loop {
                 spin(&its, TURN_BUDGET / 2);
                 done[task].update(|done| done + 1);
@@ -200,16 +200,16 @@ fn modest_crowd(env: &RealEnv, tasks: usize) -> Rc<[Cell<u64>]> {
     done
 }
 
-/// Runs `work` as a task of `tenant`.
+/// Runs `work` as a task of `group`.
 async fn as_task<T: 'static>(
     env: &RealEnv,
-    tenant: u64,
+    group: u64,
     work: impl Future<Output = T> + 'static,
 ) -> T {
     let done = Rc::new((Watch::new(0), Cell::new(None)));
     let (its, its_done) = (env.clone(), done.clone());
     env.spawn(Queue::Request, async move {
-        its.set_tenant(tenant);
+        its.set_task_group(group);
         its_done.1.set(Some(work.await));
         its_done.0.raise(1);
     });
@@ -219,10 +219,10 @@ async fn as_task<T: 'static>(
 
 #[test]
 fn a_crowd_of_tasks_that_never_give_way_delays_another_by_few_budgets() {
-    for (runtime, tenant) in [(Runtime::Epoll, 0), (Runtime::Epoll, 7), (Runtime::Uring, 7)] {
+    for (runtime, group) in [(Runtime::Epoll, 0), (Runtime::Epoll, 7), (Runtime::Uring, 7)] {
         let pieces = run(runtime, async |env| {
             let (its, done) = (env.clone(), modest_crowd(&env, 600));
-            as_task(&env, tenant, async move { pieces_in_between(&its, &done).await }).await
+            as_task(&env, group, async move { pieces_in_between(&its, &done).await }).await
         });
         assert!(pieces.as_ref().is_ok_and(|pieces| *pieces < 300), "{runtime:?}: {pieces:?}");
     }
@@ -230,14 +230,15 @@ fn a_crowd_of_tasks_that_never_give_way_delays_another_by_few_budgets() {
 
 #[test]
 fn a_task_with_a_shared_turn_does_not_wait_behind_its_own_crowd() {
-    let pieces_beside = |turns: fn(u64) -> Turns| {
+    let pieces_beside = |has_turn: bool| {
         let body = async |env: RealEnv| {
-            env.set_tenant(3);
+            env.set_task_group(3);
             let (its, done) = (env.clone(), crowd(&env, 100, TURN_BUDGET));
             let work = async move {
                 pieces_in_between(&its, &done).await;
                 let sum = || done.iter().map(Cell::get).sum::<u64>();
-                let (_turn, before) = (turns(1).take().await, sum());
+                let turn = Turns::new(1).take().await;
+                let (_turn, before) = (has_turn.then_some(turn), sum());
                 for _ in 0..20 {
                     spin(&its, TURN_BUDGET);
                     its.turn().await;
@@ -248,6 +249,6 @@ fn a_task_with_a_shared_turn_does_not_wait_behind_its_own_crowd() {
         };
         run(Runtime::Epoll, body).unwrap()
     };
-    let (shared, private) = (pieces_beside(Turns::new), pieces_beside(Turns::private));
-    assert!(4 * shared < private, "{shared} and {private}");
+    let (with, without) = (pieces_beside(true), pieces_beside(false));
+    assert!(4 * with < without, "{with} and {without}");
 }

@@ -12,10 +12,9 @@ use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::time::Instant;
 use replication::Isolation;
 
-use crate::broker::read::{self, Found, ReadPart, ReadSpec};
+use crate::broker::read::{self, Found, ReadPart, ReadSpec, Reader};
 use crate::broker::ready_set::{RESCAN_EVERY, ReadySet, Urgency, Watcher};
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
@@ -70,12 +69,12 @@ impl Targets {
         &self,
         shard: &Shard<E>,
         watcher: &Arc<Watcher<E>>,
-        tenant: Tenant,
+        reader: &Reader,
         positions: Vec<usize>,
         bytes_max: usize,
     ) -> Reads {
         let specs: Vec<_> = positions.iter().map(|&at| *self.spec(at)).collect();
-        let parts = read::read_and_watch(shard, Some(watcher), tenant, &specs, bytes_max).await;
+        let parts = read::read_and_watch(shard, Some(watcher), reader, &specs, bytes_max).await;
         positions.into_iter().zip(parts).collect()
     }
 }
@@ -153,7 +152,7 @@ impl<E: NetEnv> Tail<E> {
     pub async fn read(
         &mut self,
         targets: &Arc<Targets>,
-        tenant: Tenant,
+        reader: &Reader,
         due: Vec<usize>,
         bytes_max: usize,
     ) -> Reads {
@@ -170,12 +169,13 @@ impl<E: NetEnv> Tail<E> {
         let mut calls = Vec::new();
         for (owner, share) in shares {
             let (targets, watcher) = (targets.clone(), self.ready_set.watcher_on(owner));
+            let reader = reader.clone();
             calls.push(shard.call(owner, async move |shard| {
-                targets.read(shard, &watcher, tenant, share, bytes_max).await
+                targets.read(shard, &watcher, &reader, share, bytes_max).await
             }));
         }
         let watcher = self.ready_set.watcher_on(shard.0.index);
-        let mut reads = targets.read(shard, &watcher, tenant, own, bytes_max).await;
+        let mut reads = targets.read(shard, &watcher, reader, own, bytes_max).await;
         for call in calls {
             reads.extend(call.answer().await);
         }

@@ -38,7 +38,7 @@ pub static OF_NODE: &[Setting] = &[
     row(
         "producer.id.ownership.enable",
         Values::Flag,
-        "true",
+        "false",
         "",
         "Whether the authorizer refuses batches with the producer id of another principal.",
         Apply::Flag(|config, on| config.security.producer_owners = on),

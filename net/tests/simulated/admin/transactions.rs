@@ -299,17 +299,3 @@ fn a_full_disk_lets_an_open_transaction_end_and_no_other_begin() {
         assert_eq!(add(&on, by, &[0]).await, [ErrorCode::ConcurrentTransactions]);
     });
 }
-
-#[test]
-fn a_produce_quota_pays_for_partitions_that_get_only_a_marker() {
-    Broker::start(1, 1, &[]).client(async |client| {
-        let on = client.connect().await;
-        let by = begin(&on).await;
-        crate::quotas::limit_bytes(&on).await;
-        let begun = client.now();
-        for _ in 0..11 {
-            add(&on, by, &[0; 2_500]).await;
-        }
-        assert_eq!(client.now().since(begun).as_secs(), 9);
-    });
-}

@@ -41,7 +41,7 @@ async fn cost_of(world: &World, work: impl Future<Output = ()>) -> Cost {
 
 /// A topic that [`LEADER`] leads.
 async fn create(world: &World, partitions: i32, replicas: usize) -> Vec<TopicPartition> {
-    let ids = waits::create_on(world, &BROKERS[..replicas], "t", partitions, 1);
+    let ids = waits::create_on(world, &BROKERS[..replicas], "t", partitions);
     let is_open = |id: &TopicPartition| {
         BROKERS[..replicas].iter().all(|&on| world.partition(on, *id).is_some())
     };

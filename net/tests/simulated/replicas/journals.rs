@@ -49,26 +49,3 @@ fn writers_wait_for_a_device_that_hangs_and_other_requests_do_not() {
         });
     }
 }
-
-#[test]
-fn clients_share_a_slow_device_by_bytes() {
-    let world = world();
-    world.sim.run_until(async {
-        let ids = world.create(1).await;
-        produce_to_all(&world, &ids, -1, b"first").await;
-        world.machine(BROKERS[0]).disk().spare_page_cache().set_slow(100);
-        let partition = world.partition(BROKERS[0], ids[0]).expect("open");
-        let (log, host) = (partition.log(), world.sim.node().env());
-        let other = async {
-            world.until("the journal is congested", || log.size() > 2 << 20).await;
-            let mut link = world.connect_from(&host, BROKERS[0], CLIENTS).await;
-            for _ in 0..200 {
-                world.produce(&mut link, ids[0], 1, b"short").await.expect("it is taken");
-            }
-        };
-        future::or(floods(&world, ids[0]), other).await;
-        // The flood goes on while each short request waits for its write. Turns by request would
-        // let 40 MB through.
-        assert!(log.size() < 8 << 20, "{}", log.size());
-    });
-}

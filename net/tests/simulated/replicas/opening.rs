@@ -4,6 +4,7 @@ use std::path::Path;
 
 use engine::env::sim::{Fault, OpKind, SimDisk};
 use engine::ids::PartitionIndex;
+use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use net::wire::metadata::{self, MetadataRequest};
 
@@ -55,12 +56,20 @@ fn a_download_may_take_longer_than_its_patience() {
     });
 }
 
+/// The coordinator of a transactional id.
+async fn coordinator(world: &World, key: &str) -> BrokerId {
+    let request = FindCoordinatorRequest { key, key_type: 1, ..Default::default() };
+    let answer = call(&mut world.connect(BROKERS[0], CLIENTS).await, &request, 2).await;
+    world.sleep(1_000).await;
+    BrokerId(answer.decode::<FindCoordinatorResponse<'_>>(2).expect("an answer").node_id)
+}
+
 /// A coordinator loads its log again after `harm` to its disk. Its client must then go on with the next epoch.
 fn reload(harm: impl Fn(&SimDisk, &Path)) {
     let world = World::new(1, |options| options.broker.transactions.topic.partitions = 1);
     world.sim.run_until(async {
         let init = async || {
-            let broker = blockers::coordinator(&world, "id", 1).await;
+            let broker = coordinator(&world, "id").await;
             let request = InitProducerIdRequest {
                 transactional_id: Some("id"),
                 transaction_timeout_ms: 1_000,

@@ -1,8 +1,7 @@
-//! One client's waiting work keeps no old metadata, and holds up no other client's.
+//! Waiting work keeps no old metadata, and holds up no other topic.
 
 use std::sync::Arc;
 
-use coordinator::cluster::usage::Owner;
 use coordinator::controller::{Assignment, NewTopic};
 use engine::ids::PartitionIndex;
 use net::metrics::Stage;
@@ -13,8 +12,8 @@ use net::wire::offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestTopic};
 use super::*;
 
 /// Creates a topic that the first broker leads.
-fn create(world: &World, name: &str, count: i32, owner: i64) -> Vec<TopicPartition> {
-    create_on(world, &BROKERS, name, count, owner)
+fn create(world: &World, name: &str, count: i32) -> Vec<TopicPartition> {
+    create_on(world, &BROKERS, name, count)
 }
 
 /// Creates a topic that the first of `brokers` leads.
@@ -23,7 +22,6 @@ pub fn create_on(
     brokers: &[BrokerId],
     name: &str,
     count: i32,
-    owner: i64,
 ) -> Vec<TopicPartition> {
     let all = (0..count).map(PartitionIndex);
     let assignments =
@@ -35,11 +33,7 @@ pub fn create_on(
         assignments,
         overrides: Vec::new(),
     };
-    world.decide(Request::CreateTopics {
-        topics: vec![topic],
-        validate_only: false,
-        by: Some(Owner(owner)),
-    });
+    world.decide(Request::CreateTopics { topics: vec![topic], validate_only: false, by: None });
     let topic = world.decider.image().topic(name).expect("it is created").id;
     all.map(|partition| TopicPartition { topic, partition }).collect()
 }
@@ -60,8 +54,8 @@ fn idle_coordinators_and_requests_that_wait_for_a_follower_keep_no_old_metadata(
     let world = World::new(1, |_| ());
     world.sim.run_until(async {
         let [leader, follower, _] = BROKERS;
-        let ids = create(&world, "t", 1, 1);
-        create(&world, "__consumer_offsets", 1, 1);
+        let ids = create(&world, "t", 1);
+        create(&world, "__consumer_offsets", 1);
         produce_to_all(&world, &ids, -1, b"one").await;
         world.sleep(30_000).await;
         assert!(is_released(&world, 1).await, "an idle coordinator");
@@ -103,16 +97,15 @@ fn idle_coordinators_and_requests_that_wait_for_a_follower_keep_no_old_metadata(
 }
 
 #[test]
-fn a_follower_opens_a_new_partition_before_the_thousands_of_another_client() {
+fn a_follower_opens_a_new_partition_before_the_thousands_of_another_topic() {
     let world = World::with_shards(1, [1; 3], |_| ());
     world.sim.run_until(async {
         let open = |ids: &[TopicPartition]| {
             ids.iter().filter(|id| world.partition(BROKERS[1], **id).is_some()).count()
         };
-        let many =
-            Vec::from_iter((0..20).flat_map(|number| create(&world, &number.to_string(), 100, 1)));
+        let many = create(&world, "many", 2_000);
         world.until("the first are open", || open(&many) > 0).await;
-        let few = ["a", "b", "c", "d"].map(|name| create(&world, name, 1, 2)[0]);
+        let few = ["a", "b", "c", "d"].map(|name| create(&world, name, 1)[0]);
         world.until("the few are open", || open(&few) == few.len()).await;
         assert!(open(&many) < many.len() / 4, "{} came first", open(&many));
     });

@@ -86,7 +86,7 @@ fn jaas(user: &str, more: &str) -> String {
 }
 
 /// The security settings of every node.
-pub fn settings() -> [(&'static str, String); 7] {
+pub fn settings() -> [(&'static str, String); 8] {
     let known = users().into_iter().map(|user| format!(" user_{user}=\"{}\"", password(user)));
     let protocols = ["SASL_PLAINTEXT", "REPLICATION", "CONTROLLER"]
         .map(|name| format!("{name}:SASL_PLAINTEXT"));
@@ -98,6 +98,7 @@ pub fn settings() -> [(&'static str, String); 7] {
         ("sasl.mechanism.controller.protocol", "PLAIN".to_owned()),
         ("sasl.jaas.config", jaas(NODE, &known.collect::<String>())),
         ("authorizer.class.name", authorizer.to_owned()),
+        ("producer.id.ownership.enable", "true".to_owned()),
         ("super.users", format!("User:{NODE}")),
     ]
 }

@@ -76,9 +76,9 @@ impl Limits {
         if random.chance(1, 3) {
             options.bounds.written_files_max = random.between(1, 4) as usize;
         }
-        // So few and so little that connections have to make way at times.
+        // So little that connections have to make way at times.
         options.broker.shard_queued_bytes_max = random.between(600_000, 2_000_000) as usize;
-        options.connections_max = random.between(60, 200) as usize;
+        options.broker.limits.stall_max = Duration::from_secs(3);
     }
 }
 

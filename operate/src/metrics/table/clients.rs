@@ -136,6 +136,34 @@ pub const REQUESTS: &[Metric] = &[
         panels: &[Graph("Connections", "short", "sum by (instance) (@{})")],
         ..PLAIN
     },
+    Metric {
+        name: "ringbolt_limit_hits_total",
+        labels: &["limit"],
+        help: "Times that a limit has refused or delayed a client.",
+        read: |node, out| out.each(node.metrics.limits.all().map(|(row, it)| (row.name, it.count))),
+        panels: &[Graph("Limits that act", "cps", "sum by (limit) (rate(@{}[]))")],
+        alerts: &[Alert {
+            name: "LimitReached",
+            query: "rate(@[5m]) > 0",
+            minutes: 10,
+            is_critical: false,
+            summary: "<instance> refuses or delays clients at its limit <limit>.",
+            incident: Some("limit-reached"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_limit_usage_ratio",
+        labels: &["limit"],
+        help: "The part of a limit that is in use: connections, producers and coordinator state.",
+        read: |node, out| {
+            let pools =
+                node.metrics.limits.all().filter_map(|(row, it)| Some((row.name, it.usage?)));
+            out.each(pools)
+        },
+        panels: &[Graph("Use of limits", "percentunit", "max by (limit) (@{})")],
+        ..PLAIN
+    },
 ];
 
 /// The groups that this broker coordinates.

@@ -20,7 +20,6 @@ use engine::batch::{
 };
 use engine::env::Queue;
 use engine::ids::TopicPartition;
-use engine::journal::Journal;
 use engine::log::{AppendError, Aside};
 use engine::time::Instant;
 use futures_lite::future;
@@ -33,9 +32,9 @@ use crate::broker::partitions::Unavailable;
 use crate::broker::producers;
 use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::broker::usage::Meter;
 use crate::env::NetEnv;
+use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
 use crate::transport::budget::{Account, Held};
 use crate::transport::frame::Frame;
@@ -45,9 +44,6 @@ use crate::wire::{ErrorCode, Message};
 /// How many bytes the compressed batches of a request may inflate to per request byte, on top of
 /// the limit for a single batch. Machine-written text reaches a tenth of this.
 const INFLATED_PER_BYTE_MAX: u64 = 64;
-
-/// How many bytes a batch may take on disk for each byte that its producer's quota pays.
-const STORED_PER_PAID_BYTE_MAX: u64 = 16;
 
 /// Most bytes of records to recompress in one turn: a few milliseconds at the codec's highest
 /// level.
@@ -63,6 +59,15 @@ const IN_LANE_PARTS_MAX: usize = 8;
 /// First version that may carry zstd.
 const ZSTD_VERSION_MIN: i16 = 7;
 const NO_ZSTD: &str = "a produce request needs version 7 to carry zstd";
+
+const TOO_MANY_PRODUCERS: &str =
+    "the broker has reached its limit of idempotent producers (shard.producers.max)";
+const TOO_MANY_PRODUCERS_HERE: &str =
+    "the partition has reached its limit of idempotent producers (partition.producers.max)";
+const TOO_INFLATED: &str =
+    "the batch, or its request, decompresses to too many bytes (batch.decompressed.bytes.max)";
+const TOO_FAR_AHEAD: &str =
+    "the followers are too far behind for the free space of the leader's disk";
 
 /// The outcome for one partition's batch.
 pub type Outcome = Result<Done, Failure>;
@@ -112,9 +117,7 @@ pub struct ProduceCall {
     pub account: Arc<Account>,
     /// Its client.
     pub tenant: Tenant,
-    /// The client's `producer_byte_rate`, which has paid for the frame.
-    pub quota: Option<Meter>,
-    /// Its `request_percentage`.
+    /// The client's `request_percentage`.
     pub time: Option<Meter>,
     /// The request that contains the batches.
     pub frame: Frame,
@@ -161,8 +164,38 @@ pub struct Appending {
     inflatable: u64,
     /// Results of the batches handled so far.
     appended: Vec<Result<Ticket, Failure>>,
-    /// The next one takes longer than a turn.
-    is_held_up: bool,
+    /// Why the next one cannot be appended in this turn.
+    blocked: Option<Wait>,
+}
+
+/// The reason why an append has to wait. A batch waits for the first three in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Wait {
+    /// Too many bytes are uncommitted, and followers may soon change that. A producer without
+    /// acknowledgements or idempotence is better slowed down than refused.
+    Followers,
+    /// Too many bytes wait for the device.
+    Journal,
+    /// Other logs hold all file descriptors.
+    Descriptor,
+    /// Its validation or recompression takes longer than a turn.
+    Thread,
+}
+
+impl Wait {
+    /// The first reason to wait that comes `after` this one. So a batch waits for each only once.
+    fn next<E: NetEnv>(partition: &Partition<E>, after: Option<Wait>) -> Option<Wait> {
+        let is_due = |reason| after < Some(reason);
+        if is_due(Wait::Followers) && is_ahead_of_followers(partition) {
+            Some(Wait::Followers)
+        } else if is_due(Wait::Journal) && partition.log().congested_journal().is_some() {
+            Some(Wait::Journal)
+        } else if is_due(Wait::Descriptor) && !partition.log().may_keep_file() {
+            Some(Wait::Descriptor)
+        } else {
+            None
+        }
+    }
 }
 
 /// Batches that were appended, or refused, on their owner.
@@ -174,28 +207,34 @@ impl Appending {
         let inflatable = shard.options().limits.decompressed_bytes_max
             + call.frame.len() as u64 * INFLATED_PER_BYTE_MAX;
         let appended = Vec::with_capacity(call.parts.len());
-        Appending { call, inflatable, appended, is_held_up: false }
+        Appending { call, inflatable, appended, blocked: None }
     }
 
-    fn push(&mut self, done: Result<Ticket, Failure>) {
+    fn push<E: NetEnv>(&mut self, shard: &Shard<E>, done: Result<Ticket, Failure>) {
         self.appended.push(done.map_err(|failure| match failure {
             Failure::Batch(BatchError::Records { count, mut named }) => {
                 named.shrink_to_fit();
                 let held = self.call.account.hold(size_of_val(&named[..]));
                 Failure::Records(BatchError::Records { count, named }, held.into())
             }
+            Failure::Batch(BatchError::Bomb { .. }) => {
+                shard.hit(Limit::DecompressedBatch, self.call.tenant);
+                Failure::Request(ErrorCode::MessageTooLarge, TOO_INFLATED)
+            }
             failure => failure,
         }));
     }
 
-    /// Appends batches up to the first that takes longer than a turn. Returns whether all are done.
+    /// Appends batches up to the first that has to wait. Returns whether all are done.
     async fn begin<E: NetEnv>(&mut self, shard: &Shard<E>) -> bool {
         while let Some(part) = self.call.parts.get(self.appended.len()) {
-            let Some(done) = in_turn(shard, &self.call, part, &mut self.inflatable) else {
-                self.is_held_up = true;
-                return false;
-            };
-            self.push(done);
+            match try_append(shard, &self.call, part, &mut self.inflatable) {
+                Ok(done) => self.push(shard, done),
+                Err(reason) => {
+                    self.blocked = Some(reason);
+                    return false;
+                }
+            }
             if self.call.parts.len() > 1 {
                 shard.env().turn().await;
             }
@@ -206,14 +245,15 @@ impl Appending {
     /// Appends all that are left.
     pub async fn finish<E: NetEnv>(mut self, shard: &Shard<E>) -> Appended {
         let mut until = None;
-        while self.is_held_up || !self.begin(shard).await {
+        while self.blocked.is_some() || !self.begin(shard).await {
+            let reason = self.blocked.take().expect("`begin` stops only with a reason");
             let part = &self.call.parts[self.appended.len()];
             let until = *until.get_or_insert_with(|| shard.env().now().after(AHEAD_WAIT_MAX));
-            let done = aside(shard, &self.call, part, &mut self.inflatable, until);
+            let done = append_after(reason, shard, &self.call, part, &mut self.inflatable, until);
             let done = Box::pin(future::or(dropped(shard.env(), &self.call.account), done)).await;
-            self.push(done);
-            self.is_held_up = false;
+            self.push(shard, done);
         }
+        debug_assert_eq!(self.appended.len(), self.call.parts.len());
         Appended(self.appended)
     }
 }
@@ -236,9 +276,8 @@ async fn dropped<E: NetEnv>(env: &E, account: &Account) -> Result<Ticket, Failur
 const AHEAD_WAIT_MAX: Duration = Duration::from_secs(5);
 const AHEAD_PAUSE: Duration = Duration::from_millis(100);
 
-/// Whether a batch would be refused now, and followers may soon change that. A producer without
-/// acknowledgements or idempotence is better slowed down than refused.
-fn has_to_wait<E: NetEnv>(partition: &Partition<E>) -> bool {
+/// Whether a batch would be refused now, and followers may soon change that.
+fn is_ahead_of_followers<E: NetEnv>(partition: &Partition<E>) -> bool {
     partition.is_too_far_ahead() && partition.admits(Acks::All).is_ok()
 }
 
@@ -281,27 +320,36 @@ fn target<E: NetEnv>(
     Ok(Target { partition, rules, how })
 }
 
-/// Validates and appends a batch; `None` if that takes longer than a turn, or its client has had its time.
-fn in_turn<E: NetEnv>(
+/// Validates and appends a batch in this turn, or returns why it has to wait.
+fn try_append<E: NetEnv>(
     shard: &Shard<E>,
     call: &ProduceCall,
     part: &Part,
     inflatable: &mut u64,
-) -> Option<Result<Ticket, Failure>> {
-    let Target { partition, rules, how } = match target(shard, call, part) {
+) -> Result<Result<Ticket, Failure>, Wait> {
+    let target = match target(shard, call, part) {
         Ok(target) => target,
-        Err(failure) => return Some(Err(failure)),
+        Err(failure) => return Ok(Err(failure)),
     };
-    let bytes = &call.frame[part.range.clone()];
-    let (queues, begun) = (&shard.0.queues, shard.env().now());
-    if Header::peek(bytes).is_ok_and(|header| !header.may_fit_a_turn())
-        || has_to_wait(&partition)
-        || full_journal(shard, call.tenant, &partition).is_some()
-        || !partition.log().may_keep_file()
-        || !queues.may_check(call.tenant, begun)
-    {
-        return None;
+    if Header::peek(&call.frame[part.range.clone()]).is_ok_and(|header| !header.may_fit_a_turn()) {
+        return Err(Wait::Thread);
     }
+    match Wait::next(&target.partition, None) {
+        Some(reason) => Err(reason),
+        None => in_turn(shard, call, part, target, inflatable).ok_or(Wait::Thread),
+    }
+}
+
+/// Validates and appends a batch; `None` if that turns out to take longer than a turn.
+fn in_turn<E: NetEnv>(
+    shard: &Shard<E>,
+    call: &ProduceCall,
+    part: &Part,
+    Target { partition, rules, how }: Target<E>,
+    inflatable: &mut u64,
+) -> Option<Result<Ticket, Failure>> {
+    let bytes = &call.frame[part.range.clone()];
+    let begun = shard.env().now();
     let most = IN_TURN_BYTES_MAX.min(*inflatable);
     let mut left = most;
     let checked = check_within(bytes, &rules, &mut left);
@@ -312,7 +360,6 @@ fn in_turn<E: NetEnv>(
         Ok(_) => how.is_some() && inflated.max(bytes.len() as u64) > RECOMPRESSED_IN_TURN_BYTES_MAX,
     };
     if is_long {
-        queues.checked(call.tenant, shard.env().now().since(begun));
         return None;
     }
     *inflatable -= inflated;
@@ -323,27 +370,25 @@ fn in_turn<E: NetEnv>(
     });
     let stored = stored.map_err(Failure::from);
     let checked = shard.took(ProduceRequest::KEY, Stage::Check, begun);
-    queues.checked(call.tenant, checked.since(begun));
-    let ticket = stored.and_then(|stored| {
-        charge_growth(shard, (call, part), &rules, &stored, inflated);
-        append(shard, &partition, &stored, call, part.guard)
-    });
+    let ticket = stored.and_then(|stored| append(shard, &partition, &stored, call, part.guard));
     shard.took(ProduceRequest::KEY, Stage::Write, checked);
     Some(ticket)
 }
 
-/// The same on another thread, however long it takes. It waits for followers at most `until` then.
-async fn aside<E: NetEnv>(
+/// Appends a batch that had a `reason` to wait, however long that takes. It waits for followers at most `until` then.
+async fn append_after<E: NetEnv>(
+    reason: Wait,
     shard: &Shard<E>,
     call: &ProduceCall,
     part: &Part,
     inflatable: &mut u64,
     until: Instant,
 ) -> Result<Ticket, Failure> {
-    if wait_for_journal(shard, call.tenant, &target(shard, call, part)?.partition).await
-        && let Some(done) = in_turn(shard, call, part, inflatable)
-    {
-        return done;
+    if reason != Wait::Thread {
+        wait_for_room(shard, call.tenant, &target(shard, call, part)?.partition, until).await;
+        if let Some(done) = in_turn(shard, call, part, target(shard, call, part)?, inflatable) {
+            return done;
+        }
     }
     let Target { partition, rules, how } = target(shard, call, part)?;
     let sent = || Sent(call.frame.clone(), part.range.clone());
@@ -353,7 +398,7 @@ async fn aside<E: NetEnv>(
             if scan == Aside::Look { Aside::LOOK_BYTES_MAX.min(*inflatable) } else { *inflatable };
         let (sent, mut left) = (sent(), most);
         let look = move || (OwnedBatch::check(sent, &rules, &mut left), most - left);
-        match queued(shard, call.tenant, scan, look).await {
+        match aside(shard, scan, look).await {
             (Err(BatchError::Bomb { .. }), _) if most < *inflatable => scan = Aside::Long,
             looked => break looked,
         }
@@ -368,35 +413,13 @@ async fn aside<E: NetEnv>(
         // The copy may be much longer than the request, and no budget counts it. So few copies wait.
         wait_for_followers(shard.env(), &partition, until).await;
         _copy = Some(shard.0.queues.enter(call.tenant, Work::Copy(kind)).await);
-        kept = queued(shard, call.tenant, kind, move || kept.recompress(how, &rules)).await?;
+        kept = aside(shard, kind, move || kept.recompress(how, &rules)).await?;
     }
-    charge_growth(shard, (call, part), &rules, &kept.batch(), inflated);
-    wait_for_followers(shard.env(), &partition, until).await;
-    wait_for_journal(shard, call.tenant, &partition).await;
-    claim_file(shard, call.tenant, &partition).await;
+    wait_for_room(shard, call.tenant, &partition, until).await;
     append(shard, &partition, &kept.batch(), call, part.guard)
 }
 
-/// Makes the quota pay for a batch that may take far more than was sent. Kafka does not.
-///
-/// The topic's own compression may be worse than the producer's. So may that of compaction: a crafted
-/// batch hardly shrinks once it has lost some records, so it counts with all that it inflates to.
-fn charge_growth<E: NetEnv>(
-    shard: &Shard<E>,
-    (call, part): (&ProduceCall, &Part),
-    rules: &Rules,
-    stored: &Checked<'_>,
-    inflated: u64,
-) {
-    let Some(quota) = call.quota else { return };
-    let rewritten = if rules.keys_required { inflated } else { 0 };
-    let due = rewritten.max(stored.bytes().len() as u64) / STORED_PER_PAID_BYTE_MAX;
-    if let Some(unpaid) = due.checked_sub(part.range.len() as u64) {
-        shard.options().usage.charge(quota, unpaid as f64, shard.env().now());
-    }
-}
-
-/// Waits until the partition may keep a file open, behind few of the client's other claims.
+/// Waits until the partition may keep a file open, behind few other claims.
 pub(crate) async fn claim_file<E: NetEnv>(
     shard: &Shard<E>,
     tenant: Tenant,
@@ -408,35 +431,36 @@ pub(crate) async fn claim_file<E: NetEnv>(
     }
 }
 
-/// The journal that the client's next batch has to wait for. It belongs to the partition's shard, so the shard
-/// of the connection cannot tell.
-fn full_journal<'p, E: NetEnv>(
-    shard: &Shard<E>,
-    tenant: Tenant,
-    partition: &'p Partition<E>,
-) -> Option<&'p Journal<E>> {
-    partition.log().congested_journal().filter(|_| !shard.0.queues.credits.has(tenant))
-}
-
-/// Waits for that journal behind at most one batch of each other client. False: there is none.
-async fn wait_for_journal<E: NetEnv>(
+/// Waits until the partition can take one batch. The caller must append it in the same turn.
+async fn wait_for_room<E: NetEnv>(
     shard: &Shard<E>,
     tenant: Tenant,
     partition: &Partition<E>,
-) -> bool {
-    if full_journal(shard, tenant, partition).is_none() {
-        return false;
+    until: Instant,
+) {
+    let mut waited = None;
+    while let Some(reason) = Wait::next(partition, waited) {
+        match reason {
+            Wait::Followers => {
+                shard.hit(Limit::Uncommitted, tenant);
+                wait_for_followers(shard.env(), partition, until).await;
+            }
+            Wait::Journal => {
+                let dir = shard.0.stores.place(partition.log().identity()).unwrap_or(0);
+                let _place = shard.0.queues.enter(tenant, Work::Journal(dir)).await;
+                if let Some(journal) = partition.log().congested_journal() {
+                    journal.room().await;
+                }
+            }
+            Wait::Descriptor => claim_file(shard, tenant, partition).await,
+            Wait::Thread => unreachable!("only a batch's own bytes call for a thread"),
+        }
+        waited = Some(reason);
     }
-    let _place = shard.0.queues.enter(tenant, Work::Journal).await;
-    if let Some(journal) = full_journal(shard, tenant, partition) {
-        journal.room().await;
-        shard.0.queues.credits.grant(tenant);
-    }
-    true
 }
 
 async fn wait_for_followers<E: NetEnv>(env: &E, partition: &Partition<E>, until: Instant) {
-    while has_to_wait(partition) && env.now() < until {
+    while is_ahead_of_followers(partition) && env.now() < until {
         let (watch, pause) = (partition.watch(), env.sleep_until(env.now().after(AHEAD_PAUSE)));
         let moved = async {
             if watch.reach(watch.value() + 1).await.is_err() {
@@ -447,14 +471,12 @@ async fn wait_for_followers<E: NetEnv>(env: &E, partition: &Partition<E>, until:
     }
 }
 
-/// Runs work on another thread, behind this client's earlier work of that kind.
-async fn queued<E: NetEnv, T: Send + 'static>(
+/// Runs work on another thread, in the turn of the calling task's tenant.
+async fn aside<E: NetEnv, T: Send + 'static>(
     shard: &Shard<E>,
-    tenant: Tenant,
     kind: Aside,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    let _place = shard.0.queues.enter(tenant, Work::Aside(kind)).await;
     shard.0.stores.shared(0).aside(shard.env(), kind, work).await
 }
 
@@ -478,26 +500,44 @@ fn append<E: NetEnv>(
 ) -> Result<Ticket, Failure> {
     let acks = call.acks;
     let batch = &batch.within(call.frame.buffer());
-    if let Some(producer) = batch.producer() {
-        producers::admit(shard, partition, call.tenant, producer)?;
+    if batch.producer().is_some_and(|it| !producers::admit(shard, partition, call.tenant, it)) {
+        return Err(Failure::Request(ErrorCode::PolicyViolation, TOO_MANY_PRODUCERS));
     }
     let ticket = match guard {
         Some(guard) => partition.append_verified(batch, acks, guard),
         None => partition.append(batch, acks),
     };
-    if matches!(ticket, Err(Refused::Log(AppendError::NoSpace))) {
-        shard.retain_soon();
-    }
-    let ticket = ticket?;
+    let ticket = ticket.map_err(|refused| on_refused(shard, partition, call.tenant, refused))?;
     if !ticket.appended.duplicate {
-        shard.0.queues.credits.charge(call.tenant, batch.bytes().len());
-        partition.set_writer(call.tenant.to_wire().cast_unsigned());
         let mut topics = shard.0.traffic.borrow_mut();
         let traffic = topics.entry(partition.log().identity().topic).or_default();
         traffic.records_in += ticket.appended.end.value() - ticket.appended.base.value();
         traffic.bytes_in += batch.bytes().len() as u64;
     }
     Ok(ticket)
+}
+
+/// Tells limits from faults of the disk. Older clients take KAFKA_STORAGE_ERROR as fatal.
+fn on_refused<E: NetEnv>(
+    shard: &Shard<E>,
+    partition: &Partition<E>,
+    tenant: Tenant,
+    refused: Refused,
+) -> Failure {
+    match refused {
+        Refused::Log(AppendError::NoSpace) => {
+            shard.retain_soon();
+            if partition.is_too_far_ahead() {
+                return Failure::Request(ErrorCode::NotEnoughReplicas, TOO_FAR_AHEAD);
+            }
+        }
+        Refused::Log(AppendError::TooManyProducers) => {
+            shard.hit(Limit::PartitionProducers, tenant);
+            return Failure::Request(ErrorCode::PolicyViolation, TOO_MANY_PRODUCERS_HERE);
+        }
+        _ => {}
+    }
+    refused.into()
 }
 
 impl Appended {
@@ -547,16 +587,11 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
     if let Some(line) = shard.0.lines.0.borrow_mut().get_mut(&connection) {
         return line.push_back((call, reply));
     }
-    let is_open = |part: &Part| shard.0.partitions.opened(part.id).is_some();
-    let is_short = call.parts.len() <= IN_LANE_PARTS_MAX && call.parts.iter().all(is_open);
-    let (allowance, tenant, begun) = (&shard.0.queues.in_lanes, call.tenant, shard.env().now());
+    let is_cheap = call.parts.len() <= IN_LANE_PARTS_MAX
+        && call.parts.iter().all(|part| is_plain(shard, &call, part));
     let mut appending = Appending::new(shard, call);
-    if is_short && allowance.has_time(tenant, begun) {
-        let is_done = shard.metered(appending.call.time, pin!(appending.begin(shard))).await;
-        allowance.charge(tenant, shard.env().now().since(begun));
-        if is_done {
-            return answer(shard, Appended(appending.appended), appending.call.timeout, reply);
-        }
+    if is_cheap && shard.metered(appending.call.time, pin!(appending.begin(shard))).await {
+        return answer(shard, Appended(appending.appended), appending.call.timeout, reply);
     }
     shard.0.lines.0.borrow_mut().insert(connection, VecDeque::new());
     let of = shard.clone();
@@ -576,6 +611,18 @@ pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<
             next = called.map(|(call, reply)| (Appending::new(&of, call), reply));
         }
     });
+}
+
+/// Whether a batch costs no more than its bytes on the wire: its partition is open, and no codec is involved.
+/// Any other is appended by a task of its tenant, which a busy shard can delay.
+fn is_plain<E: NetEnv>(shard: &Shard<E>, call: &ProduceCall, part: &Part) -> bool {
+    let header = Header::peek(&call.frame[part.range.clone()]);
+    header.is_ok_and(|header| header.attributes().codec() == Some(Codec::None))
+        && shard
+            .0
+            .partitions
+            .opened(part.id)
+            .is_some_and(|it| it.log().config().compression.is_none())
 }
 
 /// Replies when all batches are as durable as requested, or the timeout has expired.

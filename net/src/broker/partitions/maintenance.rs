@@ -12,7 +12,7 @@ use coordinator::controller::Request;
 use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
 use engine::log::ReadError;
-use engine::wait::{Turns, Watch};
+use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
 
@@ -24,7 +24,6 @@ use crate::broker::log_dirs::topic_dir;
 use crate::broker::opening;
 use crate::broker::producers;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Account;
 use crate::broker::strays;
 use crate::env::NetEnv;
 
@@ -34,19 +33,18 @@ const CHORES_EVERY_MIN: Duration = Duration::from_millis(10);
 /// The delay of an early round, which also limits their rate.
 const SOON: Duration = Duration::from_secs(2);
 
-/// Most logs of a shard that one chore works on at once. Each has another owner.
-const CHORES_MAX: u64 = 4;
+/// The index of a log directory; `None` for a partition that is leaving one.
+type Dir = Option<usize>;
 
 /// One kind of chore on one shard.
 struct Chores<C> {
     chore: C,
-    turns: Turns,
-    /// The owners whose round has not ended, each with the partitions of an early round that has to follow it.
-    busy: RefCell<BTreeMap<Account, Vec<TopicPartition>>>,
+    /// The log directories whose round has not ended, each with the partitions of an early round that has to follow it.
+    busy: RefCell<BTreeMap<Dir, Vec<TopicPartition>>>,
 }
 
-/// Does a chore for each partition every so often, and soon after `early` rises. Each owner of topics has rounds
-/// of its own: one client can make a round last for hours, and the logs of the others must not wait for that.
+/// Does a chore for each partition every so often, and soon after `early` rises. Each log directory has rounds
+/// of its own, so that a slow device delays no other.
 async fn look_after<E: NetEnv>(
     shard: Shard<E>,
     every: Duration,
@@ -54,8 +52,7 @@ async fn look_after<E: NetEnv>(
     chore: impl AsyncFn(&Partition<E>) -> Result<(), ReadError> + 'static,
 ) {
     let every = every.max(CHORES_EVERY_MIN);
-    let (turns, busy) = (Turns::new(CHORES_MAX), RefCell::default());
-    let chores = Rc::new(Chores { chore, turns, busy });
+    let chores = Rc::new(Chores { chore, busy: RefCell::default() });
     let mut seen = early.value();
     loop {
         let next = shard.env().now().after(every);
@@ -71,54 +68,48 @@ async fn look_after<E: NetEnv>(
             return;
         }
         let is_early = std::mem::replace(&mut seen, early.value()) < seen;
-        for (owner, ids) in by_owner(&shard) {
-            if !chores.busy.borrow().contains_key(&owner) {
-                chores.busy.borrow_mut().insert(owner, Vec::new());
-                let round = round(shard.clone(), chores.clone(), owner, ids);
+        for (dir, ids) in by_dir(&shard) {
+            if !chores.busy.borrow().contains_key(&dir) {
+                chores.busy.borrow_mut().insert(dir, Vec::new());
+                let round = round(shard.clone(), chores.clone(), dir, ids);
                 shard.env().spawn(Queue::Background, round);
             } else if is_early {
-                chores.busy.borrow_mut().insert(owner, ids);
+                chores.busy.borrow_mut().insert(dir, ids);
             }
             shard.env().turn().await;
         }
     }
 }
 
-/// The open partitions of each owner.
-fn by_owner<E: NetEnv>(shard: &Shard<E>) -> BTreeMap<Account, Vec<TopicPartition>> {
-    let (image, mut ids, mut all) = (shard.image(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
-    shard.0.partitions.for_each(|id, _| ids.push(id));
-    for of_topic in ids.chunk_by(|one, next| one.topic == next.topic) {
-        all.entry(Account::of(&image, of_topic[0].topic)).or_default().extend(of_topic);
-    }
+/// The open partitions of each log directory.
+fn by_dir<E: NetEnv>(shard: &Shard<E>) -> BTreeMap<Dir, Vec<TopicPartition>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    shard.0.partitions.for_each(|id, _| all.entry(shard.0.stores.place(id)).or_default().push(id));
     all
 }
 
-/// Does a chore for the partitions of one owner, one after the other. Repeats that after a missed early round.
+/// Does a chore for the partitions of one log directory, one after the other. Repeats that after a missed early round.
 async fn round<E: NetEnv>(
     shard: Shard<E>,
     chores: Rc<Chores<impl AsyncFn(&Partition<E>) -> Result<(), ReadError>>>,
-    owner: Account,
+    dir: Dir,
     mut ids: Vec<TopicPartition>,
 ) {
     while !ids.is_empty() {
         for id in ids {
-            let turn = chores.turns.take().await;
             if shard.0.phase.stopping.value() > 0 {
                 return;
             }
             let Some(partition) = shard.0.partitions.opened(id) else { continue };
-            // Boxed: thousands of rounds may wait for their turns.
-            if let Err(error) = Box::pin((chores.chore)(&partition)).await {
+            if let Err(error) = (chores.chore)(&partition).await {
                 shard.0.partitions.on_error(&shard, id, &error);
                 tracing::warn!(%id, %error, "maintenance of a log failed");
             }
-            drop(turn);
             shard.env().turn().await;
         }
-        ids = chores.busy.borrow_mut().insert(owner, Vec::new()).unwrap_or_default();
+        ids = chores.busy.borrow_mut().insert(dir, Vec::new()).unwrap_or_default();
     }
-    chores.busy.borrow_mut().remove(&owner);
+    chores.busy.borrow_mut().remove(&dir);
 }
 
 /// Stores the extents of the logs that have changed, at a bounded rate, until the shard stops.

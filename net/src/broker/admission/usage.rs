@@ -1,4 +1,4 @@
-//! How much of their quotas clients have used, and how many connections each address has.
+//! How much of their quotas clients have used.
 //!
 //! A quota holds for the whole broker, so all shards share these counters behind a lock. Only a request
 //! that has a quota takes that lock.
@@ -13,13 +13,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use engine::time::Instant;
-
-use crate::broker::shares::host_of;
 
 /// Most counters of single clients. Beyond that, new clients share a counter with their [group](Meter::among).
 /// Beyond twice as many, all new clients with the same rate share one.
@@ -76,9 +73,6 @@ struct Counters {
     all: BTreeMap<u64, Counter>,
     debts: Debts,
     swept_at: Instant,
-    by_address: BTreeMap<IpAddr, usize>,
-    by_host: BTreeMap<IpAddr, usize>,
-    connections: usize,
 }
 
 #[derive(Debug, Default)]
@@ -151,10 +145,6 @@ impl Debts {
     }
 }
 
-/// A connection counts until this is dropped.
-#[derive(Debug)]
-pub struct Counted(Arc<Usage>, IpAddr);
-
 impl Usage {
     fn lock(&self) -> MutexGuard<'_, Counters> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -186,35 +176,6 @@ impl Usage {
     pub fn charge_time(&self, meter: Meter, time: Duration, now: Instant) {
         self.charge(meter, time.as_secs_f64() * 100.0, now);
     }
-
-    /// Tells which hosts may open another connection, under a `max.connections` of `max`.
-    ///
-    /// A host that has taken all places would lock the others out. So beyond `max`, a host counts for at most a
-    /// quarter of it, and those with less go on until the broker has half as many again.
-    pub fn room(&self, max: usize) -> impl Fn(IpAddr) -> bool + use<> {
-        let counters = self.lock();
-        let (mut counted, mut large) = (counters.connections, Vec::new());
-        if (max..max.saturating_add(max / 2)).contains(&counted) {
-            let most = max.div_ceil(4);
-            for (host, count) in counters.by_host.iter().filter(|(_, count)| **count >= most) {
-                counted -= count - most;
-                large.push(*host);
-            }
-        }
-        move |host| counted < max && !large.contains(&host)
-    }
-
-    /// Counts a connection, unless its address has `max` connections already.
-    pub fn connect(self: &Arc<Self>, from: IpAddr, max: usize) -> Option<Counted> {
-        let mut counters = self.lock();
-        let count = counters.by_address.get(&from).copied().unwrap_or(0);
-        (count < max).then(|| {
-            counters.by_address.insert(from, count + 1);
-            *counters.by_host.entry(host_of(from)).or_default() += 1;
-            counters.connections += 1;
-            Counted(self.clone(), from)
-        })
-    }
 }
 
 impl Counters {
@@ -225,18 +186,6 @@ impl Counters {
             counter.tenants > 0
         });
         self.swept_at = now;
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        let Counters { by_address, by_host, connections, .. } = &mut *self.0.lock();
-        *connections -= 1;
-        for (counts, of) in [(by_address, self.1), (by_host, host_of(self.1))] {
-            if let Some(count @ 2..) = counts.remove(&of) {
-                counts.insert(of, count - 1);
-            }
-        }
     }
 }
 
@@ -353,32 +302,5 @@ mod tests {
         assert!((1..=COUNTERS_MAX).all(|group| charge(usize::MAX, group).is_zero()));
         assert_eq!(charge(usize::MAX, usize::MAX), SECOND);
         assert_eq!(usage.lock().all.len(), 2 * COUNTERS_MAX + 1);
-    }
-
-    #[test]
-    fn a_closed_connection_frees_its_place() {
-        let (usage, from) = (Arc::new(Usage::default()), IpAddr::from([10, 0, 0, 1]));
-        let open = [(); 3].map(|()| usage.connect(from, 2));
-        assert_eq!(open.each_ref().map(Option::is_some), [true, true, false]);
-        drop(open);
-        let counters = usage.lock();
-        assert!(counters.connections == 0 && counters.by_address.is_empty());
-        assert!(counters.by_host.is_empty());
-    }
-
-    #[test]
-    fn large_hosts_leave_room_and_small_ones_keep_to_the_limit() {
-        let taken = |wanted: &[usize]| {
-            let (usage, mut open) = (Arc::new(Usage::default()), Vec::new());
-            let each = wanted.iter().zip(0..).map(|(wanted, host)| {
-                let from = |n: usize| IpAddr::from([1, 0, 0, host, 0, 0, 0, n as u16]);
-                let fits = (0..*wanted).take_while(|n| usage.room(100)(host_of(from(*n))));
-                fits.map(|n| open.push(usage.connect(from(n), 1))).count()
-            });
-            Vec::from_iter(each)
-        };
-        assert_eq!(taken(&[200; 4]), [100, 25, 25, 0]);
-        assert_eq!(taken(&[34, 33, 33, 20, 20]), [34, 33, 33, 20, 5]);
-        assert_eq!(taken(&[25; 5]), [25, 25, 25, 25, 0]);
     }
 }

@@ -1,7 +1,7 @@
 //! Chooses the logs that a shard compacts, and their order.
 //!
-//! A round cannot be paused, and one client may have thousands of dirty logs. So each [`Account`] gets the same time in
-//! a pass over the logs. Kafka's `LogCleanerManager` takes the dirtiest log first, which one client can always have.
+//! A round cannot be paused, and one topic may have thousands of dirty logs. So each topic gets the same time in
+//! a pass over the logs. Kafka's `LogCleanerManager` takes the dirtiest log first, which one topic can always have.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,7 +18,6 @@ use engine::time::Instant;
 use futures_lite::future;
 
 use crate::broker::shard::Shard;
-use crate::broker::shares::Account;
 use crate::env::NetEnv;
 
 /// The least time between two searches for a log to compact.
@@ -34,14 +33,6 @@ const TURN_MAX: Duration = Duration::from_secs(1);
 /// next one may write gigabytes and fail again.
 const PAUSE_FACTOR: u32 = 100;
 
-/// A round is *wasteful* if it writes so many times its dirty bytes. With `min.cleanable.dirty.ratio=0`, one short record
-/// has a whole log rewritten. Such rounds of a shard get this part of its lane's time.
-const WASTE_FACTOR: u32 = 20;
-/// A round that writes fewer bytes is never wasteful.
-const WASTE_BYTES_MIN: u64 = 64 << 10;
-/// The longest wait of a log for that reason. It delays `max.compaction.lag.ms`.
-const WASTE_PAUSE_MAX: Duration = Duration::from_secs(600);
-
 /// The topics of a lane are compacted beside all others, so they delay only each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lane {
@@ -52,23 +43,23 @@ enum Lane {
     Internal,
 }
 
-/// The time of each account in one pass.
+/// The time of each topic in one pass.
 const SHARE: Duration = Duration::from_millis(250);
 
-/// The time that each account has used in advance (deficit round robin: Shreedhar and Varghese, 1995).
+/// The time that each topic has used in advance (deficit round robin: Shreedhar and Varghese, 1995).
 #[derive(Default)]
-struct Debts(BTreeMap<Account, Duration>);
+struct Debts(BTreeMap<TopicId, Duration>);
 
 impl Debts {
-    fn has_time(&self, account: Account) -> bool {
-        self.0.get(&account).is_none_or(|debt| *debt < SHARE)
+    fn has_time(&self, topic: TopicId) -> bool {
+        self.0.get(&topic).is_none_or(|debt| *debt < SHARE)
     }
 
-    fn charge(&mut self, account: Account, took: Duration) {
-        *self.0.entry(account).or_default() += took;
+    fn charge(&mut self, topic: TopicId, took: Duration) {
+        *self.0.entry(topic).or_default() += took;
     }
 
-    /// Gives each account its share. After a pass without work, gives all so much that one can go on.
+    /// Gives each topic its share. After a pass without work, gives all so much that one can go on.
     fn end_pass(&mut self, has_worked: bool) {
         let least = self.0.values().min().filter(|_| !has_worked);
         let paid = least.map_or(SHARE, |least| SHARE.max(*least));
@@ -143,9 +134,9 @@ async fn compact<E: NetEnv>(
         Some(topic) if is_internal(&topic.name) => Lane::Internal,
         _ => Lane::Ordinary,
     };
-    let (mut more, mut paid_at) = (false, Instant::ZERO);
+    let mut more = false;
     let mut paused: BTreeMap<TopicPartition, Instant> = BTreeMap::new();
-    // When each log and each topic last had a round. Within an account, the one that has waited longest is next.
+    // When each log and each topic last had a round. The one that has waited longest is next.
     let (mut logs, mut topics) = (BTreeMap::new(), BTreeMap::new());
     let mut debts = Debts::default();
     // Counted across passes: the pause between two is too short for another shard to notice.
@@ -177,8 +168,7 @@ async fn compact<E: NetEnv>(
             if lane_of(id.topic) != lane || paused.contains_key(&id) {
                 continue;
             }
-            let account = Account::of(&shard.image(), id.topic);
-            if !debts.has_time(account) {
+            if !debts.has_time(id.topic) {
                 more = true;
                 continue;
             }
@@ -195,7 +185,7 @@ async fn compact<E: NetEnv>(
             let begun = shard.env().now();
             let done = partition.compact(&mut cleaner).await;
             if !matches!(done, Ok(None)) {
-                debts.charge(account, shard.env().now().since(begun));
+                debts.charge(id.topic, shard.env().now().since(begun));
                 logs.insert(id, begun);
                 topics.insert(id.topic, begun);
                 has_worked = true;
@@ -203,13 +193,6 @@ async fn compact<E: NetEnv>(
             match done {
                 Ok(Some(done)) => {
                     more = true;
-                    let usual = WASTE_BYTES_MIN.max(done.dirty_bytes * u64::from(WASTE_FACTOR));
-                    if done.written_bytes > usual && lane != Lane::Internal {
-                        let now = shard.env().now();
-                        let debt = paid_at.since(now) + now.since(begun) * WASTE_FACTOR;
-                        paid_at = now.after(debt.min(WASTE_PAUSE_MAX));
-                        paused.insert(id, paid_at);
-                    }
                     if !done.was_costly && costly.borrow().get(&id.topic) == Some(&id) {
                         costly.borrow_mut().remove(&id.topic);
                     }
@@ -248,21 +231,20 @@ async fn compact<E: NetEnv>(
 }
 
 #[test]
-fn accounts_get_the_same_time_whatever_their_rounds_take() {
-    use coordinator::cluster::usage::Owner;
+fn topics_get_the_same_time_whatever_their_rounds_take() {
     let (mut debts, mut used) = (Debts::default(), [Duration::ZERO; 2]);
     for _ in 0..100 {
         for (number, took) in [(0, 10 * SHARE), (1, SHARE / 10)] {
-            let account = Account::Client(Owner(number as i64));
-            while debts.has_time(account) {
-                debts.charge(account, took);
+            let topic = TopicId::from_bytes([number as u8; 16]);
+            while debts.has_time(topic) {
+                debts.charge(topic, took);
                 used[number] += took;
             }
         }
         debts.end_pass(true);
     }
     assert_eq!(used, [100 * SHARE; 2]);
-    debts.charge(Account::Client(Owner(0)), 100 * SHARE);
+    debts.charge(TopicId::ZERO, 100 * SHARE);
     debts.end_pass(false);
     assert!(debts.0.is_empty(), "nobody waits for an idle cleaner");
 }

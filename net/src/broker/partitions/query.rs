@@ -12,8 +12,8 @@ use crate::broker::partitions::Unavailable;
 use crate::broker::queues::Work;
 use crate::broker::read::Fault;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
+use crate::limits::Tenant;
 
 /// A query about one partition, or a small operation on it.
 #[derive(Clone, Debug)]

@@ -1,17 +1,18 @@
 //! Opens a shard's partitions in the background. No request opens a follower, and until it is open its leader
-//! cannot commit. So the owners of topics take turns: one client's 50,000 new partitions take minutes.
+//! cannot commit. So topics take turns: 10,000 new partitions of one take many seconds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::time::Duration;
 
 use engine::env::Queue;
-use engine::ids::TopicPartition;
+use engine::ids::{TopicId, TopicPartition};
 use engine::wait::Watch;
 use futures_lite::future;
 
 use crate::broker::concurrency::bounded;
+use crate::broker::log_dirs::range_of;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Account;
 use crate::env::NetEnv;
 
 /// Partitions that a shard opens concurrently. They wait for the device, and their
@@ -23,46 +24,39 @@ const OPEN_AGAIN: Duration = Duration::from_secs(1);
 /// Partitions that the image assigns to a shard and that are not open yet, unless a request opened them.
 #[derive(Default)]
 pub(crate) struct Unopened {
-    all: BTreeMap<TopicPartition, Account>,
-    /// Those that the present pass has not tried. No set is empty.
-    lines: BTreeMap<Account, BTreeSet<TopicPartition>>,
-    last: Option<Account>,
+    all: BTreeSet<TopicPartition>,
+    /// Those that the present pass has not tried.
+    untried: BTreeSet<TopicPartition>,
+    /// The topic that was served last.
+    last: Option<TopicId>,
     /// Rises when one comes without a new image.
     returned: Watch,
 }
 
 impl Unopened {
-    pub fn insert(&mut self, id: TopicPartition, account: Account) {
-        self.lines.entry(*self.all.entry(id).or_insert(account)).or_default().insert(id);
+    pub fn insert(&mut self, id: TopicPartition) {
+        self.all.insert(id);
+        self.untried.insert(id);
     }
 
     pub fn remove(&mut self, id: TopicPartition) {
-        if let Some(account) = self.all.remove(&id) {
-            self.leave_line(id, account);
-        }
-    }
-
-    fn leave_line(&mut self, id: TopicPartition, account: Account) {
-        if self.lines.get_mut(&account).is_some_and(|line| line.remove(&id) && line.is_empty()) {
-            self.lines.remove(&account);
-        }
+        self.all.remove(&id);
+        self.untried.remove(&id);
     }
 
     /// Lines all of them up, and returns their number.
     fn begin_pass(&mut self) -> usize {
-        for (&id, &account) in &self.all {
-            self.lines.entry(account).or_default().insert(id);
-        }
+        self.untried.clone_from(&self.all);
         self.all.len()
     }
 
+    /// The first untried partition of the next topic.
     fn next(&mut self) -> Option<TopicPartition> {
-        let later = self.last.and_then(|last| self.lines.range(last..).find(|it| *it.0 != last));
-        let (&account, line) = later.or(self.lines.first_key_value())?;
-        let id = *line.first()?;
-        self.last = Some(account);
-        self.leave_line(id, account);
-        Some(id)
+        let behind =
+            |last| self.untried.range((Bound::Excluded(range_of(last).1), Bound::Unbounded)).next();
+        let id = *self.last.and_then(behind).or(self.untried.first())?;
+        self.last = Some(id.topic);
+        self.untried.take(&id)
     }
 }
 
@@ -71,7 +65,7 @@ pub(super) fn open_later<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) {
     let (image, mut unopened) = (shard.image(), shard.0.unopened.borrow_mut());
     let known = image.partition(id.topic, id.partition);
     if known.is_some_and(|it| it.replicas.contains(&shard.options().me)) {
-        unopened.all.entry(id).or_insert(Account::of(&image, id.topic));
+        unopened.all.insert(id);
         unopened.returned.raise(unopened.returned.value() + 1);
     }
 }

@@ -20,9 +20,9 @@ use futures_lite::future::{self, BoxedLocal};
 
 use crate::broker::mesh::{self, Answering, Ends, Mesh};
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::broker::usage::Meter;
 use crate::env::NetEnv;
+use crate::limits::Tenant;
 
 /// A call on its lane.
 pub struct Call<E: NetEnv>(Box<Begin<E>>);

@@ -1,10 +1,7 @@
 //! Reads partitions for Fetch on the shard that owns them: hot data without waiting, the rest from
 //! the device. A read arms its reader's ready set for the partition's next change.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::env::Piece;
@@ -22,39 +19,20 @@ use crate::broker::partitions::Unavailable;
 use crate::broker::queues::Work;
 use crate::broker::ready_set::{Events, Watcher};
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
-use crate::transport::budget::{Account, Budget, Held};
+use crate::limits::{Limit, Tenant};
+use crate::transport::budget::{Account, Held};
 
-/// Longest wait of a Fetch behind its client's other reads of batches that exceed their limit.
+/// Longest wait of a Fetch behind other reads of batches that exceed their limit.
 const OVERSIZED_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The memory of first batches that exceed their Fetch's limit (KIP-74), until their responses are built.
-///
-/// It has a budget of its own. In that of the connections it would belong to no host, and take the
-/// part that is promised to the hosts that hold little.
-pub struct Oversized {
-    budget: Budget,
-    accounts: RefCell<BTreeMap<Tenant, Weak<Account>>>,
-}
-
-impl Oversized {
-    /// Holds at most `bytes_max`, or two batches.
-    pub fn new(bytes_max: usize) -> Oversized {
-        Oversized { budget: Budget::new(bytes_max), accounts: RefCell::default() }
-    }
-
-    /// Counts a batch of `bytes`, if it fits. The upper half is for tenants that hold none.
-    fn hold(&self, tenant: Tenant, bytes: usize) -> Option<Held> {
-        let mut accounts = self.accounts.borrow_mut();
-        accounts.retain(|_, account| account.strong_count() > 0);
-        let known = accounts.get(&tenant).and_then(Weak::upgrade);
-        let half = (self.budget.bytes_max() / 2).max(bytes);
-        let fits = self.budget.held() + bytes <= if known.is_some() { half } else { 2 * half };
-        let account = known.unwrap_or_else(|| self.budget.account(Ipv4Addr::UNSPECIFIED.into()));
-        accounts.insert(tenant, Arc::downgrade(&account));
-        fits.then(|| account.hold(bytes))
-    }
+/// The client of a read.
+#[derive(Clone)]
+pub struct Reader {
+    /// Its tenant.
+    pub tenant: Tenant,
+    /// The memory of its connection. A first batch that exceeds the Fetch's limit (KIP-74) counts there.
+    pub account: Arc<Account>,
 }
 
 /// The parameters for reading one partition.
@@ -137,21 +115,22 @@ pub struct Growth {
 }
 
 /// Reads partitions of this shard, in this order, up to about `bytes_max` in all. The first batch found is
-/// given even if it is longer, unless memory is short or `tenant` has asked for too many such batches.
+/// given even if it is longer, unless memory is short or too many such batches are being read.
 pub async fn read<E: NetEnv>(
     shard: &Shard<E>,
     tenant: Tenant,
     specs: &[ReadSpec],
     bytes_max: usize,
 ) -> Vec<ReadPart> {
-    read_and_watch(shard, None, tenant, specs, bytes_max).await
+    let reader = Reader { tenant, account: shard.0.budget.account(tenant) };
+    read_and_watch(shard, None, &reader, specs, bytes_max).await
 }
 
 /// Like [`read`]. The `watcher` learns of each change after the offsets that are returned.
 pub(crate) async fn read_and_watch<E: NetEnv>(
     shard: &Shard<E>,
     watcher: Option<&Arc<Watcher<E>>>,
-    tenant: Tenant,
+    reader: &Reader,
     specs: &[ReadSpec],
     bytes_max: usize,
 ) -> Vec<ReadPart> {
@@ -164,8 +143,7 @@ pub(crate) async fn read_and_watch<E: NetEnv>(
         let mut part = read_one(shard, watcher, spec, left, None).await;
         if taken == 0 && part.has_more(spec) {
             let until = *until.get_or_insert_with(|| shard.env().now().after(OVERSIZED_WAIT_MAX));
-            part =
-                Box::pin(read_oversized(shard, (tenant, until), spec, left)).await.unwrap_or(part);
+            part = Box::pin(read_oversized(shard, reader, until, spec, left)).await.unwrap_or(part);
         }
         wasted += if part.has_more(spec) { left } else { 0 };
         taken += part.bytes();
@@ -175,19 +153,21 @@ pub(crate) async fn read_and_watch<E: NetEnv>(
     parts
 }
 
-/// Reads a first batch of any length. No Fetch has reserved memory or time for that, so the reads of a
-/// client take turns. `None`: it has to ask again.
+/// Reads a first batch of any length. No Fetch has reserved memory or time for that, so these reads
+/// take turns. `None`: the client has to ask again.
 async fn read_oversized<E: NetEnv>(
     shard: &Shard<E>,
-    (tenant, until): (Tenant, Instant),
+    reader: &Reader,
+    until: Instant,
     spec: &ReadSpec,
     bytes_max: usize,
 ) -> Option<ReadPart> {
     if shard.env().now() >= until {
         return None;
     }
-    let _place = in_time(shard, Some(until), shard.0.queues.enter(tenant, Work::Oversized)).await?;
-    let part = read_one(shard, None, spec, bytes_max, Some(tenant)).await;
+    let _place =
+        in_time(shard, Some(until), shard.0.queues.enter(reader.tenant, Work::Oversized)).await?;
+    let part = read_one(shard, None, spec, bytes_max, Some(reader)).await;
     shard.env().turn().await;
     Some(part)
 }
@@ -198,7 +178,7 @@ async fn read_one<E: NetEnv>(
     watcher: Option<&Arc<Watcher<E>>>,
     spec: &ReadSpec,
     bytes_max: usize,
-    oversized_for: Option<Tenant>,
+    oversized_for: Option<&Reader>,
 ) -> ReadPart {
     let partition = match shard.0.partitions.get(shard, spec.id).await {
         Ok(partition) if partition.is_leader() => partition,
@@ -247,10 +227,12 @@ async fn read_one<E: NetEnv>(
         }
     };
     // No Fetch has reserved memory for such a batch. Without memory its client has to ask again.
-    let hold = |tenant| shard.0.oversized.hold(tenant, chunk.bytes);
-    let held = match oversized_for.filter(|_| chunk.bytes > bytes_max).map(hold) {
-        Some(None) => return answer(Ok(Found::default())),
-        held => held.flatten(),
+    let held = match oversized_for.filter(|_| chunk.bytes > bytes_max) {
+        Some(reader) if !reader.account.fetch_takes(chunk.bytes) => {
+            shard.hit(Limit::RequestMemory, reader.tenant);
+            return answer(Ok(Found::default()));
+        }
+        reader => reader.map(|reader| reader.account.hold(chunk.bytes)),
     };
     let aborted = match spec.isolation {
         Isolation::Uncommitted => Vec::new(),
@@ -327,18 +309,4 @@ pub async fn grew<E: NetEnv>(shard: &Shard<E>, growth: &Growth) {
     }
     let until = shard.env().now().after(growth.wait_max);
     future::or(wait::any(&watches), shard.env().sleep_until(until)).await;
-}
-
-#[test]
-fn a_tenant_that_holds_no_oversized_batch_gets_one() {
-    let oversized = Oversized::new(200);
-    let hold = |host, bytes| {
-        let anonymous = security::Principal::anonymous();
-        oversized.hold(Tenant::of(&anonymous, [10, 0, 0, host].into()), bytes)
-    };
-    let held = [(1, 50), (1, 50), (1, 1), (2, 60), (2, 1), (3, 41), (3, 40)];
-    let held = held.map(|(host, bytes)| hold(host, bytes));
-    assert_eq!(held.each_ref().map(Option::is_some), [true, true, false, true, false, false, true]);
-    drop(held);
-    assert!(hold(1, 1_000).is_some() && oversized.budget.held() == 0);
 }

@@ -15,13 +15,12 @@ use std::time::Duration;
 use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Instant;
 
-use crate::broker::shares::Tenant;
+use crate::limits::Tenant;
 
 /// Partitions that one session may hold.
 pub const SESSION_PARTITIONS_MAX: usize = 100_000;
-/// Memory that all sessions of a shard may take together, in bytes: a million partitions of a client
-/// that names topics by id.
-pub const SESSIONS_BYTES_MAX: usize = 96_000_000;
+/// Memory that all sessions of a shard may take together, in bytes.
+pub const SESSIONS_BYTES_MAX: usize = crate::limits::sizing::FETCH_SESSIONS_BYTES_MAX;
 /// Memory for one partition in a session, in bytes, without the topic name.
 const PARTITION_BYTES: usize = 96;
 /// A session that was not used for so long makes room for a new one

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use coordinator::controller::{Reply, Request};
+use coordinator::controller::{Reply, Request, Why};
 use engine::time::Instant;
 use futures_lite::future;
 
 use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
-use crate::broker::shares::Tenant;
 use crate::env::NetEnv;
+use crate::limits::{Limit, Tenant};
 
 /// Longest wait for a client's request, regardless of its timeout. Clients understand a response
 /// that comes before their timeout, and retry.
@@ -100,7 +100,29 @@ pub(crate) async fn decide<E: NetEnv>(
         let work = async move |shard: &Shard<E>| forward(shard, request, deadline).await;
         if shard.0.index == 0 { work(shard).await } else { shard.call(0, work).answer().await }
     });
-    in_time(shard, Some(deadline), forwarded).await.unwrap_or(Err(NoReply::TimedOut))
+    let reply =
+        in_time(shard, Some(deadline), forwarded).await.unwrap_or(Err(NoReply::TimedOut))?;
+    if let Some(limit) = limit_in(&reply) {
+        shard.hit(limit, Tenant::of_task(shard.env()));
+    }
+    Ok(reply)
+}
+
+/// The limit that has refused new topics or partitions. A refusal has only its message to name it.
+fn limit_in(reply: &Reply) -> Option<Limit> {
+    let refusals: Vec<_> = match reply {
+        Reply::CreatedTopics(all) => all.iter().filter_map(|(_, it)| it.as_ref().err()).collect(),
+        Reply::CreatedPartitions(all) => {
+            all.iter().filter_map(|(_, it)| it.as_ref().err()).collect()
+        }
+        _ => return None,
+    };
+    let is_named = |setting| {
+        refusals.iter().any(|it| it.why == Why::LimitReached && it.message.contains(setting))
+    };
+    [Limit::Topics, Limit::Partitions]
+        .into_iter()
+        .find(|limit| limit.row().setting.is_some_and(is_named))
 }
 
 /// Runs on shard 0. The controller gets one request at a time for each client and broker.
