@@ -286,6 +286,12 @@ impl Leader {
         known.map(|(id, peer)| (*id, self.end.value().saturating_sub(peer.promise.value())))
     }
 
+    /// Whether an in-sync follower can serve a consumer from this offset on, as of its last fetch.
+    pub fn can_serve(&self, follower: BrokerId, from: Offset) -> bool {
+        let peer = self.peers.get(&follower).filter(|_| self.isr.contains(&follower));
+        peer.is_some_and(|peer| peer.fits && (peer.log_start..=peer.promise).contains(&from))
+    }
+
     /// How far a replica has promised; `None` where that is not known in this leader epoch.
     pub fn promise(&self, replica: BrokerId) -> Option<Offset> {
         match replica == self.me {

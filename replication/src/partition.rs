@@ -325,6 +325,13 @@ impl<E: Env> Partition<E> {
         replica.leader().into_iter().flat_map(Leader::lags).for_each(|(id, lag)| tell(id, lag));
     }
 
+    /// Tells [`Leader::can_serve`], for an offset that this log has not deleted.
+    pub fn can_serve(&self, follower: BrokerId, from: Offset) -> bool {
+        let replica = self.0.replica.borrow();
+        from >= self.0.log.start()
+            && replica.leader().is_some_and(|it| it.can_serve(follower, from))
+    }
+
     /// The in-sync replicas, as far as the leader knows; nothing where this broker does not lead.
     pub fn isr(&self) -> Option<Vec<BrokerId>> {
         let replica = self.0.replica.borrow();

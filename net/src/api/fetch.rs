@@ -3,8 +3,8 @@
 //! where the bytes are. With too little data, the request waits on its ready set until `max_wait_ms` is
 //! over. Nothing polls.
 //!
-//! Deliberately absent: reads from followers, and replica fetches. Replicas have their own
-//! listener, so a client that claims to be one is refused.
+//! A consumer with a rack may read from a follower (`route`). Replication has a path of its own
+//! ([`crate::replica`]), so a client that claims to be a replica is refused.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::TOPIC_NAME_BYTES_MAX;
 use coordinator::image::Image;
 use engine::env::Piece;
-use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use engine::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use engine::log::Aborted;
 use engine::time::Instant;
 use engine::wait::Watch;
@@ -41,8 +41,10 @@ use crate::wire::fetch::{
 };
 use crate::wire::{Encoded, ErrorCode, Message, Outgoing, Records, RequestHeader, encode_response};
 
+mod route;
 mod tail;
 
+use route::Reach;
 pub(crate) use tail::KeptTail;
 use tail::{Reads, Tail, Targets, WATCH_BYTES};
 
@@ -65,6 +67,7 @@ pub struct Fetch {
     min_bytes: usize,
     bytes_max: usize,
     isolation: Isolation,
+    reach: Reach,
     plan: Result<Plan, (ErrorCode, String)>,
     /// For each partition of the plan, whether the client may read it. Empty without an authorizer.
     allowed: Vec<Result<(), ErrorCode>>,
@@ -91,6 +94,7 @@ struct Part {
     log_start: i64,
     error: ErrorCode,
     diverging: Option<(LeaderEpoch, Offset)>,
+    preferred: Option<BrokerId>,
     pieces: Vec<Piece>,
     bytes: usize,
     aborted: Vec<Aborted>,
@@ -145,6 +149,7 @@ pub async fn start<E: NetEnv>(
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
         bytes_max,
         isolation: read::isolation(request.isolation_level),
+        reach: Reach::of(request),
         allowed,
         allowed_at,
         plan,
@@ -173,7 +178,7 @@ fn plan<E: NetEnv>(
     context: RequestContext<'_>,
 ) -> Result<Plan, (ErrorCode, String)> {
     if request.replica_id >= 0 || request.replica_state.replica_id >= 0 {
-        let why = "replicas do not fetch from a client listener";
+        let why = "only a follower's stream may name a replica";
         return Err((ErrorCode::ClusterAuthorizationFailed, why.into()));
     }
     let forgotten = request.forgotten_topics.iter().map(|topic| topic.topic.len());
@@ -351,7 +356,9 @@ impl Fetch {
         }
         let mut total = 0;
         for (at, part) in reads {
-            let Ok(Found { bytes, next, diverging: None, .. }) = part.read else { return true };
+            let Ok(Found { bytes, next, diverging: None, preferred: None, .. }) = part.read else {
+                return true;
+            };
             // A read that stops short of the end counts as a full one: waiting would not make it longer.
             // Kafka's `DelayedFetch` likewise counts what is there, up to each partition's limit.
             total += match next.is_some_and(|next| next < part.end(self.isolation)) {
@@ -393,7 +400,7 @@ impl Fetch {
         let image = shard.image();
         let find = |(at, (key, want)): (usize, &(Key, Want))| {
             self.allowed.get(at).copied().transpose()?;
-            find(&image, shard, key, want, self.isolation)
+            find(&image, shard, &client.listener.name, key, want, self)
         };
         Targets::new(plan.wants.iter().enumerate().map(find).collect())
     }
@@ -421,7 +428,7 @@ impl Fetch {
             let news = shard.0.sessions.borrow_mut().is_news(plan.session, key, seen);
             let silent =
                 part.bytes == 0 && part.error == ErrorCode::None && part.diverging.is_none();
-            if plan.incremental && silent && !news {
+            if plan.incremental && silent && !news && part.preferred.is_none() {
                 continue;
             }
             if current.is_some_and(|current| *current != key.0) {
@@ -471,9 +478,10 @@ fn id_of(image: &Image, key: &Key) -> Option<TopicPartition> {
 fn find<E: NetEnv>(
     image: &Image,
     shard: &Shard<E>,
+    listener: &str,
     key: &Key,
     want: &Want,
-    isolation: Isolation,
+    fetch: &Fetch,
 ) -> Result<ReadSpec, ErrorCode> {
     let topic = match &key.0 {
         TopicKey::Name(name) => image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
@@ -481,16 +489,16 @@ fn find<E: NetEnv>(
     };
     let index = PartitionIndex(key.1);
     let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    if partition.leader != Some(shard.options().me) {
-        return Err(errors::of_unavailable(&Unavailable::NotLeader));
-    }
+    let route = fetch.reach.route(image, shard.options(), listener, index, partition);
+    let route = route.ok_or_else(|| errors::of_unavailable(&Unavailable::NotLeader))?;
     Ok(ReadSpec {
         id: TopicPartition { topic: topic.id, partition: index },
         from: Offset::from_wire(want.offset).ok_or(ErrorCode::OffsetOutOfRange)?,
         bytes_max: usize::try_from(want.bytes_max).unwrap_or(0),
         leader_epoch: want.leader_epoch,
         last_fetched_epoch: want.last_fetched_epoch,
-        isolation,
+        isolation: fetch.isolation,
+        route,
     })
 }
 
@@ -542,6 +550,7 @@ impl Part {
             log_start: -1,
             error,
             diverging: None,
+            preferred: None,
             pieces: Vec::new(),
             bytes: 0,
             aborted: Vec::new(),
@@ -551,12 +560,13 @@ impl Part {
 
     fn found(part: ReadPart) -> Part {
         match part.read {
-            Ok(Found { pieces, bytes, diverging, aborted, held, .. }) => Part {
+            Ok(Found { pieces, bytes, diverging, aborted, held, preferred, .. }) => Part {
                 high_watermark: part.high_watermark.to_wire(),
                 last_stable: part.last_stable.to_wire(),
                 log_start: part.log_start.to_wire(),
                 error: ErrorCode::None,
                 diverging,
+                preferred,
                 pieces,
                 bytes,
                 aborted,
@@ -588,6 +598,7 @@ impl Part {
             last_stable_offset: self.last_stable,
             log_start_offset: self.log_start,
             diverging_epoch: diverging.unwrap_or_default(),
+            preferred_read_replica: self.preferred.map_or(-1, |id| id.0),
             aborted_transactions: (isolation == Isolation::Committed).then(|| aborted.collect()),
             records: Some(match self.bytes {
                 0 => Records::Here(&[]),

@@ -32,6 +32,8 @@ mod log_dirs;
 mod lost;
 #[path = "replicas/opening.rs"]
 mod opening;
+#[path = "replicas/racks.rs"]
+mod racks;
 #[path = "replicas/responses.rs"]
 mod responses;
 #[path = "replicas/thinned.rs"]

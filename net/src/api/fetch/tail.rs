@@ -141,8 +141,8 @@ impl<E: NetEnv> Tail<E> {
         for (at, part) in reads {
             let ReadSpec { id, leader_epoch, .. } = *targets.spec(*at);
             let ReadPart { high_watermark, last_stable, log_start, .. } = *part;
-            let end =
-                Some(part.end(self.isolation)).filter(|end| part.read.is_ok() && *end >= log_start);
+            let is_served = part.read.as_ref().is_ok_and(|found| found.preferred.is_none());
+            let end = Some(part.end(self.isolation)).filter(|end| is_served && *end >= log_start);
             self.seen
                 .insert(id, Seen { high_watermark, last_stable, log_start, leader_epoch, end });
         }

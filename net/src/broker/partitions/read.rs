@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use engine::env::Piece;
 use engine::histogram::raise;
-use engine::ids::{LeaderEpoch, Offset, TopicPartition};
+use engine::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use engine::log::{Aborted, ReadError, Span};
 use engine::time::Instant;
 use engine::wait;
@@ -50,6 +50,19 @@ pub struct ReadSpec {
     pub last_fetched_epoch: Option<LeaderEpoch>,
     /// The client's isolation level.
     pub isolation: Isolation,
+    /// The replicas that may serve it.
+    pub route: Route,
+}
+
+/// The replicas that may serve a read (KIP-392).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// Only the leader.
+    Leader,
+    /// The leader, which names this follower instead if that has the offset.
+    Prefer(BrokerId),
+    /// Also a follower.
+    AnyReplica,
 }
 
 /// Decodes `isolation.level`. Kafka treats every number except 1 as 0.
@@ -85,6 +98,8 @@ pub struct Found {
     pub aborted: Vec<Aborted>,
     /// The memory of a first batch that is larger than the client asked for.
     pub held: Option<Held>,
+    /// The follower that the client should read from. There are no batches then.
+    pub preferred: Option<BrokerId>,
 }
 
 /// Why nothing was read.
@@ -182,6 +197,9 @@ async fn read_one<E: NetEnv>(
 ) -> ReadPart {
     let partition = match shard.0.partitions.get(shard, spec.id).await {
         Ok(partition) if partition.is_leader() => partition,
+        Ok(partition) if spec.route == Route::AnyReplica && partition.followed().is_some() => {
+            partition
+        }
         Ok(_) => return ReadPart::unavailable(Unavailable::NotLeader),
         Err(error) => return ReadPart::unavailable(error),
     };
@@ -196,7 +214,16 @@ async fn read_one<E: NetEnv>(
             partition.log().hurry();
         }
     }
-    let answer = |read| ReadPart { high_watermark, last_stable, log_start, read };
+    let is_follower = !partition.is_leader();
+    let answer = |read| match read {
+        // A follower may be behind. Only the leader can tell a client that its offset is wrong.
+        Ok(Found { diverging: Some(_), .. }) | Err(Fault::Read(ReadError::OutOfRange { .. }))
+            if is_follower =>
+        {
+            ReadPart::unavailable(Unavailable::NotLeader)
+        }
+        read => ReadPart { high_watermark, last_stable, log_start, read },
+    };
     if let Err(error) = partition.check_epoch(spec.leader_epoch) {
         return answer(Err(error.into()));
     }
@@ -206,6 +233,11 @@ async fn read_one<E: NetEnv>(
     {
         let diverging = Some((end.epoch, end.end));
         return answer(Ok(Found { diverging, ..Found::default() }));
+    }
+    if let Route::Prefer(follower) = spec.route
+        && partition.can_serve(follower, spec.from)
+    {
+        return answer(Ok(Found { preferred: Some(follower), ..Found::default() }));
     }
     if spec.from == partition.log().end() {
         return answer(Ok(Found::default()));
@@ -247,7 +279,7 @@ async fn read_one<E: NetEnv>(
     };
     let pieces = chunk.slices.into_iter().map(Piece::Memory).collect();
     let next = (chunk.bytes > 0).then_some(chunk.next);
-    answer(Ok(Found { next, pieces, bytes: chunk.bytes, diverging: None, aborted, held }))
+    answer(Ok(Found { next, pieces, bytes: chunk.bytes, aborted, held, ..Found::default() }))
 }
 
 /// The next changes of a partition that a consumer can see.
@@ -277,7 +309,7 @@ impl ReadPart {
     /// Whether nothing was read, although there are records that the client may see.
     fn has_more(&self, spec: &ReadSpec) -> bool {
         spec.from < self.end(spec.isolation)
-            && matches!(self.read, Ok(Found { bytes: 0, diverging: None, .. }))
+            && matches!(self.read, Ok(Found { bytes: 0, diverging: None, preferred: None, .. }))
     }
 
     fn unavailable(why: Unavailable) -> ReadPart {

@@ -494,7 +494,7 @@ fn register_once(decider: &Decider, first: &Shard<SimEnv>) -> Offset {
     let registration = Registration {
         id: first.options().me,
         endpoints: first.options().broker.advertised.clone(),
-        rack: None,
+        rack: first.options().broker.rack.clone(),
         cluster: Some(first.options().cluster.clone()),
         incarnation: Incarnation(decider.runs.get()),
         directory: quorum.directory,
