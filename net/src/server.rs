@@ -281,7 +281,7 @@ impl<E: NetEnv> Connection<E> {
             else {
                 continue;
             };
-            self.settle_role(&mut authentication, &frame);
+            self.settle_role(&mut authentication, &frame).await?;
             if let Some(to) = self.better_shard(&mut affinity, &frame)
                 && let Some(detached) = Box::pin(self.detach_for(to)).await
             {

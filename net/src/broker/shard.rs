@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation, Overrides, Topic};
@@ -96,9 +96,9 @@ pub struct Options {
     pub retain_every: Duration,
     /// How often a shard looks for a log that is worth compacting.
     pub compact_every: Duration,
-    /// Whether a shard is compacting an ordinary topic, a costly one, and an internal one. Shards take turns, so each
-    /// gets all the memory for keys.
-    pub compacting: [Arc<AtomicBool>; 3],
+    /// How many shards are compacting an ordinary topic, a costly one, and an internal one. Shards take turns,
+    /// which bounds the memory for keys.
+    pub compacting: [Arc<AtomicUsize>; 3],
     /// The coordinators of all shards load their logs in turns.
     pub loads: coordinator::journal::Loads,
     /// The mebibytes that the broker's leaders have above their high watermarks.

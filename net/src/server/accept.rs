@@ -8,7 +8,7 @@
 //! [pool's reserve](crate::limits::pool), so an operator still reaches a full broker. No open connection is
 //! closed for one that waits.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -190,6 +190,30 @@ fn may_add<E: NetEnv>(shard: &Shard<E>, from: IpAddr) -> bool {
         hit(shard, Limit::ConnectionsPerIp, from);
     }
     fits
+}
+
+/// Checks a client that has come by the inter-broker listener, and returns its delay. `None`: it is to be closed,
+/// because it cannot go back to a backlog. Otherwise it leaves the brokers' pool, if the clients' has room.
+///
+/// As in Kafka, the broker-wide limits spare that listener if there is another one.
+pub(super) fn admit_on_peer_listener<E: NetEnv>(
+    shard: &Shard<E>,
+    peer: SocketAddr,
+    counted: &Cell<Option<Counted>>,
+) -> Option<Duration> {
+    let (options, limits) = (shard.options(), &shard.dynamic().connections);
+    let is_only_listener = options.broker.listeners.len() == 1;
+    let delay = admit(shard, peer)?;
+    options.pools.clients.set_capacity(options.sizing.connections(limits.max));
+    if options.pools.has_room_for(peer.ip()) {
+        counted.set(Some(options.pools.connect_client(peer.ip())));
+    } else if is_only_listener {
+        hit(shard, Limit::Connections, peer.ip());
+        return None;
+    }
+    let Some(rate) = limits.rate.filter(|_| is_only_listener) else { return Some(delay) };
+    let pause = options.usage.charge(Meter::new((), rate, BURST), 1.0, shard.env().now());
+    Some(delay.max(pause.min(DELAY_MAX)))
 }
 
 /// Checks the limits of a connection's address, and returns its delay. `None`: it is to be closed.

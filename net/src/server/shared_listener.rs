@@ -4,8 +4,9 @@
 //! and knows the versions; a client asks for them first. The name alone grants nothing: the authorizer
 //! still demands `ClusterAction`.
 
-use super::Connection;
+use super::accept::admit_on_peer_listener;
 use super::authentication::Authentication;
+use super::{Connection, End};
 use crate::api::context::Role;
 use crate::env::NetEnv;
 use crate::transport::link::CLIENT_ID;
@@ -14,13 +15,24 @@ use crate::wire::{Message, Reader, RequestHeader};
 
 impl<E: NetEnv> Connection<E> {
     /// Gives a client on the inter-broker listener the quotas and limits of any other.
-    pub(super) fn settle_role(&self, authentication: &mut Authentication, frame: &[u8]) {
+    pub(super) async fn settle_role(
+        &self,
+        authentication: &mut Authentication,
+        frame: &[u8],
+    ) -> Result<(), End> {
         let is_unsettled =
             self.started.value() == 0 && authentication.client().listener.role == Role::Replica;
-        if is_unsettled && !is_from_broker(frame) {
-            authentication.demote();
-            self.identify(authentication.client());
+        if !is_unsettled || is_from_broker(frame) {
+            return Ok(());
         }
+        authentication.demote();
+        self.identify(authentication.client());
+        let (env, peer) = (self.shard.env(), authentication.client().peer);
+        let delay = admit_on_peer_listener(&self.shard, peer, &self.counted).ok_or(End::Closed)?;
+        if !delay.is_zero() {
+            env.sleep_until(env.now().after(delay)).await;
+        }
+        Ok(())
     }
 }
 

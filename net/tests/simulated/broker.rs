@@ -6,7 +6,7 @@ use std::io::IoSlice;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use coordinator::cluster::ClusterId;
@@ -35,7 +35,7 @@ pub struct Broker {
     /// Whether shards may end by themselves.
     may_fail: Rc<Cell<bool>>,
     /// See [`Options::compacting`].
-    pub compacting: [Arc<AtomicBool>; 3],
+    pub compacting: [Arc<AtomicUsize>; 3],
     sim: Sim,
 }
 

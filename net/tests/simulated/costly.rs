@@ -252,7 +252,7 @@ fn offsets_are_compacted_while_the_rounds_of_other_topics_last() {
     let settings =
         [("offsets.topic.num.partitions", "1"), ("offsets.topic.segment.bytes", "1048576")];
     let broker = Broker::start(1, 1, &settings);
-    broker.compacting[..2].iter().for_each(|busy| busy.store(true, Ordering::Relaxed));
+    broker.compacting[..2].iter().for_each(|busy| busy.store(1, Ordering::Relaxed));
     broker.client(async |client| {
         let (on, group_id) = (client.connect().await, &*"g".repeat(32_000));
         create(&on, 1, &[]).await;
@@ -315,30 +315,46 @@ fn a_producer_id_does_not_tell_the_next() {
     });
 }
 
+/// Creates a topic whose partitions are worth compacting.
+async fn dirty(on: &Connection, name: &str, partitions: i32) {
+    create_named(on, name, partitions, &[("cleanup.policy", "compact"), ("segment.ms", "5")]).await;
+    for timestamp in [1, 2, 100].map(Timestamp) {
+        let (mut builder, key) = (BatchBuilder::new(1 << 20), Some(&b"k"[..]));
+        builder.push(&NewRecord { timestamp, key, value: key, headers: &[] }).expect("room");
+        let batch = builder.build().expect("uncompressed");
+        let of = |index| produce::RequestPartition { index, records: Some(Records::Here(&batch)) };
+        let partitions = (0..partitions).map(of).collect();
+        let topics = vec![produce::RequestTopic { name, partitions, ..Default::default() }].into();
+        on.call(&ProduceRequest { acks: 1, timeout_ms: 60_000, topics, ..Default::default() }, 9)
+            .await;
+    }
+}
+
+#[test]
+fn the_cleaners_settings_decide_how_many_shards_compact() {
+    for (setting, busy, is_compacted) in [
+        (("log.cleaner.enable", "true"), 0, true),
+        (("log.cleaner.enable", "false"), 0, false),
+        (("log.cleaner.threads", "0"), 0, false),
+        (("log.cleaner.threads", "1"), 1, false),
+        (("log.cleaner.threads", "2"), 1, true),
+    ] {
+        let broker = Broker::start(1, 2, &[("log.cleaner.backoff.ms", "100"), setting]);
+        broker.compacting[0].fetch_add(busy, Ordering::Relaxed);
+        broker.client(async |client| {
+            let on = client.connect().await;
+            dirty(&on, "t", 1).await;
+            client.sleep(Duration::from_secs(2)).await;
+            assert_eq!(first_offset(&on, "t").await > 0, is_compacted, "{setting:?}");
+        });
+    }
+}
+
 #[test]
 fn many_dirty_logs_of_one_topic_do_not_come_before_all_others() {
     /// Gives each partition a closed segment whose first record is obsolete.
-    async fn dirty(on: &Connection, name: &str, partitions: i32) {
-        create_named(on, name, partitions, &[("cleanup.policy", "compact"), ("segment.ms", "5")])
-            .await;
-        for timestamp in [1, 2, 100].map(Timestamp) {
-            let (mut builder, key) = (BatchBuilder::new(1 << 20), Some(&b"k"[..]));
-            builder.push(&NewRecord { timestamp, key, value: key, headers: &[] }).expect("room");
-            let batch = builder.build().expect("uncompressed");
-            let of =
-                |index| produce::RequestPartition { index, records: Some(Records::Here(&batch)) };
-            let partitions = (0..partitions).map(of).collect();
-            let topics =
-                vec![produce::RequestTopic { name, partitions, ..Default::default() }].into();
-            on.call(
-                &ProduceRequest { acks: 1, timeout_ms: 60_000, topics, ..Default::default() },
-                9,
-            )
-            .await;
-        }
-    }
     let broker = Broker::start(1, 1, &[("log.cleaner.backoff.ms", "100")]);
-    broker.compacting[0].store(true, Ordering::Relaxed);
+    broker.compacting[0].store(1, Ordering::Relaxed);
     broker.client(async |client| {
         let on = client.connect().await;
         dirty(&on, "many", 400).await;
@@ -346,7 +362,7 @@ fn many_dirty_logs_of_one_topic_do_not_come_before_all_others() {
         for name in &names {
             dirty(&on, name, 1).await;
         }
-        broker.compacting[0].store(false, Ordering::Relaxed);
+        broker.compacting[0].store(0, Ordering::Relaxed);
         // All rounds together take 2.7 s.
         let begun = client.now();
         for name in &names {

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use coordinator::controller::is_internal;
@@ -78,18 +78,31 @@ pub(super) fn begin<E: NetEnv>(shard: &Shard<E>) {
     }
 }
 
-/// The right to compact in a lane, which one shard of a broker has at a time.
-struct Turn(Arc<AtomicBool>);
+/// How many shards of the broker may compact in a lane at a time (`log.cleaner.threads`, `log.cleaner.enable`).
+fn concurrency<E: NetEnv>(shard: &Shard<E>, lane: Lane) -> usize {
+    let allowed = shard.options().broker.cleaner.concurrency(&shard.dynamic());
+    match lane {
+        Lane::Ordinary => allowed.min(shard.0.count),
+        Lane::Costly => allowed.min(1),
+        // Their logs would grow until the disk is full.
+        Lane::Internal => 1,
+    }
+}
+
+/// The right to compact in a lane. The counter has the shards that hold one.
+struct Turn(Arc<AtomicUsize>);
 
 impl Turn {
-    fn take(busy: &Arc<AtomicBool>) -> Option<Turn> {
-        (!busy.swap(true, Ordering::AcqRel)).then(|| Turn(busy.clone()))
+    fn take(busy: &Arc<AtomicUsize>, max: usize) -> Option<Turn> {
+        let add_one = |count| (count < max).then_some(count + 1);
+        let taken = busy.fetch_update(Ordering::AcqRel, Ordering::Acquire, add_one);
+        taken.is_ok().then(|| Turn(busy.clone()))
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.0.store(false, Ordering::Release);
+        self.0.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -143,12 +156,20 @@ async fn compact<E: NetEnv>(
     let mut held_for = Duration::ZERO;
     loop {
         back_off(&shard, more).await;
-        let limits = shard.dynamic().limits;
-        if limits.dedupe_bytes != dedupe_bytes {
-            dedupe_bytes = limits.dedupe_bytes;
+        more = false;
+        let concurrency = concurrency(&shard, lane);
+        if concurrency == 0 {
+            match shard.0.phase.stopping.value() {
+                0 => continue,
+                _ => return,
+            }
+        }
+        // As in Kafka, the rounds that run at the same time share the memory for keys.
+        let shared_bytes = shard.dynamic().limits.dedupe_bytes / concurrency;
+        if shared_bytes != dedupe_bytes {
+            dedupe_bytes = shared_bytes;
             cleaner = new(dedupe_bytes);
         }
-        more = false;
         costly.borrow_mut().retain(|_, &mut id| shard.0.partitions.opened(id).is_some());
         paused.retain(|_, until| shard.env().now() < *until);
         // Kept from log to log: otherwise each look at a log would wait for a round of another shard.
@@ -173,7 +194,9 @@ async fn compact<E: NetEnv>(
                 continue;
             }
             while held.is_none() {
-                if let Some(turn) = Turn::take(&shard.options().compacting[lane as usize]) {
+                if let Some(turn) =
+                    Turn::take(&shard.options().compacting[lane as usize], concurrency)
+                {
                     held = Some(turn);
                     break;
                 }
