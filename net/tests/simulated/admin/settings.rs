@@ -248,12 +248,15 @@ fn settings_of_brokers_change_while_they_run() {
             assert_eq!(append(&on, "t", 0, &[5], None).await, Ok(0));
 
             // Kafka's tools set these; some mean nothing here.
-            for name in ["background.threads", "leader.replication.throttled.rate"] {
-                assert_eq!(told(&on, "1", name).await, None, "{name}");
+            for (name, default) in
+                [("background.threads", Some("10")), ("leader.replication.throttled.rate", None)]
+            {
+                let unset = default.map(|text| (text.to_owned(), false, vec![]));
+                assert_eq!(told(&on, "1", name).await, unset, "{name}");
                 assert_eq!(give(&on, "1", name, Some("7")).await, ErrorCode::None, "{name}");
                 assert_eq!(told(&on, "1", name).await, Some(("7".into(), false, vec![own])));
                 assert_eq!(give(&on, "1", name, None).await, ErrorCode::None, "{name}");
-                assert_eq!(told(&on, "1", name).await, None, "{name}");
+                assert_eq!(told(&on, "1", name).await, unset, "{name}");
             }
             for (broker, name, value) in [
                 ("1", "node.id", "2"),
