@@ -352,7 +352,6 @@ fn the_cleaners_settings_decide_how_many_shards_compact() {
 
 #[test]
 fn many_dirty_logs_of_one_topic_do_not_come_before_all_others() {
-    /// Gives each partition a closed segment whose first record is obsolete.
     let broker = Broker::start(1, 1, &[("log.cleaner.backoff.ms", "100")]);
     broker.compacting[0].store(1, Ordering::Relaxed);
     broker.client(async |client| {
