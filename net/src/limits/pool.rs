@@ -179,8 +179,9 @@ struct Counts<K> {
     /// The sums over the parts.
     counted: usize,
     charged: usize,
-    /// The units that keys have taken of the reserve.
-    of_reserve: BTreeMap<K, usize>,
+    /// The units that keys have taken of the reserve. State that nobody could refuse, such as a follower's, takes none.
+    of_reserve: BTreeMap<Option<K>, usize>,
+    of_reserve_sum: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -202,7 +203,8 @@ impl<K: Ord> CountedPool<K> {
     /// An empty pool that is counted in so many parts.
     pub fn new(capacity: usize, parts: usize) -> CountedPool<K> {
         let parts = vec![Part::default(); parts];
-        let counts = Counts { parts, counted: 0, charged: 0, of_reserve: BTreeMap::new() };
+        let of_reserve = BTreeMap::new();
+        let counts = Counts { parts, counted: 0, charged: 0, of_reserve, of_reserve_sum: 0 };
         CountedPool { capacity, counts: Mutex::new(counts) }
     }
 
@@ -225,17 +227,19 @@ impl<K: Ord> CountedPool<K> {
     /// lets earlier state go on, such as a known producer's next transaction.
     pub fn take(&self, part: usize, key: Option<K>, units: usize) -> Result<(), Full> {
         let mut counts = self.lock();
-        let ceiling = self.capacity + reserve_of(self.capacity);
-        let after = counts.counted + counts.charged + units;
-        if after > self.capacity {
-            let own =
-                key.as_ref().map(|key| counts.of_reserve.get(key).map_or(units, |it| it + units));
-            if after > ceiling || own.is_some_and(|own| own > part_of_reserve(self.capacity)) {
-                let limit = if key.is_some() { self.capacity } else { ceiling };
+        if counts.counted + counts.charged + units > self.capacity {
+            let reserve = reserve_of(self.capacity);
+            let (limit, own_max) = match key {
+                Some(_) => (self.capacity, part_of_reserve(self.capacity)),
+                None => (self.capacity + reserve, reserve),
+            };
+            let own = counts.of_reserve.get(&key).map_or(units, |it| it + units);
+            if own > own_max || counts.of_reserve_sum + units > reserve {
                 let is_counted = counts.counted + units > limit;
                 return Err(if is_counted { Full::ByCount } else { Full::ByCharges });
             }
-            counts.of_reserve.extend(key.zip(own));
+            counts.of_reserve.insert(key, own);
+            counts.of_reserve_sum += units;
         }
         counts.parts[part].charged += units;
         counts.charged += units;
@@ -257,12 +261,13 @@ impl<K: Ord> CountedPool<K> {
         counts.counted = counts.counted - before.counted + counted;
         counts.charged -= includes;
         let excess = (counts.counted + counts.charged).saturating_sub(self.capacity);
-        let taken: usize = counts.of_reserve.values().sum();
+        let taken = counts.of_reserve_sum;
         if excess < taken {
             counts.of_reserve.retain(|_, own| {
                 *own = (*own as u128 * excess as u128 / taken as u128) as usize;
                 *own > 0
             });
+            counts.of_reserve_sum = counts.of_reserve.values().sum();
         }
     }
 }
@@ -303,6 +308,15 @@ mod tests {
             assert_eq!(pool.held(), charges.iter().map(|it| it.1.count()).sum::<usize>());
             assert!(pool.held() <= 3_600);
         }
+    }
+
+    #[test]
+    fn a_count_far_beyond_the_capacity_leaves_the_reserve_alone() {
+        let pool = CountedPool::new(320, 1);
+        pool.recount(0, 1_000, 0);
+        assert_eq!([1, 2, 3, 4, 5].map(|key| fill(&pool, Some(key))), [10, 10, 10, 10, 0]);
+        pool.recount(0, 1_040, 40);
+        assert_eq!(fill(&pool, Some(5)), 0);
     }
 
     fn fill(pool: &CountedPool<u8>, key: Option<u8>) -> usize {
