@@ -108,8 +108,9 @@ impl<K: Ord + Copy> State<K> {
         number
     }
 
-    /// Releases a permit or withdraws its waiter. Returns the waker of the waiter that gets the permit.
-    fn leave(&mut self, key: K, waiter: u64) -> Option<Waker> {
+    /// Releases a permit or withdraws its waiter. Returns the wakers of the waiters that get permits: a key that
+    /// has released its last one may take from the reserve as well.
+    fn leave(&mut self, key: K, waiter: u64) -> [Option<Waker>; 2] {
         let of_key = self.keys.get_mut(&key).expect("a key outlives its permits");
         if of_key.waiters.remove(&waiter).is_none() {
             of_key.held -= 1;
@@ -120,7 +121,7 @@ impl<K: Ord + Copy> State<K> {
         if of_key.held == 0 && of_key.waiters.is_empty() {
             self.keys.remove(&key);
         }
-        self.grant()
+        [self.grant(), self.grant()]
     }
 
     /// Gives a permit to the next key that may have one, which moves to the end of the rotation.
@@ -160,7 +161,7 @@ impl<K: Ord + Copy + 'static> Permit<K> {
 impl<K: Ord + Copy> Drop for Permit<K> {
     fn drop(&mut self) {
         let next = self.of.0.borrow_mut().leave(self.key, self.waiter);
-        next.into_iter().for_each(Waker::wake);
+        next.into_iter().flatten().for_each(Waker::wake);
     }
 }
 
