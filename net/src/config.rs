@@ -309,6 +309,7 @@ fn resolve_under(root: &Path, mut inputs: Inputs) -> Result<Resolved, ConfigErro
     if let Some((path, text)) = inputs.file {
         layers.read_file(path, &Zeroizing::new(text));
     }
+    layers.read_java_options(&inputs.variables);
     inputs.variables.sort();
     if layers.wants_kafka_variables(&inputs.variables, &inputs.flags) {
         layers.read_kafka_variables(root, &inputs.variables);
@@ -336,6 +337,8 @@ struct Layers {
     /// The settings `config.providers.*`.
     providers: BTreeMap<String, Given>,
     supplied: Vec<providers::Supplied>,
+    /// The system properties in `KAFKA_OPTS`.
+    java_options: security::settings::Properties,
     ignored: Vec<String>,
     removed: Vec<String>,
     of_vendors: Vec<String>,

@@ -125,7 +125,7 @@ enum End {
     #[error("its session expired while a request waited")]
     Expired,
     #[error(
-        "a request of {0} bytes came before authentication; check the client's security.protocol"
+        "a request of {0} bytes came before authentication; check the client's security.protocol, or for a long token sasl.server.max.receive.size"
     )]
     Stranger(i32),
     #[error(transparent)]
@@ -270,6 +270,7 @@ impl<E: NetEnv> Connection<E> {
                 self.identify(authentication.client());
             }
             inbox.limit(authentication.frame_bytes_max(bytes_max));
+            inbox.expect_bare_tokens(authentication.expects_bare_token());
             self.admit().await?;
             let frame = self.next_frame(&mut inbox).await.map_err(|end| match end {
                 End::Frame(InboxError::TooLarge { len, .. }) if self.is_stranger.get() => {

@@ -7,6 +7,11 @@
 # The base needs a glibc as new as that of the machine that built the binary.
 ARG BASE=debian:stable-slim
 FROM $BASE
+# The CA roots for a JWKS, which bring OpenSSL, and the Kerberos library. Empty: the base has what is needed.
+ARG PACKAGES="ca-certificates libgssapi-krb5-2"
+RUN test -z "$PACKAGES" || { apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends $PACKAGES \
+    && rm -rf /var/lib/apt/lists/*; }
 # A new volume gets the owner of its mount point. Compose files for Kafka's images use the last two.
 RUN install -d -o 9092 -g 9092 /var/lib/ringbolt /var/lib/kafka/data /bitnami/kafka
 COPY ringbolt /usr/bin/ringbolt

@@ -195,8 +195,11 @@ impl Console {
         };
         // This listener takes no identity from a certificate, so the node's own grants nothing.
         let target = |at, login| -> Result<Target> {
-            let connector =
-                Connector::load(&Outbound { tls: access::inbound(config, at).tls, login });
+            let connector = Connector::load(&Outbound {
+                tls: access::inbound(config, at).tls,
+                login,
+                external: None,
+            });
             let connector = connector.map_err(Error::Invalid)?.into();
             Ok(Target { connector, ..Target::of_listener(&self.node, at) })
         };

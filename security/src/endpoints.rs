@@ -1,20 +1,24 @@
 //! The two ends of a connection, with their files loaded, and the threads that load them again.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 use rustls::{ClientConfig, Connection, ServerConfig, ServerConnection};
 
+use crate::bearer::Tokens;
 use crate::certificate::Certificate;
 use crate::keystore::read_file;
 use crate::mapping::Rules;
 use crate::oauth::Validator;
-use crate::sasl::{self, Mechanism, Method};
-use crate::settings::{Inbound, Login, Outbound, Scope, Settings, Wrong};
+use crate::sasl::{self, Identity, Mechanism, Method};
+use crate::settings::{
+    ExternalLogin, Inbound, Outbound, RECEIVE_BYTES_DEFAULT, Scope, Settings, Wrong,
+};
 use crate::tls::{self, TlsSettings};
-use crate::{Principal, Protocol, scram, sha256};
+use crate::{Principal, Protocol, kerberos, scram, sha256};
 
 /// Time between two looks at the files.
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
@@ -95,11 +99,14 @@ pub struct Acceptor {
     methods: Vec<(Mechanism, Method)>,
     oauth: Option<Arc<Validator>>,
     reauth_max: Option<Duration>,
+    receive_bytes_max: Option<usize>,
 }
 
 impl Acceptor {
     fn load(inbound: &Inbound, has_tokens: bool) -> Result<Acceptor, String> {
         let oauth = inbound.oauth.as_ref().map(Validator::load).transpose()?.map(Arc::new);
+        let kerberos = inbound.kerberos.as_ref().map(kerberos::Acceptor::load).transpose()?;
+        let kerberos = kerberos.map(Arc::new);
         let methods = inbound.mechanisms.iter().filter_map(|(mechanism, users)| {
             let method = match *mechanism {
                 Mechanism::Plain => Method::plain(users),
@@ -107,6 +114,7 @@ impl Acceptor {
                     Method::Scram(scram::Realm::new(hash, users, has_tokens).into())
                 }
                 Mechanism::OauthBearer => Method::Oauth(oauth.clone()?),
+                Mechanism::Gssapi => Method::Kerberos(kerberos.clone()?),
             };
             Some((*mechanism, method))
         });
@@ -118,6 +126,7 @@ impl Acceptor {
             methods: methods.collect(),
             oauth,
             reauth_max: inbound.reauth_max,
+            receive_bytes_max: inbound.receive_bytes_max,
         })
     }
 
@@ -162,6 +171,11 @@ impl Acceptor {
     pub fn reauth_max(&self) -> Option<Duration> {
         self.reauth_max
     }
+
+    /// The longest request with a token, in bytes: `sasl.server.max.receive.size`.
+    pub fn receive_bytes_max(&self) -> usize {
+        self.receive_bytes_max.unwrap_or(RECEIVE_BYTES_DEFAULT)
+    }
 }
 
 impl fmt::Debug for Acceptor {
@@ -174,17 +188,37 @@ impl fmt::Debug for Acceptor {
 #[derive(Debug, Default)]
 pub struct Connector {
     tls: Option<Watched<ClientConfig>>,
-    login: Option<Login>,
+    identity: Option<Identity>,
+    /// Whether a [`StepPermit`] exists.
+    is_stepping: Arc<AtomicBool>,
+}
+
+/// The right to give a step of a login to a shared thread. Dropping it passes that on.
+#[derive(Debug)]
+pub struct StepPermit(Option<Arc<AtomicBool>>);
+
+impl Drop for StepPermit {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|is_stepping| is_stepping.store(false, Ordering::Release));
+    }
 }
 
 impl Connector {
     /// Reads the files that the settings name.
     pub fn load(outbound: &Outbound) -> Result<Connector, String> {
         let tls = outbound.tls.as_ref().map(|tls| Watched::load(tls, TlsSettings::client));
-        Ok(Connector { tls: tls.transpose()?, login: outbound.login.clone() })
+        let identity = match &outbound.external {
+            None => outbound.login.clone().map(Identity::Password),
+            Some(ExternalLogin::Bearer(it)) => Some(Identity::Bearer(Tokens::new(it).into())),
+            Some(ExternalLogin::Kerberos(it)) => {
+                Some(Identity::Kerberos(kerberos::Initiator::load(it)?.into()))
+            }
+        };
+        Ok(Connector { tls: tls.transpose()?, identity, is_stepping: Arc::default() })
     }
 
     /// Reads `security.protocol`, `ssl.*` and `sasl.*` of a Kafka client, and ignores other properties.
+    /// The keys of [`crate::java_options::parse`] may be among them.
     pub fn of_client(properties: &BTreeMap<String, String>) -> Result<Connector, String> {
         let all =
             properties.iter().map(|(key, text)| (key.clone(), text.as_str().into())).collect();
@@ -199,9 +233,24 @@ impl Connector {
         self.tls.as_ref().map(|tls| Ok(tls::connect(tls.current(), host)?.into())).transpose()
     }
 
-    /// A new SASL exchange, if the protocol has SASL.
+    /// A new SASL exchange, if the protocol has SASL. GSSAPI needs [`Connector::sasl_with`].
     pub fn sasl(&self) -> Option<sasl::Client> {
-        self.login.clone().map(sasl::Client::new)
+        self.sasl_with("")
+    }
+
+    /// Logins that ask a KDC or a token provider have one permit, so that a silent one occupies one thread
+    /// and not one for each retry. Other logins always get a permit.
+    pub fn try_step_permit(&self) -> Option<StepPermit> {
+        if matches!(self.identity, None | Some(Identity::Password(_))) {
+            return Some(StepPermit(None));
+        }
+        let is_free = !self.is_stepping.swap(true, Ordering::Acquire);
+        is_free.then(|| StepPermit(Some(self.is_stepping.clone())))
+    }
+
+    /// A new SASL exchange with `host`, if the protocol has SASL.
+    pub fn sasl_with(&self, host: &str) -> Option<sasl::Client> {
+        Some(sasl::Client::new(self.identity.clone()?, host.trim_matches(['[', ']'])))
     }
 }
 

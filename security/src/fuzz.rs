@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use crate::certificate::Certificate;
+use crate::jaas::{self, Entry};
 use crate::jwks::{self, KeySet};
 use crate::keystore::Store;
 use crate::oauth::{OauthSettings, Validator};
-use crate::sasl::{Credentials, Method, Server, Step};
+use crate::sasl::{Credentials, Mechanism, Method, Server, Step};
 use crate::scram::{Credential, Hash, Realm};
 use crate::settings::{Properties, Scope};
 
@@ -41,12 +42,13 @@ fn logs_in(method: Method, tokens: &[u8]) -> bool {
     tokens.any(|token| matches!(server.step(token, &Rfc, 0), Ok(Step::Done { .. })))
 }
 
-/// Tokens of PLAIN, one in each line; or a `sasl.jaas.config`.
+/// Tokens of PLAIN, one in each line; or a `sasl.jaas.config`; or a JAAS file; or a regular expression of Java.
 pub fn sasl(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let is_in = logs_in(Method::plain(&[("user".into(), "pencil".into())].into()), bytes);
     assert!(!is_in || text.split('\n').next().is_some_and(|it| it.ends_with("\0user\0pencil")));
-    is_in || crate::jaas::parse(&text).is_ok()
+    crate::java_regex::translate(&text);
+    is_in || jaas::parse(&text).is_ok() || jaas::parse_file(&text).is_ok_and(|it| !it.is_empty())
 }
 
 /// The two messages of a SCRAM client, one in each line.
@@ -60,10 +62,13 @@ pub fn scram(bytes: &[u8]) -> bool {
     is_in
 }
 
-/// Messages of OAUTHBEARER, one in each line; or claims; or an HTTP response with a JWKS.
+/// Messages of OAUTHBEARER, one in each line; or claims; or a JWKS.
 pub fn jwt(bytes: &[u8]) -> bool {
     let all = [("sasl.oauthbearer.jwks.endpoint.url".into(), "file:".into())].into();
-    let settings = OauthSettings::parse(&Scope::of(&all, None), &all).expect("good settings");
+    let scope = Scope::of(&all, None);
+    let settings = Entry::find(&scope, Mechanism::OauthBearer)
+        .and_then(|jaas| OauthSettings::parse(&scope, &jaas))
+        .expect("good settings");
     let logs_in_with = |jwks: &[u8], tokens: &[u8]| {
         let keys = KeySet::new(&settings, jwks::parse(jwks).unwrap_or_default());
         logs_in(Method::Oauth(Validator { settings: settings.clone(), keys }.into()), tokens)
@@ -73,7 +78,7 @@ pub fn jwt(bytes: &[u8]) -> bool {
     let good = bearer(JWT);
     is_in
         || serde_json::from_slice(bytes).is_ok_and(|claims| settings.check(&claims, 0).is_ok())
-        || jwks::body(bytes).is_ok_and(|jwks| logs_in_with(&jwks, good.as_bytes()))
+        || logs_in_with(bytes, good.as_bytes())
 }
 
 pub(crate) fn bearer(jwt: &str) -> String {
@@ -82,6 +87,9 @@ pub(crate) fn bearer(jwt: &str) -> String {
 
 /// A key store with the password `secret`; or a certificate.
 pub fn keystore(bytes: &[u8]) -> bool {
-    Store::parse(bytes, Some("secret")).and_then(|store| store.identity("secret")).is_ok()
+    let opens = |store, key| Store::parse(bytes, store).and_then(|it| it.identity(key)).is_ok();
+    // Without its password, a changed store gets past the check of its integrity.
+    opens(Some("secret"), "secret")
+        || opens(None, "other-secret")
         || Certificate::parse(bytes).is_ok()
 }

@@ -7,31 +7,39 @@
 //! properties ─parse─► Inbound  ─load─► Acceptor  ─► a TLS session, a sasl::Server
 //!                     Outbound ─load─► Connector ─► a TLS session, a sasl::Client
 //! ```
-//! Files are read at the start and by the thread of [`Security::watch`], never for a connection.
-//! The cryptography is that of rustls and ring.
+//! Files are read at the start and by the thread of [`Security::watch`]. Only a keytab and a client's token
+//! are read for a login.
+//! The cryptography is that of rustls and ring. Two libraries of the system are loaded on demand: OpenSSL's
+//! for the certificates that rustls refuses, and MIT's for Kerberos.
 
 use std::fmt;
 
 pub use {rustls, zeroize};
 
+pub mod bearer;
 pub mod certificate;
-mod der;
 mod endpoints;
 pub mod fuzz;
+mod http;
 mod jaas;
+pub mod java_options;
+mod java_regex;
 mod jwks;
+pub mod kerberos;
 mod keystore;
+mod libcrypto;
 mod mapping;
 pub mod oauth;
-mod pbe;
+mod p521;
 pub mod sasl;
 pub mod scram;
 pub mod settings;
+mod system_library;
 pub mod tls;
 pub mod token;
 mod verifier;
 
-pub use endpoints::{Acceptor, Connector, Security};
+pub use endpoints::{Acceptor, Connector, Security, StepPermit};
 pub use settings::Settings;
 
 /// Kafka's `SecurityProtocol`. `as i16` is its code.

@@ -1,6 +1,6 @@
 //! `ssl.principal.mapping.rules` (KIP-371): from a certificate's subject to a user's name.
 
-use regex::Regex;
+use crate::java_regex::Substitution;
 
 /// The rules, in their order; `None` is `DEFAULT`.
 #[derive(Debug, Default)]
@@ -9,9 +9,7 @@ pub struct Rules(Vec<Option<Rule>>);
 #[derive(Debug)]
 struct Rule {
     /// As in Kafka, a rule applies if it matches the whole name, and then replaces every match.
-    whole: Regex,
-    pattern: Regex,
-    replacement: String,
+    substitution: Substitution,
     case: fn(&str) -> String,
 }
 
@@ -27,55 +25,38 @@ impl Rules {
             let rest = parts.map_or(text, |(_, (_, rest))| rest);
             let word;
             (word, text) = rest.split_once(',').unwrap_or((rest, ""));
-            rules.push(match (parts, word.trim()) {
-                (None, "DEFAULT") => None,
-                (Some((pattern, (replacement, _))), case @ ("" | "L" | "U")) => {
-                    Some(Rule::new(pattern, replacement, case).map_err(|why| why.to_string())?)
-                }
-                _ => return Err(wrong),
-            });
+            match (parts, word.trim()) {
+                (None, "") => {}
+                (None, "DEFAULT") => rules.push(None),
+                (None, _) => return Err(wrong),
+                (Some((pattern, (replacement, _))), flag) => rules.push(Some(Rule {
+                    case: change_case(flag).ok_or(wrong)?,
+                    substitution: Substitution::new(pattern, replacement)?,
+                })),
+            }
         }
         Ok(Rules(rules))
     }
 
     /// The user's name by the first rule that applies.
     pub fn apply(&self, subject: &str) -> Result<String, String> {
-        let user = self.0.iter().find_map(|rule| match rule {
-            None => Some(subject.to_owned()),
-            Some(Rule { whole, pattern, replacement, case }) => {
-                whole.is_match(subject).then(|| case(&pattern.replace_all(subject, replacement)))
+        for rule in &self.0 {
+            let Some(Rule { substitution, case }) = rule else { return Ok(subject.into()) };
+            if substitution.pattern.matches(subject)? {
+                return Ok(case(&substitution.replace(subject, usize::MAX)?));
             }
-        });
-        user.ok_or_else(|| format!("none of ssl.principal.mapping.rules applies to {subject}"))
+        }
+        Err(format!("none of ssl.principal.mapping.rules applies to {subject}"))
     }
 }
 
-impl Rule {
-    fn new(pattern: &str, java: &str, case: &str) -> Result<Rule, regex::Error> {
-        let (pattern, whole) = (Regex::new(pattern)?, Regex::new(&format!(r"\A(?:{pattern})\z"))?);
-        // Java escapes by a backslash, and ends a group's number where no such group exists.
-        let (mut replacement, mut chars) = (String::new(), java.chars().peekable());
-        while let Some(c) = chars.next() {
-            let mut group = None;
-            while c == '$'
-                && let Some(digit) = chars.peek().and_then(|c| c.to_digit(10))
-                && let longer = group.unwrap_or(0) * 10 + digit as usize
-                && longer < pattern.captures_len()
-            {
-                group = chars.next().and(Some(longer));
-            }
-            match (if c == '\\' { chars.next().unwrap_or(c) } else { c }, group) {
-                (_, Some(group)) => replacement += &format!("${{{group}}}"),
-                ('$', _) if c == '\\' || chars.peek() != Some(&'{') => replacement += "$$",
-                (c, _) => replacement.push(c),
-            }
-        }
-        let case = match case {
-            "L" => str::to_lowercase,
-            "U" => str::to_uppercase,
-            _ => str::to_owned,
-        };
-        Ok(Rule { whole, pattern, replacement, case })
+/// The meaning of the flag at the end of a rule.
+pub fn change_case(flag: &str) -> Option<fn(&str) -> String> {
+    match flag {
+        "" => Some(str::to_owned),
+        "L" => Some(str::to_lowercase),
+        "U" => Some(str::to_uppercase),
+        _ => None,
     }
 }
 

@@ -6,11 +6,16 @@ use std::time::Duration;
 use base64::prelude::*;
 use serde_json::Value;
 
-use crate::jwks::{Address, KeySet};
+use crate::http::Endpoint;
+use crate::jaas::Entry;
+use crate::jwks::KeySet;
 use crate::sasl::{Failure, Step, quoted};
-use crate::settings::{JAAS, Properties, Scope, Wrong, items};
-use crate::tls::TlsSettings;
+use crate::settings::{Scope, Wrong, items};
 use crate::{Principal, scram};
+
+/// Longest header of a token, in bytes. It is parsed before the signature is checked, so anybody can make
+/// a shard do that. A chain of three certificates in `x5c` has 8 KB.
+const HEADER_BYTES_MAX: usize = 16_000;
 
 /// The `sasl.oauthbearer.*` settings of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,27 +31,23 @@ pub struct OauthSettings {
     sub_claim: String,
     skew_seconds: u64,
     pub(crate) refresh: Duration,
-    /// For an https address. As in Kafka, it comes from the options of the login module.
-    pub(crate) tls: TlsSettings,
+    pub(crate) endpoint: Endpoint,
 }
 
 impl OauthSettings {
-    pub(crate) fn parse(scope: &Scope<'_>, options: &Properties) -> Result<OauthSettings, Wrong> {
+    pub(crate) fn parse(scope: &Scope<'_>, jaas: &Entry) -> Result<OauthSettings, Wrong> {
         const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
         let text = |name| scope.text(&format!("sasl.oauthbearer.{name}"));
         let number = |name| scope.number(&format!("sasl.oauthbearer.{name}"));
         let list = |name| items(text(name).unwrap_or("")).map(String::from).collect();
-        let Some(url) = scope.parse(URL, |url| Address::parse(url).map(|_| url.to_owned()))? else {
+        let Some(endpoint) = Endpoint::parse(scope, URL, jaas)? else {
             return Err(scope.wrong(URL, "OAUTHBEARER needs it: unsigned tokens are not accepted"));
         };
-        if options.keys().any(|name| name.starts_with("unsecuredValidator")) {
-            return Err(
-                scope.wrong(JAAS, "write the unsecuredValidator options as sasl.oauthbearer.*")
-            );
+        if jaas.options.keys().any(|name| name.starts_with("unsecuredValidator")) {
+            return Err(jaas.wrong("write the unsecuredValidator options as sasl.oauthbearer.*"));
         }
-        let tls = TlsSettings::of_client(&Scope::of(options, None));
         Ok(OauthSettings {
-            url,
+            url: endpoint.url.clone(),
             audiences: list("expected.audience"),
             issuer: text("expected.issuer").map(String::from),
             scopes: list("required.scope"),
@@ -56,7 +57,7 @@ impl OauthSettings {
             refresh: Duration::from_millis(
                 number("jwks.endpoint.refresh.ms")?.unwrap_or(3_600_000),
             ),
-            tls: tls.map_err(|wrong| scope.wrong(JAAS, format!("{} is wrong", wrong.key)))?,
+            endpoint,
         })
     }
 
@@ -143,6 +144,9 @@ impl Validator {
         let json = |part| serde_json::from_slice::<Value>(&bytes(part)?).map_err(|_| MALFORMED);
         let (signed, signature) = jwt.rsplit_once('.').ok_or(MALFORMED)?;
         let (header, claims) = signed.split_once('.').ok_or(MALFORMED)?;
+        if header.len() > HEADER_BYTES_MAX {
+            return Err(format!("the token's header exceeds {HEADER_BYTES_MAX} bytes"));
+        }
         let header = json(header)?;
         if header.get("crit").is_some() {
             return Err("the token has critical extensions".into());

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
+use crate::bearer::Tokens;
 use crate::oauth::Validator;
 use crate::scram::{self, Credential, Hash};
 use crate::settings::{Login, Properties};
-use crate::{Principal, sha256};
+use crate::{Principal, kerberos, sha256};
 
 /// Most characters of a stranger's text in a line of the log.
 pub(crate) const QUOTED_CHARS_MAX: usize = 100;
@@ -23,12 +25,19 @@ pub enum Mechanism {
     Scram(Hash),
     /// RFC 7628, KIP-768.
     OauthBearer,
+    /// Kerberos: RFC 4752, KIP-12.
+    Gssapi,
 }
 
 impl Mechanism {
     /// All that are supported.
-    pub const ALL: [Mechanism; 4] =
-        [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512), Self::OauthBearer];
+    pub const ALL: [Mechanism; 5] = [
+        Self::Plain,
+        Self::Scram(Hash::Sha256),
+        Self::Scram(Hash::Sha512),
+        Self::OauthBearer,
+        Self::Gssapi,
+    ];
 
     /// Its name in settings and on the wire.
     pub fn name(self) -> &'static str {
@@ -37,13 +46,17 @@ impl Mechanism {
             Mechanism::Scram(Hash::Sha256) => "SCRAM-SHA-256",
             Mechanism::Scram(Hash::Sha512) => "SCRAM-SHA-512",
             Mechanism::OauthBearer => "OAUTHBEARER",
+            Mechanism::Gssapi => "GSSAPI",
         }
+    }
+
+    pub(crate) fn all_names() -> String {
+        Self::ALL.map(Self::name).join(", ")
     }
 
     pub(crate) fn parse(text: &str) -> Result<Mechanism, String> {
         let found = Self::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(text));
-        let all = Self::ALL.map(Self::name).join(", ");
-        found.ok_or_else(|| format!("{text} is not supported; there are {all}"))
+        found.ok_or_else(|| format!("{text} is not supported; there are {}", Self::all_names()))
     }
 }
 
@@ -87,6 +100,7 @@ pub(crate) enum Method {
     Plain(Arc<BTreeMap<String, [u8; 32]>>),
     Scram(Arc<scram::Realm>),
     Oauth(Arc<Validator>),
+    Kerberos(Arc<kerberos::Acceptor>),
 }
 
 impl Method {
@@ -105,6 +119,24 @@ enum ServerState {
     Proof(scram::Challenged),
     /// OAUTHBEARER sends its error as a challenge, and fails one token later (RFC 7628 §3.2.3).
     Refused(Failure),
+    Kerberos(kerberos::Server),
+}
+
+/// A step that reads files, taken out of its [`Server`] to run on a thread that may block.
+pub struct BlockingStep(kerberos::Server);
+
+impl BlockingStep {
+    /// Takes the client's next token. It also returns the server for the rest of the exchange.
+    pub fn run(mut self, token: &[u8]) -> (Result<Step, Failure>, Server) {
+        let step = self.0.step(token).map_err(|why| Failure {
+            for_client: "Authentication failed during authentication due to invalid credentials \
+                         with SASL mechanism GSSAPI"
+                .into(),
+            for_log: format!("GSSAPI: {why}"),
+        });
+        let goes_on = matches!(step, Ok(Step::Challenge(_)));
+        (step, Server(goes_on.then_some(ServerState::Kerberos(self.0))))
+    }
 }
 
 impl Server {
@@ -112,13 +144,38 @@ impl Server {
         Server(Some(ServerState::First(method)))
     }
 
-    /// Takes the client's next token. It derives no key and does no IO.
+    /// The next step, if it blocks, as those of GSSAPI do. The exchange then goes on only through it.
+    pub fn take_blocking_step(&mut self) -> Option<BlockingStep> {
+        match self.0.take()? {
+            ServerState::First(Method::Kerberos(acceptor)) => {
+                Some(BlockingStep(kerberos::Server::new(acceptor)))
+            }
+            ServerState::Kerberos(server) => Some(BlockingStep(server)),
+            other => {
+                self.0 = Some(other);
+                None
+            }
+        }
+    }
+
+    /// Whether the next token may be a JWT or a Kerberos ticket. Those grow with their owner's groups.
+    pub fn expects_long_token(&self) -> bool {
+        matches!(self.0, Some(ServerState::First(Method::Oauth(_) | Method::Kerberos(_))))
+    }
+
+    /// Takes the client's next token. It derives no key, and does no IO unless
+    /// [`Server::take_blocking_step`] would have returned a step.
     pub fn step(
         &mut self,
         token: &[u8],
         credentials: &dyn Credentials,
         now_ms: i64,
     ) -> Result<Step, Failure> {
+        if let Some(blocking) = self.take_blocking_step() {
+            let step;
+            (step, *self) = blocking.run(token);
+            return step;
+        }
         let step = self.advance(token, credentials, now_ms);
         wipe_stack();
         step
@@ -153,6 +210,9 @@ impl Server {
             },
             ServerState::Proof(challenged) => return challenged.verify(token, credentials, now_ms),
             ServerState::Refused(failure) => return Err(failure),
+            ServerState::First(Method::Kerberos(_)) | ServerState::Kerberos(_) => {
+                unreachable!("these are blocking steps")
+            }
         };
         self.0 = Some(next);
         Ok(Step::Challenge(challenge.into()))
@@ -188,54 +248,97 @@ pub(crate) fn quoted(text: &str) -> String {
     format!("{:?}", text.chars().take(QUOTED_CHARS_MAX).collect::<String>())
 }
 
-/// The client's side of one exchange of PLAIN or SCRAM.
+/// A client's means to log in.
+#[derive(Clone, Debug)]
+pub(crate) enum Identity {
+    Password(Login),
+    Bearer(Arc<Tokens>),
+    Kerberos(Arc<kerberos::Initiator>),
+}
+
+/// The client's side of one exchange.
 pub struct Client {
-    login: Login,
+    mechanism: Mechanism,
     state: Option<ClientState>,
 }
 
 enum ClientState {
-    First,
-    Challenge { nonce: String },
-    Last { expected: String },
+    Password(Login),
+    Challenge {
+        login: Login,
+        hash: Hash,
+        nonce: String,
+    },
+    Bearer(Arc<Tokens>),
+    BearerSent(Arc<Tokens>),
+    /// The server's error is confirmed, so that it ends the exchange.
+    BearerRefused,
+    Kerberos(kerberos::Client),
+    Last {
+        expected: String,
+    },
 }
 
 impl Client {
-    pub(crate) fn new(login: Login) -> Client {
-        Client { login, state: Some(ClientState::First) }
+    /// `host` is the server's. Only Kerberos needs it.
+    pub(crate) fn new(identity: Identity, host: &str) -> Client {
+        let (mechanism, state) = match identity {
+            Identity::Password(login) => (login.mechanism, ClientState::Password(login)),
+            Identity::Bearer(tokens) => (Mechanism::OauthBearer, ClientState::Bearer(tokens)),
+            Identity::Kerberos(initiator) => {
+                (Mechanism::Gssapi, ClientState::Kerberos(kerberos::Client::new(initiator, host)))
+            }
+        };
+        Client { mechanism, state: Some(state) }
     }
 
     /// The mechanism's name, for SaslHandshake.
     pub fn mechanism(&self) -> &'static str {
-        self.login.mechanism.name()
+        self.mechanism.name()
     }
 
-    /// Answers a challenge; the first one is empty. `None`: the login has succeeded. The second step of
-    /// SCRAM derives a key, which takes some milliseconds.
+    /// Answers a challenge; the first one is empty. `None`: the login has succeeded. A step may block:
+    /// SCRAM derives a key, OAUTHBEARER fetches a token, and GSSAPI a ticket.
     pub fn step(&mut self, challenge: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
-        let (state, login) = (self.state.take().ok_or("the exchange is over")?, &self.login);
-        let challenge = str::from_utf8(challenge).map_err(|_| "the challenge is not UTF-8")?;
-        let (token, next) = match (state, login.mechanism) {
-            (ClientState::First, Mechanism::Scram(_)) => {
-                let nonce = scram::nonce();
-                (format!("n,,{}", scram::first(login, &nonce)), ClientState::Challenge { nonce })
+        let last = || ClientState::Last { expected: String::new() };
+        let (token, next): (Vec<u8>, _) = match self.state.take().ok_or("the exchange is over")? {
+            ClientState::Password(login) => match login.mechanism {
+                Mechanism::Scram(hash) => {
+                    let nonce = scram::nonce();
+                    let token = format!("n,,{}", scram::first(&login, &nonce));
+                    (token.into(), ClientState::Challenge { login, hash, nonce })
+                }
+                _ => (["", &login.user, login.password.expose_text()].join("\0").into(), last()),
+            },
+            ClientState::Challenge { login, hash, nonce } => {
+                let challenge =
+                    str::from_utf8(challenge).map_err(|_| "the challenge is not UTF-8")?;
+                let (token, expected) = scram::prove(hash, &login, &nonce, challenge)?;
+                (token.into(), ClientState::Last { expected })
             }
-            (ClientState::First, _) => {
-                let token = ["", &login.user, login.password.expose_text()].join("\0");
-                (token, ClientState::Last { expected: String::new() })
+            ClientState::Bearer(tokens) => {
+                (tokens.message(Instant::now())?.into(), ClientState::BearerSent(tokens))
             }
-            (ClientState::Challenge { nonce }, Mechanism::Scram(hash)) => {
-                let (token, expected) = scram::prove(hash, login, &nonce, challenge)?;
-                (token, ClientState::Last { expected })
+            ClientState::BearerSent(_) if challenge.is_empty() => return Ok(None),
+            ClientState::BearerSent(tokens) => {
+                tokens.forget();
+                (vec![1], ClientState::BearerRefused)
             }
-            (ClientState::Last { expected }, _)
-                if expected.as_bytes().ct_eq(challenge.as_bytes()).into() =>
-            {
+            ClientState::BearerRefused => return Err("the server has refused the token".into()),
+            ClientState::Kerberos(mut client) => {
+                match client.step(challenge).map_err(|why| format!("GSSAPI: {why}"))? {
+                    (token, true) => (token, last()),
+                    (token, false) => (token, ClientState::Kerberos(client)),
+                }
+            }
+            ClientState::Last { expected } if expected.as_bytes().ct_eq(challenge).into() => {
                 return Ok(None);
             }
-            _ => return Err("the server has not proved that it knows the password".into()),
+            ClientState::Last { .. } => {
+                return Err("the server has not proved that it knows the password".into());
+            }
         };
         self.state = Some(next);
-        Ok(Some(token.into_bytes().into()))
+        Ok(Some(token.into()))
     }
 }

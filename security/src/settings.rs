@@ -5,15 +5,22 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::bearer::BearerSettings;
+use crate::jaas::Entry;
+use crate::kerberos::KerberosSettings;
 use crate::oauth::OauthSettings;
 use crate::sasl::Mechanism;
 use crate::tls::TlsSettings;
-use crate::{Protocol, Secret, jaas};
+use crate::{Protocol, Secret};
 
-/// Values by their names.
+/// Values by their names. Those of [`crate::java_options`] may be among them.
 pub type Properties = BTreeMap<String, Secret>;
 
 pub(crate) const JAAS: &str = "sasl.jaas.config";
+const ENABLED: &str = "sasl.enabled.mechanisms";
+
+/// The default of `sasl.server.max.receive.size`.
+pub(crate) const RECEIVE_BYTES_DEFAULT: usize = 512 << 10;
 
 /// The security settings of a node. By default everything is plain and allowed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,12 +92,15 @@ pub struct Inbound {
     pub oauth: Option<OauthSettings>,
     /// `connections.max.reauth.ms` (KIP-368): the shortest of all mechanisms.
     pub reauth_max: Option<Duration>,
+    /// Its Kerberos identity, if GSSAPI is among the mechanisms.
+    pub kerberos: Option<KerberosSettings>,
+    /// `sasl.server.max.receive.size`; `None`: Kafka's default.
+    pub receive_bytes_max: Option<usize>,
 }
 
 impl Inbound {
     /// Reads the settings of the listener `name`.
     pub fn parse(all: &Properties, name: &str, protocol: Protocol) -> Result<Inbound, Wrong> {
-        const ENABLED: &str = "sasl.enabled.mechanisms";
         let scope = Scope::of(all, Some(name));
         let tls = protocol.has_tls().then(|| TlsSettings::of_listener(&scope, protocol.has_sasl()));
         let mut inbound = Inbound { protocol, tls: tls.transpose()?, ..Inbound::default() };
@@ -98,14 +108,20 @@ impl Inbound {
             return Ok(inbound);
         }
         let enabled = scope.parse(ENABLED, |text| items(text).map(Mechanism::parse).collect())?;
-        let enabled: Vec<Mechanism> = enabled.unwrap_or_default();
+        let enabled: Vec<Mechanism> = match enabled {
+            Some(enabled) => enabled,
+            None => scope.default_mechanism()?.into_iter().collect(),
+        };
+        let bytes_max = scope.number("sasl.server.max.receive.size")?.map(|bytes| bytes as usize);
+        inbound.receive_bytes_max = bytes_max.filter(|bytes| *bytes != RECEIVE_BYTES_DEFAULT);
         if enabled.is_empty() {
             return Err(scope.wrong(ENABLED, "SASL needs a mechanism, such as SCRAM-SHA-512"));
         }
         for mechanism in enabled {
             let scope = scope.under(mechanism.name());
-            let options = scope.parse(JAAS, jaas::parse)?.unwrap_or_default();
-            let users: Properties = options
+            let jaas = Entry::find(&scope, mechanism)?;
+            let users: Properties = jaas
+                .options
                 .iter()
                 .filter_map(|(name, value)| {
                     Some((name.strip_prefix("user_")?.into(), value.clone()))
@@ -113,13 +129,16 @@ impl Inbound {
                 .collect();
             if users.iter().any(|(name, password)| name.is_empty() || password.expose().is_empty())
             {
-                return Err(scope.wrong(JAAS, "a user's name or password is empty"));
+                return Err(jaas.wrong("a user's name or password is empty"));
             }
             if mechanism == Mechanism::Plain && users.is_empty() {
-                return Err(scope.wrong(JAAS, "PLAIN needs users, each as user_NAME=\"PASSWORD\""));
+                return Err(jaas.wrong("PLAIN needs users, each as user_NAME=\"PASSWORD\""));
             }
             if mechanism == Mechanism::OauthBearer {
-                inbound.oauth = Some(OauthSettings::parse(&scope, &options)?);
+                inbound.oauth = Some(OauthSettings::parse(&scope, &jaas)?);
+            }
+            if mechanism == Mechanism::Gssapi {
+                inbound.kerberos = Some(KerberosSettings::parse(&scope, &jaas)?);
             }
             let reauth = scope.number("connections.max.reauth.ms")?.filter(|ms| *ms > 0);
             let reauth = reauth.map(Duration::from_millis);
@@ -135,8 +154,19 @@ impl Inbound {
 pub struct Outbound {
     /// Its TLS, if the protocol has that.
     pub tls: Option<TlsSettings>,
-    /// Its login, if the protocol has SASL.
+    /// Its login, if the protocol has SASL and the mechanism a password.
     pub login: Option<Login>,
+    /// Its login, if the protocol has SASL and the mechanism a third party.
+    pub external: Option<ExternalLogin>,
+}
+
+/// A client's side of a mechanism in which a third party vouches for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExternalLogin {
+    /// OAUTHBEARER.
+    Bearer(Box<BearerSettings>),
+    /// GSSAPI.
+    Kerberos(KerberosSettings),
 }
 
 /// A client's side of PLAIN or SCRAM.
@@ -154,7 +184,7 @@ pub struct Login {
 
 impl Outbound {
     /// Reads the settings for connections to `listener`, which this node need not have itself. `setting`
-    /// names the mechanism. Without it, a node takes the first one that is enabled.
+    /// names the mechanism. Without it, a node takes GSSAPI as in Kafka, or the first one that is enabled.
     pub fn parse(
         all: &Properties,
         listener: Option<&str>,
@@ -163,45 +193,75 @@ impl Outbound {
     ) -> Result<Outbound, Wrong> {
         let scope = Scope::of(all, listener);
         let tls = protocol.has_tls().then(|| TlsSettings::of_client(&scope)).transpose()?;
+        let mut outbound = Outbound { tls, ..Outbound::default() };
         if !protocol.has_sasl() {
-            return Ok(Outbound { tls, login: None });
+            return Ok(outbound);
         }
-        let first = || Mechanism::parse(items(scope.text("sasl.enabled.mechanisms")?).next()?).ok();
-        let mechanism = scope.parse(setting, Mechanism::parse)?.or_else(first);
-        let Some(mechanism @ (Mechanism::Plain | Mechanism::Scram(_))) = mechanism else {
-            return Err(scope.wrong(setting, "name PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"));
+        let enabled = || items(scope.text(ENABLED).unwrap_or("")).flat_map(Mechanism::parse);
+        let usual = enabled().find(|it| *it == Mechanism::Gssapi).or(enabled().next());
+        let mechanism = match scope.parse(setting, Mechanism::parse)?.or(usual) {
+            Some(mechanism) => mechanism,
+            None => scope.default_mechanism()?.ok_or_else(|| {
+                scope.wrong(setting, format!("name one of {}", Mechanism::all_names()))
+            })?,
         };
         let scope = scope.under(mechanism.name());
-        let options = scope.parse(JAAS, jaas::parse)?.unwrap_or_default();
+        let jaas = Entry::find(&scope, mechanism)?;
+        match mechanism {
+            Mechanism::OauthBearer => {
+                let settings = BearerSettings::parse(&scope, &jaas)?;
+                outbound.external = Some(ExternalLogin::Bearer(settings.into()));
+            }
+            Mechanism::Gssapi => {
+                let settings = KerberosSettings::parse(&scope, &jaas)?;
+                outbound.external = Some(ExternalLogin::Kerberos(settings));
+            }
+            Mechanism::Plain | Mechanism::Scram(_) => {
+                outbound.login = Some(Login::parse(&scope, &jaas, mechanism)?);
+            }
+        }
+        Ok(outbound)
+    }
+}
+
+impl Login {
+    fn parse(scope: &Scope<'_>, jaas: &Entry, mechanism: Mechanism) -> Result<Login, Wrong> {
         // `sasl.username` and `sasl.password` are librdkafka's names.
-        let option = |name: &str| {
-            options.get(name).map(Secret::expose_text).or(scope.text(&format!("sasl.{name}")))
-        };
+        let option = |name: &str| jaas.text(name).or(scope.text(&format!("sasl.{name}")));
         let (Some(user), Some(password)) = (option("username"), option("password")) else {
-            return Err(scope.wrong(JAAS, "logging in needs username=\"…\" and password=\"…\""));
+            return Err(jaas.wrong("logging in needs username=\"…\" and password=\"…\""));
         };
         let by_token = option("tokenauth").is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        let login = Login { mechanism, user: user.into(), password: password.into(), by_token };
-        Ok(Outbound { tls, login: Some(login) })
+        Ok(Login { mechanism, user: user.into(), password: password.into(), by_token })
     }
 }
 
 /// The properties as one listener or mechanism sees them.
 pub(crate) struct Scope<'a> {
-    all: &'a Properties,
+    pub all: &'a Properties,
+    /// In lower case; `None` for a client.
+    pub listener: Option<String>,
     /// The longest first.
     prefixes: Vec<String>,
 }
 
 impl<'a> Scope<'a> {
     pub fn of(all: &'a Properties, listener: Option<&str>) -> Scope<'a> {
-        let top = Scope { all, prefixes: vec![String::new()] };
+        let prefixes = vec![String::new()];
+        let top = Scope { all, listener: listener.map(str::to_ascii_lowercase), prefixes };
         listener.map(|name| top.under(&format!("listener.name.{name}"))).unwrap_or(top)
     }
 
     fn under(&self, part: &str) -> Scope<'a> {
         let longer = format!("{}{}.", self.prefixes[0], part.to_ascii_lowercase());
-        Scope { all: self.all, prefixes: [&[longer], &self.prefixes[..]].concat() }
+        let prefixes = [&[longer], &self.prefixes[..]].concat();
+        Scope { all: self.all, listener: self.listener.clone(), prefixes }
+    }
+
+    /// Kafka's default, GSSAPI, if there is a login module for it.
+    fn default_mechanism(&self) -> Result<Option<Mechanism>, Wrong> {
+        let jaas = Entry::find(&self.under(Mechanism::Gssapi.name()), Mechanism::Gssapi)?;
+        Ok(jaas.is_kerberos.then_some(Mechanism::Gssapi))
     }
 
     /// The key that counts, and its value, even an empty one.

@@ -3,6 +3,7 @@
 use crate::settings::Inbound;
 use crate::*;
 
+mod java;
 mod logins;
 mod sessions;
 mod tokens;
@@ -42,10 +43,15 @@ fn mutated_input_neither_panics_nor_logs_in() {
     let seeds = [
         (fuzz::sasl as fn(&[u8]) -> bool, b"user\0user\0pencil".to_vec()),
         (fuzz::sasl, r#"PlainLoginModule required a="b\"ü" c=d;"#.into()),
+        (
+            fuzz::sasl,
+            r#"/* \Qü\E[^]\w](?iU:\p{Alpha}\012) */ A { B optional c='ü'; }; // d"#.into(),
+        ),
         (fuzz::scram, fuzz::SCRAM.into()),
         (fuzz::jwt, fuzz::bearer(fuzz::JWT).into()),
         (fuzz::jwt, r#"{"sub":"a","iat":1,"exp":1e18,"nbf":-1}"#.into()),
-        (fuzz::jwt, chunked(fuzz::JWKS).into()),
+        (fuzz::jwt, fuzz::JWKS.into()),
+        (fuzz::keystore, fixture("keytool.jks")),
         (fuzz::keystore, fixture("open.p12")),
         (fuzz::keystore, fixture("legacy.p12")),
         (fuzz::keystore, fixture("encrypted.pem")),

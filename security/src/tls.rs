@@ -18,7 +18,7 @@ use crate::keystore::{Store, read_file};
 use crate::mapping::Rules;
 use crate::settings::{Scope, Wrong, items};
 use crate::verifier::{Clients, Servers, Trusted};
-use crate::{Principal, Secret};
+use crate::{Principal, Secret, p521};
 
 /// The authorities of Debian, Red Hat, SUSE and Alpine.
 const SYSTEM_TRUST: [&str; 4] = [
@@ -164,11 +164,14 @@ impl TlsSettings {
 
     fn trusted(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         let origin = self.trust.clone().or_else(|| {
-            let path = SYSTEM_TRUST.into_iter().map(PathBuf::from).find(|path| path.exists())?;
+            let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
+            let usual = || SYSTEM_TRUST.into_iter().map(PathBuf::from).find(|path| path.exists());
+            let path = named.map(PathBuf::from).or_else(usual)?;
             Some(Origin::File { path, password: None })
         });
-        let origin =
-            origin.ok_or("this system trusts no authority; set ssl.truststore.location")?;
+        let origin = origin.ok_or(
+            "this system trusts no authority; set ssl.truststore.location or SSL_CERT_FILE",
+        )?;
         origin.open("trust", |store| {
             let mut all = store.trusted();
             all.retain(|der| Certificate::parse(der).is_ok());
@@ -178,8 +181,11 @@ impl TlsSettings {
 
     #[allow(deprecated, reason = "ring lacks post-quantum key exchange; aws-lc is slow to compile")]
     fn provider(&self) -> (Arc<CryptoProvider>, Vec<&'static rustls::SupportedProtocolVersion>) {
-        let cipher_suites = self.suites.clone();
-        let provider = CryptoProvider { cipher_suites, ..crypto::ring::default_provider() };
+        let provider = CryptoProvider {
+            cipher_suites: self.suites.clone(),
+            signature_verification_algorithms: *p521::ALGORITHMS,
+            ..crypto::ring::default_provider()
+        };
         (provider.into(), self.suites.iter().map(SupportedCipherSuite::version).collect())
     }
 

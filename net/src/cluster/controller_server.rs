@@ -168,6 +168,7 @@ impl<E: NetEnv> Server<E> {
             } else {
                 STRANGER_FRAME_BYTES_MAX
             }));
+            inbox.expect_bare_tokens(authentication.expects_bare_token());
             let frame = loop {
                 if let Some(frame) = inbox.take().map_err(|error| error.to_string())? {
                     break frame;
@@ -192,6 +193,7 @@ impl<E: NetEnv> Server<E> {
                         Intercepted::Respond(response) | Intercepted::Close(Some(response)) => {
                             response
                         }
+                        Intercepted::Continue => continue,
                         Intercepted::Close(None) => return Ok(()),
                     }
                 }

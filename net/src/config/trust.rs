@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use security::java_options::{self, JAAS_FILE};
 use security::sasl::Mechanism;
 use security::settings::{Inbound, Outbound, Properties, Wrong};
 use security::{Protocol, Secret};
@@ -29,7 +30,7 @@ pub fn is_per_listener(name: &str) -> bool {
 
 /// Whether the value of a key is never shown: Kafka's type PASSWORD.
 pub fn is_secret(key: &str) -> bool {
-    [".password", ".key", ".jaas.config", ".certificate.chain", ".certificates"]
+    [".password", ".key", ".client.secret", ".jaas.config", ".certificate.chain", ".certificates"]
         .iter()
         .any(|end| key.ends_with(end))
 }
@@ -76,6 +77,13 @@ fn keys(listeners: &[String]) -> Vec<(String, Option<&'static Setting>)> {
 }
 
 impl Layers {
+    /// Keeps the options that Kafka's start script gives to Java. They count wherever the broker runs.
+    pub(super) fn read_java_options(&mut self, variables: &[(String, String)]) {
+        if let Some((_, options)) = variables.iter().find(|it| it.0 == java_options::VARIABLE) {
+            self.java_options = java_options::parse(options);
+        }
+    }
+
     /// Fills `config.security`, and returns the settings as they may be shown.
     pub(super) fn finish_trust(&mut self, config: &mut BrokerConfig) -> Vec<Shown> {
         let map = protocol_map(self.text(MAP)).unwrap_or_else(|why| {
@@ -91,7 +99,13 @@ impl Layers {
             }
             known.push(HTTPS_LISTENER.into());
         }
-        let values = self.values(&known);
+        let mut values = self.values(&known);
+        if let Some(path) = java_options::property(&self.java_options, JAAS_FILE)
+            && let Some(row) = rows().find(|row| row.name == JAAS_FILE)
+        {
+            let source = Source::Variable(java_options::VARIABLE.into());
+            values.entry(JAAS_FILE.into()).or_insert((row, path.into(), source));
+        }
         for (key, (row, text, source)) in &values {
             if let Err(why) = row.apply(config, text.expose_text()) {
                 self.problem(source.clone(), format!("{key}: {why}"));
@@ -141,6 +155,7 @@ impl Layers {
         }
         // A listener that the map has forgotten must not stand open beside protected ones.
         let is_plain = !all.keys().any(|key| key.contains("ssl.") || key.contains("sasl."));
+        all.append(&mut self.java_options);
         let protocol = |name: &str| {
             let named = map.get(name).copied().or(Protocol::parse(name).ok());
             let why = format!("add its protocol, as in {name}:SASL_SSL or {name}:PLAINTEXT");

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::time::{Instant, Timestamp};
-use security::sasl::{self, Failure, Step};
+use security::sasl::{self, Failure, Mechanism, Step};
 use security::{Acceptor, Principal, Security};
 
 use crate::api::authorizer::AUDIT_DENIED;
@@ -33,7 +33,12 @@ use crate::wire::{Encoded, ErrorCode, Message, Reader, RequestHeader};
 pub const STRANGER_TIME_MAX: Duration = Duration::from_secs(10);
 /// Longest frame of a stranger, in bytes. It fits the first buffer of a connection.
 pub const STRANGER_FRAME_BYTES_MAX: usize = 16_000;
-/// Most frames of a stranger. A login needs five at most.
+/// Longest frame of a login that is overwritten after its use, in bytes.
+pub const WIPED_FRAME_BYTES_MAX: usize = 1 << 20;
+/// Longest frame with a JWT or a Kerberos ticket on a controller's listener, in bytes. No budget counts
+/// the buffers there. Active Directory's longest ticket has 64 KiB.
+const CONTROLLER_TOKEN_BYTES_MAX: usize = 68 << 10;
+/// Most frames of a stranger. A login needs six at most.
 const STRANGER_FRAMES_MAX: u32 = 10;
 /// Most SASL requests that a connection survives being refused after its login. No quota counts them.
 const REFUSALS_MAX: u32 = 10;
@@ -42,6 +47,14 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 fn key_of(frame: &[u8]) -> i16 {
     frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key))
+}
+
+/// The token of a SaslAuthenticate request.
+fn token_of(frame: &[u8]) -> Option<&[u8]> {
+    let mut reader = Reader::of_request(frame);
+    let header = RequestHeader::decode(&mut reader).ok();
+    let version = header.filter(|it| it.api.key == SaslAuthenticateRequest::KEY)?.version;
+    Some(SaslAuthenticateRequest::decode(&mut reader, version).ok()?.auth_bytes)
 }
 
 enum State {
@@ -59,6 +72,8 @@ enum State {
 pub enum Intercepted {
     /// The exchange goes on, or has succeeded.
     Respond(Encoded),
+    /// The exchange has succeeded, and the client expects no response.
+    Continue,
     /// The connection has to end, after this response. The audit trail has the reason.
     Close(Option<Encoded>),
 }
@@ -73,6 +88,8 @@ pub struct Authentication {
     /// How many SASL requests were refused since the last login.
     refusals: u32,
     mechanism: String,
+    /// The result of the current frame's step, if a blocking thread has computed it.
+    stepped: Option<Result<Step, Failure>>,
     expires_at: Option<Instant>,
     again_at: Instant,
 }
@@ -95,6 +112,7 @@ impl Authentication {
             state,
             refusals: 0,
             mechanism: String::new(),
+            stepped: None,
             expires_at: None,
             again_at: Instant::ZERO,
         }
@@ -120,9 +138,24 @@ impl Authentication {
         self.stranger_frames.is_some()
     }
 
+    /// Whether the next frame is a SASL token without a header.
+    pub fn expects_bare_token(&self) -> bool {
+        matches!(self.state, State::Exchange { is_bare: true, .. })
+    }
+
     /// The longest frame that the client may send next, in bytes, where others may send `usual`.
     pub fn frame_bytes_max(&self, usual: usize) -> usize {
-        if matches!(self.state, State::Done) { usual } else { STRANGER_FRAME_BYTES_MAX }
+        match &self.state {
+            State::Done => usual,
+            State::Exchange { server, .. } if server.expects_long_token() => {
+                let bytes_max = self.acceptor.receive_bytes_max();
+                match self.client.listener.role {
+                    Role::Controller => bytes_max.min(CONTROLLER_TOKEN_BYTES_MAX),
+                    _ => bytes_max,
+                }
+            }
+            _ => self.acceptor.receive_bytes_max().min(STRANGER_FRAME_BYTES_MAX),
+        }
     }
 
     /// Runs the TLS handshake, if the listener has one and it is still to do.
@@ -198,9 +231,28 @@ impl Authentication {
             return None;
         }
         let _place = handshakes.login(self.client.tenant()).await;
+        self.stepped = self.run_blocking_step(env, handshakes, frame).await;
         let intercepted = self.on_frame(frame, stored, env.now(), env.wall());
         env.turn().await;
         intercepted
+    }
+
+    /// Gives the frame's token to the thread of the TLS handshakes, if its step reads files.
+    async fn run_blocking_step<E: NetEnv>(
+        &mut self,
+        env: &E,
+        handshakes: &Handshakes,
+        frame: &[u8],
+    ) -> Option<Result<Step, Failure>> {
+        let tenant = self.client.tenant();
+        let State::Exchange { server, is_bare } = &mut self.state else { return None };
+        let token = if *is_bare { frame } else { token_of(frame)? };
+        let blocking = server.take_blocking_step()?;
+        let token = token.to_vec();
+        let permit = handshakes.turn(tenant).await;
+        let (step, next) = permit.apart(env, move || blocking.run(&token)).await;
+        **server = next;
+        Some(step)
     }
 
     fn on_frame(
@@ -217,6 +269,13 @@ impl Authentication {
         Some(match (&self.state, key_of(frame)) {
             (State::Exchange { is_bare: true, .. }, _) => {
                 match self.step(frame, stored, now, wall) {
+                    // Unlike the other mechanisms, GSSAPI ends with the client's token.
+                    Ok(_)
+                        if matches!(self.state, State::Done)
+                            && self.mechanism == Mechanism::Gssapi.name() =>
+                    {
+                        Intercepted::Continue
+                    }
                     Ok(token) => Intercepted::Respond(Encoded::bare(&token)),
                     Err(failure) => self.close(&failure.for_log, None),
                 }
@@ -326,7 +385,8 @@ impl Authentication {
         let State::Exchange { server, .. } = &mut self.state else {
             return Err(failure("SaslAuthenticate has to follow a SaslHandshake"));
         };
-        let (token, principal, expires_ms) = match server.step(token, stored, wall.0)? {
+        let step = self.stepped.take().unwrap_or_else(|| server.step(token, stored, wall.0));
+        let (token, principal, expires_ms) = match step? {
             Step::Challenge(token) => return Ok(token),
             Step::Done { token, principal, expires_ms } => (token, principal, expires_ms),
         };

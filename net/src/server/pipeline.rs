@@ -26,7 +26,7 @@ use coordinator::cluster::quota::Kind;
 use engine::time::Instant;
 use futures_lite::{FutureExt, future};
 
-use super::authentication::{Authentication, Intercepted, STRANGER_FRAME_BYTES_MAX};
+use super::authentication::{Authentication, Intercepted, WIPED_FRAME_BYTES_MAX};
 use super::{Connection, End};
 use crate::api::admin::BODY_BYTES_MAX;
 use crate::api::context::{Client, Policy, RequestContext, Role};
@@ -124,13 +124,14 @@ impl<E: NetEnv> Connection<E> {
             return Ok(Some(frame));
         };
         // A longer frame is no login, and wiping 100 MB would stall the shard.
-        if frame.len() <= STRANGER_FRAME_BYTES_MAX {
+        if frame.len() <= WIPED_FRAME_BYTES_MAX {
             frame.wipe();
         }
         inbox.wipe();
         self.answered.reach(self.started.value()).await.map_err(|_| End::Closed)?;
         let (response, outcome) = match intercepted {
             Intercepted::Respond(response) => (Some(response), Ok(None)),
+            Intercepted::Continue => return Ok(None),
             Intercepted::Close(response) => {
                 // The delay slows down the guessing of passwords (KIP-306).
                 env.sleep_until(

@@ -64,6 +64,7 @@ pub struct Inbox {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
+    frame_bytes_min: usize,
     frame_bytes_max: usize,
     /// Initial buffer size, in bytes.
     read_bytes: usize,
@@ -80,6 +81,7 @@ impl Inbox {
             buffer: Vec::new(),
             start: 0,
             end: 0,
+            frame_bytes_min: FRAME_BYTES_MIN,
             frame_bytes_max,
             read_bytes: READ_BYTES,
             previous_bytes: 0,
@@ -113,6 +115,11 @@ impl Inbox {
     /// Sets the length of the longest frame that is accepted from now on, in bytes.
     pub fn limit(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
+    }
+
+    /// Sets whether frames are SASL tokens without a header from now on. Those may even be empty.
+    pub fn expect_bare_tokens(&mut self, are_bare: bool) {
+        self.frame_bytes_min = if are_bare { 0 } else { FRAME_BYTES_MIN };
     }
 
     /// Overwrites the frames that were taken, because one of them held a secret.
@@ -179,7 +186,7 @@ impl Inbox {
         };
         let len = i32::from_be_bytes(*head);
         let bytes = usize::try_from(len).unwrap_or(0);
-        if bytes < FRAME_BYTES_MIN {
+        if len < 0 || bytes < self.frame_bytes_min {
             return Err(InboxError::Length(len));
         }
         if bytes > self.frame_bytes_max {

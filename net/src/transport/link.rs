@@ -32,6 +32,8 @@ pub const CLIENT_ID: &str = "ringbolt";
 
 /// Longest response, in bytes. A snapshot of a large cluster fits.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
+/// Time between two tries for the permit of a login. Its holder may be on another shard.
+const PERMIT_POLL_PERIOD: Duration = Duration::from_millis(5);
 
 /// A connection to another node.
 pub struct Link<E: NetEnv> {
@@ -102,13 +104,17 @@ impl<E: NetEnv> Link<E> {
             let tls = self.stream.handshake(&self.env, tls.into(), at_once).await?;
             self.stream.set_tls(Some(tls));
         }
-        match connector.sasl() {
-            Some(client) => self.authenticate(client).await,
+        match connector.sasl_with(host) {
+            Some(client) => self.authenticate(connector, client).await,
             None => Ok(()),
         }
     }
 
-    async fn authenticate(&mut self, mut client: sasl::Client) -> Result<(), LinkError> {
+    async fn authenticate(
+        &mut self,
+        connector: &Connector,
+        mut client: sasl::Client,
+    ) -> Result<(), LinkError> {
         let mechanism = client.mechanism();
         let number = self.send(&SaslHandshakeRequest { mechanism }, 1).await?;
         let frame = self.receive(number).await?;
@@ -119,9 +125,19 @@ impl<E: NetEnv> Link<E> {
         }
         let mut challenge = Vec::new();
         loop {
-            // SCRAM derives its key here, which takes milliseconds.
+            // SCRAM derives its key here; other mechanisms fetch a token or a ticket.
+            let permit = loop {
+                match connector.try_step_permit() {
+                    Some(permit) => break permit,
+                    None => self.env.sleep_until(self.env.now().after(PERMIT_POLL_PERIOD)).await,
+                }
+            };
+            let step = move || {
+                let _permit = permit;
+                (client.step(&challenge), client)
+            };
             let token;
-            (token, client) = self.env.apart(move || (client.step(&challenge), client)).await;
+            (token, client) = self.env.apart(step).await;
             let Some(token) = token.map_err(LinkError::Authentication)? else { return Ok(()) };
             let request = SaslAuthenticateRequest { auth_bytes: &token }.encode(2, number, None);
             self.stream

@@ -10,7 +10,7 @@ use std::time::Duration;
 use net::client::{Client, ClientError};
 use net::config::properties;
 use net::process::Node;
-use security::Connector;
+use security::{Connector, java_options};
 
 use super::{Error, Result};
 
@@ -50,6 +50,8 @@ impl Target {
         let entries = properties::parse(&text);
         let entries = entries.map_err(|it| wrong(format!("line {}: {}", it.line, it.reason)))?;
         let mut all: BTreeMap<_, _> = entries.into_iter().map(|it| (it.key, it.value)).collect();
+        let options = java_options::of_process().into_iter();
+        all.extend(options.map(|(key, value)| (key, value.expose_text().to_owned())));
         let mut target = Target::plain(all.get("bootstrap.servers").map_or("", String::as_str));
         target.connector = Connector::of_client(&all).map_err(wrong)?.into();
         target.client_id = all.remove("client.id").unwrap_or(target.client_id);

@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use security::java_options::JAAS_FILE;
 use security::sasl::Mechanism;
-use security::settings::{Inbound, Outbound};
+use security::settings::{ExternalLogin, Inbound, Outbound};
 use security::tls::{ClientAuth, TlsSettings};
 use security::{Principal, Security, Settings};
 
@@ -139,9 +140,12 @@ impl Report {
                     format!("the users of the settings ({}) and of the cluster", users.len())
                 }
                 Mechanism::OauthBearer => "the holders of signed tokens".into(),
+                Mechanism::Gssapi => "the holders of Kerberos tickets".into(),
             };
             self.say(&format!("{} lets in {users}.", mechanism.name()));
-            if inbound.tls.is_none() && !matches!(mechanism, Mechanism::Scram(_)) {
+            if inbound.tls.is_none()
+                && matches!(mechanism, Mechanism::Plain | Mechanism::OauthBearer)
+            {
                 self.find(is_far, "Their passwords or tokens travel in clear text.");
             }
         }
@@ -198,6 +202,11 @@ impl Report {
         for (at, certificate) in tls.chain().unwrap_or_default().iter().enumerate() {
             let (subject, days) = (&certificate.subject, (certificate.not_after - now) / 86_400);
             let expires = format!("The certificate {subject} expires in {days} days.");
+            if certificate.relies_on_sha1 {
+                self.warn(&format!(
+                    "The certificate {subject} is signed with SHA-1, which other nodes refuse."
+                ));
+            }
             if !certificate.is_valid_at(now) {
                 let why =
                     if now < certificate.not_before { "is not valid yet" } else { "has expired" };
@@ -229,19 +238,28 @@ impl Report {
     ) {
         let own = own.and_then(|name| settings.listeners.get(name));
         let asks = |tls: &TlsSettings| tls.client_auth != ClientAuth::None;
-        let principal = match (&way.login, &way.tls) {
-            (Some(login), _) => Ok(Principal::of_user(&login.user)),
-            (None, Some(tls)) if own.and_then(|own| own.tls.as_ref()).is_none_or(asks) => {
-                tls.own_principal()
+        let principal = match (&way.login, &way.external, &way.tls) {
+            (Some(login), ..) => Some(Ok(Principal::of_user(&login.user))),
+            (_, Some(ExternalLogin::Kerberos(kerberos)), _) => Some(kerberos.own_principal()),
+            (_, Some(ExternalLogin::Bearer(bearer)), _) => {
+                self.say(&format!(
+                    "To {to} this node is the subject of a token from {}.",
+                    bearer.url()
+                ));
+                None
             }
-            _ => Ok(Principal::anonymous()),
+            (.., Some(tls)) if own.and_then(|own| own.tls.as_ref()).is_none_or(asks) => {
+                Some(tls.own_principal())
+            }
+            _ => Some(Ok(Principal::anonymous())),
         };
-        match principal.map(|principal| principal.name) {
-            Ok(name) if settings.authorizer && !settings.super_users.contains(&name) => {
+        match principal.map(|principal| principal.map(|principal| principal.name)) {
+            Some(Ok(name)) if settings.authorizer && !settings.super_users.contains(&name) => {
                 self.find(true, &format!("To {to} this node is {name}, which super.users lacks."));
             }
-            Ok(name) => self.say(&format!("To {to} this node is {name}.")),
-            Err(why) => self.find(true, &format!("To {to} this node is nobody: {why}")),
+            Some(Ok(name)) => self.say(&format!("To {to} this node is {name}.")),
+            Some(Err(why)) => self.find(true, &format!("To {to} this node is nobody: {why}")),
+            None => {}
         }
         if let (Some(login), Some(own)) = (&way.login, own) {
             let users = own.mechanisms.iter().find(|(mechanism, _)| *mechanism == login.mechanism);
@@ -293,6 +311,11 @@ impl Report {
                 files.insert((path, "secrets in clear text"));
             }
         }
+        let keytabs =
+            settings.listeners.values().filter_map(|it| it.kerberos.as_ref()?.keytab.clone());
+        files.extend(keytabs.map(|path| (path, "Kerberos keys")));
+        let jaas = resolved.shown().filter(|it| it.name == JAAS_FILE).filter_map(|it| it.value);
+        files.extend(jaas.map(|path| (path.into(), "secrets in clear text")));
         for (path, content) in files {
             let holds = format!("{} holds {content}", path.display());
             match path.metadata().map(|it| it.permissions().mode() & 0o004 != 0) {

@@ -67,7 +67,8 @@ pub(super) fn inbound(config: &BrokerConfig, at: usize) -> Inbound {
 }
 
 fn mechanisms(inbound: &Inbound) -> impl Iterator<Item = Mechanism> {
-    inbound.mechanisms.iter().map(|it| it.0).filter(|it| *it != Mechanism::OauthBearer)
+    let all = inbound.mechanisms.iter().map(|it| it.0);
+    all.filter(|it| matches!(it, Mechanism::Plain | Mechanism::Scram(_)))
 }
 
 /// The visitor's name and password (RFC 7617), once for each mechanism that may know them.

@@ -119,10 +119,11 @@ class Node:
             if "SASL" in protocol:
                 self.settings[f"listener.name.{listener.lower()}.plain.sasl.jaas.config"] = PLAIN_JAAS
         self.settings.update(settings)
+        self.environment = {}
 
     def start(self, lines="info,net::server=debug,security=debug"):
         self.file = write_properties(f"{self.name}.properties", self.settings)
-        environment = os.environ | {"RINGBOLT_LOG_FILTER": f"{lines},openraft=warn"}
+        environment = os.environ | self.environment | {"RINGBOLT_LOG_FILTER": f"{lines},openraft=warn"}
         with open(self.log, "a") as log:
             self.process = spawn(BINARY, "--config", self.file, stdout=log, stderr=log, env=environment)
         return self
@@ -140,7 +141,8 @@ class Node:
         wait_for(f"the ports of {self.name} close", lambda: not any(map(listens, self.ports.values())), 30)
 
     def command(self, *words):
-        done = subprocess.run([BINARY, *words, "--config", self.file], capture_output=True, text=True, timeout=60)
+        words = [BINARY, *words, "--config", self.file]
+        done = subprocess.run(words, capture_output=True, text=True, timeout=60, env=os.environ | self.environment)
         return done.stdout + done.stderr
 
     def connect(self, listener=None, context=None, **options):
@@ -151,7 +153,7 @@ class Node:
         return self.connect(listener, **options).plain(user)
 
 
-def cluster(name, count, between, settings=()):
+def cluster(name, count, between, settings=(), environment=()):
     """Starts nodes that are broker and controller, and speak the protocol `between` to each other."""
     listeners = {"CLIENT": "SASL_SSL", "REPLICATION": between, "CONTROLLER": between}
     nodes = {number: Node(f"{name}-{number}", listeners, settings) for number in range(1, count + 1)}
@@ -167,9 +169,18 @@ def cluster(name, count, between, settings=()):
         "sasl.mechanism.controller.protocol": "PLAIN",
     }
     for number, node in nodes.items():
-        node.settings |= shared | {"node.id": number}
+        node.settings |= shared | dict(settings) | {"node.id": number}
+        node.environment.update(environment)
         node.start()
     return [node.ready() for node in nodes.values()]
+
+
+def command_line(address, settings, *words, environment=(), stdin=""):
+    """Runs `ringbolt` as a client with these properties. It returns whether that succeeded, and all output."""
+    file = write_properties(f"{os.urandom(8).hex()}.client", settings)
+    words = [BINARY, *words, "-b", address, "--command-config", file]
+    done = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=60, env=os.environ | dict(environment))
+    return done.returncode == 0, done.stdout + done.stderr
 
 
 def installed(name):

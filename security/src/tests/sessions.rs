@@ -3,6 +3,7 @@
 use rustls::Connection;
 
 use super::*;
+use crate::keystore::pbe;
 
 const NODE: &str = "ssl.keystore.location=~node.pem | ssl.truststore.location=~ca.pem";
 
@@ -50,12 +51,29 @@ fn stores_open_with_their_password_only() {
     );
     user(&server(&format!("{inline}{chain}")).unwrap(), "").unwrap();
     refused(server(&(inline + str::from_utf8(&fixture("ca.pem")).unwrap())), "belongs to none");
-    refused(keystore::Store::parse(b"\xfe\xed\xfe\xed", None).map(drop), "keytool -importkeystore");
+    refused(keystore::Store::parse(b"\xce\xce\xce\xce", None).map(drop), "keytool -importkeystore");
     let with_chain = || keystore::Store::parse(&fixture("open.p12"), None).unwrap();
     assert_eq!(
         (with_chain().identity("").unwrap().cert.len(), with_chain().trusted().len()),
         (2, 1)
     );
+}
+
+#[test]
+fn a_jks_has_a_password_of_its_own_for_the_key_and_needs_none_for_trust() {
+    let keys = "ssl.keystore.location=~keytool.jks";
+    let (trust, other) = ("ssl.truststore.location=~trust.jks", "ssl.key.password=other-secret");
+    let listener =
+        server(&format!("{keys} | {other} | {trust} | ssl.client.auth=required")).unwrap();
+    let client = format!("{keys} | ssl.keystore.password=secret | {other} | {trust}");
+    assert_eq!(user(&listener, &client).unwrap(), "CN=node");
+    refused(server(keys), "(ssl.key.password): the password is wrong");
+    refused(server(&format!("{keys} | {other} | ssl.keystore.password=x")), "file is damaged");
+    let bytes = fixture("keytool.jks");
+    let store = || keystore::Store::parse(&bytes, None).unwrap();
+    assert_eq!(store().identity("other-secret").unwrap().cert.len(), 2);
+    assert_eq!(store().trusted().len(), 1);
+    assert!((0..bytes.len()).all(|len| keystore::Store::parse(&bytes[..len], None).is_err()));
 }
 
 #[test]
@@ -136,7 +154,7 @@ fn a_changed_file_is_loaded_and_a_bad_one_is_not() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, fixture("odd.pem")).unwrap();
     let server = server(&format!("ssl.keystore.location={}", file.path().display())).unwrap();
-    refused(user(&server, ""), "NotValidForName");
+    refused(user(&server, ""), "the host");
     for (next, is_for_localhost) in [("node.pem", true), ("ca.pem", true), ("odd.pem", false)] {
         std::fs::write(&file, fixture(next)).unwrap();
         server.reload(std::time::Instant::now());

@@ -82,6 +82,24 @@ fn signature_and_claims_are_checked() {
 }
 
 #[test]
+fn a_client_sends_its_token_with_extensions_and_takes_one_thread_at_a_time() {
+    let text = "security.protocol=SASL_PLAINTEXT | sasl.mechanism=OAUTHBEARER | \
+                sasl.oauthbearer.token.endpoint.url=file:~alice.jwt | \
+                sasl.jaas.config=OAuthBearerLoginModule required extension_a=b;";
+    let connector = Connector::of_client(&properties(text)).unwrap();
+    let mut client = connector.sasl().unwrap();
+    let first = client.step(b"").unwrap().unwrap();
+    assert_eq!(*first, format!("n,,\x01auth=Bearer {JWT}\x01a=b\x01\x01").into_bytes());
+    assert_eq!(*client.step(b"{}").unwrap().unwrap(), [1]);
+    refused(client.step(b""), "refused the token");
+    let permit = connector.try_step_permit().unwrap();
+    assert!(connector.try_step_permit().is_none());
+    drop(permit);
+    assert!(connector.try_step_permit().is_some());
+    refused(Connector::of_client(&properties(&text.replace("file:~", "http://h/"))), "clientId");
+}
+
+#[test]
 fn an_unknown_key_brings_the_fetch_forward_and_an_outage_keeps_the_keys() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}/keys", listener.local_addr().unwrap());

@@ -14,7 +14,8 @@ fn read(text: &str, variables: &[(&str, &str)]) -> Result<Resolved, String> {
 #[test]
 fn a_setting_that_cannot_be_honoured_stops_the_start_and_shows_no_secret() {
     for (line, expected) in [
-        ("sasl.enabled.mechanisms=PLAIN,GSSAPI", "GSSAPI is not supported"),
+        ("sasl.enabled.mechanisms=PLAIN,NTLM", "NTLM is not supported"),
+        ("java.security.auth.login.config=/no/jaas.conf", "/no/jaas.conf: No such file"),
         ("authorizer.class.name=com.example.StandardAuthorizer", "runs no Java"),
         ("listener.name.sasl_plaintext.principal.builder.class=Mine", "runs no Java"),
         (
