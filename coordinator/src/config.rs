@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::cluster::ClusterId;
 use crate::controller::Mutant;
 use crate::group::consumer::times::Bounds;
+use crate::group::share::ShareConfig;
 
 /// How many producer ids a broker is given at once; Kafka's `ProducerIdsBlock`.
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
@@ -57,6 +58,8 @@ pub struct Config {
     pub configured_groups_max: usize,
     /// The bounds of the time settings that groups may override.
     pub group_times: Bounds,
+    /// The same for the settings of share groups.
+    pub share_groups: ShareConfig,
     /// Bytes of metadata records after which a snapshot is taken
     /// (`metadata.log.max.record.bytes.between.snapshots`).
     pub snapshot_bytes: u64,
@@ -107,6 +110,7 @@ impl Default for Config {
             settings_bytes_max: 32 << 20,
             configured_groups_max: 100_000,
             group_times: Bounds::default(),
+            share_groups: ShareConfig::default(),
             snapshot_bytes: 20 << 20,
             session_timeout: Some(Duration::from_millis(1500)),
             leader_rebalance: Some(Duration::from_secs(300)),

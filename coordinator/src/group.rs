@@ -6,7 +6,7 @@
 //! ([`classic`]). After a failover the members of the last assigned generation continue
 //! undisturbed, and the members restart any rebalance that was in progress. Groups of the consumer
 //! protocol (KIP-848) store their whole state ([`consumer`]). A live group can convert from one
-//! protocol to the other ([`consumer::convert`]).
+//! protocol to the other ([`consumer::convert`]). Share groups (KIP-932) are in [`share`].
 //!
 //! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
 //! * **OneOwnerPerGeneration**: within a generation no two members are told the same partition.
@@ -55,6 +55,7 @@ pub mod mutant;
 pub mod offsets;
 pub mod records;
 pub mod request;
+pub mod share;
 pub mod table;
 pub mod timers;
 
@@ -75,6 +76,8 @@ pub struct Hard {
     pub offsets: OffsetTable,
     /// The offsets of open transactions, also for groups that do not exist yet.
     pub pending: Pending,
+    /// The share groups, which are not among [`Hard::groups`].
+    pub shares: share::ShareGroups,
 }
 
 /// The state that is lost when the machine stops.
@@ -85,6 +88,8 @@ pub struct Soft {
     live: BTreeMap<Rc<str>, Live>,
     /// Consumer groups with members. Each is in [`Hard::groups`].
     consumers: BTreeMap<Rc<str>, consumer::Soft>,
+    /// The target assignments of share groups with members.
+    share_targets: BTreeMap<Rc<str>, share::members::Target>,
     /// The topics as the newest request showed them, and what is known of regular expressions.
     topics: View,
     /// The regular expressions of consumer groups, by group, where there are any …
@@ -137,6 +142,7 @@ impl Machine for Groups {
         let from = soft.taken_up.take();
         if from.is_none() {
             soft.sweep.begin(seen.config, seen.at.now, &mut soft.timers);
+            share::members::take_up(seen, soft);
         }
         let mut members = 0;
         let from = from.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -175,6 +181,7 @@ impl Machine for Groups {
             | Request::CommitOffsets(_)
             | Request::DeleteOffsets(_)
             | Request::Delete(_) => true,
+            Request::Share(request) => request.writes(),
             Request::Heartbeat(_)
             | Request::Patterns(_)
             | Request::Matches(_)
@@ -198,7 +205,11 @@ impl Machine for Groups {
         request: Request,
         out: &mut Outcome<Groups>,
     ) {
+        if let Some(refusal) = share::name_conflict(seen.hard, &request) {
+            return out.reply(from, refusal);
+        }
         let reply = match request {
+            Request::Share(request) => return share::decide(seen, soft, from, *request, out),
             Request::Join(join) => return decide_join(seen, soft, from, join, out),
             Request::Sync(sync) => return decide_sync(seen, soft, from, sync, out),
             Request::Heartbeat(beat) => return decide_heartbeat(seen, soft, from, beat, out),
@@ -261,6 +272,7 @@ impl Machine for Groups {
             Request::Delete(names) => Reply::Deleted(decide_delete(seen, soft, names, out)),
             Request::See(view) => {
                 soft.see(seen, view);
+                share::state::sweep_soon(seen, soft);
                 Reply::Seen
             }
             Request::Patterns(view) => {
@@ -278,6 +290,7 @@ impl Machine for Groups {
                 soft.see(seen, view);
                 let at = (seen.at.wall, seen.at.now);
                 soft.sweep.forget(topics, at, &mut soft.timers);
+                share::state::sweep_soon(seen, soft);
                 Reply::Forgotten
             }
         };
@@ -290,6 +303,10 @@ impl Machine for Groups {
         let name = match &alarm {
             Alarm::Sweep => return sweep::step(seen, soft, &mut out.records),
             Alarm::Consumer(name) => return consumers::on_alarm(seen, soft, name, out),
+            Alarm::ShareSweep => return share::state::sweep(seen, soft, out),
+            Alarm::ShareSession(name, member) => {
+                return share::members::on_silence(seen, soft, (name, member), out);
+            }
             Alarm::Join(name) | Alarm::Sync(name) | Alarm::Session(name, _) => name.clone(),
         };
         let Some(live) = soft.live.get_mut(&name) else { return };
@@ -298,7 +315,7 @@ impl Machine for Groups {
             Alarm::Join(_) => live.on_join_alarm(&mut context),
             Alarm::Sync(_) => live.on_sync_alarm(&mut context),
             Alarm::Session(_, member) => live.on_session_alarm(&mut context, member),
-            Alarm::Sweep | Alarm::Consumer(_) => unreachable!("handled above"),
+            _ => unreachable!("handled above"),
         }
         soft.tidy(&name);
     }
@@ -324,6 +341,7 @@ impl Machine for Groups {
                 let has_offsets = hard.offsets.has_group(&record.group);
                 hard.groups.apply_consumer(&record.group, &record.change, has_offsets);
             }
+            Record::Share(record) => share::apply(&mut hard.shares, record),
             Record::Unknown(_) => {}
         }
     }

@@ -80,6 +80,20 @@ use net::wire::scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
+use net::wire::share_fetch::{
+    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+};
+use net::wire::share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+use net::wire::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use net::wire::share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsResponse,
+};
+use net::wire::share_peers::{
+    DeadLettersRequest, DeadLettersResponse, ShareInspectRequest, ShareInspectResponse,
+    ShareStoreRequest, ShareStoreResponse,
+};
 use net::wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use net::wire::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use net::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -219,8 +233,13 @@ entries! {
         DescribeProducersRequest<'_>, UnregisterBrokerRequest, DescribeTransactionsRequest<'_>,
         ListTransactionsRequest<'_>, ConsumerGroupHeartbeatRequest<'_>,
         ConsumerGroupDescribeRequest<'_>, ListConfigResourcesRequest<'_>,
-        DescribeTopicPartitionsRequest<'_>, QuorumRequest<'_>, ControlRequest<'_>,
+        DescribeTopicPartitionsRequest<'_>,
+        ShareGroupHeartbeatRequest<'_>, ShareGroupDescribeRequest<'_>,
+        ShareFetchRequest<'_>, ShareAcknowledgeRequest<'_>,
+        DescribeShareGroupOffsetsRequest<'_>, AlterShareGroupOffsetsRequest<'_>,
+        DeleteShareGroupOffsetsRequest<'_>, QuorumRequest<'_>, ControlRequest<'_>,
         MetadataFetchRequest, QuorumChangeRequest<'_>,
+        ShareStoreRequest<'_>, ShareInspectRequest<'_>, DeadLettersRequest<'_>,
 }
 
 entries! {
@@ -247,8 +266,13 @@ entries! {
         DescribeProducersResponse<'_>, UnregisterBrokerResponse<'_>,
         DescribeTransactionsResponse<'_>, ListTransactionsResponse<'_>,
         ConsumerGroupHeartbeatResponse<'_>, ConsumerGroupDescribeResponse<'_>,
-        ListConfigResourcesResponse<'_>, DescribeTopicPartitionsResponse<'_>, QuorumResponse<'_>,
+        ListConfigResourcesResponse<'_>, DescribeTopicPartitionsResponse<'_>,
+        ShareGroupHeartbeatResponse<'_>, ShareGroupDescribeResponse<'_>,
+        ShareFetchResponse<'_>, ShareAcknowledgeResponse<'_>,
+        DescribeShareGroupOffsetsResponse<'_>, AlterShareGroupOffsetsResponse<'_>,
+        DeleteShareGroupOffsetsResponse<'_>, QuorumResponse<'_>,
         ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>,
+        ShareStoreResponse<'_>, ShareInspectResponse<'_>, DeadLettersResponse,
 }
 
 /// Which message, in which version, the input is about, and its body.

@@ -38,6 +38,7 @@ pub mod properties;
 mod providers;
 pub mod settings;
 mod shards;
+mod share;
 pub mod topic;
 pub mod trust;
 mod unused;
@@ -493,7 +494,11 @@ impl Layers {
         if let Err(BoundsError { setting, must, than }) = groups.consumer.times.check() {
             self.wrong(setting, &format!("must be {must} {than}"));
         }
+        if let Err(BoundsError { setting, must, than }) = groups.share.check() {
+            self.wrong(setting, &format!("must be {must} {than}"));
+        }
         config.topics.group_times = config.groups.consumer.times;
+        config.topics.share_groups = config.groups.share.clone();
     }
 
     /// Shortens a heartbeat interval with which the broker would be fenced. The session is the active

@@ -18,6 +18,7 @@
 //! | [`broker`] | a shard, its partitions, and calls between shards |
 //! | [`replica`] | the leader's and the follower's side of replication |
 //! | [`hosted`] | groups and transactions: machines whose state is an internal topic |
+//! | `share` | the windows of share groups on the partitions that a shard leads |
 //! | [`api`] | the context of a request, the authorizer, the quotas, and the handlers |
 //! | [`server`] | a client's connection: its limits, its authentication, and the [`server::pipeline`] of its requests |
 //! | [`cluster`] | the broker's lifecycle, the metadata image, the controller's client and server |
@@ -59,5 +60,6 @@ pub mod metrics;
 pub mod process;
 pub mod replica;
 pub mod server;
+mod share;
 pub mod transport;
 pub mod wire;

@@ -97,6 +97,8 @@ pub struct ShardMetrics {
     pub partition_reads: AtomicU64,
     /// Calls and notifications to other shards.
     pub shard_calls: AtomicU64,
+    /// The records of share groups.
+    pub share: ShareMetrics,
     /// Bytes of Produce requests, in the order of [`ACKS`].
     pub produced_bytes: [AtomicU64; 3],
     produced: [Histogram; 3],
@@ -104,6 +106,27 @@ pub struct ShardMetrics {
     errors: Mutex<BTreeMap<(i16, ErrorCode), u64>>,
     /// Writes of the journals: one for each log directory.
     journals: Mutex<Vec<Arc<Histogram>>>,
+}
+
+/// How many records of share groups have had each fate on one shard.
+#[derive(Debug, Default)]
+pub struct ShareMetrics {
+    /// Deliveries, repeated ones included.
+    pub delivered: AtomicU64,
+    /// Deliveries after the first.
+    pub redelivered: AtomicU64,
+    /// Accepted records.
+    pub accepted: AtomicU64,
+    /// Records that were released, or whose member has disconnected.
+    pub released: AtomicU64,
+    /// Rejected records.
+    pub rejected: AtomicU64,
+    /// Records whose lock has expired.
+    pub expired: AtomicU64,
+    /// Records that have used up their deliveries.
+    pub undeliverable: AtomicU64,
+    /// Committed dead letters.
+    pub dead_letters: AtomicU64,
 }
 
 impl Default for ShardMetrics {
@@ -118,6 +141,7 @@ impl Default for ShardMetrics {
             isr_expands: AtomicU64::new(0),
             partition_reads: AtomicU64::new(0),
             shard_calls: AtomicU64::new(0),
+            share: ShareMetrics::default(),
             produced_bytes: Default::default(),
             produced: Default::default(),
             errors: Mutex::default(),

@@ -45,6 +45,7 @@ use crate::env::{NetEnv, Stream};
 use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
 use crate::replica::leader::Session;
+use crate::share;
 use crate::transport::budget::Account;
 use crate::transport::channel::{Channel, Tls};
 use crate::transport::frame::Frame;
@@ -223,6 +224,9 @@ impl<E: NetEnv> Connection<E> {
     fn end_task(&self) {
         if self.is_half_done.replace(true) {
             self.shard.connections().leave(self);
+            if !self.has_moved.get() {
+                share::on_disconnect(&self.shard, self.channel.socket.peer());
+            }
         }
         self.shard.0.budget.look_again();
     }

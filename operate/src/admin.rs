@@ -21,6 +21,8 @@ mod lifecycle;
 mod offsets;
 mod produce;
 mod replicas;
+mod share_groups;
+mod share_member;
 mod target;
 mod topics;
 
@@ -34,6 +36,8 @@ pub use lifecycle::NewTopic;
 pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
 pub use produce::Producer;
 pub use replicas::{Election, LogDir, Reassignment, Replica};
+pub use share_groups::{Blocker, SHARE, Window, Windows};
+pub use share_member::{Delivery, ShareMember};
 pub use target::{Target, read_settings};
 pub use topics::{Partition, Topic, TopicPartition};
 

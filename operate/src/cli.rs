@@ -24,6 +24,7 @@ mod produce;
 mod quorum;
 mod quota;
 mod records;
+mod share_group;
 mod status;
 mod steer;
 mod topic;

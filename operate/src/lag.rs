@@ -18,7 +18,7 @@ mod track;
 
 use rates::Counters;
 pub use rates::{SPAN_MS, Series};
-pub use track::{GroupLag, Point, TopicLag};
+pub use track::{GroupLag, Point, ShareSample, TopicLag};
 use track::{History, Stalls};
 
 /// The shortest pause between two samples.

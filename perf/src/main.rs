@@ -44,6 +44,7 @@ mod report;
 mod scale;
 mod scenario;
 mod schedule;
+mod share;
 mod start;
 mod summary;
 mod tables;
@@ -92,6 +93,8 @@ enum Command {
     Scale(scale::Args),
     /// Consumer groups: offset commits, rebalances, churn, and compaction
     Groups(groups::Args),
+    /// Share groups: accepted records on one partition, also on Apache Kafka
+    Share(share::Args),
     /// Transactional copies, also on Apache Kafka, and an open transaction's effect on other
     /// clients
     Transactions(transactions::Args),
@@ -124,6 +127,7 @@ fn main() -> ExitCode {
         Command::Idle(args) => idle::run(&args),
         Command::Scale(args) => scale::run(&args),
         Command::Groups(args) => groups::run(&args),
+        Command::Share(args) => share::run(&args),
         Command::Transactions(args) => transactions::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Start(args) => start::run(&args),

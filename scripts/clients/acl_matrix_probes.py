@@ -203,6 +203,19 @@ def groups(ask, on):
             on.must("DeleteGroups", 2, GroupsNames=["my-new"])
 
 
+def share_groups(ask, on):
+    """No group is a share group, so a request that passes all checks ends with another error."""
+    stranger, starts = dict(GroupId="my-here", MemberId="m"), [dict(TopicName=name, Partitions=[{}]) for name in TOPICS]
+    for case, names in [("", TOPICS[:2]), ("mixed", TOPICS)]:
+        ask("ShareGroupHeartbeat", [1], case, SubscribedTopicNames=names, **stranger)
+    ask("ShareGroupDescribe", [1], GroupIds=TOPICS)
+    ask("ShareAcknowledge", [2], ShareSessionEpoch=-1, GroupId="my-here", MemberId="nobody")
+    ask("ShareFetch", [2], Topics=on.topics(TOPICS[::2], Partitions=[dict(PartitionIndex=7)]), MaxRecords=1, **stranger)
+    ask("DescribeShareGroupOffsets", [1], Groups=[dict(GroupId=name, Topics=None) for name in TOPICS[1::2]])
+    ask("AlterShareGroupOffsets", [0], GroupId="my-here", Topics=starts)
+    ask("DeleteShareGroupOffsets", [0], GroupId="my-here", Topics=starts[:1])
+
+
 def transactions(ask, on):
     ask("InitProducerId", [5], "idempotent", TransactionalId=None)
     ask("InitProducerId", [5], TransactionalId="my-live", TransactionTimeoutMs=60_000)
@@ -257,4 +270,4 @@ def login(ask, on):
     ask("SaslAuthenticate", [2], AuthBytes=b"\0super\0wrong")
 
 
-PROBES = [records, topics, configs, groups, transactions, cluster, security, login]
+PROBES = [records, topics, configs, groups, share_groups, transactions, cluster, security, login]

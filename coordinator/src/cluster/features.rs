@@ -48,6 +48,9 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// The feature that says whether groups may speak the consumer protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
 
+/// The feature that switches share groups on (KIP-932). Level 2 adds their dead letters (KIP-1191).
+pub const SHARE_VERSION: &str = "share.version";
+
 /// The feature that selects the transaction protocol. From level 2, each transaction has its own
 /// epoch, and leaders add their partitions to it (KIP-890). Brokers support older clients at every
 /// level.
@@ -68,6 +71,7 @@ pub const FEATURES: &[Feature] = &[
     feature("eligible.leader.replicas.version", 0, 1, 1),
     feature(GROUP_VERSION, 0, 1, 1),
     feature(METADATA_VERSION, 7, 29, 29),
+    feature(SHARE_VERSION, 0, 2, 2),
     feature(TRANSACTION_VERSION, 0, 2, 2),
 ];
 

@@ -13,12 +13,12 @@ use super::topics::{distinct, unknown_topic};
 use super::{
     Change, ConfigChange, Controller, Edit, Refusal, Rules, Why, check_topic_name, features,
 };
-use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS};
+use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS, SHARE_VERSION};
 use crate::cluster::usage::Measure;
 use crate::cluster::{
     NO_GROUP, Overrides, Topic, broker_settings, change_overrides, settings_bytes,
 };
-use crate::group::NAME_BYTES_MAX;
+use crate::group::{NAME_BYTES_MAX, share};
 use crate::machine::Observed;
 use crate::records::Record;
 
@@ -284,8 +284,7 @@ fn alter_group(
     check_length(seen, after.iter(), 0)?;
     let is_group = !group.starts_with(NO_GROUP);
     if is_group {
-        let checked = seen.config.group_times.check_own(&after);
-        checked.map_err(|error| Refusal::new(Why::ConfigInvalid, error.to_string()))?;
+        check_group(seen, &before, &after)?;
     }
     for (name, value) in &after {
         if let Some(setting) = setting_of_broker(name) {
@@ -312,6 +311,30 @@ fn alter_group(
         bytes.take(&group, &before, &after)?;
     }
     Ok(Some(Record::GroupOverridesChanged { group, changes }))
+}
+
+/// Validates a group's new settings. It may have those of each type of group.
+fn check_group(
+    seen: Observed<'_, Controller>,
+    before: &Overrides,
+    after: &Overrides,
+) -> Result<(), Refusal> {
+    let (of_shares, of_consumers): (Overrides, Overrides) =
+        after.clone().into_iter().partition(|(name, _)| share::config::find(name).is_some());
+    let checked = seen.config.group_times.check_own(&of_consumers);
+    let checked = checked.and_then(|_| seen.config.share_groups.check_own(&of_shares));
+    checked.map_err(|error| Refusal::new(Why::ConfigInvalid, error.to_string()))?;
+    // An older controller would refuse every later change of this group.
+    match of_shares.keys().find(|name| !before.contains_key(*name)) {
+        Some(name) if seen.hard.feature(SHARE_VERSION) == 0 => {
+            let message = format!(
+                "{name} needs share groups. When all nodes run this release: kafka-features \
+                 upgrade --feature share.version=2"
+            );
+            Err(Refusal::new(Why::ConfigInvalid, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The overrides after `change`.

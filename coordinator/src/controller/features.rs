@@ -7,7 +7,7 @@ use engine::mutants::armed;
 use super::{Controller, FeatureUpdate, Mutant, Refusal, Registration, UpgradeKind, Why};
 use crate::cluster::Cluster;
 use crate::cluster::features::{
-    FEATURES, FeatureRange, METADATA_VERSION, NO_WAY_BACK, SILENT, feature_named,
+    FEATURES, FeatureRange, METADATA_VERSION, NO_WAY_BACK, SHARE_VERSION, SILENT, feature_named,
 };
 use crate::machine::Observed;
 use crate::records::Record;
@@ -91,8 +91,15 @@ pub(super) fn update(
     records: &mut Vec<Record>,
 ) -> Result<(), (String, Refusal)> {
     // Kafka's tool asks for it with each release. It means that the voters are in the log (KIP-853),
-    // as they always are here.
-    updates.retain(|update| (&*update.name, update.level) != ("kraft.version", 1));
+    // as they always are here. From 4.2 on it also asks for Streams groups, which are not served. A refusal
+    // would fail the whole upgrade, so that feature stays off.
+    let ignored = [("kraft.version", 1), ("streams.version", 1)];
+    updates.retain(|update| !ignored.contains(&(&*update.name, update.level)));
+    // Release 4.2 is the newest that the tool may name here. Its share groups are part of a higher level.
+    updates.retain(|update| {
+        let is_included = update.level == 1 && seen.hard.feature(SHARE_VERSION) > 1;
+        !(update.name == SHARE_VERSION && update.kind == UpgradeKind::Upgrade && is_included)
+    });
     let mut names = BTreeSet::new();
     for update in &updates {
         let blame = |refusal| (update.name.clone(), refusal);

@@ -148,7 +148,7 @@ fn create_one(
         let message = format!("Topic '{}' collides with internal topic: {internal}", new.name);
         return Err(Refusal::new(Why::TopicNameInvalid, message));
     }
-    // No broker creates the topic of share groups, so a client must not get the reserve for it.
+    // No broker creates Kafka's topic of share groups, so a client must not get the reserve for it.
     taking.is_internal = is_internal(&new.name) && new.name != "__share_group_state";
     let with_existing = seen.hard.colliding(&new.name).map(|name| &**name);
     let with_new = || unified.as_ref().and_then(|unified| taking.unified.get(unified));

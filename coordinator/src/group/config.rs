@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::consumer::ConsumerConfig;
 use super::mutant::Mutant;
+use super::share::ShareConfig;
 use crate::runtime;
 
 /// Kafka's names in brackets; the defaults are Kafka's.
@@ -28,6 +29,8 @@ pub struct GroupConfig {
     /// Most bytes of records that one request may write; at most the largest batch of the internal
     /// topic (its `max.message.bytes`).
     pub records_bytes_max: usize,
+    /// The settings of share groups.
+    pub share: ShareConfig,
     /// The settings of groups of the consumer protocol.
     pub consumer: ConsumerConfig,
     /// A mutant, for tests that prove that they detect it. `None` everywhere else.
@@ -43,6 +46,7 @@ impl Default for GroupConfig {
             session_max: Duration::from_secs(30 * 60),
             members_max: i32::MAX as usize,
             initial_rebalance_delay: Duration::from_secs(3),
+            share: ShareConfig::default(),
             offset_metadata_max: 4096,
             offsets_retention: Duration::from_secs(10_080 * 60),
             offsets_retention_check: Duration::from_secs(600),

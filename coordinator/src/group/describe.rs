@@ -8,7 +8,7 @@ use super::consumer;
 use super::offsets::sweep::TOMBSTONE_BYTES;
 use super::records::{OffsetKey, Record};
 use super::request::{Described, DescribedMember, GroupFault, List, Listed};
-use super::{Group, Groups, Hard, Soft};
+use super::{Group, Groups, Hard, Soft, share};
 use crate::machine::{Observed, Outcome};
 
 /// Kafka's name of a group that is not there.
@@ -20,6 +20,7 @@ pub(super) fn describe(hard: &Hard, soft: &Soft, name: String) -> Described {
     let Some(group) = found.filter(|group| matches!(group, Group::Classic(_))) else {
         let fault = match found {
             Some(_) => Some(GroupFault::OtherType),
+            None if hard.shares.contains_key(&*name) => Some(GroupFault::OtherType),
             None => Some(GroupFault::GroupIdNotFound),
         };
         return Described { fault, ..refused(name, GroupFault::GroupIdNotFound) };
@@ -78,7 +79,9 @@ pub(super) fn list(hard: &Hard, soft: &Soft, asked: &List) -> Vec<Listed> {
             group_type,
         })
     });
-    listed.collect()
+    let is_wanted =
+        |state: &str, kind: &str| among(&asked.states, state) && among(&asked.types, kind);
+    listed.chain(share::list(hard, is_wanted)).collect()
 }
 
 /// Deletes an empty group and its offsets. If that takes more than `room` bytes of records, deletes
@@ -91,7 +94,7 @@ pub(super) fn delete(
     room: &mut usize,
 ) -> Result<(), GroupFault> {
     let hard = seen.hard;
-    let group = hard.groups.get(name).ok_or(GroupFault::GroupIdNotFound)?;
+    let Some(group) = hard.groups.get(name) else { return share::delete(seen, name, out, room) };
     let is_used = match group {
         Group::Classic(_) => soft.live.get(name).is_some_and(|live| live.phase() != Phase::Empty),
         Group::Consumer(group) => group.members().len() > 0,

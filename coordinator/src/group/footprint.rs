@@ -76,11 +76,15 @@ impl Footprint for Groups {
             (&**name, listed(name) + own + offsets)
         });
         let pending = hard.pending.sizes(from);
-        // Both are in order, and a group may be in either.
+        let shares = hard.shares.range::<str, _>((from, Bound::Unbounded));
+        let mut shares = shares.map(|(name, group)| (&**name, group.bytes(name))).peekable();
+        // All are in order, and a group may be in more than one.
         let (mut stored, mut pending) = (stored.peekable(), pending.peekable());
         std::iter::from_fn(move || {
-            let name = stored.peek().into_iter().chain(pending.peek()).map(|it| it.0).min()?;
-            let parts = [stored.next_if(|it| it.0 == name), pending.next_if(|it| it.0 == name)];
+            let firsts = [stored.peek(), pending.peek(), shares.peek()];
+            let name = firsts.into_iter().flatten().map(|it| it.0).min()?;
+            let is_it = |it: &(&str, usize)| it.0 == name;
+            let parts = [stored.next_if(is_it), pending.next_if(is_it), shares.next_if(is_it)];
             Some((name, parts.into_iter().flatten().map(|it| it.1).sum()))
         })
     }
@@ -88,6 +92,7 @@ impl Footprint for Groups {
     fn growth(hard: &Hard, soft: &Soft, request: &Request) -> usize {
         let new = |name: &str| if hard.groups.contains(name) { 0 } else { listed(name) };
         match request {
+            Request::Share(it) => it.growth(hard),
             Request::Join(it) => {
                 let has_trees = consumers::find(hard, &it.group).is_some()
                     || soft.live.get(&*it.group).is_some_and(has_members);

@@ -16,8 +16,8 @@ use std::rc::Rc;
 use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Timestamp;
 
-use super::consumer;
 use super::consumer::bytes::BytesError;
+use super::{consumer, share};
 use crate::machine::Stored;
 
 pub mod bytes;
@@ -33,6 +33,8 @@ pub enum Record {
     Classic(String, Option<Rc<ClassicValue>>),
     /// A record of a consumer group.
     Consumer(consumer::Record),
+    /// A record of a share group.
+    Share(share::records::Record),
     /// Something of a key type that this broker does not know. Never written.
     Unknown(i16),
 }
@@ -289,6 +291,10 @@ impl Stored for Record {
                 let (key, value) = record.store();
                 (Some(key), value)
             }
+            Record::Share(record) => {
+                let (key, value) = record.store();
+                (Some(key), value)
+            }
             Record::Unknown(kind) => (Some(kind.to_be_bytes().into()), None),
         }
     }
@@ -303,6 +309,9 @@ impl Stored for Record {
             2 => {
                 let value = value.map(ClassicValue::load).transpose()?;
                 Record::Classic(key.string()?.into(), value.map(Rc::new))
+            }
+            _ if share::records::Record::knows(kind) => {
+                Record::Share(share::records::Record::load(whole, value)?)
             }
             _ if consumer::Record::knows(kind) => {
                 Record::Consumer(consumer::Record::load(whole, value)?)

@@ -11,6 +11,7 @@ use engine::time::Timestamp;
 use super::consumer::heartbeat::HeartbeatReply;
 use super::consumer::topics::{Matches, View};
 use super::consumer::{self, Fault};
+use super::share;
 
 /// One request to the groups of one partition of the internal topic.
 #[derive(Clone, Debug)]
@@ -33,6 +34,8 @@ pub enum Request {
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     /// ConsumerGroupDescribe.
     DescribeConsumers(Vec<String>),
+    /// A request about a share group.
+    Share(Box<share::Request>),
     /// DescribeGroups.
     Describe(Vec<String>),
     /// ListGroups.
@@ -73,6 +76,8 @@ pub enum Reply {
     ConsumerHeartbeat(Result<HeartbeatReply, Fault>),
     /// To [`Request::DescribeConsumers`], group by group as asked.
     ConsumersDescribed(Vec<(String, Result<consumer::describe::Described, GroupFault>)>),
+    /// To [`Request::Share`].
+    Share(Result<share::Reply, share::Fault>),
     /// To [`Request::Describe`], group by group as asked.
     Described(Vec<Described>),
     /// To [`Request::List`].
@@ -485,7 +490,7 @@ pub struct DeleteOffsets {
 pub struct List {
     /// Only in these states, by Kafka's names in any case; empty: all.
     pub states: Vec<String>,
-    /// Only of these types ("classic", "consumer"), in any case; empty: all.
+    /// Only of these types ("classic", "consumer", "share"), in any case; empty: all.
     pub types: Vec<String>,
 }
 

@@ -15,6 +15,10 @@ pub enum Alarm {
     Consumer(Rc<str>),
     /// Something is to be swept: offsets that expired or whose topic is gone.
     Sweep,
+    /// The session of a share group's member has expired: group and member.
+    ShareSession(Rc<str>, Rc<str>),
+    /// Share groups may have state of deleted topics.
+    ShareSweep,
 }
 
 /// All pending alarms of groups.

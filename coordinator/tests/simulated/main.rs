@@ -19,6 +19,8 @@ mod members;
 mod quorum;
 mod returns;
 mod runtime;
+mod share_cases;
+mod share_groups;
 mod simulation;
 mod transaction_cases;
 mod transactions;

@@ -357,8 +357,12 @@ fn features_change_together_or_not_at_all() {
     );
     assert_eq!(c.cluster.feature("eligible.leader.replicas.version"), 0);
     // `kafka-features upgrade --release-version` asks for it.
-    assert_eq!(update(&mut c, vec![one("kraft.version", 1, Upgrade)]), Ok(()));
-    assert_eq!(c.cluster.feature("kraft.version"), 0, "a broker would have to support it");
+    for name in ["kraft.version", "streams.version"] {
+        assert_eq!(update(&mut c, vec![one(name, 1, Upgrade)]), Ok(()));
+        assert_eq!(c.cluster.feature(name), 0, "a broker would have to support it");
+    }
+    assert_eq!(update(&mut c, vec![one("share.version", 1, Upgrade)]), Ok(()));
+    assert_eq!(c.cluster.feature("share.version"), 2, "an upgrade lowers nothing");
     let mut old = registration(2);
     old.features.insert(METADATA_VERSION.into(), FeatureRange { min: 7, max: 20 });
     assert_eq!(c.register(old).unwrap_err().why, Why::FeatureUnsupported);
@@ -373,6 +377,7 @@ fn records_of_a_newer_kind_wait_for_their_metadata_version() {
         ("eligible.leader.replicas.version", 0, 1),
         ("group.version", 0, 1),
         (METADATA_VERSION, 7, 25),
+        ("share.version", 0, 0),
     ] {
         old.features.insert(name.into(), FeatureRange { min, max });
     }
@@ -381,6 +386,9 @@ fn records_of_a_newer_kind_wait_for_their_metadata_version() {
     let refused = c.alter_group("g", Change::Replace(vec![session])).unwrap_err();
     assert_eq!(refused.why, Why::FeatureUnsupported, "{refused}");
     assert!(refused.message.contains("metadata.version"), "{refused}");
+    let limit = ("share.delivery.count.limit".to_string(), Some("3".to_string()));
+    let refused = c.alter_group("g", Change::Replace(vec![limit])).unwrap_err();
+    assert!(refused.message.contains("share.version"), "{refused}");
 }
 
 /// An older broker would ignore an empty policy, and delete records by their age.

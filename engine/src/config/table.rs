@@ -54,7 +54,7 @@ settings! {
     /// deletes are gone. A consumer that reads the whole log in less time misses no deletion.
     delete_retention_ms: "delete.retention.ms", Long, "86400000", Range(0, MAX),
         [same("log.cleaner.delete.retention.ms")];
-    /// Has no effect without share groups.
+    /// Whether share groups may write their dead letters to this topic.
     dead_letters: "errors.deadletterqueue.group.enable", Boolean, "false",
         Only(&["false", "true"]), [];
     /// Has no effect: segments are deleted at once, and readers keep their files open.

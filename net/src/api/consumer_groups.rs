@@ -172,7 +172,7 @@ fn beat(context: &RequestContext<'_>, request: &ConsumerGroupHeartbeatRequest<'_
     }
 }
 
-fn told_topic(
+pub(super) fn told_topic(
     (topic_id, partitions): (engine::ids::TopicId, std::collections::BTreeSet<PartitionIndex>),
 ) -> heartbeat::TopicPartitions<'static> {
     let partitions = partitions.into_iter().map(|partition| partition.0).collect();
@@ -292,7 +292,10 @@ fn told_member(image: &Image, member: DescribedMember) -> Member<'static> {
 }
 
 /// Topics that are gone have no name, and are left out as in Kafka.
-fn told_assignment(image: &Image, partitions: Partitions) -> describe::Assignment<'static> {
+pub(super) fn told_assignment(
+    image: &Image,
+    partitions: Partitions,
+) -> describe::Assignment<'static> {
     let each = partitions.into_iter().filter_map(|(topic_id, partitions)| {
         let name = image.topic_by_id(topic_id)?.name.to_string();
         Some(describe::TopicPartitions {

@@ -11,12 +11,13 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::{Overrides, Topic};
 use coordinator::controller::check_topic_name;
 use coordinator::group::consumer::times::{self, Own};
+use coordinator::group::share;
 use engine::config::{Kind, SETTINGS, Setting, Valid};
 
 use super::context::RequestContext;
 use super::loggers;
 use crate::broker::errors;
-use crate::broker::shard::Shard;
+use crate::broker::shard::{Options, Shard};
 use crate::config::dynamic::{self, Dynamic};
 use crate::config::topic as topic_config;
 use crate::config::{Shown, Source, log, settings, trust};
@@ -171,7 +172,35 @@ pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<QueryResult> {
             read_only: false,
         }
     };
-    times::SETTINGS.iter().map(told).collect()
+    let of_shares = share::config::SETTINGS.iter().map(|it| of_share_group(options, overrides, it));
+    times::SETTINGS.iter().map(told).chain(of_shares).collect()
+}
+
+fn of_share_group(
+    options: &Options,
+    overrides: Option<&Overrides>,
+    setting: &'static share::config::Setting,
+) -> QueryResult {
+    use share::config::Values;
+    let origin = |name, value: String, source| Origin { name, value: Some(value), source };
+    let own = overrides.and_then(|all| all.get(setting.name));
+    let mut origins =
+        Vec::from_iter(own.map(|it| origin(setting.name, it.trim().into(), SOURCE_GROUP)));
+    let (name, kind) = match setting.values {
+        Values::Number([of_broker, ..], _) => (of_broker, Kind::Int),
+        Values::Flag(_) => (setting.name, Kind::Boolean),
+        Values::Text(..) => (setting.name, Kind::String),
+    };
+    if options.settings.iter().any(|shown| shown.name == name && shown.source != Source::Default) {
+        origins.push(origin(
+            name,
+            setting.default_in(&options.broker.groups.share),
+            SOURCE_STATIC_BROKER,
+        ));
+    }
+    origins.push(origin(name, setting.default_in(&Default::default()), SOURCE_DEFAULT));
+    let (value, documentation) = (origins[0].value.clone(), setting.sentence);
+    QueryResult { name: setting.name, value, origins, kind, documentation, read_only: false }
 }
 
 /// All settings of this broker, including those that were only set dynamically.

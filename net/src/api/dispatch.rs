@@ -1,4 +1,4 @@
-//! The handler of each API except Produce, Fetch and the SASL exchange.
+//! The handler of each API except Produce, Fetch, ShareFetch and the SASL exchange.
 
 use engine::wait::Watch;
 
@@ -7,7 +7,8 @@ use super::{
     acls, alter_configs, api_versions, client_quotas, cluster, consumer_groups, create_topics,
     credentials, delegation_tokens, describe_configs, describe_groups, describe_topics,
     elect_leaders, features, find_coordinator, group_offsets, groups, log_dirs, metadata, offsets,
-    producers, quorum, reassignments, topics, transactions, txn_offsets,
+    producers, quorum, reassignments, share_fetch, share_groups, share_offsets, share_peers,
+    topics, transactions, txn_offsets,
 };
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -77,6 +78,15 @@ pub async fn dispatch<E: NetEnv>(
         69 => consumer_groups::describe(shard, context, body).await,
         74 => cluster::list_config_resources(shard, context, body),
         75 => return describe_topics::describe_topic_partitions(shard, context, body, left).await,
+        76 => share_groups::heartbeat(shard, context, body).await,
+        77 => share_groups::describe(shard, context, body).await,
+        79 => share_fetch::acknowledge(shard, context, body).await,
+        90 => share_offsets::describe(shard, context, body).await,
+        91 => share_offsets::alter(shard, context, body).await,
+        92 => share_offsets::delete(shard, context, body).await,
+        10_004 => share_peers::store(shard, context, body).await,
+        10_005 => share_peers::inspect(shard, context, body).await,
+        10_006 => share_peers::append_dead_letters(shard, context, body).await,
         _ => Err(body.error(DecodeErrorKind::UnsupportedVersion)),
     };
     response.map(Some)

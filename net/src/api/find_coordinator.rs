@@ -55,9 +55,7 @@ pub async fn find_coordinator<E: NetEnv>(
         _ if !is_wanted => Err(missing()),
         GROUP => hosted::topic::<E, Groups>(shard).await.ok_or_else(missing),
         TRANSACTION => hosted::topic::<E, Transactions>(shard).await.ok_or_else(missing),
-        SHARE => {
-            Err((ErrorCode::InvalidRequest, "share groups are not supported by this broker yet"))
-        }
+        SHARE => Err((ErrorCode::InvalidRequest, "a share group's state is with its coordinator")),
         _ => Err((ErrorCode::InvalidRequest, "no such kind of coordinator")),
     };
     let image = shard.image();

@@ -21,6 +21,7 @@ use crate::wire::describe_cluster::DescribeClusterRequest;
 use crate::wire::fetch::FetchRequest;
 use crate::wire::metadata::MetadataRequest;
 use crate::wire::produce::ProduceRequest;
+use crate::wire::share_fetch::ShareFetchRequest;
 use crate::wire::{ErrorCode, Message};
 
 /// How far a client may be ahead of its rate.
@@ -100,7 +101,7 @@ impl RequestContext<'_> {
         }
         let (kind, refuses) = match self.api.key {
             ProduceRequest::KEY => (Some(Kind::Produce), false),
-            FetchRequest::KEY => (Some(Kind::Fetch), false),
+            FetchRequest::KEY | ShareFetchRequest::KEY => (Some(Kind::Fetch), false),
             CreateTopicsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 6),
             DeleteTopicsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 5),
             CreatePartitionsRequest::KEY => (Some(Kind::ControllerMutations), self.version >= 3),

@@ -3,7 +3,7 @@
 //! * [`queues`] let few costly requests run at once.
 //! * [`usage`] meters the quotas.
 //! * [`Pools`] bound the connections, producers and coordinator state of the whole broker.
-//! * [`fetch_session`] keeps the table of incremental fetch sessions within its size.
+//! * [`fetch_session`] keeps the table of incremental fetch sessions within its size, and [`share_session`] that of share groups.
 
 use std::net::IpAddr;
 use std::sync::Mutex;
@@ -16,6 +16,7 @@ use crate::limits::sizing::Sizing;
 
 pub mod fetch_session;
 pub mod queues;
+pub mod share_session;
 pub mod usage;
 
 /// The pools that all shards share.

@@ -13,8 +13,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation, Overrides, Topic};
@@ -34,6 +34,7 @@ use replication::partition::Notices;
 use security::Security;
 
 use crate::broker::admission::Pools;
+use crate::broker::admission::share_session::ShareSessions;
 use crate::broker::append::Lines;
 use crate::broker::calls::{ShardEnds, ShardMesh};
 use crate::broker::fetch_session::Sessions;
@@ -117,6 +118,8 @@ pub struct Options {
     pub usage: Arc<Usage>,
     /// The connections, producers and coordinator state of all shards.
     pub pools: Arc<Pools>,
+    /// The sessions of share group members, on all shards.
+    pub share_sessions: Arc<Mutex<ShareSessions>>,
     /// All of the operator's settings.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
@@ -190,6 +193,7 @@ impl Options {
             usage: Arc::default(),
             pools: Arc::new(Pools::new(&sizing)),
             metrics: Arc::new(Metrics::new(shards)),
+            share_sessions: Arc::default(),
             broker,
             settings,
         }

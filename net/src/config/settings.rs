@@ -11,7 +11,7 @@ use coordinator::group::consumer::config::Migration;
 use engine::config::Kind;
 use engine::ids::BrokerId;
 
-use super::{BrokerConfig, admin, behaviour};
+use super::{BrokerConfig, admin, behaviour, share};
 
 /// One setting of the broker.
 pub struct Setting {
@@ -479,6 +479,28 @@ pub static SETTINGS: &[Setting] = &[
         "Directions in which a live group may migrate between the classic and consumer protocols.",
         Apply::Text(migration),
     ),
+    share::HEARTBEAT,
+    share::HEARTBEAT_MIN,
+    share::HEARTBEAT_MAX,
+    share::SESSION,
+    share::SESSION_MIN,
+    share::SESSION_MAX,
+    share::ASSIGNMENT,
+    share::ASSIGNMENT_MIN,
+    share::ASSIGNMENT_MAX,
+    share::LOCK,
+    share::LOCK_MIN,
+    share::LOCK_MAX,
+    share::DELIVERIES,
+    share::DELIVERIES_MIN,
+    share::DELIVERIES_MAX,
+    share::RECORD_LOCKS,
+    share::RECORD_LOCKS_MIN,
+    share::RECORD_LOCKS_MAX,
+    share::MEMBERS,
+    share::SESSIONS,
+    share::DEAD_LETTER_PREFIX,
+    share::DEAD_LETTER_TOPICS,
     row(
         "offset.metadata.max.bytes",
         Values::Number(0, I32_MAX),

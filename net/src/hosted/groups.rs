@@ -5,7 +5,7 @@ use std::sync::Arc;
 use coordinator::group::consumer::JOIN_EPOCH;
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{CommitOffsets, Reply, Request};
-use coordinator::group::{GroupConfig, Groups};
+use coordinator::group::{GroupConfig, Groups, share};
 use coordinator::journal::{self, Journal};
 use coordinator::runtime::Runtime;
 use coordinator::transaction::request::Producer;
@@ -64,6 +64,9 @@ impl<E: NetEnv> Hosted<E> for Groups {
     fn is_vital(request: &Request) -> bool {
         match request {
             Request::ConsumerHeartbeat(it) => it.beat.epoch != JOIN_EPOCH,
+            Request::Share(it) => {
+                matches!(&it.action, share::Action::Heartbeat(beat) if beat.epoch != JOIN_EPOCH)
+            }
             Request::CommitOffsets(it) => it.transactional,
             other => matches!(other, Request::Sync(_)),
         }

@@ -19,6 +19,10 @@ pub enum Limit {
     CoordinatorState,
     /// The records that one request of a group writes.
     GroupRecords,
+    /// The members of a share group.
+    ShareMembers,
+    /// The share sessions of a broker.
+    ShareSessions,
     /// The size of a decompressed batch.
     DecompressedBatch,
     /// The topics of the cluster.
@@ -49,7 +53,7 @@ pub struct Row {
 }
 
 /// All rows, in the order of [`Limit`].
-pub static LIMITS: [Row; 13] = [
+pub static LIMITS: [Row; 15] = [
     Row {
         limit: Limit::Connections,
         name: "connections",
@@ -113,6 +117,22 @@ pub static LIMITS: [Row; 13] = [
         setting: Some("max.message.bytes of __consumer_offsets"),
         default: "1 MiB, as in Kafka; 11 MiB at most",
         effect: "members get `UNKNOWN_SERVER_ERROR`",
+    },
+    Row {
+        limit: Limit::ShareMembers,
+        name: "share-members",
+        subject: "members of a share group",
+        setting: Some("group.share.max.size"),
+        default: "200, as in Kafka",
+        effect: "new members get `GROUP_MAX_SIZE_REACHED`",
+    },
+    Row {
+        limit: Limit::ShareSessions,
+        name: "share-sessions",
+        subject: "members of share groups that fetch from one broker",
+        setting: Some("group.share.max.share.sessions"),
+        default: "2,000, as in Kafka",
+        effect: "new sessions get `SHARE_SESSION_LIMIT_REACHED`",
     },
     Row {
         limit: Limit::DecompressedBatch,

@@ -15,6 +15,7 @@ use crate::broker::topic_of;
 use crate::env::{NetEnv, Stream};
 use crate::wire::fetch::FetchRequest;
 use crate::wire::produce::ProduceRequest;
+use crate::wire::share_fetch::ShareFetchRequest;
 use crate::wire::{Message, Reader, RequestHeader};
 
 /// Number of requests in a sample. Their partitions decide which shard serves the connection.
@@ -77,6 +78,16 @@ impl Affinity {
                         .for_each(|of| count(topic.topic, topic.topic_id, of.partition));
                 }
                 if request.stream_seq < 0 { 1 } else { SAMPLE_REQUESTS }
+            }
+            ShareFetchRequest::KEY => {
+                let request = ShareFetchRequest::decode(&mut reader, header.version).ok()?;
+                for topic in request.topics.iter() {
+                    topic
+                        .partitions
+                        .iter()
+                        .for_each(|of| count("", topic.topic_id, of.partition_index));
+                }
+                1
             }
             _ => 0,
         };

@@ -35,6 +35,7 @@ use crate::api::dispatch::dispatch;
 use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
 use crate::api::quotas::Quotas;
+use crate::api::share_fetch;
 use crate::broker::queues::{Place, Work, unless_left};
 use crate::env::NetEnv;
 use crate::metrics::Stage;
@@ -47,7 +48,8 @@ use crate::wire::apis::Handling;
 use crate::wire::fetch::FetchRequest;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::sasl::SaslAuthenticateRequest;
-use crate::wire::{DecodeErrorKind, Message, Outgoing, Reader, RequestHeader, Run};
+use crate::wire::share_fetch::ShareFetchRequest;
+use crate::wire::{DecodeErrorKind, HeaderError, Message, Outgoing, Reader, RequestHeader, Run};
 
 /// Responses that are ready together leave in one write, up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
@@ -157,7 +159,7 @@ impl<E: NetEnv> Connection<E> {
         let (client, expires_at) = (authentication.client(), authentication.expires_at());
         let (shard, received_at) = (&self.shard, self.times.asked.get());
         let mut body = Reader::of_request(&frame);
-        let header = RequestHeader::decode(&mut body)?;
+        let header = self.decode_header(&mut body)?;
         let (key, version) = (header.api.key, header.version);
         let malformed = |error| End::Body { api: header.api.name, error };
         if key == ProduceRequest::KEY {
@@ -205,6 +207,15 @@ impl<E: NetEnv> Connection<E> {
             _ => shard.took(key, Stage::Local, received_at),
         };
         Ok(Started { pending, key, since, quotas, expires_at })
+    }
+
+    /// Only other brokers may call the private APIs.
+    fn decode_header<'f>(&self, frame: &mut Reader<'f>) -> Result<RequestHeader<'f>, HeaderError> {
+        if self.is_peer.get() {
+            RequestHeader::decode_from_peer(frame)
+        } else {
+            RequestHeader::decode(frame)
+        }
     }
 
     /// Fails if a request's turn has come only after its session. Kafka takes one request at a time, and checks then.
@@ -389,7 +400,7 @@ impl<E: NetEnv> Connection<E> {
         expires_at: Option<Instant>,
     ) -> Result<Option<Outgoing>, End> {
         let mut body = Reader::of_request(&frame);
-        let header = RequestHeader::decode(&mut body)?;
+        let header = self.decode_header(&mut body)?;
         let (key, handling) = (header.api.key, header.api.handling);
         let is_long = frame.len() > SHORT_BYTES_MAX && !self.is_peer.get();
         let work = match handling {
@@ -405,7 +416,16 @@ impl<E: NetEnv> Connection<E> {
         };
         let policy = Policy::of(&self.shard);
         let context = RequestContext::new(&header, client, &policy, self.shard.env().now());
-        let handled = async { dispatch(&self.shard, context, body, &self.left).await.transpose() };
+        let handled = async {
+            if key == ShareFetchRequest::KEY {
+                let wait_ends = expires_at.map(|at| at.after(EXPIRED_WAIT_MAX));
+                let fetch =
+                    share_fetch::fetch(&self.shard, context, body, &self.account, wait_ends);
+                return Some(fetch.await);
+            }
+            let response = dispatch(&self.shard, context, body, &self.left).await.transpose();
+            response.map(|it| it.map(Outgoing::from))
+        };
         let left = async {
             if handling != Handling::Waits {
                 future::pending::<()>().await;
@@ -414,7 +434,7 @@ impl<E: NetEnv> Connection<E> {
             None
         };
         let response = future::or(handled, left).await.transpose();
-        Ok(response.map_err(|error| End::Body { api: header.api.name, error })?.map(Outgoing::from))
+        response.map_err(|error| End::Body { api: header.api.name, error })
     }
 
     /// Waits for a permit. A request that its client has given up must not run later: the client

@@ -37,7 +37,7 @@ impl<E: NetEnv> Connection<E> {
 }
 
 fn is_from_broker(frame: &[u8]) -> bool {
-    RequestHeader::decode(&mut Reader::of_request(frame)).is_ok_and(|header| {
+    RequestHeader::decode_from_peer(&mut Reader::of_request(frame)).is_ok_and(|header| {
         header.client_id == Some(CLIENT_ID) && header.api.key != ApiVersionsRequest::KEY
     })
 }

@@ -209,6 +209,20 @@ apis! {
         "Lists the resources that have a configuration."
     75 DescribeTopicPartitions 0..=0 flexible 0:
         "Describes topics and their partitions, page by page."
+    76 ShareGroupHeartbeat 1..=1 flexible 0:
+        "Keeps a share group member alive, takes its subscription and returns its assignment."
+    77 ShareGroupDescribe 1..=1 flexible 0, Gathers:
+        "Describes share groups, their members and assignments."
+    78 ShareFetch 1..=2 flexible 0, Waits:
+        "Acquires records for a share group member, waits for new ones, and acknowledges earlier ones."
+    79 ShareAcknowledge 1..=2 flexible 0:
+        "Accepts, releases or rejects acquired records, or renews their locks."
+    90 DescribeShareGroupOffsets 0..=1 flexible 0, Gathers:
+        "Returns the start offsets and the lag of share groups."
+    91 AlterShareGroupOffsets 0..=0 flexible 0:
+        "Sets the start offsets of a share group without members."
+    92 DeleteShareGroupOffsets 0..=0 flexible 0:
+        "Deletes the state that a share group without members has for topics."
 }
 
 apis! {
@@ -224,6 +238,12 @@ apis! {
         "Fetches committed metadata for a broker without a vote."
     10_003 QuorumChange 0..=0 flexible 0:
         "Changes the voters of the metadata quorum."
+    10_004 ShareStore 0..=0 flexible 0:
+        "Opens and saves the windows of a share group at its coordinator."
+    10_005 ShareInspect 0..=0 flexible 0:
+        "Returns the present state of a share group's windows on a leader."
+    10_006 DeadLetters 0..=0 flexible 0:
+        "Appends a share group's dead letters to a topic that accepts them."
 }
 
 #[cfg(test)]
@@ -310,6 +330,13 @@ mod tests {
         (69, 0, 1, 0),
         (74, 0, 1, 0),
         (75, 0, 0, 0),
+        (76, 1, 1, 0),
+        (77, 1, 1, 0),
+        (78, 1, 2, 0),
+        (79, 1, 2, 0),
+        (90, 0, 1, 0),
+        (91, 0, 0, 0),
+        (92, 0, 0, 0),
     ];
 
     #[test]

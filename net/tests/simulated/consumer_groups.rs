@@ -440,7 +440,8 @@ async fn settings(on: &Connection, group: &str) -> Vec<(String, String, i8, Vec<
     let response: DescribeConfigsResponse<'_> = answer.read();
     let result = response.results.first().expect("one");
     assert_eq!(result.error_code, ErrorCode::None);
-    let told = result.configs.iter().map(|entry| {
+    let of_consumers = result.configs.iter().filter(|entry| entry.name.starts_with("consumer."));
+    let told = of_consumers.map(|entry| {
         assert_eq!((entry.read_only, entry.config_type), (false, TYPE_INT));
         assert!(entry.documentation.is_some_and(|text| text.ends_with('.')));
         let synonyms = entry.synonyms.iter().map(|one| (one.name.into_owned(), one.source));
@@ -484,7 +485,7 @@ fn a_group_goes_by_settings_of_its_own_also_after_a_restart() {
                 (session, "60001", "must be less than or equal to group.consumer.max.session"),
                 (session, "44999", "must be greater than or equal to group.consumer.min.session"),
                 (beats, "4999", "must be greater than or equal to group.consumer.min.heartbeat"),
-                ("share.session.timeout.ms", "45000", "Unknown group config name: share.session"),
+                ("streams.session.timeout.ms", "45000", "Unknown group config name: streams."),
                 ("streams.num.standby.replicas", "1", "Unknown group config name: streams.num"),
             ] {
                 let (code, why) = configure(&on, "g", name, Some(value), false).await;

@@ -161,7 +161,7 @@ fn unexplained_todos(source: &Source) -> Vec<usize> {
 }
 
 /// The rooms of `net`; each imports only those before it.
-const ROOMS: [&str; 15] = [
+const ROOMS: [&str; 16] = [
     "wire",
     "env",
     "config",
@@ -173,6 +173,7 @@ const ROOMS: [&str; 15] = [
     "broker",
     "replica",
     "hosted",
+    "share",
     "api",
     "server",
     "cluster",

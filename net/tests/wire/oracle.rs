@@ -6,7 +6,8 @@
 //! order (fields that the version lacks have their default). Versions that the crate does not know
 //! yet (ListOffsets 11, DescribeLogDirs 5, ApiVersions 5, OffsetCommit 10, OffsetFetch 10,
 //! DeleteGroups 3, WriteTxnMarkers 2, TxnOffsetCommit 6) are compared with frames written by hand
-//! or by Kafka 4.3's own client.
+//! or by Kafka 4.3's own client. ShareFetch 2, ShareAcknowledge 2 and DescribeShareGroupOffsets 1 are
+//! tried with Kafka's schemas in `scripts/clients/share`.
 //!
 //! `kafka-protocol` panics on some malformed input; it is only given valid frames.
 
@@ -113,6 +114,13 @@ oracle! {
     69 ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse,
     74 ListConfigResourcesRequest ListConfigResourcesResponse,
     75 DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse,
+    76 ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse,
+    77 ShareGroupDescribeRequest ShareGroupDescribeResponse,
+    78 ShareFetchRequest ShareFetchResponse,
+    79 ShareAcknowledgeRequest ShareAcknowledgeResponse,
+    90 DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse,
+    91 AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse,
+    92 DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse,
 }
 
 /// Fields that are called otherwise here: (message, Kafka's name, ours).
@@ -124,6 +132,7 @@ const RENAMED: &[(&str, &str, &str)] = &[
     ("ProduceResponse", "batch_index_error_message", "message"),
     ("FetchRequest", "forgotten_topics_data", "forgotten_topics"),
     ("FetchResponse", "responses", "topics"),
+    ("ShareFetchRequest", "forgotten_topics_data", "forgotten_topics"),
     ("DescribeClientQuotasRequest", "_match", "name"),
     ("DeleteTopicsResponse", "responses", "topics"),
     ("CreatePartitionsResponse", "results", "topics"),
@@ -152,18 +161,28 @@ const NEWER: &[(&str, &str)] = &[
     ("FetchResponse", "aged"),
     ("FetchResponse", "cleaned"),
     ("FetchResponse", "is_uncompacted"),
+    ("DescribeShareGroupOffsetsResponse", "blocking_offset"),
+    ("DescribeShareGroupOffsetsResponse", "blocking_state"),
+    ("DescribeShareGroupOffsetsResponse", "in_flight"),
+    ("DescribeShareGroupOffsetsResponse", "lag"),
+    ("DescribeShareGroupOffsetsResponse", "redelivered"),
+    ("ShareAcknowledgeRequest", "is_renew_ack"),
+    ("ShareAcknowledgeResponse", "acquisition_lock_timeout_ms"),
+    ("ShareFetchRequest", "is_renew_ack"),
+    ("ShareFetchRequest", "share_acquire_mode"),
     ("WriteTxnMarkersRequest", "tenant"),
     ("TxnOffsetCommitRequest", "topic_id"),
     ("TxnOffsetCommitResponse", "topic_id"),
     ("WriteTxnMarkersRequest", "transaction_version"),
 ];
 
-/// Fields that belong to a version that is left out here (InitProducerId 6).
+/// Fields that belong to a version that is left out here (InitProducerId 6, ShareFetch 0).
 const LEFT_OUT: &[(&str, &str)] = &[
     ("InitProducerIdRequest", "enable_2_pc"),
     ("InitProducerIdRequest", "keep_prepared_txn"),
     ("InitProducerIdResponse", "ongoing_txn_producer_id"),
     ("InitProducerIdResponse", "ongoing_txn_producer_epoch"),
+    ("ShareFetchRequest", "partition_max_bytes"),
 ];
 
 /// The fields in debug output, in order: name, and value if it is a number or a truth value (which
@@ -246,9 +265,9 @@ fn both_codecs_agree_on_every_message_in_every_version() {
             all += 1;
         }
     }
-    // Kafka 4.4's ranges, less the versions that are newer than the oracle: of eight requests and,
-    // since it knows those of OffsetCommit 10 and OffsetFetch 10, of six responses.
-    assert_eq!((requests, responses), (all - 8, all - 6));
+    // Kafka 4.4's ranges, less the versions that are newer than the oracle: of eleven requests and,
+    // since it knows those of OffsetCommit 10 and OffsetFetch 10, of nine responses.
+    assert_eq!((requests, responses), (all - 11, all - 9));
 }
 
 #[test]

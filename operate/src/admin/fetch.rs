@@ -117,7 +117,7 @@ impl Admin {
 }
 
 /// Damage is an error only for the fetch that begins at it: the records before it are delivered.
-fn decode(
+pub(super) fn decode(
     partition: &ResponsePartition<'_>,
     from: i64,
     options: FetchOptions,

@@ -1,4 +1,4 @@
-//! Consumer groups of both protocols: their members and their committed offsets.
+//! Groups of all types: their members and their committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,7 @@ pub struct Group {
     pub name: String,
     /// Kafka's name of its state.
     pub state: String,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer` or `share`.
     pub protocol: String,
     /// The name of its assignor.
     pub assignor: String,
@@ -136,15 +136,38 @@ impl Admin {
                 each.extend(served.map(|it| (it.group_id.to_string(), consumer(it, coordinator))));
                 Ok(())
             });
-            match asked {
-                Err(error) if error.code() != Some(ErrorCode::UnsupportedVersion) => Err(error),
-                _ => Ok(each),
+            let is_served = |error: &Error| error.code() != Some(ErrorCode::UnsupportedVersion);
+            if let Some(error) = asked.err().filter(is_served) {
+                return Err(error);
             }
+            let others = share.iter().filter(|name| each.get(*name) == Some(&unknown));
+            let others = Vec::from_iter(others.map(String::as_str));
+            if !others.is_empty() {
+                match admin.describe_share_groups(coordinator, others) {
+                    Ok(all) => each.extend(
+                        all.into_iter().filter(|it| it.1.as_ref().err().is_none_or(is_served)),
+                    ),
+                    Err(error) if is_served(&error) => return Err(error),
+                    Err(_) => {}
+                }
+            }
+            Ok(each)
         })
     }
 
-    /// The committed offsets of many groups. An unknown group has none.
+    /// The committed offsets of many groups; of a share group, its start offsets. An unknown group has none.
     pub fn committed(&mut self, names: &[String]) -> Result<Each<String, Offsets>> {
+        let mut each = self.consumer_offsets(names)?;
+        for (name, windows) in self.windows_instead(&each)? {
+            each.insert(
+                name,
+                windows.map(|all| all.into_iter().map(|(id, it)| (id, it.start)).collect()),
+            );
+        }
+        Ok(each)
+    }
+
+    pub(super) fn consumer_offsets(&mut self, names: &[String]) -> Result<Each<String, Offsets>> {
         let mut room = self.offsets_bytes_max;
         self.scatter(names.to_vec(), Admin::coordinators_of, |admin, to, share| {
             let mut each = Each::new();
@@ -198,14 +221,21 @@ impl Admin {
             ..Default::default()
         });
         let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
-        self.retry(|admin| {
+        let committed = self.retry(|admin| {
             let to = only(admin.coordinators_of(&[group_id.into()])?)?;
             admin.call_once(to, &request, |response| {
                 response.topics.iter().try_for_each(|topic| {
                     topic.partitions.iter().try_for_each(|it| check(it.error_code, None))
                 })
             })
-        })
+        });
+        match committed {
+            // Any other missing group would have been created.
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+                self.start_share_group_at(group_id, offsets)
+            }
+            committed => committed,
+        }
     }
 
     /// Deletes a group without members, and its offsets.
@@ -222,7 +252,7 @@ impl Admin {
         })
     }
 
-    fn coordinators_of(&mut self, names: &[String]) -> Result<Each<String, To>> {
+    pub(super) fn coordinators_of(&mut self, names: &[String]) -> Result<Each<String, To>> {
         let mut each = Each::new();
         let found = |code, id| check(code, None).map(|()| To::Broker(id));
         // A broker before KIP-699 responds for `key` alone.

@@ -1,6 +1,6 @@
 //! The offsets of logs, the lag of groups behind them, and resets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use net::wire::delete_records::{self, DeleteRecordsRequest};
 use net::wire::list_offsets::{
@@ -8,7 +8,7 @@ use net::wire::list_offsets::{
 };
 use serde::Serialize;
 
-use super::{Admin, Each, Error, Result, TopicPartition, all, check_leader, nest, only};
+use super::{Admin, Each, Error, Result, TopicPartition, Window, all, check_leader, nest, only};
 
 /// A place in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +35,9 @@ pub struct Lag {
     pub end: Option<i64>,
     /// The offsets between the two; never negative.
     pub lag: Option<i64>,
+    /// Only in a share group. `committed` is its start then, and `lag` omits the finished records behind that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<Window>,
 }
 
 /// The aim of a reset (KIP-122).
@@ -122,17 +125,37 @@ impl Admin {
 
     /// The lag of many groups in each partition for which they have committed.
     pub fn lags(&mut self, groups: &[String]) -> Result<Each<String, Vec<Lag>>> {
-        let committed = self.committed(groups)?;
-        let ids = std::collections::BTreeSet::from_iter(
-            committed.values().flatten().flat_map(BTreeMap::keys),
-        );
+        let committed = self.consumer_offsets(groups)?;
+        let windows = self.windows_instead(&committed)?;
+        let ids = committed.values().flatten().flat_map(BTreeMap::keys);
+        let ids =
+            BTreeSet::from_iter(ids.chain(windows.values().flatten().flat_map(BTreeMap::keys)));
         let ends = self.offsets(&Vec::from_iter(ids.into_iter().cloned()), OffsetSpec::Latest)?;
-        let lag = |(id, committed)| {
+        let lag = |id, committed: i64, window: Option<Window>| {
             let end = ends.get(&id).and_then(|end| end.as_ref().ok().copied());
-            Lag { id, committed, end, lag: end.map(|end| end.max(committed) - committed) }
+            let behind = end.map(|end| end.max(committed) - committed);
+            Lag {
+                id,
+                committed,
+                end,
+                lag: window.as_ref().and_then(|it| it.lag).or(behind),
+                window,
+            }
         };
-        let lags = |offsets: BTreeMap<_, _>| offsets.into_iter().map(lag).collect();
-        Ok(committed.into_iter().map(|(group, offsets)| (group, offsets.map(lags))).collect())
+        let of_consumers = committed.into_iter().map(|(group, all)| {
+            (group, all.map(|all| all.into_iter().map(|(id, it)| lag(id, it, None)).collect()))
+        });
+        let of_shares = windows.into_iter().map(|(group, all)| {
+            (
+                group,
+                all.map(|all| {
+                    all.into_iter().map(|(id, it)| lag(id, it.start, Some(it))).collect()
+                }),
+            )
+        });
+        let mut each = Each::from_iter(of_consumers);
+        each.extend(of_shares);
+        Ok(each)
     }
 
     /// Plans a reset of these partitions, or of all for which the group has committed. It changes nothing.

@@ -1,4 +1,4 @@
-//! `ringbolt consume`: prints records. It joins no group and commits nothing.
+//! `ringbolt consume`: prints records. Only with `--share-group` it joins a group, and changes its offsets.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
@@ -11,11 +11,18 @@ use nix::poll::{PollFd, PollFlags, poll};
 
 use super::output::{self, Format};
 use super::{Connection, Outcome, records, topic};
-use crate::admin::{Admin, Error, FetchOptions, OffsetSpec, Record, TopicPartition, only};
+use crate::admin::{
+    Admin, Error, FetchOptions, OffsetSpec, Record, ShareMember, TopicPartition, only,
+};
 use crate::units;
 
 /// How long a leader waits for records after a round without any.
 const IDLE_WAIT: Duration = Duration::from_millis(100);
+
+/// Most records that a member of a share group holds at a time.
+const SHARE_RECORDS_MAX: usize = 500;
+/// Without `--follow`, such a member stops when its leaders have had nothing for this long.
+const SHARE_IDLE_MAX: Duration = Duration::from_secs(1);
 
 type Offsets = BTreeMap<TopicPartition, i64>;
 
@@ -25,7 +32,8 @@ type Offsets = BTreeMap<TopicPartition, i64>;
 Examples:
   ringbolt consume hits -o -10 --follow
   ringbolt consume hits --since '2h ago' -f '%d %p@%o %k: %s\n'
-  ringbolt consume hits -p 3 --at-group billing -n 1 --format json", records::PLACEHOLDERS))]
+  ringbolt consume hits -p 3 --at-group billing -n 1 --format json
+  ringbolt consume jobs --share-group workers --follow", records::PLACEHOLDERS))]
 pub(super) struct Line {
     /// The topic
     topic: String,
@@ -41,6 +49,9 @@ pub(super) struct Line {
     /// Begin at the committed offsets of this group, and leave them as they are
     #[arg(long, group = "start", value_name = "GROUP")]
     at_group: Option<String>,
+    /// Join this share group, and accept each record once it is printed
+    #[arg(long, group = "start", value_name = "GROUP", conflicts_with_all = ["partition", "read_uncommitted"])]
+    share_group: Option<String>,
     /// Stop after this many records
     #[arg(short = 'n', short_alias = 'c', long, value_name = "N")]
     count: Option<usize>,
@@ -75,6 +86,13 @@ fn start(text: &str) -> Result<Start, &'static str> {
 impl Line {
     pub(super) fn run(self) -> Outcome {
         let admin = &mut self.connection.admin()?;
+        if let Some(group) = &self.share_group {
+            let topic = topic::find(admin, &self.topic)?;
+            let mut member = ShareMember::join(admin, group, &topic.name)?;
+            let outcome = self.share(admin, &mut member);
+            member.leave(admin);
+            return outcome;
+        }
         let (from, ends) = output::progress("Asking for offsets", |_| self.range(admin))?;
         // A bar would mix with records that reach the terminal, also through a pipe.
         let out = std::fs::File::from(io::stdout().as_fd().try_clone_to_owned()?);
@@ -140,10 +158,7 @@ impl Line {
         let mut failing: Option<Instant> = None;
         loop {
             from.retain(|id, from| *from < ends[id]);
-            // A pipe without a reader reports an error, also while nothing is written.
-            let is_closed =
-                poll(&mut [PollFd::new(io::stdout().as_fd(), PollFlags::empty())], 0u8)? > 0;
-            if from.is_empty() || options.records_max == 0 || is_closed {
+            if from.is_empty() || options.records_max == 0 || is_output_closed()? {
                 return Ok(());
             }
             let each = admin.fetch(&from, options);
@@ -182,6 +197,39 @@ impl Line {
         }
     }
 
+    /// Prints the records that a member of a share group gets.
+    fn share(&self, admin: &mut Admin, member: &mut ShareMember) -> Outcome {
+        let mut left = self.count.unwrap_or(usize::MAX);
+        // Since when, and for how many fetches, the member has had partitions and no records.
+        let mut idle = (Instant::now(), 0);
+        while left > 0 && !is_output_closed()? {
+            let wait = if idle.1 < member.leaders() { Duration::ZERO } else { IDLE_WAIT };
+            let deliveries = member.fetch(admin, left.min(SHARE_RECORDS_MAX), wait)?;
+            idle = if deliveries.is_empty() && member.is_assigned() {
+                (idle.0, idle.1 + 1)
+            } else {
+                (Instant::now(), 0)
+            };
+            if !self.follow && idle.1 > 2 * member.leaders() && idle.0.elapsed() > SHARE_IDLE_MAX {
+                break;
+            }
+            for delivery in deliveries {
+                let count = delivery.records.len().min(left);
+                let is_read = self.print(&delivery.id, delivery.records[..count].to_vec())?;
+                left = if is_read { left - count } else { 0 };
+                if let Err(error) =
+                    member.acknowledge(admin, &delivery, if is_read { count } else { 0 })
+                {
+                    output::note(format!(
+                        "{}: printed records may be delivered again: {error}.",
+                        delivery.id
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns whether the output still has a reader.
     fn print(&self, id: &TopicPartition, records: Vec<Record>) -> Outcome<bool> {
         let mut out = Vec::new();
@@ -199,6 +247,11 @@ impl Line {
         }
         output::write(&out)
     }
+}
+
+/// A pipe without a reader reports an error, also while nothing is written.
+fn is_output_closed() -> Outcome<bool> {
+    Ok(poll(&mut [PollFd::new(io::stdout().as_fd(), PollFlags::empty())], 0u8)? > 0)
 }
 
 /// The log start offset if retention has overtaken the reader, or else `error`.

@@ -1,4 +1,4 @@
-//! `ringbolt group`: consumer groups, their lag, and resets.
+//! `ringbolt group`: consumer groups and share groups, their lag, and resets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,8 @@ use net::wire::ErrorCode;
 use serde_json::json;
 
 use super::output::{Confirm, DRY_RUN, brief, list, note, or_dash, printable, progress, table};
-use super::{Connection, Exit, Outcome, topic};
-use crate::admin::{Admin, Error, OffsetSpec, ResetTo, only};
+use super::{Connection, Exit, Outcome, share_group, topic};
+use crate::admin::{Admin, Error, Group, OffsetSpec, ResetTo, SHARE, only};
 use crate::units::{self, count, plural};
 
 #[derive(clap::Args, Debug)]
@@ -69,6 +69,9 @@ struct Reset {
     /// Forward by N, or back by -N
     #[arg(long, group = "to", value_name = "N", allow_negative_numbers = true)]
     shift_by: Option<i64>,
+    /// If there is no such group, create a share group instead of a consumer group
+    #[arg(long)]
+    share: bool,
     /// Show the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -132,7 +135,7 @@ fn list_all(connection: &Connection, admin: &mut Admin) -> Outcome {
 }
 
 /// The sum is unknown if a part of it is.
-fn total(lags: impl IntoIterator<Item = Option<i64>>) -> Option<i64> {
+pub(super) fn total(lags: impl IntoIterator<Item = Option<i64>>) -> Option<i64> {
     lags.into_iter().reduce(|sum, lag| Some(sum?.saturating_add(lag?)))?
 }
 
@@ -142,6 +145,9 @@ const LAG_MEANS: &str =
 
 fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
     let group = progress("Asking for members", |_| admin.group(name))?;
+    if group.protocol == SHARE {
+        return share_group::describe(connection, admin, &group);
+    }
     let committed = admin.retry(|admin| only(admin.committed(&[name.into()])?))?;
     let owners = BTreeMap::from_iter(
         group.members.iter().flat_map(|it| it.assignment.iter().map(move |id| (id, it))),
@@ -179,15 +185,19 @@ fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
         table(["TOPIC", ">PARTITION", ">COMMITTED", ">END", ">LAG", "CONSUMER"], rows),
     ];
     text.push(LAG_MEANS.into());
-    if !group.members.is_empty() {
-        let rows = group.members.iter().cloned().map(|it| {
-            [it.client_id, it.host, count(it.assignment.len()), or_dash(it.instance_id), it.id]
-        });
-        text.push(table(["CLIENT", "HOST", ">PARTITIONS", "INSTANCE", "MEMBER"], rows));
-    }
+    text.extend(members_table(&group));
     let mut value = json!(group);
     (value["lag"], value["offsets"]) = (json!(lag), json!(offsets));
     connection.show(&value, text.join("\n\n"))
+}
+
+/// The members of a group, if it has any.
+pub(super) fn members_table(group: &Group) -> Option<String> {
+    let rows = group.members.iter().cloned().map(|it| {
+        [it.client_id, it.host, count(it.assignment.len()), or_dash(it.instance_id), it.id]
+    });
+    let heading = ["CLIENT", "HOST", ">PARTITIONS", "INSTANCE", "MEMBER"];
+    (!group.members.is_empty()).then(|| table(heading, rows))
 }
 
 impl Reset {
@@ -253,7 +263,11 @@ impl Reset {
         }
         let deed = format!("Reset {group} in {}", plural(plan.len(), "partition"));
         let table = self.confirm.ask_below(table, format!("{deed}?"))?;
-        progress("Committing", |_| admin.reset(group, &plan))?;
+        let starts = Vec::from_iter(plan.iter().map(|it| (it.id.clone(), it.to)));
+        progress("Committing", |_| match self.share {
+            true => admin.start_share_group_at(group, &starts),
+            false => admin.reset(group, &plan),
+        })?;
         connection.show(&plan, format!("{table}{deed}."))
     }
 }

@@ -1,4 +1,4 @@
-//! Consumer groups: their lag now and over time, their offsets and their members.
+//! Consumer groups and share groups: their lag now and over time, their offsets and their members.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, note, table, tile};
 use super::{Visit, charts};
-use crate::admin::{GroupListing, Lag, Result, only};
+use crate::admin::{GroupListing, Lag, Result, SHARE, only};
 use crate::cli::output::brief;
 use crate::{lag, units};
 
@@ -96,13 +96,26 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
     points.extend(now.map(|lag| (units::now(), lag)));
     let most = lags.iter().filter_map(|it| it.lag).max().unwrap_or(0);
     let (rows, foot) = view::paged(request, &all);
+    let is_share = group.protocol == SHARE;
+    let in_flight =
+        lags.iter().filter_map(|it| it.window.as_ref()?.in_flight).reduce(i64::saturating_add);
+    let blocked =
+        lags.iter().filter_map(|it| Some((&it.id, it.window.as_ref()?.blocked_by.as_ref()?)));
+    let heading: &[_] = match is_share {
+        true => &["Partition", "Start.n", "End.n.wide", "Lag", "In flight.n", "Redelivered.n.wide"],
+        false => &["Partition", "Committed.n", "End.n.wide", "Lag", "Member.wide"],
+    };
     let content = html! {
         @if request.field("reset") == "done" { (note("ok", "The offsets are reset.", "The consumers can start again.")) }
         #live {
+            @for (id, record) in blocked.take(SUMMARY_ROWS) {
+                (note("bad", &format!("Offset {} holds {id} back:", record.offset), format!("{}.", record.state)))
+            }
             dl.tiles {
                 (tile("Lag", "", total(&lags)))
                 (tile("State", "", &group.state))
                 (tile("Members", "", count(group.members.len())))
+                @if is_share { (tile("In flight", "", known(in_flight.map(count)))) }
                 (tile("Partitions", "", count(lags.len())))
                 (tile("Protocol", "", &group.protocol))
                 (tile("Coordinator", "", format!("broker {}", group.coordinator)))
@@ -111,8 +124,8 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
                 section { h2 { "Lag over time" small { "records" } } (charts::over_time(&points, count)) }
             }
             section {
-                h2 { "Committed offsets" (view::order(request, "name", "lag")) }
-                (table(&["Partition", "Committed.n", "End.n.wide", "Lag", "Member.wide"], html! {
+                h2 { (if is_share { "Windows" } else { "Committed offsets" }) (view::order(request, "name", "lag")) }
+                (table(heading, html! {
                     @for it in rows { tr {
                         @let (partition, at) = (it.id.partition.to_string(), it.committed.to_string());
                         @let next = [("name", &*it.id.topic), ("partition", &partition), ("from", "offset"), ("at", &at)];
@@ -120,7 +133,12 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
                         td.n { (count(it.committed)) }
                         td.n.wide { (known(it.end.map(count))) }
                         td { (charts::meter(it.lag.unwrap_or(0) as u64, most as u64, "")) (known(it.lag.map(count))) }
-                        td.wide.wrap.dim { (known(owners.get(&it.id).map(|it| format!("{} at {}", brief(&it.client_id), it.host)))) }
+                        @if let Some(window) = &it.window {
+                            td.n { (known(window.in_flight.map(count))) }
+                            td.n.wide { (known(window.redelivered.map(count))) }
+                        } @else {
+                            td.wide.wrap.dim { (known(owners.get(&it.id).map(|it| format!("{} at {}", brief(&it.client_id), it.host)))) }
+                        }
                     } }
                 }))
                 (foot)

@@ -7,8 +7,8 @@ use engine::ids::TopicId;
 use net::metrics::survey::Traffic;
 use net::process::Node;
 
-use super::track::{GroupLag, Position};
-use crate::admin::{Admin, Error, Lag, OffsetSpec, Result, Target, TopicPartition};
+use super::track::{GroupLag, Position, ShareSample};
+use crate::admin::{Admin, Error, Lag, OffsetSpec, Result, SHARE, Target, TopicPartition, only};
 
 /// Most groups that are asked about at once.
 const BATCH_GROUPS_MAX: usize = 100;
@@ -48,7 +48,14 @@ pub fn offsets(node: &Node, admin: &mut Option<Admin>, all: bool) -> (Sample, Op
                 let exists = |lag: &Lag| image.topic(&lag.id.topic).is_some();
                 let known =
                     |lags: Vec<Lag>| lags.into_iter().filter(exists).map(position).collect();
+                let share = match &lags {
+                    Ok(lags) if group.protocol == SHARE && group.coordinator == me => {
+                        share_sample(admin, &group.name, lags).ok()
+                    }
+                    _ => None,
+                };
                 let summary = GroupLag {
+                    share,
                     name: group.name.clone(),
                     is_own: group.coordinator == me,
                     is_active: !matches!(&*group.state, "Empty" | "Dead"),
@@ -69,6 +76,18 @@ pub fn offsets(node: &Node, admin: &mut Option<Admin>, all: bool) -> (Sample, Op
         *admin = None;
     }
     (sample, error.or(failure))
+}
+
+fn share_sample(admin: &mut Admin, group: &str, lags: &[Lag]) -> Result<ShareSample> {
+    let windows = || lags.iter().filter_map(|it| Some((it, it.window.as_ref()?)));
+    let blocked = windows().filter_map(|(lag, window)| Some((lag, window.blocked_by.as_ref()?)));
+    Ok(ShareSample {
+        members: only(admin.describe_groups(&[group.into()])?)?.members.len(),
+        in_flight: windows().filter_map(|(_, window)| window.in_flight).sum(),
+        blocked_by: blocked
+            .max_by_key(|(it, _)| it.lag)
+            .map(|(it, by)| (it.id.to_string(), by.offset)),
+    })
 }
 
 fn client<'a>(node: &Node, admin: &'a mut Option<Admin>) -> Result<&'a mut Admin> {
@@ -108,7 +127,12 @@ pub fn traffic(node: &Node) -> BTreeMap<TopicId, Traffic> {
     all
 }
 
-fn position(Lag { id, committed, end, .. }: Lag) -> Result<Position> {
-    let end = end.ok_or_else(|| Error::Unreached(format!("no leader tells the end of {id}")))?;
-    Ok((id.topic, id.partition, committed.max(0) as u64, end.max(0) as u64))
+fn position(Lag { id, committed, lag, .. }: Lag) -> Result<Position> {
+    let lag = lag.ok_or_else(|| Error::Unreached(format!("no leader tells the end of {id}")))?;
+    Ok((
+        id.topic,
+        id.partition,
+        committed.max(0) as u64,
+        committed.saturating_add(lag).max(0) as u64,
+    ))
 }

@@ -32,6 +32,19 @@ pub struct GroupLag {
     pub is_active: bool,
     /// By topic.
     pub topics: BTreeMap<String, TopicLag>,
+    /// Only for a share group that this broker coordinates.
+    pub share: Option<ShareSample>,
+}
+
+/// A share group in one sample.
+#[derive(Clone, Debug, Default)]
+pub struct ShareSample {
+    /// Its number of members.
+    pub members: usize,
+    /// The records that they hold.
+    pub in_flight: i64,
+    /// Of the partitions that a record holds back, the one with most lag; and that record's offset.
+    pub blocked_by: Option<(String, i64)>,
 }
 
 impl GroupLag {

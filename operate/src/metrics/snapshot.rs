@@ -18,7 +18,7 @@ use net::process::shards::EventLoop;
 use super::system::{self, Process};
 use super::text::escape;
 use super::topics::{Counts, TopicSeries, Topics};
-use crate::lag::{self, GroupLag, TopicLag};
+use crate::lag::{self, GroupLag, ShareSample, TopicLag};
 
 /// The label of all that has no series of its own. No topic can have this name.
 pub const OTHER: &str = "(other)";
@@ -133,6 +133,7 @@ pub struct Snapshot {
     pub topics: Vec<TopicSeries>,
     pub traffic: Counts,
     pub groups: Vec<GroupSeries>,
+    pub share_groups: Vec<(String, ShareSample)>,
     pub lag_failures: u64,
     pub dirs: Vec<Dir>,
     pub flushes: Counted,
@@ -184,6 +185,7 @@ impl Snapshot {
             topics,
             traffic,
             groups: bound_groups(&lag::latest(node)),
+            share_groups: bound_share_groups(&lag::latest(node)),
             lag_failures: lag::failures(),
             dirs: dirs.collect(),
             flushes,
@@ -244,6 +246,16 @@ impl GroupSeries {
     pub fn labels(&self) -> [&str; 2] {
         [&self.group, &self.topic]
     }
+}
+
+/// The share groups with most lag, of at most 50 and with 4 KiB of labels.
+pub fn bound_share_groups(groups: &[GroupLag]) -> Vec<(String, ShareSample)> {
+    let mut room = Room { series: 50, bytes: 4 << 10 };
+    let shares = groups.iter().filter_map(|group| Some((&group.name, group.share.as_ref()?)));
+    let admitted = shares.filter(|(name, it)| {
+        room.admits(&[name, it.blocked_by.as_ref().map_or("", |(partition, _)| partition)])
+    });
+    admitted.map(|(name, it)| (name.clone(), it.clone())).collect()
 }
 
 /// Groups with members come first, and among them the pairs with most lag. The rest has its lag, and

@@ -6,6 +6,7 @@ mod clients;
 mod cluster;
 mod kafka;
 mod machine;
+mod share_groups;
 
 pub use kafka::KAFKA;
 
@@ -14,6 +15,7 @@ pub const SECTIONS: &[(&str, &[Metric])] = &[
     ("Topics", clients::TOPICS),
     ("Requests", clients::REQUESTS),
     ("Consumer groups", clients::GROUPS),
+    ("Share groups", share_groups::SHARE_GROUPS),
     ("Replication", cluster::REPLICATION),
     ("Cluster and quorum", cluster::QUORUM),
     ("Storage", machine::STORAGE),

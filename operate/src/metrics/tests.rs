@@ -12,7 +12,7 @@ use net::wire::{ErrorCode, apis::APIS};
 use super::snapshot::*;
 use super::text::{Format, page};
 use super::topics::*;
-use crate::lag::{GroupLag, TopicLag};
+use crate::lag::{GroupLag, ShareSample, TopicLag};
 
 /// A survey of topics, each with its number and one figure for all of its counts.
 fn survey(topics: impl Iterator<Item = (usize, u64)>) -> Survey {
@@ -47,6 +47,11 @@ fn the_largest_page_fits_in_a_mebibyte() {
         let groups = Vec::from_iter((0..2000).map(|n| GroupLag {
             name: format!("{n:\"<group_width$}"),
             topics: [("t".into(), sum)].into(),
+            share: Some(ShareSample {
+                members: 1_000,
+                in_flight: 1 << 30,
+                blocked_by: Some(("t-0".into(), 1 << 50)),
+            }),
             ..GroupLag::default()
         }));
         let dir = |n| Dir { path: format!("{n:64}"), has_failed: false, space: Some((BIG, BIG)) };
@@ -62,6 +67,7 @@ fn the_largest_page_fits_in_a_mebibyte() {
             surveys,
             traffic: [BIG; 3],
             groups: bound_groups(&groups),
+            share_groups: super::snapshot::bound_share_groups(&groups),
             lag_failures: BIG,
             dirs: (0..64).map(dir).collect(),
             flushes: counted,

@@ -42,6 +42,8 @@ pub fn prepare(
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
              default.replication.factor={replicas}\nmin.insync.replicas={in_sync}\n\
              offsets.topic.replication.factor={replicas}\n\
+             share.coordinator.state.topic.replication.factor={replicas}\n\
+             share.coordinator.state.topic.min.isr={in_sync}\n\
              transaction.state.log.replication.factor={replicas}\n\
              transaction.state.log.min.isr={in_sync}\nlog.segment.delete.delay.ms=100\n\
              log.initial.task.delay.ms=0\nlog.retention.check.interval.ms={RETENTION_CHECK_MS}\nlog.dirs={}\n",

@@ -1,0 +1,109 @@
+//! Share sessions (KIP-932): the partitions that a member of a share group fetches from this broker, and the order
+//! of its requests. A session ends with the connection that opened it.
+//!
+//! All shards use one table: its limit is the broker's, and a connection may move to another shard.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use engine::ids::TopicPartition;
+
+use crate::wire::ErrorCode;
+
+/// A member of a share group.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MemberKey {
+    /// The group.
+    pub group: Arc<str>,
+    /// The member's id.
+    pub member: Arc<str>,
+}
+
+/// One session.
+#[derive(Debug)]
+pub struct ShareSession {
+    /// The client's end of its connection.
+    peer: SocketAddr,
+    next_epoch: i32,
+    /// The partitions to fetch.
+    pub partitions: BTreeSet<TopicPartition>,
+}
+
+/// The sessions of a broker.
+#[derive(Debug, Default)]
+pub struct ShareSessions {
+    by_member: BTreeMap<MemberKey, ShareSession>,
+    by_peer: BTreeMap<SocketAddr, BTreeSet<MemberKey>>,
+}
+
+impl ShareSessions {
+    /// How many there are.
+    pub fn count(&self) -> usize {
+        self.by_member.len()
+    }
+
+    /// Opens an empty session in place of the member's last one, unless other members have `max`.
+    pub fn open(
+        &mut self,
+        key: &MemberKey,
+        peer: SocketAddr,
+        max: usize,
+    ) -> Result<&mut ShareSession, ErrorCode> {
+        self.close(key);
+        if self.by_member.len() >= max {
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+        self.by_peer.entry(peer).or_default().insert(key.clone());
+        let session = ShareSession { peer, next_epoch: 1, partitions: BTreeSet::new() };
+        Ok(self.by_member.entry(key.clone()).or_insert(session))
+    }
+
+    /// The member's session.
+    pub fn find(&mut self, key: &MemberKey) -> Result<&mut ShareSession, ErrorCode> {
+        self.by_member.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)
+    }
+
+    /// The member's session, if a request with this epoch is its next one.
+    pub fn advance(&mut self, key: &MemberKey, epoch: i32) -> Result<&mut ShareSession, ErrorCode> {
+        let session = self.find(key)?;
+        if session.next_epoch != epoch {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        session.next_epoch = epoch.checked_add(1).unwrap_or(1);
+        Ok(session)
+    }
+
+    /// Ends the member's session, if it has one.
+    pub fn close(&mut self, key: &MemberKey) {
+        let Some(ShareSession { peer, .. }) = self.by_member.remove(key) else { return };
+        let keys = self.by_peer.get_mut(&peer).expect("each session is in both maps");
+        keys.remove(key);
+        if keys.is_empty() {
+            self.by_peer.remove(&peer);
+        }
+    }
+
+    /// Ends the sessions of a closed connection, and returns their members.
+    pub fn on_disconnect(&mut self, peer: SocketAddr) -> BTreeSet<MemberKey> {
+        let keys = self.by_peer.remove(&peer).unwrap_or_default();
+        keys.iter().for_each(|key| _ = self.by_member.remove(key));
+        keys
+    }
+}
+
+#[test]
+fn a_session_keeps_its_order_and_ends_with_the_connection_that_opened_it() {
+    let key = |member: &str| MemberKey { group: "g".into(), member: member.into() };
+    let (a, b) = (key("a"), key("b"));
+    let [old, new] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    let mut all = ShareSessions::default();
+    assert_eq!(all.advance(&a, 1).err(), Some(ErrorCode::ShareSessionNotFound));
+    all.open(&a, old, 1).unwrap();
+    assert_eq!(all.open(&b, old, 1).err(), Some(ErrorCode::ShareSessionLimitReached));
+    assert_eq!(all.advance(&a, 2).err(), Some(ErrorCode::InvalidShareSessionEpoch));
+    assert!(all.advance(&a, 1).is_ok() && all.advance(&a, 2).is_ok());
+    all.open(&a, new, 1).unwrap();
+    assert!(all.on_disconnect(old).is_empty());
+    assert_eq!((all.on_disconnect(new), all.count()), (BTreeSet::from([a]), 0));
+}
