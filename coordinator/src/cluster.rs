@@ -12,6 +12,7 @@ use engine::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, Top
 
 use crate::records::Record;
 use access::{Access, AccessChange};
+use links::{LinkRecord, Links};
 use map::SharedMap;
 use usage::{Amounts, Measure, Part, Usage};
 
@@ -19,6 +20,7 @@ pub mod access;
 pub mod acl;
 mod broker;
 pub mod features;
+pub mod links;
 pub mod map;
 mod partition;
 mod partitions;
@@ -149,6 +151,7 @@ pub struct Cluster {
     /// dynamic settings of brokers ([`broker_settings`]).
     groups: SharedMap<Arc<str>, Arc<Overrides>>,
     access: Arc<Access>,
+    links: Arc<Links>,
     usage: Usage,
     /// Every record that created, grew or deleted a topic is below this offset.
     topics_changed: Offset,
@@ -165,6 +168,7 @@ impl PartialEq for Cluster {
             && self.deleted.iter().eq(other.deleted.iter())
             && self.groups.iter().eq(other.groups.iter())
             && self.access.changes().eq(other.access.changes())
+            && self.links.records().eq(other.links.records())
             && self.usage == other.usage
             && self.last_broker_epoch == other.last_broker_epoch
             && self.next_producer_id == other.next_producer_id
@@ -322,6 +326,11 @@ impl Cluster {
         &self.access
     }
 
+    /// Its links to other clusters, and their mirror topics.
+    pub fn links(&self) -> &Links {
+        &self.links
+    }
+
     /// Its ACLs.
     pub fn acls(&self) -> &acl::Acls {
         &self.access.acls
@@ -459,6 +468,7 @@ impl Cluster {
             Record::GroupOverridesChanged { group, changes } => self.change_group(group, changes),
             Record::OwnerChanged { .. } => {}
             Record::AccessChanged(change) => Arc::make_mut(&mut self.access).apply(change),
+            Record::LinkChanged(change) => Arc::make_mut(&mut self.links).apply(change),
             Record::TopicDeleted { topic } => self.delete_topic(*topic),
             Record::TopicPurged { topic, broker } => self.purge_topic(*topic, *broker),
             Record::ProducerIdsAllocated { next, .. } => {
@@ -578,6 +588,9 @@ impl Cluster {
     fn delete_topic(&mut self, id: TopicId) {
         let topic = self.by_id.remove(&id).unwrap_or_else(|| panic!("no topic {id}"));
         self.by_name.remove(&topic.name);
+        if self.links.mirror(id).is_some() {
+            Arc::make_mut(&mut self.links).forget_topic(id);
+        }
         if let Some(unified) = unify(&topic.name) {
             self.unified.remove(unified.as_str());
         }
@@ -626,6 +639,8 @@ impl Cluster {
         }
         let access = Arc::make_mut(&mut cluster.access);
         parts.access.iter().for_each(|change| access.apply(change));
+        let links = Arc::make_mut(&mut cluster.links);
+        parts.links.iter().for_each(|change| links.apply(change));
         cluster
     }
 }
@@ -639,6 +654,7 @@ pub(crate) struct Parts {
     pub deleted: Vec<(TopicId, DeletedTopic)>,
     pub groups: Vec<(String, Overrides)>,
     pub access: Vec<AccessChange>,
+    pub links: Vec<LinkRecord>,
     pub last_broker_epoch: BrokerEpoch,
     pub next_producer_id: ProducerId,
 }

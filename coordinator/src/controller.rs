@@ -34,6 +34,7 @@ mod durability;
 mod elections;
 mod features;
 mod isr;
+mod links;
 mod liveness;
 mod loads;
 mod mutant;
@@ -51,6 +52,7 @@ pub(crate) mod wire;
 
 pub use access::edit::{AccessEdit, Edited};
 pub use access::{ITERATIONS_MIN, admit_access};
+pub use links::{LinkChange, SourceTopic, Transition};
 pub use liveness::Soft;
 pub use mutant::Mutant;
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name, is_internal};
@@ -117,7 +119,7 @@ impl Machine for Controller {
                 Reply::DeletedTopics(topics::delete(seen, topics, records))
             }
             Request::CreatePartitions { topics, validate_only, .. } => {
-                Reply::CreatedPartitions(topics::widen(seen, topics, validate_only, records))
+                Reply::CreatedPartitions(topics::widen(seen, topics, validate_only, false, records))
             }
             Request::AlterConfigs { topics, validate_only, .. } => {
                 Reply::AlteredConfigs(configs::alter(seen, topics, validate_only, records))
@@ -128,6 +130,9 @@ impl Machine for Controller {
             Request::AlterAccess { edits, validate_only } => {
                 soft.plan_token_sweep(seen);
                 Reply::AlteredAccess(access::alter(seen, edits, validate_only, records))
+            }
+            Request::AlterLink { name, change } => {
+                Reply::AlteredLink(links::alter(seen, name, change, records))
             }
             Request::AllocateProducerIds { broker, epoch } => Reply::AllocatedProducerIds(
                 producer_ids::allocate(seen.hard, broker, epoch, records),

@@ -36,6 +36,7 @@ pub mod controller;
 pub mod group;
 pub mod image;
 pub mod journal;
+pub mod link;
 pub mod machine;
 pub mod metadata;
 pub mod observer;

@@ -12,12 +12,14 @@ use std::sync::Arc;
 use engine::ids::{BrokerEpoch, BrokerId, PartitionIndex, ProducerId, TopicId};
 
 use crate::cluster::access::AccessChange;
+use crate::cluster::links::LinkRecord;
 use crate::cluster::usage::{Owner, Part};
 use crate::cluster::{Broker, BrokerChange, ClusterId, Partition, Topic};
 use crate::machine::Stored;
 
 mod layout;
 pub(crate) mod layout_access;
+pub(crate) mod layout_links;
 mod layout_v2;
 pub mod snapshot;
 
@@ -102,6 +104,8 @@ pub enum Record {
     },
     /// An ACL, a SCRAM user, a delegation token or a quota changed.
     AccessChanged(AccessChange),
+    /// A link or a mirror topic changed. It waits for `link.version` 1.
+    LinkChanged(LinkRecord),
     /// A topic was deleted. The brokers of its replicas must remove its files.
     TopicDeleted {
         /// The topic.

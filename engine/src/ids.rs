@@ -52,6 +52,25 @@ impl Offset {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LeaderEpoch(pub i32);
 
+impl LeaderEpoch {
+    /// A generation has 2^24 epochs: half a year of one election per second.
+    const GENERATION_SHIFT: u32 = 24;
+
+    /// Tells apart the clusters that have written to one log. An ordinary partition stays in generation 0.
+    /// A mirror leads in a later generation than its source, so its own batches are known by their epoch.
+    pub const fn generation(self) -> i32 {
+        if self.0 < 0 { 0 } else { self.0 >> Self::GENERATION_SHIFT }
+    }
+
+    /// The first epoch of the next generation; `None` after the 127th.
+    pub const fn next_generation(self) -> Option<LeaderEpoch> {
+        match (self.generation() + 1).checked_mul(1 << Self::GENERATION_SHIFT) {
+            Some(epoch) => Some(LeaderEpoch(epoch)),
+            None => None,
+        }
+    }
+}
+
 /// Name of a node within its cluster; chosen by the operator, never negative.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BrokerId(pub i32);

@@ -25,11 +25,13 @@ use crate::compaction::filter::LastWritten;
 use crate::ids::{Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
 
+mod inherited;
 mod snapshot;
 pub mod transactions;
 
 use transactions::Transactions;
 
+pub use inherited::NO_COORDINATOR;
 pub use snapshot::{ProducerSnapshot, ProducersSnapshot, SnapshotError, WrittenSnapshot};
 
 /// How many batches per producer are recognised as retries: as many as a client may have in flight
@@ -259,6 +261,8 @@ pub struct Producers {
     end: Offset,
     /// See [`Producers::forgotten_to`].
     forgotten_to: Offset,
+    /// The [generation](crate::ids::LeaderEpoch::generation) of the last batch, if that is known.
+    generation: Option<i32>,
     /// The owner of this table has too many producers in all.
     pub(crate) is_crowded: bool,
 }
@@ -268,7 +272,16 @@ impl Producers {
     pub fn new(limits: ProducerLimits, end: Offset) -> Producers {
         assert!(limits.producers_max > 0, "a partition remembers at least one producer");
         let (entries, idle, transactions) = Default::default();
-        Producers { limits, entries, idle, transactions, end, forgotten_to: end, is_crowded: false }
+        Producers {
+            limits,
+            entries,
+            idle,
+            transactions,
+            end,
+            forgotten_to: end,
+            generation: None,
+            is_crowded: false,
+        }
     }
 
     /// The offset up to which the state is that of the log.
@@ -371,6 +384,7 @@ impl Producers {
         now: Timestamp,
     ) -> Option<ProducerId> {
         self.end = batch.next_offset();
+        self.enter(batch.leader_epoch());
         let producer = batch.producer()?;
         // Markers are never refused, so those that end nothing get only half of the table.
         let is_crowded = batch.attributes().is_control()
@@ -407,6 +421,7 @@ impl Producers {
         let attributes = batch.attributes();
         if attributes.is_control() {
             self.on_control(producer.id, batch.base_offset(), marker);
+            self.forget_if_inherited(producer.id, marker);
             return evicted;
         }
         if let Some(base_sequence) = producer.base_sequence {
@@ -527,6 +542,7 @@ impl Producers {
     pub(crate) fn adopt(&mut self, longer: &Producers, end: Offset) {
         self.end = self.end.max(end);
         self.forgotten_to = self.forgotten_to.max(longer.forgotten_to.min(end));
+        self.generation = self.generation.or(longer.generation);
         for (&id, entry) in &longer.entries {
             // Its last marker may have been truncated, and must not count as written.
             let mut entry = Entry { transaction: None, coordinator_epoch: None, ..entry.clone() };

@@ -55,6 +55,9 @@ use net::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use net::wire::join_group::{JoinGroupRequest, JoinGroupResponse};
 use net::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
+use net::wire::links::{
+    AlterLinkRequest, AlterLinkResponse, DescribeLinksRequest, DescribeLinksResponse,
+};
 use net::wire::list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use net::wire::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use net::wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
@@ -240,6 +243,7 @@ entries! {
         DeleteShareGroupOffsetsRequest<'_>, QuorumRequest<'_>, ControlRequest<'_>,
         MetadataFetchRequest, QuorumChangeRequest<'_>,
         ShareStoreRequest<'_>, ShareInspectRequest<'_>, DeadLettersRequest<'_>,
+        DescribeLinksRequest, AlterLinkRequest<'_>,
 }
 
 entries! {
@@ -273,6 +277,7 @@ entries! {
         DeleteShareGroupOffsetsResponse<'_>, QuorumResponse<'_>,
         ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>,
         ShareStoreResponse<'_>, ShareInspectResponse<'_>, DeadLettersResponse,
+        DescribeLinksResponse<'_>, AlterLinkResponse<'_>,
 }
 
 /// Which message, in which version, the input is about, and its body.

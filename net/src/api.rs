@@ -29,6 +29,7 @@ pub mod find_coordinator;
 pub mod group_offsets;
 pub mod groups;
 pub mod leaders;
+pub mod links;
 pub mod log_dirs;
 mod loggers;
 pub mod metadata;

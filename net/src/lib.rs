@@ -17,6 +17,7 @@
 //! | [`transport`] | TLS, framing, the memory budget, links to other nodes |
 //! | [`broker`] | a shard, its partitions, and calls between shards |
 //! | [`replica`] | the leader's and the follower's side of replication |
+//! | [`mirror`] | the copying of mirror topics from another cluster |
 //! | [`hosted`] | groups and transactions: machines whose state is an internal topic |
 //! | `share` | the windows of share groups on the partitions that a shard leads |
 //! | [`api`] | the context of a request, the authorizer, the quotas, and the handlers |
@@ -57,6 +58,7 @@ pub mod history;
 pub mod hosted;
 pub mod limits;
 pub mod metrics;
+pub mod mirror;
 pub mod process;
 pub mod replica;
 pub mod server;

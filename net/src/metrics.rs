@@ -16,6 +16,7 @@ use crate::limits::hits::Hits;
 use crate::wire::ErrorCode;
 use crate::wire::apis::APIS;
 
+pub mod links;
 pub mod survey;
 
 /// A part of the time that a request takes.
@@ -210,6 +211,8 @@ pub struct Metrics {
     pub shards: Vec<ShardMetrics>,
     /// The limits that have acted.
     pub limits: Hits,
+    /// The state of its links to other clusters.
+    pub links: links::Links,
     image: Mutex<Arc<Image>>,
 }
 
@@ -217,7 +220,8 @@ impl Metrics {
     /// For so many shards.
     pub fn new(shards: usize) -> Metrics {
         let shards = (0..shards).map(|_| ShardMetrics::default()).collect();
-        Metrics { shards, limits: Hits::default(), image: Mutex::new(Arc::new(Image::empty())) }
+        let (limits, links) = Default::default();
+        Metrics { shards, limits, links, image: Mutex::new(Arc::new(Image::empty())) }
     }
 
     /// Records shard 0's current image.

@@ -86,6 +86,7 @@ pub mod heartbeat;
 pub mod init_producer_id;
 pub mod join_group;
 pub mod leave_group;
+pub mod links;
 pub mod list_config_resources;
 pub mod list_groups;
 pub mod list_offsets;

@@ -13,11 +13,13 @@ use net::wire::{Array, ErrorCode, Request};
 
 mod cluster;
 mod configs;
+mod copied_offsets;
 mod error;
 mod fetch;
 mod groups;
 mod health;
 mod lifecycle;
+mod links;
 mod offsets;
 mod produce;
 mod replicas;
@@ -28,11 +30,13 @@ mod topics;
 
 pub use cluster::{Broker, Cluster, Feature, Quorum, Voter};
 pub use configs::{Alter, Config, Resource};
+pub(crate) use copied_offsets::GroupOffsets;
 pub use error::{Error, Result, check};
 pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use groups::{Group, GroupListing, Member};
 pub use health::{Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, health};
 pub use lifecycle::NewTopic;
+pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus};
 pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
 pub use produce::Producer;
 pub use replicas::{Election, LogDir, Reassignment, Replica};

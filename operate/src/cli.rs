@@ -18,6 +18,7 @@ mod consume;
 mod drain;
 mod group;
 mod incidents;
+mod link;
 mod log;
 mod manual;
 mod produce;
@@ -69,6 +70,8 @@ enum Command {
     Config(config::Line),
     /// See where a cluster hurts, and steer it.
     Cluster(cluster::Line),
+    /// Mirror the topics of another cluster with their offsets, and take them over.
+    Link(link::Line),
     /// The runbook, also as `ringbolt help incidents`: disk full, dead disk, lost quorum and more.
     Incidents(incidents::Line),
     /// Explain the metrics, or print a Grafana dashboard or Prometheus alerts for them.
@@ -132,6 +135,7 @@ pub fn main() -> ExitCode {
         Command::Man { dir } => manual::man(&dir),
         Command::Config(line) => line.run(),
         Command::Cluster(line) => line.run(),
+        Command::Link(line) => line.run(),
         Command::Incidents(line) => line.run(),
         Command::Metrics(document) => output::say(document.text().trim_end()),
         Command::Quorum(line) => line.run(),

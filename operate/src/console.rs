@@ -27,6 +27,7 @@ mod configs;
 mod consumers;
 mod groups;
 mod lifecycle;
+mod links;
 mod messages;
 mod overview;
 mod payload;
@@ -144,6 +145,7 @@ impl Console {
             "/groups/offsets" => groups::offsets,
             "/groups/members" => groups::members,
             "/groups/reset" => reset::preview,
+            "/links" => links::page,
             _ => return Ok(self.refuse(request, 404, "No such page", "Choose one above.")),
         };
         let mut visit = self.admit(request)?;

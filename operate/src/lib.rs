@@ -10,6 +10,7 @@
 //! | [`node`], [`systemd`] | the threads beside the shards, and the notices to the init system |
 //! | [`http`], [`metrics`], [`console`](mod@console), [`lag`] | the admin listener and its pages |
 //! | [`balance`] | a pure planner, and the executor of its plans |
+//! | [`link`] | the threads that copy topics' settings, offsets and ACLs from another cluster, and promote mirrors |
 //! | [`inspect`] | a reader of a stopped broker's files |
 //! | [`check`] | the examination of a machine and its settings |
 //!
@@ -23,6 +24,7 @@ pub mod console;
 pub mod http;
 pub mod inspect;
 pub mod lag;
+pub mod link;
 pub mod markdown;
 pub mod metrics;
 pub mod node;

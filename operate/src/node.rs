@@ -32,6 +32,7 @@ impl Supervisor for Operated {
 
     fn ready(&self, node: &Arc<Node>) {
         crate::balance::continuous::start(node);
+        crate::link::start(node);
         crate::systemd::ready(&node.config);
     }
 

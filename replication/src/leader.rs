@@ -33,6 +33,7 @@ use crate::mutant::Mutant;
 use crate::role::{Assignment, PartitionEpoch};
 
 mod isr;
+mod mirror;
 #[cfg(test)]
 mod tests;
 
@@ -49,12 +50,26 @@ pub enum Acks {
     All,
 }
 
+/// The origin of a leader's batches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// Producers and coordinators.
+    Writable,
+    /// Another cluster ([`crate::mirror`]).
+    Mirror,
+    /// The partition was a mirror. It is writable once the transactions of the source are aborted.
+    Promoted,
+}
+
 /// The state of a leadership. Ends with its epoch.
 #[derive(Debug, Clone)]
 pub struct Leader {
     me: BrokerId,
     /// The epoch, and where this log ended when it began.
     leadership: EpochStart,
+    mode: Mode,
+    /// The end of the batches that this leader has copied. They belong to earlier epochs than its own.
+    copied_end: Offset,
     partition_epoch: PartitionEpoch,
     /// All replicas but this one.
     peers: BTreeMap<BrokerId, Peer>,
@@ -198,6 +213,8 @@ impl Leader {
         let mut leader = Leader {
             me,
             leadership: EpochStart { epoch: assignment.leader_epoch, start: view.end },
+            mode: Mode::Writable,
+            copied_end: Offset::ZERO,
             partition_epoch: assignment.partition_epoch,
             peers: others.map(|&id| (id, Peer::new(now, since))).collect(),
             isr,
@@ -349,7 +366,7 @@ impl Leader {
 
     /// Where an epoch ended here (OffsetForLeaderEpoch).
     pub fn end_of(&self, epoch: LeaderEpoch, view: &View<'_>) -> Option<EpochEnd> {
-        divergence::end_of(view, self.leadership, epoch, self.config.mutant)
+        divergence::end_of(view, self.own_start(), epoch, self.config.mutant)
     }
 
     /// A replica fetches: its promise counts from now on.
@@ -365,7 +382,7 @@ impl Leader {
             Err(EpochMismatch::Fenced { .. }) => return Err(FetchFault::Fenced),
             Err(EpochMismatch::Unknown { .. }) => return Err(FetchFault::UnknownEpoch),
         }
-        let (leadership, config, end) = (self.leadership, self.config, self.end);
+        let (leadership, config, end) = (self.own_start(), self.config, self.end);
         let peer = self.peers.get_mut(&fetch.replica).ok_or(FetchFault::NotReplica)?;
         match peer.broker_epoch {
             Some(known) if fetch.broker_epoch < known => return Err(FetchFault::NotReplica),
@@ -377,6 +394,9 @@ impl Leader {
             Some(position) => {
                 if part.partition_epoch < peer.since && !config.has(Mutant::KeepOldPromise) {
                     return Err(FetchFault::UnknownEpoch);
+                }
+                if leadership.epoch.generation() > 0 && !config.has(Mutant::MirrorKeepsLateStart) {
+                    mirror::check_start(peer, view, position, part.log_start)?;
                 }
                 if let Some(parts) = compare(peer, view, leadership, position, config.mutant)? {
                     return Ok(LogMatch::Diverging(parts));

@@ -24,6 +24,7 @@
 //! * [`leader`]: the in-sync set and the high watermark. [`follower`]: responses, and how much is
 //!   committed. [`divergence`]: where two logs diverge.
 //! * [`fetcher`] and [`stream`]: the two ends of a fetch stream.
+//! * [`mirror`]: the leader's side of a partition that copies another cluster's.
 //! * [`messages`]: the messages between brokers and to the controller, as data.
 //! * [`partition`]: the driver that joins a role with a log. The one async file.
 //! * [`config`], [`mutant`].
@@ -34,6 +35,7 @@ pub mod fetcher;
 pub mod follower;
 pub mod leader;
 pub mod messages;
+pub mod mirror;
 pub mod mutant;
 pub mod partition;
 pub mod role;

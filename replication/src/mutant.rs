@@ -48,6 +48,30 @@ pub enum Mutant {
     RefusalsForgotten,
     /// DeleteRecords is answered when the leader alone has deleted.
     DeletesAlone,
+    /// A mirror leaves out batches that compaction has thinned.
+    MirrorSkipsThinned,
+    /// A mirror copies batches of its own generation of epochs.
+    MirrorEpochNotRaised,
+    /// The source's last epoch ends where the mirror's leader was elected, although it has copied more.
+    MirrorEpochEndsAtElection,
+    /// A mirror does not compare its last epoch with a new leader of the source.
+    MirrorUnchecked,
+    /// A mirror drops its records when the source has deleted the next ones (Redpanda #30785).
+    MirrorJumpsGap,
+    /// A follower stays at the source's start, although the leader has failed over before it got there.
+    MirrorKeepsLateStart,
+    /// A mirror's start follows only when there are new records (Redpanda #30996).
+    MirrorTrimWaitsForRecords,
+    /// A compacted mirror goes on after a lag of more than `delete.retention.ms`.
+    MirrorIgnoresLag,
+    /// A response of the source is appended after the promotion.
+    MirrorCopiesLate,
+    /// A mirror's leader takes the batches of producers.
+    MirrorTakesWrites,
+    /// The source's open transactions stay open after a failover.
+    TransactionsInherited,
+    /// A new producer is taken for the source's producer of the same id (Redpanda #31659).
+    ProducersInherited,
 }
 
 impl Mutant {
@@ -70,4 +94,20 @@ impl Mutant {
     /// Those that are about transactions: seen on real logs (`tests/simulated/cluster.rs`).
     pub const OF_TRANSACTIONS: [Mutant; 3] =
         [Mutant::WatermarkTwice, Mutant::KeepGuards, Mutant::AnyCoordinator];
+
+    /// Those that are about mirrors: seen in the coordinator's `tests/simulated/links.rs`.
+    pub const OF_MIRRORS: [Mutant; 12] = [
+        Mutant::MirrorSkipsThinned,
+        Mutant::MirrorEpochNotRaised,
+        Mutant::MirrorEpochEndsAtElection,
+        Mutant::MirrorUnchecked,
+        Mutant::MirrorJumpsGap,
+        Mutant::MirrorKeepsLateStart,
+        Mutant::MirrorTrimWaitsForRecords,
+        Mutant::MirrorIgnoresLag,
+        Mutant::MirrorCopiesLate,
+        Mutant::MirrorTakesWrites,
+        Mutant::TransactionsInherited,
+        Mutant::ProducersInherited,
+    ];
 }

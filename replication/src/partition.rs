@@ -25,11 +25,12 @@ use futures_lite::future;
 
 use crate::config::ReplicationConfig;
 use crate::divergence::View;
-use crate::leader::{Acks, EpochMismatch, Leader, NotEnoughReplicas, check_epoch};
+use crate::leader::{Acks, EpochMismatch, Leader, Mode, NotEnoughReplicas, check_epoch};
 use crate::messages::{AlterIsr, IsrAnswer};
 use crate::mutant::Mutant;
 use crate::role::{Assignment, Change, PartitionEpoch, Replica};
 
+pub mod mirroring;
 mod newcomers;
 pub mod notices;
 pub mod replicate;
@@ -38,6 +39,7 @@ pub mod transactions;
 mod uncommitted;
 pub mod verifications;
 
+pub use mirroring::{CopyError, Mirroring};
 pub use notices::Notices;
 pub use replicate::{Accepted, FollowNews};
 pub use ticket::{Commit, Lost, Ticket};
@@ -164,13 +166,14 @@ impl<E: Env> Partition<E> {
     ) -> Partition<E> {
         let config = ReplicationConfig::default();
         let partition = Partition::open(env, log, me, config, &Notices::default());
-        let change = partition.0.assign(Assignment {
+        let assignment = Assignment {
             leader: Some(me),
             leader_epoch: epoch,
             partition_epoch: PartitionEpoch(0),
             replicas: isr.to_vec(),
             isr: isr.to_vec(),
-        });
+        };
+        let change = partition.0.assign(assignment, false);
         assert_eq!(change, Change::Leads, "a leader is in its own ISR");
         partition
     }
@@ -179,8 +182,13 @@ impl<E: Env> Partition<E> {
     /// the log is being truncated. Afterwards [`Partition::follow_news`] returns the leader to
     /// fetch from.
     pub async fn assign(&self, assignment: Assignment) -> Change {
+        self.assign_as(assignment, false).await
+    }
+
+    /// The same for a partition that may be a mirror. That changes only with the leader epoch.
+    pub async fn assign_as(&self, assignment: Assignment, is_mirror: bool) -> Change {
         let _turn = self.0.turn.take().await;
-        self.0.assign(assignment)
+        self.0.assign(assignment, is_mirror)
     }
 
     /// Appends a checked batch as leader. Synchronous: batches get their offsets in the order of
@@ -239,12 +247,15 @@ impl<E: Env> Partition<E> {
         append: impl FnOnce(&Log<E>, LeaderEpoch) -> Result<Appended, Refused>,
     ) -> Result<Ticket, Refused> {
         let partition = &self.0;
-        let epoch = {
+        let (epoch, mode) = {
             let replica = partition.replica.borrow();
             let leader = replica.leader().ok_or(Refused::NotLeader)?;
             leader.admit(acks)?;
-            leader.epoch()
+            (leader.epoch(), leader.mode())
         };
+        if mode != Mode::Writable {
+            partition.make_writable()?;
+        }
         let appended = append(&partition.log, epoch)?;
         let end = partition.log.end();
         // An append does not move the high watermark, so there is no task to wake.
@@ -491,6 +502,7 @@ impl<E: Env> Partition<E> {
     /// Runs the log's maintenance.
     pub async fn maintain(&self) -> Result<(), ReadError> {
         self.0.newcomers.borrow_mut().expire(self.0.env.now());
+        self.0.finish_promotion();
         self.0.log.maintain().await
     }
 
@@ -569,7 +581,7 @@ impl<E: Env> Inner<E> {
         if version < until { configured.max(earlier) } else { configured }
     }
 
-    fn assign(self: &Rc<Self>, assignment: Assignment) -> Change {
+    fn assign(self: &Rc<Self>, assignment: Assignment, is_mirror: bool) -> Change {
         let min_in_sync = self.min_in_sync(assignment.partition_epoch);
         let now = self.env.now();
         let epoch = assignment.leader_epoch;
@@ -602,6 +614,7 @@ impl<E: Env> Inner<E> {
                 self.is_paused.set(false);
                 self.high_watermark.replace(high_watermark).close();
                 self.stable.replace(Watch::new(stable.value())).close();
+                self.choose_mode(is_mirror);
             }
         }
         self.misplaced.set(self.replica.borrow().follower().is_some());

@@ -56,6 +56,9 @@ pub const SHARE_VERSION: &str = "share.version";
 /// level.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
+/// The feature that says whether the metadata may hold [links](super::links).
+pub const LINK_VERSION: &str = "link.version";
+
 /// Listed by a broker whose own file raises `log.flush.interval.messages`. It is never finalized. Controllers of
 /// all releases store it with the registration.
 pub const UNSYNCED_BY_DEFAULT: &str = "ringbolt.unsynced.by.default";
@@ -70,6 +73,7 @@ const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Featur
 pub const FEATURES: &[Feature] = &[
     feature("eligible.leader.replicas.version", 0, 1, 1),
     feature(GROUP_VERSION, 0, 1, 1),
+    feature(LINK_VERSION, 0, 1, 1),
     feature(METADATA_VERSION, 7, 29, 29),
     feature(SHARE_VERSION, 0, 2, 2),
     feature(TRANSACTION_VERSION, 0, 2, 2),

@@ -7,7 +7,8 @@ use engine::mutants::armed;
 use super::{Controller, FeatureUpdate, Mutant, Refusal, Registration, UpgradeKind, Why};
 use crate::cluster::Cluster;
 use crate::cluster::features::{
-    FEATURES, FeatureRange, METADATA_VERSION, NO_WAY_BACK, SHARE_VERSION, SILENT, feature_named,
+    FEATURES, FeatureRange, LINK_VERSION, METADATA_VERSION, NO_WAY_BACK, SHARE_VERSION, SILENT,
+    feature_named,
 };
 use crate::machine::Observed;
 use crate::records::Record;
@@ -151,6 +152,9 @@ fn check(cluster: &Cluster, update: &FeatureUpdate) -> Result<(), Refusal> {
     }
     if *level > present && *kind != UpgradeKind::Upgrade {
         return refuse("Can't downgrade to a newer version.".into());
+    }
+    if name == LINK_VERSION && *level < present {
+        return refuse("The metadata log may hold links, which older releases cannot read.".into());
     }
     if name == METADATA_VERSION
         && *kind == UpgradeKind::SafeDowngrade

@@ -9,7 +9,7 @@ use engine::ids::{
 
 use engine::time::Timestamp;
 
-use super::{AccessEdit, Edited, Refusal};
+use super::{AccessEdit, Edited, LinkChange, Refusal};
 use crate::cluster::features::FeatureRange;
 use crate::cluster::usage::Owner;
 use crate::cluster::{
@@ -68,6 +68,13 @@ pub enum Request {
         edits: Vec<AccessEdit>,
         /// Only say what would happen.
         validate_only: bool,
+    },
+    /// Change a link to another cluster, or its mirror topics. Controllers without `link.version` cannot read this.
+    AlterLink {
+        /// The link.
+        name: String,
+        /// The change.
+        change: LinkChange,
     },
     /// Give a broker a block of producer ids.
     AllocateProducerIds {
@@ -176,6 +183,9 @@ impl Request {
 /// The result of each proposed ISR: the partition's new state, or the refusal.
 pub type AlteredPartitions = Vec<(TopicPartition, Result<Partition, Refusal>)>;
 
+/// The result for each topic that a change of a link names.
+pub type AlteredMirrors = Vec<(String, Result<(), Refusal>)>;
+
 /// The controller's response; one variant for each variant of [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
@@ -192,6 +202,8 @@ pub enum Reply {
     AlteredConfigs(Vec<(String, Result<(), Refusal>)>),
     /// To `AlterAccess`: one per edit, in request order.
     AlteredAccess(Vec<Result<Edited, Refusal>>),
+    /// To `AlterLink`: one per distinct topic, or a refusal of the whole change.
+    AlteredLink(Result<AlteredMirrors, Refusal>),
     /// To `AllocateProducerIds`.
     AllocatedProducerIds(Result<ProducerIdBlock, Refusal>),
     /// To `Heartbeat`.

@@ -10,7 +10,7 @@ use super::loads::{INTERNAL_BYTES, Loads};
 use super::random::Random;
 use super::{
     Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, TopicRef, Why,
-    check_topic_name, configs, is_internal, placement,
+    check_topic_name, configs, is_internal, links, placement,
 };
 use crate::cluster::{Cluster, Overrides, Partition, Topic, unify};
 use crate::machine::Observed;
@@ -294,10 +294,12 @@ pub(super) fn check_assignment(
     }
 }
 
+/// Only a request `for_link` may widen a mirror topic.
 pub(super) fn widen(
     seen: Observed<'_, Controller>,
     topics: Vec<MorePartitions>,
     validate_only: bool,
+    for_link: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
     let mut random = Random::new(seen.at.random);
@@ -307,6 +309,10 @@ pub(super) fn widen(
             let name = topic.name.clone();
             if duplicate {
                 return (name, Err(duplicate_name()));
+            }
+            if let Some(refusal) = links::refuse_partitions(seen.hard, &name).filter(|_| !for_link)
+            {
+                return (name, Err(refusal));
             }
             let widened = widen_one(&mut taking, &topic, &mut random).map(|record| {
                 if !validate_only {

@@ -28,10 +28,12 @@ pub enum Mutant {
     AssignmentsMixed,
     /// A new generation takes the number of the last one.
     GenerationReused,
+    /// A link overwrites the offsets of a group that has moved here (Redpanda Connect #3503).
+    CopyOverMembers,
 }
 
 impl Mutant {
-    /// All of them.
+    /// All but [`Mutant::CopyOverMembers`], which needs a link.
     pub const ALL: [Mutant; 10] = [
         Mutant::StaticChangeForgotten,
         Mutant::PendingForever,

@@ -26,7 +26,7 @@ use super::published::Published;
 use crate::cluster::Cluster;
 use crate::cluster::features::METADATA_VERSION;
 use crate::config::{BATCH_BYTES_MAX, Config};
-use crate::controller::{AccessEdit, Controller, Reply, Request};
+use crate::controller::{AccessEdit, Controller, LinkChange, Reply, Request};
 use crate::journal;
 use crate::machine::Machine;
 use crate::quorum::types::{Decided, count_of};
@@ -194,6 +194,9 @@ impl<E: Env> Control<E> {
             }
             Request::AlterConfigs { .. } | Request::AlterAccess { .. } => true,
             Request::CreateTopics { .. }
+            | Request::AlterLink {
+                change: LinkChange::Create(_) | LinkChange::Mirror(_), ..
+            }
             | Request::CreatePartitions { .. }
             | Request::AlterGroupConfigs { .. }
             | Request::ElectLeaders { .. }

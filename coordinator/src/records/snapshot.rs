@@ -19,6 +19,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use super::layout::{self, BrokerV1, OwnerChangedV1, TopicV1};
 use super::layout_access::AccessChangeV1;
+use super::layout_links::LinkRecordV1;
 use super::layout_v2::{BrokerV2, TopicV2};
 use crate::cluster::features::{GROUP_SETTINGS, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DeletedTopic, Overrides, Parts, Topic};
@@ -26,7 +27,7 @@ use crate::controller::wire::plain::Plain;
 
 const MAGIC: &[u8; 8] = b"ringmeta";
 /// The newest layout; all up to it are read. A layout is written only when every node can read it.
-const VERSION: u32 = 5;
+const VERSION: u32 = 6;
 const HEADER_BYTES: usize = 32;
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -68,6 +69,12 @@ struct SnapshotV4 {
 struct SnapshotV5 {
     rest: SnapshotV4,
     owners: Vec<OwnerChangedV1>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+struct SnapshotV6 {
+    rest: SnapshotV4,
+    links: Vec<LinkRecordV1>,
 }
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -117,9 +124,14 @@ pub fn encode(cluster: &Cluster, offset: Offset) -> Vec<u8> {
     let known = cluster.feature(METADATA_VERSION) >= GROUP_SETTINGS || !groups.is_empty();
     // There are none of these before the cluster has switched them on.
     let access: Vec<_> = cluster.access().changes().map(|change| change.plain()).collect();
+    let links = Vec::from_iter(cluster.links().records().map(|record| record.plain()));
     let (version, archive) = match known {
+        _ if !links.is_empty() => {
+            let rest = SnapshotV4 { rest: SnapshotV3 { rest, groups }, access };
+            (VERSION, layout::write(&SnapshotV6 { rest, links }))
+        }
         _ if !access.is_empty() => {
-            (4_u32, layout::write(&SnapshotV4 { rest: SnapshotV3 { rest, groups }, access }))
+            (4, layout::write(&SnapshotV4 { rest: SnapshotV3 { rest, groups }, access }))
         }
         true => (3, layout::write(&SnapshotV3 { rest, groups })),
         false => (2, layout::write(&rest)),
@@ -163,7 +175,10 @@ pub fn decode(bytes: &[u8]) -> Result<(Cluster, Offset), SnapshotError> {
         2 => layout::read::<SnapshotV2>(archive).map(Parts::from),
         3 => layout::read::<SnapshotV3>(archive).map(Parts::from),
         4 => layout::read(archive).and_then(with_access),
-        _ => layout::read(archive).and_then(|SnapshotV5 { rest, .. }| with_access(rest)),
+        5 => layout::read(archive).and_then(|SnapshotV5 { rest, .. }| with_access(rest)),
+        _ => layout::read(archive).and_then(|SnapshotV6 { rest, links }| {
+            Ok(Parts { links: Plain::of(links)?, ..with_access(rest)? })
+        }),
     };
     Ok((Cluster::restore(parts.map_err(SnapshotError::Corrupt)?, offset), offset))
 }
@@ -190,6 +205,7 @@ impl From<SnapshotV1> for Parts {
             deleted: deleted(snapshot.deleted),
             groups: Vec::new(),
             access: Vec::new(),
+            links: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }
@@ -206,6 +222,7 @@ impl From<SnapshotV2> for Parts {
             deleted: deleted(snapshot.deleted),
             groups: Vec::new(),
             access: Vec::new(),
+            links: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }

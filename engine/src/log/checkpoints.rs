@@ -243,7 +243,7 @@ impl<E: Env> Inner<E> {
         let mut producers = checkpoint
             // The older slot may be from before a deletion, which has taken its transactions' markers.
             .filter(|c| c.offset >= segments[0].base.value())
-            .and_then(|c| Producers::restore(&c.producers, limits).ok())
+            .and_then(|c| Some(Producers::restore(&c.producers, limits).ok()?.after(&c.epochs)))
             .unwrap_or_else(|| Producers::new(limits, Offset::ZERO));
         for (at, segment) in segments.iter().enumerate() {
             let next = segments.get(at + 1).map_or(end, |next| next.base);

@@ -42,6 +42,11 @@ impl<E: Env> Log<E> {
         state.holes.may_begin_at(state.start)
     }
 
+    /// Whether [`Log::admit_holes`] is in force.
+    pub fn admits_all_holes(&self) -> bool {
+        self.0.state.borrow().holes == Holes::ANYWHERE
+    }
+
     /// Lets a leader's batches leave out offsets: its log was compacted. Durable when it returns.
     /// Needed once; [`super::ReplicateError::Hole`] says when.
     pub async fn admit_holes(&self) -> std::io::Result<()> {

@@ -476,7 +476,7 @@ impl<'a, E: Env> Scan<'a, E> {
         self.epochs = Epochs::restore(&c.epochs).unwrap_or_default();
         match Producers::restore(&c.producers, self.config.producer_limits()) {
             Ok(_) if self.bounds.has(Mutant::ForgetProducers) => {}
-            Ok(producers) => self.producers = producers,
+            Ok(producers) => self.producers = producers.after(&c.epochs),
             Err(error) => tracing::error!(dir = %self.dir.display(), %error,
                 "a checkpoint's producers and open transactions are lost"),
         }

@@ -46,6 +46,12 @@ impl<E: Env> Log<E> {
         })
     }
 
+    /// Forgets the producers of earlier [generations](LeaderEpoch::generation) than that of `epoch`, as the first
+    /// batch of `epoch` will. A leader calls this before it validates that batch.
+    pub fn forget_inherited_producers(&self, epoch: LeaderEpoch) {
+        self.0.state.borrow_mut().producers.enter(epoch);
+    }
+
     /// The exclusive end for read-committed consumers, given that everything below `high_watermark`
     /// is committed. No transaction with a record below it is open, or has a marker that may still
     /// be lost.

@@ -284,6 +284,7 @@ impl<E: NetEnv> Produce<E> {
                 .and_then(|()| authorize_topic(context, asked.name, found.map(|it| &*it.name)));
             let denial = allowed.err().map(|code| (code, DENIED)).or(bad_acks);
             let is_internal = found.is_some_and(|topic| admin::is_internal(&topic.name));
+            let mirror = found.and_then(|topic| image.cluster().links().read_only(topic.id));
             let mut partitions = Vec::with_capacity(asked.partitions.len());
             for part in asked.partitions.iter() {
                 let index = PartitionIndex(part.index);
@@ -297,6 +298,9 @@ impl<E: NetEnv> Produce<E> {
                     // Only the coordinators write to internal topics (Kafka refuses clients too).
                     (None, Some(_), _) if is_internal => {
                         Failure::Request(ErrorCode::InvalidTopic, "the topic is an internal one")
+                    }
+                    (None, Some(_), _) if let Some(mirror) = mirror => {
+                        Failure::Mirror(mirror.link.as_str().into())
                     }
                     // On a follower the owning shard refuses, so that the partition knows which
                     // producer it refused. It may become leader before that producer's next batch,

@@ -71,6 +71,7 @@ pub fn of_produce(error: &Failure) -> ErrorCode {
         // The next leader may have the batch: a client must not take this for "no".
         Failure::Lost(Lost::NotLeader) => ErrorCode::NotLeaderOrFollower,
         Failure::TimedOut => ErrorCode::RequestTimedOut,
+        Failure::Mirror(_) => ErrorCode::PolicyViolation,
         Failure::Request(code, _) => *code,
     }
 }

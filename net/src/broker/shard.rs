@@ -219,7 +219,7 @@ pub type Control = Box<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Option<Rep
 pub type QuorumStatus = Box<dyn Fn() -> Status>;
 
 /// Most types of state that higher modules may keep in a shard.
-const STATES_MAX: usize = 24;
+const STATES_MAX: usize = 32;
 
 /// A shard. Cloning shares it; it never leaves its thread.
 pub struct Shard<E: NetEnv>(pub(crate) Rc<Inner<E>>);

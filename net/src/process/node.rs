@@ -27,6 +27,7 @@ use crate::cluster::metadata::{self, ControllerAccess, StartError};
 use crate::env::NetEnv;
 use crate::hosted;
 use crate::metrics::survey::Survey;
+use crate::mirror;
 use crate::replica;
 use crate::server;
 
@@ -114,7 +115,10 @@ pub async fn run_shard<E: NetEnv>(
     process: impl Process,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
-    let shard = Shard::new(&env, index, count, options, ends, hosted::on_image);
+    let shard = Shard::new(&env, index, count, options, ends, |shard, delta| {
+        hosted::on_image(shard, delta);
+        mirror::on_image(shard);
+    });
     let control = shard.options().broker.cluster.as_ref().and_then(|c| c.control.clone());
     let control = control.map(|listener| listener.name);
     let surveys = answer_surveys(&process, async || survey::take(&shard).await);

@@ -1,5 +1,5 @@
 //! The table of supported APIs. ApiVersions returns it, request headers are checked against it, and
-//! `docs/apis.md` lists it. Every API in the table works. No other API exists for clients.
+//! `docs/apis.md` lists it. Every API in the table works. Clients have no others but the [`EXTENSIONS`].
 //!
 //! Ranges are Kafka 4.4's. Clients depend on them in ways that are easy to break: librdkafka up to
 //! 2.11.0 enables features by testing for exact *single* versions (Produce 3, Fetch 4, ListOffsets
@@ -60,6 +60,11 @@ pub const API_VERSIONS: i16 = 18;
 /// The API with this key, if it is served here.
 pub fn lookup(key: i16) -> Option<&'static Api> {
     APIS.binary_search_by_key(&key, |api| api.key).ok().map(|i| &APIS[i])
+}
+
+/// The extension with this key.
+pub fn lookup_extension(key: i16) -> Option<&'static Api> {
+    EXTENSIONS.iter().find(|api| api.key == key)
 }
 
 /// First key of the private APIs, far above Kafka's.
@@ -244,6 +249,16 @@ apis! {
         "Returns the present state of a share group's windows on a leader."
     10_006 DeadLetters 0..=0 flexible 0:
         "Appends a share group's dead letters to a topic that accepts them."
+}
+
+apis! {
+    /// The APIs of Ringbolt's own tools, by key. They are authorized like Kafka's, and are not advertised: a client
+    /// knows from a feature that the broker has them.
+    EXTENSIONS:
+    10_100 DescribeLinks 0..=0 flexible 0, Gathers:
+        "Describes the links to other clusters, and this broker's mirror partitions."
+    10_101 AlterLink 0..=0 flexible 0, Decides:
+        "Changes a link or its mirror topics."
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ impl<'a> RequestHeader<'a> {
     /// Reads the header of a client's request; the body follows in `reader`. Private APIs do not
     /// exist here.
     pub fn decode(reader: &mut Reader<'a>) -> Result<RequestHeader<'a>, HeaderError> {
-        Self::decode_of(reader, apis::lookup)
+        Self::decode_of(reader, |key| apis::lookup(key).or_else(|| apis::lookup_extension(key)))
     }
 
     /// Reads the header of a request that arrived on a peer listener, where the private APIs

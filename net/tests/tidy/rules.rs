@@ -161,7 +161,7 @@ fn unexplained_todos(source: &Source) -> Vec<usize> {
 }
 
 /// The rooms of `net`; each imports only those before it.
-const ROOMS: [&str; 16] = [
+const ROOMS: [&str; 17] = [
     "wire",
     "env",
     "config",
@@ -172,6 +172,7 @@ const ROOMS: [&str; 16] = [
     "transport",
     "broker",
     "replica",
+    "mirror",
     "hosted",
     "share",
     "api",

@@ -179,6 +179,7 @@ const UNSERVED: &[i16] = &[];
 fn messages_and_the_table_of_apis_are_of_one_mind() {
     for entry in REQUESTS.iter().chain(RESPONSES) {
         let api = apis::lookup(entry.key).or_else(|| apis::lookup_private(entry.key));
+        let api = api.or_else(|| apis::lookup_extension(entry.key));
         let Some(api) = api else {
             assert!(UNSERVED.contains(&entry.key), "{} belongs to no API", entry.name);
             continue;
@@ -189,7 +190,7 @@ fn messages_and_the_table_of_apis_are_of_one_mind() {
         assert_eq!(entry.flexible, api.flexible_min, "{name}");
     }
     let keys = |list: &[Entry]| list.iter().map(|entry| entry.key).collect::<Vec<_>>();
-    let tables = apis::APIS.iter().chain(apis::PRIVATE);
+    let tables = apis::APIS.iter().chain(apis::PRIVATE).chain(apis::EXTENSIONS);
     let mut declared: Vec<i16> = tables.map(|api| api.key).collect();
     declared.extend(UNSERVED);
     declared.sort_unstable();

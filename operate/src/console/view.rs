@@ -10,11 +10,12 @@ use crate::http::Request;
 const ROWS_MAX: usize = 100;
 
 /// Name, path, and the key that follows `g`.
-const SECTIONS: [(&str, &str, char); 5] = [
+const SECTIONS: [(&str, &str, char); 6] = [
     ("Overview", "/", 'o'),
     ("Brokers", "/brokers", 'b'),
     ("Topics", "/topics", 't'),
     ("Groups", "/groups", 'g'),
+    ("Links", "/links", 'l'),
     ("Runbook", "/runbook", 'r'),
 ];
 

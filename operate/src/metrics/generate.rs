@@ -132,8 +132,10 @@ fn dashboard() -> Value {
     numbers.sort_by_key(|(_, panel)| matches!(panel, Panel::Trouble(..)));
     line(&Vec::from_iter(numbers.into_iter().map(panel)), 3);
     for (title, rows) in SECTIONS {
-        line(&[json!({"type": "row", "title": title, "collapsed": false, "panels": []})], 1);
         let graphs = Vec::from_iter(panels(rows).filter(is_graph).map(panel));
+        if !graphs.is_empty() {
+            line(&[json!({"type": "row", "title": title, "collapsed": false, "panels": []})], 1);
+        }
         graphs.chunks(3).for_each(|three| line(three, 7));
     }
     let variable = |name: &str, label: &str, filter: &str, many: bool| {

@@ -5,6 +5,7 @@ use super::row::Metric;
 mod clients;
 mod cluster;
 mod kafka;
+mod links;
 mod machine;
 mod share_groups;
 
@@ -18,6 +19,7 @@ pub const SECTIONS: &[(&str, &[Metric])] = &[
     ("Share groups", share_groups::SHARE_GROUPS),
     ("Replication", cluster::REPLICATION),
     ("Cluster and quorum", cluster::QUORUM),
+    ("Links", links::LINKS),
     ("Storage", machine::STORAGE),
     ("Shards and process", machine::PROCESS),
 ];

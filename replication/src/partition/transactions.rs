@@ -112,6 +112,9 @@ impl<E: Env> Partition<E> {
     /// done when the marker is committed. A repeated marker gets the same result and changes
     /// nothing.
     pub fn append_marker(&self, marker: &Marker) -> Result<Ticket, Refused> {
+        if let Some(ticket) = self.skip_marker() {
+            return Ok(ticket);
+        }
         let &Marker { producer, epoch, coordinator_epoch, commit, bumped } = marker;
         let kind = if commit { batch::Marker::Commit } else { batch::Marker::Abort };
         let by = Producer { id: producer, epoch, base_sequence: None };

@@ -62,6 +62,10 @@ impl Uncommitted {
         }
     }
 
+    pub fn bytes(&self) -> u64 {
+        self.bytes.get()
+    }
+
     pub fn on_append(&self, bytes: usize) {
         self.set(self.bytes.get() + bytes as u64);
     }

@@ -2,12 +2,13 @@
 
 use super::super::{
     AccessEdit, Assignment, Change, ConfigChange, Edit, ElectionKind, FeatureUpdate, Heartbeat,
-    IsrChange, Loss, MorePartitions, NewTopic, Reassignment, Registration, Request, TopicRef,
-    UpgradeKind,
+    IsrChange, LinkChange, Loss, MorePartitions, NewTopic, Reassignment, Registration, Request,
+    SourceTopic, TopicRef, Transition, UpgradeKind,
 };
 use super::plain::{Plain, layout};
 use crate::cluster::acl::Filter;
 use crate::records::layout_access::{AclV1, CredentialV1, EntityV1, TokenV1};
+use crate::records::layout_links::LinkV1;
 
 layout! {
     enum RequestV1 of Request {
@@ -28,6 +29,32 @@ layout! {
         AlterGroupConfigs { groups: Vec<ConfigChangeV1>, validate_only: bool, } beside by,
         LostReplicas { broker: i32, epoch: i64, partitions: Vec<([u8; 16], i32)>, } beside are_gone,
         AlterAccess { edits: Vec<AccessEditV1>, validate_only: bool, },
+        AlterLink { name: String, change: LinkChangeV1, },
+    }
+
+    enum LinkChangeV1 of LinkChange {
+        Create(link: Box<LinkV1>),
+        Update(link: Box<LinkV1>),
+        Delete,
+        Mirror(topics: Vec<SourceTopicV1>),
+        Move(transitions: Vec<TransitionV1>),
+        Synced(topics: Vec<(String, i64)>),
+        Raise(partitions: Vec<(([u8; 16], i32), i32)>),
+    }
+
+    struct SourceTopicV1 of SourceTopic {
+        name: String,
+        id: [u8; 16],
+        partitions: i32,
+        overrides: Vec<(String, String)>,
+    }
+
+    struct TransitionV1 of Transition {
+        topic: String,
+        to: i8,
+        reason: String,
+        version: Option<i32>,
+        accepts_gaps: bool,
     }
 
     enum AccessEditV1 of AccessEdit {

@@ -12,6 +12,7 @@ use crate::group::records::bytes::STRING_BYTES_MAX;
 use crate::group::records::{OffsetKey, OffsetValue, Record};
 use crate::group::request::{CommitOffsets, DeleteOffsets, GroupFault, Outcomes, Reply, expiry};
 use crate::group::{Group, Hard};
+use crate::link::COPIER;
 use crate::machine::Token;
 
 /// About a record's size beyond its names and metadata, in bytes.
@@ -60,6 +61,12 @@ fn admit(
     context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
 ) -> Result<(), GroupFault> {
+    if request.member == COPIER && armed(context.config.mutant) != Some(Mutant::CopyOverMembers) {
+        // A group that has had members keeps their last generation or epoch until its offsets are gone.
+        let is_unused =
+            matches!(hard.groups.get(&request.group), None | Some(Group::Classic(None)));
+        return (is_unused && live.is_none()).then_some(()).ok_or(GroupFault::NonEmptyGroup);
+    }
     match (hard.groups.get(&request.group), live) {
         // A client without membership needs no group beforehand.
         (None, _) if request.generation < 0 => Ok(()),

@@ -37,6 +37,7 @@ pub fn number_of_request(request: &Request) -> u8 {
         Request::NewTerms { .. } => 13,
         Request::AlterGroupConfigs { .. } => 14,
         Request::LostReplicas { .. } => 15,
+        Request::AlterLink { .. } => unreachable!("links/cases.rs has it"),
         Request::AlterAccess { .. } => unreachable!("src/controller/access/tests.rs has it"),
     }
 }
@@ -59,6 +60,7 @@ pub fn number_of_reply(reply: &Reply) -> u8 {
         Reply::PurgedTopics => 12,
         Reply::NewTerms(_) => 13,
         Reply::LostReplicas(_) => 14,
+        Reply::AlteredLink(_) => unreachable!("links/cases.rs has it"),
         Reply::AlteredAccess(_) => unreachable!("src/controller/access/tests.rs has it"),
     }
 }

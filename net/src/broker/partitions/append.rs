@@ -104,6 +104,11 @@ pub enum Failure {
     /// The batch was not durable in time. It may still become durable.
     #[error("the batch was not durable within the timeout")]
     TimedOut,
+    /// Only its link writes to a mirror topic.
+    #[error(
+        "the topic is a read-only mirror of the link {0}; `ringbolt link promote` opens it for writing"
+    )]
+    Mirror(Arc<str>),
     /// The request is invalid for this batch.
     #[error("{1}")]
     Request(ErrorCode, &'static str),

@@ -52,7 +52,8 @@ pub(crate) async fn apply_role<E: NetEnv>(
         }
         // A retired copy is about to be removed. As a follower it could rejoin the ISR before that.
         let leader = known.leader.filter(|_| !partition.log().is_retired());
-        let _ = partition.assign(Assignment { leader, ..assignment(known) }).await;
+        let is_mirror = image.cluster().links().read_only(id.topic).is_some();
+        let _ = partition.assign_as(Assignment { leader, ..assignment(known) }, is_mirror).await;
         if known.isr.iter().chain(&*known.elr).any(|one| *one == shard.options().me) {
             partition.on_electable(known.leader_epoch);
         }

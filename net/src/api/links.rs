@@ -1,0 +1,230 @@
+//! DescribeLinks and AlterLink. Both need rights on the cluster: a link reads any topic of its source, and creates topics here.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use coordinator::cluster::Topic;
+use coordinator::cluster::access::Hidden;
+use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::links::{Link, Mirror, MirrorState};
+use coordinator::controller::{LinkChange, Refusal, Reply, Request, SourceTopic, Transition};
+use coordinator::image::Image;
+use engine::ids::TopicPartition;
+
+use super::admin;
+use super::context::RequestContext;
+use crate::broker::deadline::{self, DECISION_ENTRIES_MAX};
+use crate::broker::errors;
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+use crate::metrics::links::{Links, Progress, Report};
+use crate::wire::links::{
+    self as wire, AlterLinkRequest, AlterLinkResponse, Blocked, DescribeLinksRequest,
+    DescribeLinksResponse, DescribedGroup, DescribedLink, DescribedMirror, DescribedPartition,
+    Settings, TopicResult,
+};
+use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
+
+/// Longest text of a reason, in bytes. Its parts come from another cluster.
+const REASON_BYTES_MAX: usize = 2 << 10;
+
+/// Answers DescribeLinks.
+pub fn describe<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    mut body: Reader<'_>,
+) -> Result<Encoded, DecodeError> {
+    let request = DescribeLinksRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = context.authorize(Operation::Describe, Resource::Cluster) {
+        return Ok(context.encode(&DescribeLinksResponse { error_code, ..Default::default() }));
+    }
+    let (image, shared) = (shard.image(), &shard.options().metrics.links);
+    let links = image.cluster().links().iter();
+    let links = links.map(|link| described(&image, shared, link, request.include_partitions));
+    Ok(context.encode(&DescribeLinksResponse { links: links.collect(), ..Default::default() }))
+}
+
+fn brief(text: &str) -> Cow<'static, str> {
+    Cow::Owned(text[..text.floor_char_boundary(REASON_BYTES_MAX)].into())
+}
+
+fn described<'i>(
+    image: &'i Image,
+    shared: &Links,
+    (name, link): (&'i String, &'i Arc<Link>),
+    include_partitions: bool,
+) -> DescribedLink<'i> {
+    let report = shared.reports().get(name).cloned();
+    let is_syncing = report.is_some();
+    let Report { problems, blocked, promoting, groups } = report.unwrap_or_default();
+    let mirror = |topic: &'i Topic, mirror: &'i Mirror| {
+        let progress = shared.progress();
+        let led = topic.partitions().filter(|_| include_partitions).filter_map(|(partition, _)| {
+            let progress = progress.get(&TopicPartition { topic: topic.id, partition })?;
+            Some(partition_of(partition.0, progress))
+        });
+        let waits = promoting.get(&*topic.name).filter(|_| mirror.state == MirrorState::Promoting);
+        DescribedMirror {
+            topic: Cow::Borrowed(&topic.name),
+            state: mirror.state as i8,
+            reason: brief(waits.unwrap_or(&mirror.reason)),
+            version: mirror.version,
+            partition_count: topic.partitions.len() as i32,
+            partitions: led.collect(),
+        }
+    };
+    let mirrors = image.cluster().links().mirrors_of(name);
+    let mirrors = mirrors.filter_map(|(id, it)| Some(mirror(image.topic_by_id(id)?, it)));
+    let blocked = blocked.into_iter();
+    let groups = groups.into_iter().map(|(group, it)| DescribedGroup {
+        group: group.into(),
+        state: it.state.into(),
+        behind: it.behind,
+        reason: brief(&it.reason),
+    });
+    DescribedLink {
+        name: Cow::Borrowed(name),
+        settings: settings_of(link),
+        mirrors: mirrors.collect(),
+        is_syncing,
+        problems: problems.iter().map(|it| brief(it)).collect(),
+        blocked: blocked
+            .map(|(topic, why)| Blocked { topic: topic.into(), reason: brief(&why) })
+            .collect(),
+        groups: groups.collect(),
+    }
+}
+
+fn partition_of(partition: i32, progress: &Progress) -> DescribedPartition<'static> {
+    let (source_start, source_end) = progress.source.unwrap_or((0, -1));
+    DescribedPartition {
+        partition,
+        end: progress.end,
+        source_start,
+        source_end,
+        heard_ms: progress.heard_ms,
+        synced_ms: progress.synced_ms,
+        gain: progress.gain,
+        open_transactions: progress.open_transactions,
+        problem: brief(progress.problem.as_deref().unwrap_or_default()),
+    }
+}
+
+/// A link's settings on the wire, without its client properties.
+pub fn settings_of(link: &Link) -> Settings<'_> {
+    Settings {
+        source: Cow::Borrowed(&link.source),
+        bootstrap: Cow::Borrowed(&link.bootstrap),
+        topics: Cow::Borrowed(&link.topics),
+        excluded_topics: Cow::Borrowed(&link.excluded_topics),
+        groups: Cow::Borrowed(&link.groups),
+        acls: link.acls,
+        keeps_deleted: link.keeps_deleted,
+        accepts_gaps: link.accepts_gaps,
+        throttle: link.throttle,
+        sync_ms: link.sync_ms,
+        replication_factor: link.replication_factor,
+        paused: link.paused,
+    }
+}
+
+/// The link with these settings and client properties.
+pub fn link_of(settings: &Settings<'_>, client: &[u8]) -> Link {
+    Link {
+        source: settings.source.to_string(),
+        bootstrap: settings.bootstrap.to_string(),
+        client: Hidden(client.to_vec()),
+        topics: settings.topics.to_string(),
+        excluded_topics: settings.excluded_topics.to_string(),
+        groups: settings.groups.to_string(),
+        acls: settings.acls,
+        keeps_deleted: settings.keeps_deleted,
+        accepts_gaps: settings.accepts_gaps,
+        throttle: settings.throttle,
+        sync_ms: settings.sync_ms,
+        replication_factor: settings.replication_factor,
+        paused: settings.paused,
+    }
+}
+
+/// `None`: the action or a state is unknown.
+fn change_of(request: &AlterLinkRequest<'_>) -> Option<LinkChange> {
+    let link = || Arc::new(link_of(&request.settings, request.client));
+    let topic = |it: wire::SourceTopic<'_>| SourceTopic {
+        name: it.name.into(),
+        id: it.id,
+        partitions: it.partitions,
+        overrides: it.configs.iter().map(|it| (it.name.into(), it.value.into())).collect(),
+    };
+    let transition = |it: wire::Transition<'_>| {
+        Some(Transition {
+            topic: it.topic.into(),
+            to: MirrorState::of_code(it.state)?,
+            reason: it.reason.into(),
+            version: Some(it.version).filter(|version| *version != -1),
+            accepts_gaps: it.accepts_gaps,
+        })
+    };
+    Some(match request.action {
+        wire::CREATE => LinkChange::Create(link()),
+        wire::UPDATE => LinkChange::Update(link()),
+        wire::DELETE => LinkChange::Delete,
+        wire::MIRROR => LinkChange::Mirror(request.topics.iter().map(topic).collect()),
+        wire::MOVE => {
+            LinkChange::Move(request.transitions.iter().map(transition).collect::<Option<_>>()?)
+        }
+        wire::SYNCED => LinkChange::Synced(
+            request.synced.iter().map(|it| (it.topic.into(), it.at_ms)).collect(),
+        ),
+        _ => return None,
+    })
+}
+
+fn refused(error_code: ErrorCode, message: String) -> AlterLinkResponse<'static> {
+    AlterLinkResponse { error_code, error_message: Some(message.into()), ..Default::default() }
+}
+
+/// Answers AlterLink.
+pub async fn alter<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    mut body: Reader<'_>,
+) -> Result<Encoded, DecodeError> {
+    let request = AlterLinkRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = context.authorize(Operation::Alter, Resource::Cluster) {
+        return Ok(context.encode(&AlterLinkResponse { error_code, ..Default::default() }));
+    }
+    if request.topics.len() + request.transitions.len() + request.synced.len()
+        > DECISION_ENTRIES_MAX
+    {
+        return Err(body.error(DecodeErrorKind::CountTooLarge));
+    }
+    let Some(change) = change_of(&request) else {
+        let message = "The action or a state is unknown.".into();
+        return Ok(context.encode(&refused(ErrorCode::InvalidRequest, message)));
+    };
+    // An older controller could not even read the request.
+    let enabled = LinkChange::check_enabled(shard.image().cluster());
+    if let Err(Refusal { why, message }) = enabled {
+        return Ok(context.encode(&refused(errors::of_refusal(why), message)));
+    }
+    if !matches!(change, LinkChange::Synced(_)) {
+        context.audit(format_args!("link {}: {change:?}", request.name));
+    }
+    let decision = Request::AlterLink { name: request.name.into(), change };
+    let response = match deadline::decide(shard, decision, request.timeout_ms).await {
+        Ok(Reply::AlteredLink(Ok(topics))) => {
+            let results = topics.into_iter().map(|(topic, decided)| {
+                let (error_code, error_message) = admin::outcome(decided);
+                TopicResult { topic: topic.into(), error_code, error_message }
+            });
+            AlterLinkResponse { results: results.collect(), ..Default::default() }
+        }
+        Ok(Reply::AlteredLink(Err(Refusal { why, message }))) => {
+            refused(errors::of_refusal(why), message)
+        }
+        Ok(_) => unreachable!("a reply is of its request's kind"),
+        Err(why) => refused(errors::of_no_reply(why), why.to_string()),
+    };
+    Ok(context.encode(&response))
+}

@@ -1,0 +1,208 @@
+//! `ringbolt link check`: reads a source as a link would, and says what would not move.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use coordinator::cluster::links::Link;
+use engine::batch::MAGIC;
+use net::wire::Records;
+use net::wire::fetch::{FetchRequest, RequestPartition, RequestTopic};
+use net::wire::scram_credentials::DescribeUserScramCredentialsRequest;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::admin::{Admin, Error, OffsetSpec, Resource, Result, To, Topic, check};
+use crate::cli::output::{list, progress, table};
+use crate::cli::{Connection, Outcome};
+use crate::link::topics;
+use crate::units::plural;
+
+/// Position of a batch's format.
+const MAGIC_AT: usize = 16;
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Check {
+    /// A Kafka client's properties for the source
+    #[arg(long, value_name = "FILE")]
+    from: PathBuf,
+    /// The topics to mirror: a regular expression for whole names
+    #[arg(long, value_name = "REGEX", default_value = ".*")]
+    topics: String,
+    /// Topics to leave out
+    #[arg(long, value_name = "REGEX", default_value = "", hide_default_value = true)]
+    exclude_topics: String,
+}
+
+#[derive(Serialize)]
+struct Finding {
+    /// Whether records would not be copied.
+    blocks: bool,
+    subject: String,
+    text: String,
+}
+
+fn finding(blocks: bool, subject: &str, text: impl ToString) -> Finding {
+    Finding { blocks, subject: subject.into(), text: text.to_string() }
+}
+
+impl Check {
+    pub(super) fn run(self, connection: &Connection, local: &mut Admin) -> Outcome {
+        let mut link =
+            Link { topics: self.topics, excluded_topics: self.exclude_topics, ..super::blank() };
+        let source = &mut super::connect(&self.from, &mut link, connection)?;
+        let mut found = source.topics()?;
+        found.retain(topics::filter(&link)?);
+        let mut findings = progress("Reading the source", |bar| {
+            bar.set_length(found.len() as u64);
+            let each = bar.wrap_iter(found.iter()).map(|topic| of_topic(source, topic));
+            Vec::from_iter(each.flatten())
+        });
+        findings.extend(of_target(local, &link, &found)?);
+        findings.extend(of_cluster(source));
+        findings.sort_by_key(|it| !it.blocks);
+        let partitions: usize = found.iter().map(|it| it.partitions.len()).sum();
+        let rows = findings.iter().map(|it| {
+            [if it.blocks { "blocks" } else { "note" }.into(), it.subject.clone(), it.text.clone()]
+        });
+        let text = format!(
+            "The cluster {} has {} with {} to mirror.\n\n{}",
+            link.source,
+            plural(found.len(), "topic"),
+            plural(partitions, "partition"),
+            table(["KIND", "SUBJECT", "FINDING"], rows)
+        );
+        let value = json!({ "source_cluster": link.source, "topics": found.len(), "partitions": partitions, "findings": findings });
+        connection.show(&value, text)?;
+        match findings.iter().filter(|it| it.blocks).count() {
+            0 => Ok(()),
+            count => {
+                Err(format!("{} would keep records from being copied", plural(count, "finding"))
+                    .into())
+            }
+        }
+    }
+}
+
+fn of_topic(source: &mut Admin, topic: &Topic) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    match source.configs(&Resource::Topic(topic.name.clone())) {
+        Err(error) => findings.push(finding(true, &topic.name, format!("its settings: {error}"))),
+        Ok(configs) => {
+            let local =
+                configs.iter().filter(|it| it.source == "topic" && topics::is_local(&it.name));
+            let mut left = topics::settings(&configs).1;
+            left.extend(local.map(|it| (it.name.clone(), it.value.clone().unwrap_or_default())));
+            if !left.is_empty() {
+                let left = list(left.iter().map(|(name, value)| format!("{name}={value}")));
+                findings.push(finding(
+                    false,
+                    &topic.name,
+                    format!("these settings are not copied: {left}"),
+                ));
+            }
+        }
+    }
+    findings.extend(
+        read_first_batches(source, topic).err().map(|error| finding(true, &topic.name, error)),
+    );
+    findings
+}
+
+/// Old formats come first in a log.
+fn read_first_batches(source: &mut Admin, topic: &Topic) -> Result<()> {
+    let starts = source.all_offsets(&topic.ids(), OffsetSpec::Earliest)?;
+    for (known, (id, start)) in topic.partitions.iter().zip(starts) {
+        let leader = known.leader.ok_or_else(|| Error::Invalid(format!("{id} has no leader")))?;
+        let partition = RequestPartition {
+            partition: id.partition,
+            fetch_offset: start,
+            partition_max_bytes: 1,
+            ..Default::default()
+        };
+        let topics = vec![RequestTopic {
+            topic: &id.topic,
+            partitions: vec![partition].into(),
+            ..Default::default()
+        }];
+        let request = FetchRequest { max_bytes: 1, topics: topics.into(), ..Default::default() };
+        source.call(To::Broker(leader), &request, |response| {
+            check(response.error_code, None)?;
+            let Some(part) = response.topics.first().and_then(|it| it.partitions.first()) else { return Ok(()) };
+            check(part.error_code, None).map_err(|error| error.of("reading it"))?;
+            match part.records {
+                Some(Records::Here(bytes)) if bytes.get(MAGIC_AT).is_some_and(|it| *it < MAGIC) => Err(Error::Invalid(format!(
+                    "partition {} begins with records of before Kafka 0.11: delete them, or let them expire",
+                    id.partition
+                ))),
+                _ => Ok(()),
+            }
+        })?;
+    }
+    Ok(())
+}
+
+fn of_target(local: &mut Admin, link: &Link, found: &[Topic]) -> Outcome<Vec<Finding>> {
+    let cluster = local.cluster()?;
+    if cluster.id == link.source {
+        return Ok(vec![finding(true, "cluster", "the source has this cluster's id")]);
+    }
+    let links = local.retry(Admin::links)?;
+    let mirrored =
+        links.iter().filter(|it| it.link.source == link.source).flat_map(|it| &it.mirrors);
+    let mut taken = BTreeSet::from_iter(local.topics()?.into_iter().map(|it| it.name));
+    mirrored.for_each(|mirror| _ = taken.remove(&mirror.topic));
+    let clashes = found.iter().filter(|it| taken.contains(&it.name));
+    let mut findings = Vec::from_iter(
+        clashes.map(|it| finding(true, &it.name, "a topic of this name exists here")),
+    );
+    let widest =
+        found.iter().flat_map(|it| &it.partitions).map(|it| it.replicas.len()).max().unwrap_or(0);
+    let configs = cluster
+        .controller
+        .and_then(|id| local.configs(&Resource::Broker(id)).ok())
+        .unwrap_or_default();
+    let default = configs
+        .into_iter()
+        .find(|it| it.name == "default.replication.factor")
+        .and_then(|it| it.value?.parse().ok());
+    if let Some(default) = default.filter(|default: &usize| *default < widest) {
+        let text = format!(
+            "the source has up to {widest}, and mirrors get {default} without --replication-factor"
+        );
+        findings.push(finding(false, "replicas", text));
+    }
+    Ok(findings)
+}
+
+fn of_cluster(source: &mut Admin) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let request = DescribeUserScramCredentialsRequest::default();
+    let users = source.call_once(To::Any, &request, |response| {
+        check(response.error_code, None)?;
+        Ok(Vec::from_iter(response.results.iter().map(|it| it.user.to_string())))
+    });
+    match users {
+        Ok(users) if users.is_empty() => {}
+        Ok(users) => findings.push(finding(
+            false,
+            "logins",
+            format!("no API gives out passwords, so create these users anew: {}", list(users)),
+        )),
+        Err(error) => findings.push(finding(
+            false,
+            "logins",
+            format!("they are not copied, and cannot be listed: {error}"),
+        )),
+    }
+    let groups = source.list_groups().unwrap_or_default().into_values().flatten().flatten();
+    let shared = groups.filter(|it| it.protocol == "share");
+    findings.extend(
+        shared.map(|it| finding(false, &it.name, "the state of a share group is not copied")),
+    );
+    findings.push(finding(
+        false,
+        "cluster",
+        "quotas, delegation tokens, and the settings of brokers and groups are not copied",
+    ));
+    findings
+}

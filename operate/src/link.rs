@@ -1,0 +1,175 @@
+//! The part of a link that is not records: it creates mirrors, copies settings, group offsets and ACLs, and promotes.
+//!
+//! The live broker with the lowest id runs a thread for each link, as a client of both clusters. It keeps nothing that
+//! its successor needs. Should two believe for a moment that they are the one, both write the same, and a promotion
+//! names the version that it has watched. [`net::mirror`] copies the records, and [`coordinator::link`] has the rules.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use coordinator::cluster::Topic;
+use coordinator::cluster::links::{Link, Mirror};
+use coordinator::image::Image;
+use net::metrics::links::Report;
+use net::process::Node;
+
+use crate::admin::{Admin, Error, Result, Target};
+
+mod acls;
+mod groups;
+mod promote;
+pub mod topics;
+
+/// The time between two looks at a promotion.
+const PROMOTION_TICK: Duration = Duration::from_millis(100);
+/// The longest wait for an image. A thread that could not start is tried again then.
+const IDLE: Duration = Duration::from_secs(60);
+/// The least time between two looks at the image, which may change thousands of times a second.
+const IMAGE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The way to a link's source.
+pub fn source_of(link: &Link) -> Result<Target> {
+    let connector = net::mirror::connector(&link.client.0).map_err(Error::Invalid)?.into();
+    Ok(Target { connector, client_id: "ringbolt-link".into(), ..Target::plain(&link.bootstrap) })
+}
+
+/// Starts the thread that starts the others. It sleeps while there are no links, and ends with the process.
+pub fn start(node: &Arc<Node>) {
+    let node = node.clone();
+    spawn(move || {
+        let (mut threads, mut seen) = (BTreeMap::<String, JoinHandle<()>>::new(), 0);
+        loop {
+            threads.retain(|_, thread| !thread.is_finished());
+            let image = node.metrics.image();
+            for (name, _) in image.cluster().links().iter().filter(|_| is_first(&node, &image)) {
+                if !threads.contains_key(name) {
+                    let (node, link) = (node.clone(), name.clone());
+                    threads.extend(spawn(move || serve(&node, &link)).map(|it| (name.clone(), it)));
+                }
+            }
+            drop(image);
+            // A thread may be about to end although its link has come back.
+            let limit = if threads.is_empty() { IDLE } else { Duration::from_secs(1) };
+            std::thread::sleep(IMAGE_PAUSE);
+            seen = node.metrics.links.wait_for_image(seen, limit);
+        }
+    });
+}
+
+fn spawn(work: impl FnOnce() + Send + 'static) -> Option<JoinHandle<()>> {
+    let thread = std::thread::Builder::new().name("link".into()).spawn(work);
+    thread.inspect_err(|error| tracing::error!(%error, "a link's thread cannot start")).ok()
+}
+
+fn is_first(node: &Node, image: &Image) -> bool {
+    let live = image.brokers().filter(|broker| !broker.fenced && broker.stopping.is_none());
+    live.map(|broker| broker.id).min() == Some(node.config.node_id)
+}
+
+/// Serves a link for as long as it exists, and this broker is the first.
+fn serve(node: &Node, name: &str) {
+    let (mut memory, mut session) = (Memory::default(), None::<Session<'_>>);
+    let (mut seen, mut due, mut last_link) = (0, Instant::now(), None);
+    loop {
+        let image = node.metrics.image();
+        let link = image.cluster().links().link(name).filter(|_| is_first(node, &image)).cloned();
+        let Some(link) = link else { break };
+        drop(image);
+        if last_link.replace(link.clone()).is_none_or(|last| last != link) {
+            (session, due) = (None, Instant::now());
+        }
+        let is_due = Instant::now() >= due;
+        if is_due {
+            due = Instant::now() + Duration::from_millis(link.sync_ms.unsigned_abs().into());
+        }
+        if link.paused {
+            memory.report = Report::default();
+        } else if is_due || session.is_some() {
+            let opened = session.take().map_or_else(|| Session::open(node, name, link), Ok);
+            let stepped = opened.and_then(|mut it| it.step(is_due, &mut memory).map(|()| it));
+            session =
+                stepped.inspect_err(|error| memory.report.problems = vec![error.to_string()]).ok();
+        }
+        let before = node.metrics.links.reports().insert(name.into(), memory.report.clone());
+        let known = before.map(|report| report.problems).unwrap_or_default();
+        for problem in memory.report.problems.iter().filter(|it| !known.contains(it)) {
+            tracing::warn!(link = name, "{problem}");
+        }
+        let mut limit = due.saturating_duration_since(Instant::now());
+        if !memory.report.promoting.is_empty() {
+            limit = limit.min(PROMOTION_TICK);
+        }
+        std::thread::sleep(IMAGE_PAUSE);
+        seen = node.metrics.links.wait_for_image(seen, limit);
+    }
+    node.metrics.links.reports().remove(name);
+}
+
+/// The state of a link's thread that outlasts its connections.
+#[derive(Default)]
+struct Memory {
+    report: Report,
+    offsets: groups::Copied,
+    acls: acls::Copied,
+    promotions: promote::Promotions,
+}
+
+/// Clients of both clusters. An error that concerns the whole link ends it.
+struct Session<'a> {
+    node: &'a Node,
+    name: &'a str,
+    link: Arc<Link>,
+    source: Admin,
+    local: Admin,
+}
+
+/// A mirror in the image, with its topic.
+type Known = (Arc<Topic>, Arc<Mirror>);
+
+impl<'a> Session<'a> {
+    fn open(node: &'a Node, name: &'a str, link: Arc<Link>) -> Result<Session<'a>> {
+        let (source, local) = (Admin::new(source_of(&link)?), Admin::new(Target::of_node(node)?));
+        Ok(Session { node, name, link, source, local })
+    }
+
+    /// The link's topics in the newest image, by name.
+    fn mirrors(&self) -> BTreeMap<String, Known> {
+        let image = self.node.metrics.image();
+        let mirrors = image.cluster().links().mirrors_of(self.name);
+        let known =
+            mirrors.filter_map(|(id, it)| Some((image.topic_by_id(id)?.clone(), it.clone())));
+        known.map(|known| (known.0.name.to_string(), known)).collect()
+    }
+
+    /// Advances the promotions, after a whole round if that `is_due`.
+    fn step(&mut self, is_due: bool, memory: &mut Memory) -> Result<()> {
+        if is_due {
+            self.round(memory)?;
+        }
+        self.promote(memory)
+    }
+
+    fn round(&mut self, memory: &mut Memory) -> Result<()> {
+        let found = self.look()?;
+        let mut problems = Vec::new();
+        let mut note = |what: &str, error: Error| problems.push(format!("{what}: {error}"));
+        match self.copy_topics(found.values()) {
+            Ok(blocked) => memory.report.blocked = blocked,
+            Err(error) => note("topics", error),
+        }
+        let copying = self.copying(&found);
+        match self.copy_offsets(&copying, false, &mut memory.offsets) {
+            Ok(groups) => memory.report.groups = groups,
+            Err(error) => note("group offsets", error),
+        }
+        // After the last promotion, the source may be taken apart.
+        if self.link.acls && !copying.is_empty() {
+            self.copy_acls(&mut memory.acls).unwrap_or_else(|error| note("ACLs", error));
+        }
+        self.store_synced().unwrap_or_else(|error| note("compacted topics", error));
+        memory.report.problems = problems;
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! Carries out promotions: watches the ends on both sides, copies settings and offsets once more, looks again, and commits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use coordinator::cluster::links::MirrorState;
+use coordinator::controller::Transition;
+use coordinator::link::{Ends, Promotion, Verdict};
+use engine::ids::TopicId;
+
+use super::topics::is_same;
+use super::{Known, Memory, Session, groups};
+use crate::admin::{OffsetSpec, Result, Topic, TopicPartition};
+
+/// By topic and version of its state.
+pub(super) type Promotions = BTreeMap<(TopicId, i32), Promotion>;
+
+fn now() -> engine::time::Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    engine::time::Instant::ZERO.after(ORIGIN.elapsed())
+}
+
+fn key((topic, mirror): &Known) -> (TopicId, i32) {
+    (topic.id, mirror.version)
+}
+
+impl Session<'_> {
+    pub(super) fn promote(&mut self, memory: &mut Memory) -> Result<()> {
+        let mut promoting = self.mirrors();
+        promoting.retain(|_, (_, mirror)| mirror.state == MirrorState::Promoting);
+        let keys = BTreeSet::from_iter(promoting.values().map(key));
+        memory.promotions.retain(|key, _| keys.contains(key));
+        memory.report.promoting.clear();
+        if promoting.is_empty() {
+            return Ok(());
+        }
+        let found = self.look()?;
+        let mut verdicts = self.verdicts(&promoting, &found, &mut memory.promotions)?;
+        let mut ready = promoting.clone();
+        ready.retain(|name, _| verdicts[name] == Verdict::Ready);
+        if !ready.is_empty() {
+            let obstacles = self.copy_the_rest(&ready, &found, memory)?;
+            let found = self.look()?;
+            verdicts.extend(self.verdicts(&ready, &found, &mut memory.promotions)?);
+            for (name, why) in obstacles {
+                verdicts.entry(name).and_modify(|it| {
+                    if *it == Verdict::Ready {
+                        *it = Verdict::Wait(why);
+                    }
+                });
+            }
+        }
+        let mut transitions = Vec::new();
+        for (name, verdict) in verdicts {
+            let (to, reason) = match verdict {
+                Verdict::Ready => (MirrorState::Promoted, String::new()),
+                Verdict::Refuse(why) => (MirrorState::Mirroring, format!("not promoted: {why}")),
+                Verdict::Wait(why) => {
+                    memory.report.promoting.insert(name, why);
+                    continue;
+                }
+            };
+            let version = Some(promoting[&name].1.version);
+            transitions.push(Transition { reason, version, ..Transition::new(&name, to) });
+        }
+        for (topic, moved) in self.local.move_mirrors(self.name, &transitions)? {
+            match moved {
+                Ok(()) => tracing::info!(link = self.name, topic, "a promotion has ended"),
+                Err(error) => _ = memory.report.promoting.insert(topic, error.to_string()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the settings and the group offsets for the last time. Returns the topics for which that has failed, with the reasons.
+    fn copy_the_rest(
+        &mut self,
+        ready: &BTreeMap<String, Known>,
+        found: &BTreeMap<String, Topic>,
+        memory: &mut Memory,
+    ) -> Result<BTreeMap<String, String>> {
+        let mut obstacles = self.copy_topics(ready.keys().map(|name| &found[name]))?;
+        let groups =
+            self.copy_offsets(&ready.keys().cloned().collect(), true, &mut memory.offsets)?;
+        if let Some((group, it)) = groups.iter().find(|(_, it)| it.state == groups::FAILED) {
+            obstacles.extend(
+                ready.keys().map(|name| (name.clone(), format!("group {group}: {}", it.reason))),
+            );
+        }
+        Ok(obstacles)
+    }
+
+    fn verdicts(
+        &mut self,
+        promoting: &BTreeMap<String, Known>,
+        found: &BTreeMap<String, Topic>,
+        promotions: &mut Promotions,
+    ) -> Result<BTreeMap<String, Verdict>> {
+        let source_of = |name: &String| found.get(name).filter(|it| is_same(it, &promoting[name]));
+        let ids = Vec::from_iter(promoting.keys().filter_map(source_of).flat_map(Topic::ids));
+        let local = self.local.offsets(&ids, OffsetSpec::Latest)?;
+        let stable = self.source.offsets(&ids, OffsetSpec::Stable)?;
+        let source = self.source.offsets(&ids, OffsetSpec::Latest)?;
+        let ends = |id: &TopicPartition| {
+            Ok(Ends {
+                stable: stable[id].clone()?,
+                source: source[id].clone()?,
+                local: local[id].clone()?,
+            })
+        };
+        let each = promoting.iter().map(|(name, known)| {
+            let ends = source_of(name).map(|topic| {
+                let each = topic
+                    .ids()
+                    .into_iter()
+                    .map(|id| ends(&id).map_err(|it: crate::admin::Error| it.of(&id)));
+                each.collect::<Result<Vec<_>>>()
+            });
+            let verdict = match ends {
+                Some(Ok(ends)) => promotions.entry(key(known)).or_default().look(&ends, now()),
+                Some(Err(error)) => Verdict::Wait(error.to_string()),
+                None => Verdict::Refuse(
+                    "the source no longer has the topic; `ringbolt link failover` opens it".into(),
+                ),
+            };
+            (name.clone(), verdict)
+        });
+        Ok(each.collect())
+    }
+}
