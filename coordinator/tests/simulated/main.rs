@@ -15,6 +15,7 @@ mod group_transactions;
 mod groups;
 mod heap;
 mod kit;
+mod links;
 mod members;
 mod quorum;
 mod returns;
