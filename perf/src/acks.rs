@@ -29,7 +29,7 @@ use turns::{Bench, Plan, describe};
 
 mod batches;
 mod files;
-mod kafka;
+pub mod kafka;
 mod kill;
 mod others;
 pub mod promise;

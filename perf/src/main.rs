@@ -32,6 +32,7 @@ mod histogram;
 mod history;
 mod idle;
 mod latency;
+mod link;
 mod load;
 mod loopback;
 mod machine;
@@ -103,6 +104,8 @@ enum Command {
     Cluster(cluster::Args),
     /// From start to the first acknowledged write: empty, and after SIGKILL
     Start(start::Args),
+    /// A link beside MirrorMaker 2: catching up with Apache Kafka, a promotion, and memory
+    Link(link::Args),
     /// The time of one ACL check among many rules
     Acls(acls::Args),
     /// Check client histories for lost, duplicated, reordered or changed records
@@ -131,6 +134,7 @@ fn main() -> ExitCode {
         Command::Transactions(args) => transactions::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Start(args) => start::run(&args),
+        Command::Link(args) => link::run(&args),
         Command::Acls(args) => acls::run(&args),
         Command::History(args) => history::run(&args),
     };

@@ -63,7 +63,8 @@ pub fn prepare(
     Ok(Prepared { about, lines })
 }
 
-fn java(jars: &Path, class: &str) -> Vec<OsString> {
+/// The command line that runs a class of these jars.
+pub fn java(jars: &Path, class: &str) -> Vec<OsString> {
     let mut line: Vec<OsString> = vec!["java".into()];
     line.extend(JAVA.map(OsString::from));
     line.extend(["-cp".into(), jars.join("*").into(), class.into()]);
@@ -101,10 +102,11 @@ fn version(jars: &Path) -> String {
 /// The folder with its jars: the `given` one, or that of the client suites, which is installed if need
 /// be.
 pub fn jars(given: Option<&Path>) -> Result<PathBuf, PerfError> {
-    given.map_or_else(install, |jars| Ok(jars.to_owned()))
+    given.map_or_else(|| install("java"), |jars| Ok(jars.to_owned()))
 }
 
-fn install() -> Result<PathBuf, PerfError> {
+/// The folder with the jars of a set of `scripts/clients/install`.
+pub fn install(set: &str) -> Result<PathBuf, PerfError> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/clients/install");
     let run = |args: &[&str]| {
         let output = Command::new(&script).args(args).output();
@@ -118,6 +120,6 @@ fn install() -> Result<PathBuf, PerfError> {
             }
         }
     };
-    run(&["java"])?;
-    Ok(Path::new(&run(&["--where", "java"])?).join("lib"))
+    run(&[set])?;
+    Ok(Path::new(&run(&["--where", set])?).join("lib"))
 }
