@@ -1,7 +1,7 @@
 //! Waiting without a runtime: [`Watch`] wakes tasks when a number reaches a value, [`Gate`] lets a
 //! shutdown wait for everyone who is still inside, [`Turns`] lets them in a few at a time, and a
-//! [`FairSemaphore`] does so round robin by key. Only wakers are used, so all behave alike under io_uring and under the simulator. Shard-local (`Rc`): never
-//! crosses a lane.
+//! [`FairSemaphore`] does so round robin by key. Only wakers are used, so all behave alike under
+//! io_uring and under the simulator. Shard-local (`Rc`): never crosses a lane.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -219,9 +219,11 @@ struct TurnsState {
     now: Watch,
     /// Numbers of the tasks that left before their turn.
     left: RefCell<BTreeSet<u64>>,
+    /// All tasks that ask are of one scheduling group.
+    is_private: bool,
 }
 
-/// The [`Turns`] that a task has or waits for. Tasks of other groups may wait behind it, so a
+/// The shared [`Turns`] that a task has or waits for. Tasks of other groups may wait behind it, so a
 /// scheduler must not delay it for its own group's sake (priority inheritance).
 #[derive(Default)]
 pub(crate) struct Claims(Option<Rc<()>>);
@@ -249,7 +251,7 @@ impl Claims {
 pub struct Turn {
     of: Turns,
     number: u64,
-    _claim: Rc<()>,
+    _claim: Option<Rc<()>>,
 }
 
 impl Turns {
@@ -260,16 +262,28 @@ impl Turns {
         turns
     }
 
+    /// The same for tasks of one scheduling group. They get no precedence over its other tasks.
+    pub fn private(at_once: u64) -> Turns {
+        let state = TurnsState { is_private: true, ..TurnsState::default() };
+        state.now.raise(at_once - 1);
+        Turns(Rc::new(state))
+    }
+
     /// Whether a task would get its turn at once.
     pub fn is_free(&self) -> bool {
         self.0.next.get() <= self.0.now.value()
     }
 
+    /// Whether a task waits for its turn, or has given up waiting since the last one began.
+    pub fn has_waiters(&self) -> bool {
+        self.0.next.get() > self.0.now.value() + 1
+    }
+
     /// Waits for the next free turn.
     pub async fn take(&self) -> Turn {
         let number = self.0.next.replace(self.0.next.get() + 1);
-        let claim = CLAIMS.with_borrow_mut(|claims| claims.get_or_insert_default().clone());
-        let turn = Turn { of: self.clone(), number, _claim: claim };
+        let claim = || CLAIMS.with_borrow_mut(|claims| claims.get_or_insert_default().clone());
+        let turn = Turn { of: self.clone(), number, _claim: (!self.0.is_private).then(claim) };
         // This watch is never closed.
         let _ = self.0.now.reach(number).await;
         turn
