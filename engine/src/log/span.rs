@@ -35,8 +35,10 @@ impl<E: Env> Log<E> {
         let segment = log.segment_after(None, from)?;
         let entry = segment.index.borrow().as_ref()?.at_or_before(from);
         let (pos, base) = entry.map_or((0, segment.base), |(pos, base)| (u64::from(pos), base));
-        let checked_end = segment.checked.end_from(pos)?;
-        if (checked_end - pos).min(limit.bytes_max as u64) < bytes_min {
+        // A read also checks batches that only the tail has. The kernel counts pages, and would not miss them.
+        let file_end = segment.tail.borrow().unwritten_from().unwrap_or(u64::MAX);
+        let checked_end = segment.checked.end_from(pos)?.min(file_end);
+        if checked_end.saturating_sub(pos).min(limit.bytes_max as u64) < bytes_min.max(1) {
             return None;
         }
         let file = segment.open_file()?;
@@ -59,8 +61,10 @@ impl<E: Env> Log<E> {
             (end_max, self.end())
         } else {
             let (end, next) = segment.index.borrow().as_ref()?.last_within(end_max, limit.bound)?;
-            // The index is a hint: the batch must stand there.
-            position_of(&cached(end.into(), HEADER_BYTES).await?, next, next)?;
+            // The index is a hint: the batch must stand there. The entries of the tail were never on a disk.
+            if u64::from(end) < file_end {
+                position_of(&cached(end.into(), HEADER_BYTES).await?, next, next)?;
+            }
             (end.into(), next)
         };
         if end < start + bytes_min.max(1) {

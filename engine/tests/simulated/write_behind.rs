@@ -84,6 +84,25 @@ fn a_log_keeps_the_received_buffer_until_it_is_written_and_quiet() {
 }
 
 #[test]
+fn a_span_ends_where_the_file_does() {
+    with_log(async |env, log| {
+        (0..4).for_each(|_| drop(append(log, 100_000).unwrap()));
+        sleep(env).await;
+        // It goes to the journal at once, and to the segment later.
+        append(log, 10).unwrap();
+        let limit = Limit { bytes_max: 1 << 20, bound: log.end(), at_least_one: true };
+        let mut ends = Vec::new();
+        // The simulated page cache misses at random.
+        for _ in 0..40 {
+            log.rest();
+            assert_eq!(log.read(Offset::ZERO, limit).await.unwrap().next, log.end());
+            ends.extend(log.span(Offset::ZERO, limit).await.map(|span| span.next.value()));
+        }
+        assert!(!ends.is_empty() && ends[0] < log.end().value(), "{ends:?}");
+    });
+}
+
+#[test]
 fn a_stalled_device_acknowledges_nothing_and_holds_writers_back() {
     with_log(async |env, log| {
         env.node().disk().set_hang(true);
