@@ -7,6 +7,8 @@ committed, aborted and open transactions. The producers live through the upgrade
 """
 
 import random
+import socket
+import struct
 import subprocess
 import sys
 from pathlib import Path
@@ -21,6 +23,7 @@ TOPIC_SETTINGS = {"segment.bytes": "1048576", "retention.ms": "123456789"}
 PARTITIONS = 4
 LOG_START = 7
 TIMEOUT = 60
+API_VERSIONS, END_TXN = 18, 26
 # The values of the last records before the stop begin with this, so that their segments can be found.
 RECENT = b"written just before the stop"
 
@@ -30,6 +33,15 @@ Records = dict[Position, tuple[bytes, bytes]]
 
 def as_records(message: Message) -> Records:
     return {(message.topic(), message.partition(), message.offset()): (message.key(), message.value())}
+
+
+def serves_transactions(address: str) -> bool:
+    """Whether ApiVersions lists EndTxn. 7384ffd has no transactions."""
+    host, port = address.rsplit(":", 1)
+    with socket.create_connection((host, int(port)), TIMEOUT) as connection, connection.makefile("rb") as stream:
+        connection.sendall(struct.pack(">ihhih", 10, API_VERSIONS, 0, 0, -1))
+        _, _, _, count = struct.unpack(">iihi", stream.read(14))
+        return any(key == END_TXN for key, _, _ in struct.iter_unpack(">hhh", stream.read(6 * count)))
 
 
 class Workload:
@@ -76,7 +88,16 @@ class Workload:
         self.transactional.commit_transaction(TIMEOUT)
         self.committed |= self.pending
 
-    def fill(self) -> None:
+    def transact(self) -> None:
+        """Leaves an aborted, a committed and an open transaction."""
+        self.transactional.init_transactions(TIMEOUT)
+        self.begin_transaction()
+        self.transactional.abort_transaction(TIMEOUT)
+        self.begin_transaction()
+        self.commit_transaction()
+        self.begin_transaction()
+
+    def fill(self, with_transactions: bool) -> None:
         admin = AdminClient(self.settings)
         for created in admin.create_topics([NewTopic(name, PARTITIONS, 1, config=TOPIC_SETTINGS) for name in TOPICS]).values():
             created.result(TIMEOUT)
@@ -87,12 +108,8 @@ class Workload:
         for offset in range(LOG_START):
             del self.committed["none", 0, offset]
 
-        self.transactional.init_transactions(TIMEOUT)
-        self.begin_transaction()
-        self.transactional.abort_transaction(TIMEOUT)
-        self.begin_transaction()
-        self.commit_transaction()
-        self.begin_transaction()
+        if with_transactions:
+            self.transact()
 
         consumer = self.consumer()
         consumer.committed(self.offsets, TIMEOUT)  # waits for the coordinator
@@ -146,7 +163,8 @@ def upgrade(old: str, killed: bool, old_shards: int) -> None:
     del node.settings["admin.listener"]
     with cluster:
         workload = Workload(node.address)
-        workload.fill()
+        had_transactions = serves_transactions(node.address)
+        workload.fill(had_transactions)
         if killed:
             node.kill()
             stop = f"kill -9, {drop_unsynced_segments(node)} segments only in the journal"
@@ -158,6 +176,8 @@ def upgrade(old: str, killed: bool, old_shards: int) -> None:
         node.start()
         workload.verify()
 
+        if not had_transactions:
+            workload.transact()
         workload.commit_transaction()
         workload.append()
         node.kill()
