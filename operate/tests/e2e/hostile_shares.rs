@@ -254,7 +254,12 @@ fn join(
 #[test]
 fn timers_and_stored_generations_hide_no_memory() {
     let data = tempfile::tempdir().expect("a directory");
-    let broker = Broker::start_with(data.path(), &[("RINGBOLT_OFFSETS_TOPIC_NUM_PARTITIONS", "1")]);
+    // On a small machine the estimates of these joins would reach the default limit before they are counted.
+    let variables = [
+        ("RINGBOLT_OFFSETS_TOPIC_NUM_PARTITIONS", "1"),
+        ("RINGBOLT_COORDINATOR_STATE_BYTES_MAX", "2000000000"),
+    ];
+    let broker = Broker::start_with(data.path(), &variables);
     let mut hostile = broker.client();
     create(&mut hostile, "t");
     find_groups(&mut hostile);
