@@ -1,9 +1,11 @@
 //! Reads a replica's disk with the engine alone, without a broker.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
 use coordinator::cluster::Topic;
+use engine::batch::Header;
 use engine::ids::{Offset, PartitionIndex, TopicPartition};
 use engine::log::{Limit, Log, Shared};
 use net::broker::log_dirs::partition_dir;
@@ -34,4 +36,26 @@ pub async fn read(
         at = chunk.next;
     }
     Ok(bytes)
+}
+
+fn headers(mut log: &[u8]) -> impl Iterator<Item = &Header> {
+    std::iter::from_fn(move || {
+        let header = Header::peek(log).ok()?;
+        log = log.get(header.size()..)?;
+        Some(header)
+    })
+}
+
+/// Whether a log lacks records below its end. Replicas compact on their own, so their bytes differ then.
+pub fn is_compacted(log: &[u8]) -> bool {
+    let records: u64 = headers(log).map(|header| header.record_count() as u64).sum();
+    headers(log).last().is_some_and(|last| records < last.next_offset().value())
+}
+
+/// The first batch that both logs have, and that ends elsewhere or is of another leader. Compaction changes neither.
+pub fn first_divergence(one: &[u8], other: &[u8]) -> Option<Offset> {
+    let identity = |it: &Header| (it.base_offset(), (it.next_offset(), it.leader_epoch()));
+    let known = BTreeMap::from_iter(headers(one).map(identity));
+    let differs = |(base, own): &(Offset, _)| known.get(base).is_some_and(|theirs| theirs != own);
+    headers(other).map(identity).find(differs).map(|(base, _)| base)
 }

@@ -25,6 +25,7 @@ use super::client::ClusterClient;
 use super::consumer::{consume, read_whole};
 use super::copier::COPY;
 use super::copies::Copies;
+use super::disk::{first_divergence, is_compacted};
 use super::groups::{GroupNumbers, Groups};
 use super::identities::{NODE, connector, user_of};
 use super::intruder::Intruder;
@@ -512,6 +513,17 @@ impl World {
                     // State machines are never at rest: sessions expire, and that is written.
                     // Records in flight at the end may be on only some replicas.
                     let is_at_rest = ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name);
+                    if !is_at_rest && [&*expected, &bytes].into_iter().any(|it| is_compacted(it)) {
+                        if let Some(offset) = first_divergence(expected, &bytes) {
+                            let how = format!(
+                                "{}-{index}: {name} and {} differ at offset {offset}",
+                                topic.name,
+                                machine.name()
+                            );
+                            return broken(Invariant::LogMatching, how);
+                        }
+                        continue;
+                    }
                     let len =
                         if is_at_rest { bytes.len() } else { bytes.len().min(expected.len()) };
                     if expected[..len.min(expected.len())] != bytes[..len]
