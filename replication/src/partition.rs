@@ -402,13 +402,22 @@ impl<E: Env> Partition<E> {
     /// The same batches without a copy, where the log can give them so ([`Log::span`]). Batches of
     /// transactions are not among them for [`Isolation::Committed`]: their headers say which were aborted.
     pub async fn span(&self, from: Offset, bytes_max: usize, isolation: Isolation) -> Option<Span> {
+        self.0.log.span(from, self.span_limit(bytes_max, isolation)).await
+    }
+
+    /// The batches behind a span that its file lacks ([`Log::tail`]), by the same rules.
+    pub fn tail(&self, from: Offset, bytes_max: usize, isolation: Isolation) -> Option<Span> {
+        self.0.log.tail(from, self.span_limit(bytes_max, isolation))
+    }
+
+    fn span_limit(&self, bytes_max: usize, isolation: Isolation) -> Limit {
         let mut limit = self.limit(bytes_max, false, isolation);
         if isolation == Isolation::Committed
             && let Some(since) = self.0.log.with_producers(|all| all.transactions_since())
         {
             limit.bound = limit.bound.min(since);
         }
-        self.0.log.span(from, limit).await
+        limit
     }
 
     /// Reads the high watermark only once: a transaction that began after it is undecided only

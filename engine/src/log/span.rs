@@ -77,6 +77,13 @@ impl<E: Env> Log<E> {
         }
         Some(Span { piece: piece?, next })
     }
+
+    /// The same from memory. A span ends with its file, and this has the batches that are still on their way there.
+    pub fn tail(&self, from: Offset, limit: Limit) -> Option<Span> {
+        let segment = self.0.segment_after(None, from).filter(|_| from >= self.start())?;
+        let (slice, next) = segment.tail.borrow().read(from, limit)?;
+        (!slice.is_empty()).then_some(Span { piece: Piece::Memory(slice), next })
+    }
 }
 
 /// Position in `bytes` of the first batch that reaches `from`. `None` unless the bytes begin with

@@ -103,6 +103,20 @@ fn a_span_ends_where_the_file_does() {
 }
 
 #[test]
+fn the_tail_has_the_batches_that_the_file_lacks() {
+    with_log(async |env, log| {
+        append(log, 100_000).unwrap();
+        sleep(env).await;
+        let (from, batch) = (log.end(), append(log, 10).unwrap());
+        let limit = Limit { bytes_max: batch.len(), bound: log.end(), at_least_one: false };
+        let tail = log.tail(from, limit).unwrap();
+        assert_eq!((tail.piece.size(), tail.next), (batch.len(), log.end()));
+        assert!(log.tail(from, Limit { bound: from, ..limit }).is_none());
+        assert!(log.tail(from, Limit { bytes_max: batch.len() - 1, ..limit }).is_none());
+    });
+}
+
+#[test]
 fn a_stalled_device_acknowledges_nothing_and_holds_writers_back() {
     with_log(async |env, log| {
         env.node().disk().set_hang(true);

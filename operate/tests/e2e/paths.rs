@@ -42,11 +42,13 @@ fn records_from_the_page_cache_are_those_that_a_checked_read_gives() {
         let mut broker = start(data.path(), runtime);
         fill(&mut broker.client(), "t", 12);
         produce(&mut broker.client(), "t", "commits the others", -1);
+        produce(&mut broker.client(), "t", "is in the journal, and not yet in its segment", -1);
         let appended = slowly_fetched(&broker);
         broker.signal(Signal::SIGTERM);
         // A new process has checked nothing: its first answer is a copy.
         let broker = start(data.path(), runtime);
         let copied = slowly_fetched(&broker);
+        assert_eq!(appended.len(), copied.len(), "{runtime}");
         assert!(copied.len() > 12 * MIB && appended == copied, "{runtime}");
     }
 }

@@ -242,13 +242,15 @@ async fn read_one<E: NetEnv>(
     if spec.from == partition.log().end() {
         return answer(Ok(Found::default()));
     }
-    if let Some(Span { piece, next }) = partition.span(spec.from, bytes_max, spec.isolation).await {
-        return answer(Ok(Found {
-            bytes: piece.size(),
-            next: Some(next),
-            pieces: vec![piece],
-            ..Found::default()
-        }));
+    if let Some(span) = partition.span(spec.from, bytes_max, spec.isolation).await {
+        let tail = partition.tail(span.next, bytes_max - span.piece.size(), spec.isolation);
+        let mut found = Found::default();
+        for Span { piece, next } in std::iter::once(span).chain(tail) {
+            found.bytes += piece.size();
+            found.next = Some(next);
+            found.pieces.push(piece);
+        }
+        return answer(Ok(found));
     }
     let read = partition.read(spec.from, bytes_max, oversized_for.is_some(), spec.isolation).await;
     let chunk = match read {
