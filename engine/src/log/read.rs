@@ -112,6 +112,24 @@ impl<E: Env> Log<E> {
         }
     }
 
+    /// The length of the batch that holds `from`, without reading it if it is long. Only a hint: nothing has
+    /// checked its header, and after `None` a read has the batch or the error.
+    pub async fn batch_bytes(&self, from: Offset) -> Option<usize> {
+        let segment = self.0.segment_after(None, from)?;
+        let mut walk = self.0.enter(&segment, from, 0).await.ok()?;
+        loop {
+            let header = match &walk.ahead {
+                Some(found) => Header::peek(&found.read[found.range.clone()]).ok()?,
+                None => walk.cursor.peek().await.ok()??,
+            };
+            if header.last_offset() >= from {
+                return Some(header.size());
+            }
+            self.0.step(&mut walk).await.ok()??;
+            self.0.env.turn().await;
+        }
+    }
+
     fn out_of_range(&self, asked: Offset) -> ReadError {
         ReadError::OutOfRange { asked, start: self.start(), end: self.end() }
     }

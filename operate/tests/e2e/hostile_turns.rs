@@ -275,8 +275,13 @@ fn a_crowd_of_short_requests_that_take_long_keeps_nobody_waiting() {
 fn short_fetches_of_a_long_batch_cost_little() {
     raise_descriptors();
     let data = tempfile::tempdir().expect("a directory");
-    // /proc does not count the bytes that io_uring reads.
-    let variables = [("RINGBOLT_SHARDS", "1"), ("RINGBOLT_IO_RUNTIME", "epoll")];
+    let variables = [
+        ("RINGBOLT_SHARDS", "1"),
+        // /proc does not count the bytes that io_uring reads.
+        ("RINGBOLT_IO_RUNTIME", "epoll"),
+        // Too little for most of the responses.
+        ("RINGBOLT_MEMORY_BYTES", "1073741824"),
+    ];
     let broker = Broker::start_with(data.path(), &variables);
     let mut good = broker.client();
     create(&mut good, "t");

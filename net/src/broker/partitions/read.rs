@@ -182,6 +182,12 @@ async fn read_oversized<E: NetEnv>(
     }
     let _place =
         in_time(shard, Some(until), shard.0.queues.enter(reader.tenant, Work::Oversized)).await?;
+    // A crowd that the memory refuses must not have the batch read for each of its members.
+    let bytes = shard.0.partitions.opened(spec.id)?.log().batch_bytes(spec.from).await;
+    if bytes.is_some_and(|bytes| bytes > bytes_max && !reader.account.fetch_takes(bytes)) {
+        shard.hit(Limit::RequestMemory, reader.tenant);
+        return None;
+    }
     let part = read_one(shard, None, spec, bytes_max, Some(reader)).await;
     shard.env().turn().await;
     Some(part)
