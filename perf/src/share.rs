@@ -57,6 +57,9 @@ pub struct Args {
     /// Records that a member asks for at a time: max.poll.records
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..))]
     max_records: u16,
+    /// Bytes that a member asks for at a time: fetch.max.bytes
+    #[arg(long, default_value = "50m", value_parser = units::parse_size)]
+    max_bytes: usize,
     /// Bytes of the backlog. A turn ends early when its group has finished it
     #[arg(long, default_value = "512m", value_parser = units::parse_size)]
     backlog: usize,
@@ -81,6 +84,7 @@ struct Subject {
     system: System,
     topic: Topic,
     records: u64,
+    max_bytes: i32,
     /// Counts its groups.
     groups: AtomicU64,
 }
@@ -185,6 +189,7 @@ impl Subject {
             system,
             topic,
             records: batches as u64 * u64::from(args.batch),
+            max_bytes: i32::try_from(args.max_bytes).unwrap_or(i32::MAX),
             groups: AtomicU64::new(0),
         })
     }
@@ -252,6 +257,7 @@ struct Member<'a> {
     group: &'a str,
     id: String,
     session_epoch: i32,
+    max_bytes: i32,
     held: Vec<Range<i64>>,
     accepted: Vec<Range<i64>>,
     acceptances: Latencies,
@@ -269,6 +275,7 @@ impl<'a> Member<'a> {
             group,
             id,
             session_epoch: 0,
+            max_bytes: subject.max_bytes,
             held,
             accepted,
             acceptances: Latencies::new(),
@@ -315,7 +322,7 @@ impl<'a> Member<'a> {
             share_session_epoch: self.session_epoch,
             max_wait_ms: WAIT_MS.min(max_records),
             min_bytes: 1,
-            max_bytes: 50 << 20,
+            max_bytes: self.max_bytes,
             max_records,
             batch_size: max_records,
             topics: vec![RequestTopic { topic_id: self.topic.id, partitions: partitions.into() }]
