@@ -432,6 +432,7 @@ impl<'a> Batch<'a> {
 impl Deref for Batch<'_> {
     type Target = Header;
 
+    #[inline]
     fn deref(&self) -> &Header {
         Header::raw(self.bytes).expect("a batch holds its header")
     }

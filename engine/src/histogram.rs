@@ -38,6 +38,7 @@ impl Default for Counted {
 }
 
 /// Raises a counter that only this thread writes.
+#[inline]
 pub fn raise(counter: &AtomicU64, by: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(by), Ordering::Relaxed);
 }

@@ -16,6 +16,7 @@ impl Offset {
     pub const MAX: Offset = Offset(i64::MAX as u64);
 
     /// Makes an offset; `value` must fit 63 bits because the wire carries it as `int64`.
+    #[inline]
     pub const fn new(value: u64) -> Offset {
         assert!(value <= i64::MAX as u64, "an offset fits 63 bits");
         Offset(value)
@@ -38,6 +39,7 @@ impl Offset {
 
     /// The offset `count` records later.
     #[must_use]
+    #[inline]
     pub const fn plus(self, count: u64) -> Offset {
         Offset::new(self.0 + count)
     }

@@ -4,7 +4,7 @@
 //! io_uring and under the simulator. Shard-local (`Rc`): never crosses a lane.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
@@ -12,8 +12,10 @@ use std::task::{Poll, Waker};
 use crate::env::{Env, Queue};
 
 mod semaphore;
+mod waiters;
 
 pub use semaphore::{FairSemaphore, Permit};
+use waiters::Waiters;
 
 /// A number that only rises, and the tasks that wait for it to reach theirs.
 ///
@@ -26,8 +28,7 @@ struct WatchState {
     value: Cell<u64>,
     closed: Cell<bool>,
     next_waiter: Cell<u64>,
-    /// Ordered by (value awaited, arrival), so that waking stops at the first that is too high.
-    waiters: RefCell<BTreeMap<(u64, u64), Waker>>,
+    waiters: RefCell<Waiters>,
 }
 
 /// The watched number will never rise again.
@@ -53,16 +54,11 @@ impl Watch {
             return;
         }
         self.0.value.set(value);
-        loop {
-            let first = {
-                let mut waiters = self.0.waiters.borrow_mut();
-                match waiters.first_entry() {
-                    Some(entry) if entry.key().0 <= value => entry.remove(),
-                    _ => return,
-                }
-            };
-            first.wake();
-        }
+        self.wake_reached(value);
+    }
+
+    fn wake_reached(&self, value: u64) {
+        std::iter::from_fn(|| self.0.waiters.borrow_mut().pop_reached(value)).for_each(Waker::wake);
     }
 
     fn arrival(&self) -> u64 {
@@ -74,10 +70,7 @@ impl Watch {
     /// Closes the watch: all current and future waiters get [`Closed`].
     pub fn close(&self) {
         self.0.closed.set(true);
-        let waiters = std::mem::take(&mut *self.0.waiters.borrow_mut());
-        for waker in waiters.into_values() {
-            waker.wake();
-        }
+        self.wake_reached(u64::MAX);
     }
 
     /// Whether it was closed.
@@ -103,7 +96,7 @@ impl Watch {
                 return Poll::Ready(Err(Closed));
             }
             let key = *waiting.key.get_or_insert_with(|| (value, waiting.watch.arrival()));
-            state.waiters.borrow_mut().insert(key, cx.waker().clone());
+            state.waiters.borrow_mut().register(key, cx.waker());
             Poll::Pending
         })
         .await
@@ -124,7 +117,7 @@ pub async fn any(watches: &[(Watch, u64)]) {
                 waiting.push(Waiting { watch, key: Some((*value, watch.arrival())) });
             }
             let key = waiting[at].key.expect("given above");
-            watch.0.waiters.borrow_mut().insert(key, cx.waker().clone());
+            watch.0.waiters.borrow_mut().register(key, cx.waker());
         }
         Poll::Pending
     })
@@ -140,7 +133,7 @@ struct Waiting<'a> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            self.watch.0.waiters.borrow_mut().remove(&key);
+            self.watch.0.waiters.borrow_mut().remove(key);
         }
     }
 }

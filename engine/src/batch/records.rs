@@ -93,7 +93,7 @@ pub(super) trait Source {
     }
 
     /// A zigzag number of up to 32 bits.
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<i32, RecordFault> {
         i32::try_from(self.varlong()?).map_err(|_| RecordFault::Number)
     }
@@ -132,7 +132,7 @@ impl<S: Source> Source for Strict<'_, S> {
         self.0.at_end()
     }
 
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<i32, RecordFault> {
         let (from, value) = (self.position(), self.0.varint()?);
         if self.position() - from > 5 { Err(RecordFault::Number) } else { Ok(value) }

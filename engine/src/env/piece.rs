@@ -66,6 +66,7 @@ impl From<Vec<u8>> for Slice {
 impl Deref for Slice {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         &self.read[self.range.clone()]
     }
