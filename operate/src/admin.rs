@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use net::client::{Client, ClientError};
 use net::wire::{Array, ErrorCode, Request};
 
+pub(crate) mod acls;
 mod cluster;
 mod configs;
 mod copied_offsets;

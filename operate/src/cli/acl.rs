@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 
 use coordinator::cluster::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
-use net::wire::alter_acls::{AclCreation, AclFilter, CreateAclsRequest, DeleteAclsRequest};
+use net::wire::alter_acls::AclFilter;
 use serde_json::{Value, json};
 
 use super::output::{Confirm, list, progress, table};
 use super::{Connection, Outcome};
-use crate::admin::{self, Admin, To, check};
+use crate::admin::Admin;
+use crate::admin::acls::{self, ANY, Rule};
 use crate::units::plural;
 
-/// The code that matches everything, in each field of a filter.
-const ANY: i8 = 1;
 /// The pattern type that matches every rule that applies to a name.
 const MATCH: i8 = 2;
 
@@ -102,24 +101,12 @@ fn name(known: Option<impl std::fmt::Debug>) -> String {
     known.map_or("Unknown".into(), |it| format!("{it:?}"))
 }
 
-/// A rule, in Kafka's codes.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Rule {
-    principal: String,
-    resource_type: i8,
-    name: String,
-    pattern: i8,
-    host: String,
-    operation: i8,
-    permission: i8,
-}
-
 impl Line {
     pub(super) fn run(self) -> Outcome {
         let admin = &mut self.connection.admin()?;
         let (literal, allow) = (PatternType::Literal as i8, Permission::Allow as i8);
         let (values, text) = match self.verb {
-            Verb::List(rules) => show(&find(admin, &rules.filters(MATCH, ANY)?)?),
+            Verb::List(rules) => show(&acls::describe(admin, &rules.filters(MATCH, ANY)?)?),
             Verb::Add(rules) => {
                 let added = add(admin, &rules.filters(literal, allow)?)?;
                 let (values, table) = show(&added);
@@ -132,7 +119,7 @@ impl Line {
                 {
                     return Err("name a --principal, or a resource such as --topic".into());
                 }
-                let found = find(admin, &filters)?;
+                let found = acls::describe(admin, &filters)?;
                 if found.is_empty() {
                     return Err(
                         "no rule matches: see `ringbolt acl list`, and mind --prefixed and --deny"
@@ -141,7 +128,7 @@ impl Line {
                 }
                 let ((values, table), rules) = (show(&found), plural(found.len(), "rule"));
                 let table = confirm.ask_below(table, format!("Remove {rules}?"))?;
-                progress("Removing", |_| remove(admin, &found))?;
+                progress("Removing", |_| acls::delete(admin, found.iter()))?;
                 (values, format!("{table}Removed {rules}."))
             }
         };
@@ -198,27 +185,6 @@ impl Rules {
     }
 }
 
-fn find(admin: &mut Admin, filters: &[AclFilter<'_>]) -> admin::Result<BTreeSet<Rule>> {
-    let mut found = BTreeSet::new();
-    for filter in filters {
-        admin.call(To::Any, filter, |response| {
-            for resource in &response.resources {
-                found.extend(resource.acls.iter().map(|it| Rule {
-                    principal: it.principal.into(),
-                    resource_type: resource.resource_type,
-                    name: resource.resource_name.to_string(),
-                    pattern: resource.pattern_type,
-                    host: it.host.into(),
-                    operation: it.operation,
-                    permission: it.permission_type,
-                }));
-            }
-            check(response.error_code, response.error_message.as_deref())
-        })?;
-    }
-    Ok(found)
-}
-
 fn add(admin: &mut Admin, filters: &[AclFilter<'_>]) -> Outcome<BTreeSet<Rule>> {
     let mut rules = BTreeSet::new();
     for it in filters {
@@ -237,46 +203,8 @@ fn add(admin: &mut Admin, filters: &[AclFilter<'_>]) -> Outcome<BTreeSet<Rule>> 
             permission: it.permission_type,
         });
     }
-    let creations = rules.iter().map(|it| AclCreation {
-        resource_type: it.resource_type,
-        resource_name: &it.name,
-        resource_pattern_type: it.pattern,
-        principal: &it.principal,
-        host: &it.host,
-        operation: it.operation,
-        permission_type: it.permission,
-    });
-    progress("Adding", |_| {
-        admin.call(To::Any, &CreateAclsRequest { creations: creations.collect() }, |response| {
-            response
-                .results
-                .iter()
-                .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
-        })
-    })?;
+    progress("Adding", |_| acls::create(admin, rules.iter()))?;
     Ok(rules)
-}
-
-/// Removes exactly the rules that the user has seen.
-fn remove(admin: &mut Admin, rules: &BTreeSet<Rule>) -> admin::Result<()> {
-    let filters = rules.iter().map(|it| AclFilter {
-        resource_type_filter: it.resource_type,
-        resource_name_filter: Some(&it.name),
-        pattern_type_filter: it.pattern,
-        principal_filter: Some(&it.principal),
-        host_filter: Some(&it.host),
-        operation: it.operation,
-        permission_type: it.permission,
-    });
-    admin.call(To::Any, &DeleteAclsRequest { filters: filters.collect() }, |response| {
-        response.filter_results.iter().try_for_each(|result| {
-            check(result.error_code, result.error_message.as_deref())?;
-            result
-                .matching_acls
-                .iter()
-                .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
-        })
-    })
 }
 
 fn show(rules: &BTreeSet<Rule>) -> (Vec<Value>, String) {
