@@ -74,7 +74,8 @@ impl ClusterClient {
             }
         }
         let mut leaders = self.leaders.borrow_mut();
-        for topic in response.topics.iter() {
+        // A broker that has not heard of a topic yet gives it no id.
+        for topic in response.topics.iter().filter(|topic| topic.error_code.is_none()) {
             let known = |at: &usize| topic.name.as_deref() == Some(TOPICS[*at].name);
             let Some(at) = (0..TOPICS.len()).find(known) else { continue };
             self.topics.borrow_mut().insert(topic.topic_id, at);

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use coordinator::cluster::Partition;
-use engine::env::Env;
 use engine::env::sim::{End, Fault, Node, OpKind};
 use engine::ids::TopicId;
 
@@ -38,7 +37,7 @@ impl World {
                 16 => self.fail_disk().await,
                 17 => self.fill_disk().await,
                 18 => self.hang_disk().await,
-                19 => self.rot().await,
+                19 => self.rot(),
                 20 | 21 => self.copy_back().await,
                 22 | 23 => self.take_log_away().await,
                 _ => self.leave().await,
@@ -236,23 +235,18 @@ impl World {
 
     /// Flips a bit of a log where the next start reads it. Hits only the broker that also gets
     /// emptied, so the other replicas stay intact.
-    async fn rot(&self) {
+    fn rot(&self) {
         let Some((machine, log)) = self.some_log() else { return };
         machine.end(End::Kill);
         let path = Path::new(&log);
         let bit = 8 * self.random.between(61, 90);
         let is_flipped = machine.node.disk().rot(path, bit);
         self.event(&machine.name(), format_args!("{} rots: {is_flipped}", path.display()));
-        // Without its checkpoint all of the log is read.
-        let env = machine.node.env();
-        let dir = path.parent().expect("a partition's directory");
-        for entry in env.list(dir).await.unwrap_or_default() {
-            if entry.name.contains("checkpoint") {
-                let _ = env.remove(&dir.join(entry.name)).await;
-            }
+        // Without its checkpoint all of the log is read. Nothing is awaited here: an operation on the disk
+        // never completes if another fault ends the machine meanwhile.
+        for slot in ["checkpoint.a", "checkpoint.b"] {
+            machine.node.disk().orphan(&path.with_file_name(slot));
         }
-        // A power cut would bring them back, and no start reads below a checkpoint.
-        let _ = env.sync_dir(dir).await;
         machine.end(End::Kill);
         self.begin_one(machine);
     }

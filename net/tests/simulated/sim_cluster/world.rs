@@ -341,11 +341,11 @@ impl World {
         let faults =
             future::zip(future::zip(self.inject_faults(), self.inject_faults()), self.operate());
         let creating = async {
-            for number in 0.. {
+            for number in 0..100 {
                 self.sim.sleep(Duration::from_millis(700)).await;
                 self.create(&admin, &format!("extra-{number}"), 1).await?;
             }
-            Ok(())
+            broken(Invariant::EverythingIsAcknowledged, "the injection of faults does not end")
         };
         let faulty = async {
             future::or(
