@@ -9,7 +9,7 @@ use engine::ids::{BrokerId, PartitionIndex, TopicId};
 use super::loads::{INTERNAL_BYTES, Loads};
 use super::random::Random;
 use super::{
-    Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, TopicRef, Why,
+    Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, Rules, TopicRef, Why,
     check_topic_name, configs, is_internal, links, placement,
 };
 use crate::cluster::{Cluster, Overrides, Partition, Topic, unify};
@@ -158,7 +158,7 @@ fn create_one(
     }
     taking.settings.check(new.overrides.iter().filter_map(|(_, value)| value.as_ref()))?;
     let overrides = configs::of_new_topic(seen, &new.overrides)?;
-    let placed = place_new(taking, &new, random)?;
+    let mut placed = place_new(taking, &new, random)?;
     if !taking.is_internal {
         taking.settings.take("", &Overrides::new(), &overrides)?;
     }
@@ -167,7 +167,9 @@ fn create_one(
     if let Some(unified) = unified {
         taking.unified.insert(unified, new.name.clone());
     }
-    Ok(Arc::new(Topic { id, name: new.name.into(), partitions: placed.into(), overrides }))
+    let topic = Topic { id, name: new.name.into(), partitions: Default::default(), overrides };
+    placement::add_eligible(&mut placed, &Rules::of(&topic, seen.hard, seen.config));
+    Ok(Arc::new(Topic { partitions: placed.into(), ..topic }))
 }
 
 /// An id that no topic has or had in this cluster's memory.
@@ -364,7 +366,7 @@ fn widen_one(
     }
     taking.check(0, additional)?;
     let width = topic.replication_factor();
-    let placed: Vec<Partition> = match &wanted.assignments {
+    let mut placed: Vec<Partition> = match &wanted.assignments {
         Some(assignments) => (present..)
             .zip(assignments)
             .map(|(index, replicas)| {
@@ -378,6 +380,7 @@ fn widen_one(
         }
     };
     taking.take(0, &placed)?;
+    placement::add_eligible(&mut placed, &Rules::of(topic, cluster, taking.seen.config));
     Ok(Record::PartitionsAdded { topic: topic.id, first: index_of(present), partitions: placed })
 }
 

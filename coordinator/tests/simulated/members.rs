@@ -6,8 +6,8 @@ use coordinator::cluster::features::{FeatureRange, METADATA_VERSION};
 use coordinator::cluster::{Cluster, ClusterId, DirectoryId};
 use coordinator::config::Config;
 use coordinator::controller::{
-    Assignment, Change, Edit, ElectionKind, FeatureUpdate, IsrChange, Loss, NewTopic, Reassignment,
-    Registration, Reply, Request, UpgradeKind, Why,
+    Assignment, Change, Edit, ElectionKind, FeatureUpdate, IsrChange, Loss, MorePartitions,
+    NewTopic, Reassignment, Registration, Reply, Request, UpgradeKind, Why,
 };
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
@@ -146,6 +146,23 @@ fn another_directory_is_believed_when_the_last_session_is_over() {
     };
     assert_eq!(elected[0].2, Ok(()));
     assert_eq!(c.partition("t", 0).leader, Some(BrokerId(1)));
+}
+
+#[test]
+fn a_partition_that_began_below_its_minimum_outlives_its_first_leader() {
+    let mut c = Alone::with_brokers(3);
+    c.pass(SECOND * 2, &[1]);
+    on(&mut c, "uncommitted", &[1, 2, 3], 2);
+    on(&mut c, "committed", &[1, 2, 3], 1);
+    let topics = vec![MorePartitions { name: "uncommitted".into(), count: 2, assignments: None }];
+    c.ask(Request::CreatePartitions { topics, validate_only: false, by: None });
+    assert_eq!(c.replayed(), c.cluster);
+    c.pass(SECOND * 2, &[]);
+    assert!(!c.beat(2).fenced);
+    for index in 0..2 {
+        assert_eq!(c.partition("uncommitted", index).leader, Some(BrokerId(2)));
+    }
+    assert_eq!(c.partition("committed", 0).leader, None, "only broker 1 has its records");
 }
 
 #[test]

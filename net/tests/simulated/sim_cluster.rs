@@ -188,7 +188,7 @@ fn lost_file_mutants_are_caught() {
 
 #[test]
 fn controllers_are_replaced_amid_faults() {
-    let runs = run_seeds(Setup { replacements: 4, ..Setup::default() }, 6, &[2_047, 2_185]);
+    let runs = run_seeds(Setup { replacements: 4, ..Setup::default() }, 6, &[2_047, 2_185, 10_484]);
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
 }
 
