@@ -171,6 +171,8 @@ pub(super) struct Disk {
     inodes: BTreeMap<FileId, Inode>,
     /// Some inode may have no name (any more).
     unnamed: bool,
+    /// Some inode is kept only because it was in use.
+    lingering: bool,
     in_flight: BTreeMap<u64, Op>,
     next_op: u64,
     /// The node's wall clock at the last operation.
@@ -187,6 +189,7 @@ impl Disk {
             tree: Tree::new(),
             inodes: BTreeMap::new(),
             unnamed: false,
+            lingering: false,
             in_flight: BTreeMap::new(),
             next_op: 0,
             wall: Timestamp(0),
@@ -293,7 +296,7 @@ impl Disk {
     pub(super) fn close(&mut self, file: FileId) {
         if let Some(inode) = self.inodes.get_mut(&file) {
             inode.open -= 1;
-            if inode.open == 0 {
+            if inode.open == 0 && self.lingering {
                 self.forget_unreached();
             }
         }
@@ -316,7 +319,7 @@ impl Disk {
 
     /// Blocks that files occupy which have a name or are open.
     pub(super) fn blocks_used(&self) -> u64 {
-        let named: BTreeSet<FileId> = self.tree.files().into_iter().map(|(_, id)| id).collect();
+        let named = BTreeSet::from_iter(self.tree.named());
         let used = self.inodes.iter().filter(|(id, inode)| inode.open > 0 || named.contains(id));
         used.map(|(_, inode)| inode.content.blocks_used()).sum()
     }
@@ -560,7 +563,8 @@ impl Disk {
         let in_flight: BTreeSet<FileId> = self.in_flight.values().filter_map(Op::file).collect();
         self.inodes
             .retain(|id, inode| inode.open > 0 || reached.contains(id) || in_flight.contains(id));
-        self.unnamed = self.tree.files().len() < self.inodes.len();
+        self.unnamed = self.tree.named().len() < self.inodes.len();
+        self.lingering = self.inodes.keys().any(|id| !reached.contains(id));
     }
 }
 

@@ -132,6 +132,17 @@ impl Tree {
         files
     }
 
+    /// The ids of [`Tree::files`], in any order.
+    pub fn named(&self) -> Vec<FileId> {
+        let (mut files, mut dirs) = (Vec::new(), vec![ROOT]);
+        while let Some(dir) = dirs.pop() {
+            for &id in self.live[&dir].values() {
+                if self.is_dir(id) { dirs.push(id) } else { files.push(id) }
+            }
+        }
+        files
+    }
+
     /// Creates a file's or directory's name.
     pub fn create(&mut self, path: &Path, as_dir: bool) -> io::Result<FileId> {
         let (dir, name) = self.parent(path)?;
