@@ -48,11 +48,13 @@ pub enum Mutant {
     CopyDeletedOffline,
     /// A reassignment stays open although an election has fulfilled it.
     ElectionEndsNothing,
+    /// A partition that is created below its minimum ISR has no eligible replicas.
+    AbsentIneligible,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Mutant; 20] = [
+    pub const ALL: [Mutant; 21] = [
         Mutant::FencedJoins,
         Mutant::FencedLastLeader,
         Mutant::LossForgotten,
@@ -73,5 +75,6 @@ impl Mutant {
         Mutant::EligibleDroppedOffline,
         Mutant::CopyDeletedOffline,
         Mutant::ElectionEndsNothing,
+        Mutant::AbsentIneligible,
     ];
 }

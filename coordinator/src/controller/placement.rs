@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 
 use engine::ids::BrokerId;
+use engine::mutants::armed;
 
 use super::random::Random;
-use super::{Refusal, Rules, Why};
+use super::{Mutant, Refusal, Rules, Why};
 use crate::cluster::{Cluster, Partition, Replicas};
 
 /// Creates `partitions` partitions, each on `replication_factor` distinct brokers.
@@ -63,7 +64,10 @@ pub(super) fn begin(cluster: &Cluster, replicas: Replicas) -> Option<Partition> 
 
 /// Makes the absent replicas of new partitions eligible where the ISR is below its minimum. Nothing is
 /// committed then, so they lack nothing, and can take over if the first leader loses its disk.
-pub(super) fn add_eligible(placed: &mut [Partition], rules: &Rules) {
+pub(super) fn add_eligible(placed: &mut [Partition], rules: &Rules, mutant: Option<Mutant>) {
+    if armed(mutant) == Some(Mutant::AbsentIneligible) {
+        return;
+    }
     for new in placed.iter_mut().filter(|it| it.isr.len() < it.min_isr(rules.min_insync_replicas)) {
         new.elr = new.replicas.iter().copied().filter(|one| !new.isr.contains(one)).collect();
     }

@@ -168,7 +168,8 @@ fn create_one(
         taking.unified.insert(unified, new.name.clone());
     }
     let topic = Topic { id, name: new.name.into(), partitions: Default::default(), overrides };
-    placement::add_eligible(&mut placed, &Rules::of(&topic, seen.hard, seen.config));
+    let rules = Rules::of(&topic, seen.hard, seen.config);
+    placement::add_eligible(&mut placed, &rules, seen.config.mutant);
     Ok(Arc::new(Topic { partitions: placed.into(), ..topic }))
 }
 
@@ -380,7 +381,8 @@ fn widen_one(
         }
     };
     taking.take(0, &placed)?;
-    placement::add_eligible(&mut placed, &Rules::of(topic, cluster, taking.seen.config));
+    let config = taking.seen.config;
+    placement::add_eligible(&mut placed, &Rules::of(topic, cluster, config), config.mutant);
     Ok(Record::PartitionsAdded { topic: topic.id, first: index_of(present), partitions: placed })
 }
 

@@ -101,6 +101,10 @@ impl Oracle {
             }
             let left = standing(now).count();
             assert!(
+                then.is_some() || left >= now.min_isr(rules.min_insync_replicas),
+                "LastReplicaStanding: {id} begins with {left}: {now:?}"
+            );
+            assert!(
                 left + truth.losses >= truth.tolerance,
                 "LastReplicaStanding: {id}: {left} are left of {} after {} losses: {now:?}",
                 truth.tolerance,

@@ -135,11 +135,14 @@ impl World {
             // Register again in case the broker's release is too old for the cluster.
             (0..2).for_each(|_| world.register(node));
             world.look(node, true);
-            world.beat(node);
+            // On some seeds the topics are created while two brokers are still fenced.
+            if seed % 16 != 15 || !(1..=2).contains(&node) {
+                world.beat(node);
+            }
         }
+        world.config.mutant = mutant;
         world.make_topics();
         (0..world.nodes.len()).for_each(|node| world.look(node, true));
-        world.config.mutant = mutant;
         world.healing = false;
         world
     }
