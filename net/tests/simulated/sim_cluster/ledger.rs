@@ -5,7 +5,8 @@
 //!   that it is fenced, or may have timed out. A session lasts from the last heartbeat that the
 //!   rightful coordinator received. A replaced coordinator may unknowingly keep answering
 //!   heartbeats, as Kafka's does, and these do not count. So the session counts from that broker's
-//!   last successful write, which only the rightful coordinator can do.
+//!   last successful write, which only the rightful coordinator can do. A response that arrives after
+//!   its member's session may have ended takes nothing from an owner of a later epoch.
 //! * **CommittedOffsetsNeverRegress**: each partition's committed offset is a register. A fetch
 //!   returns the value of a commit that no acknowledged commit has certainly overwritten. A commit
 //!   with an unknown outcome may or may not be returned, but not when its generation is over. A
@@ -53,6 +54,8 @@ pub enum CommitState {
 /// The owner of a partition, in the consumer protocol.
 struct Holder {
     member: Rc<str>,
+    /// The member epoch in which it received the partition.
+    epoch: i32,
     /// When it sent the last heartbeat that was answered well …
     beat: Instant,
     /// … and the broker that answered it.
@@ -344,13 +347,18 @@ impl Ledger {
         &self,
         now: Instant,
         member: &Rc<str>,
+        epoch: i32,
         place: Place,
         sent: Instant,
         by: i32,
     ) -> Kept {
         self.assignments.set(self.assignments.get() + 1);
         let state = &mut *self.state.borrow_mut();
-        let holder = Holder { member: member.clone(), beat: sent, by };
+        let is_overtaken = state.holders.get(&place).is_some_and(|holder| holder.epoch > epoch);
+        if is_overtaken && now >= sent.after(self.session) {
+            return Ok(());
+        }
+        let holder = Holder { member: member.clone(), epoch, beat: sent, by };
         let Some(before) = state.holders.insert(place, holder) else { return Ok(()) };
         let heard = state.written.get(&before.by).copied().unwrap_or(Instant::ZERO);
         let until = heard.min(before.beat).after(self.session);
@@ -376,5 +384,19 @@ impl Ledger {
     pub fn on_fenced(&self, member: &str, places: &BTreeSet<Place>) {
         self.fenced.set(self.fenced.get() + 1);
         places.iter().for_each(|place| self.on_released(member, *place));
+    }
+}
+
+#[test]
+fn only_a_late_assignment_of_an_earlier_epoch_may_overlap() {
+    let at = |millis| Instant::ZERO.after(Duration::from_millis(millis));
+    let place = Place { topic: 0, partition: 0 };
+    for (epoch, sent, is_kept) in [(7, 5_000, true), (7, 6_000, false), (9, 5_000, false)] {
+        let registry = Rc::new(Registry::new(Rc::new(super::oracle::Oracle::new(false))));
+        let ledger = Ledger::new("g", false, Duration::from_secs(1), registry);
+        ledger.on_beat("owner", at(6_100), 2, true);
+        assert!(ledger.on_taken(at(6_300), &"owner".into(), 9, place, at(6_100), 2).is_ok());
+        let second = ledger.on_taken(at(6_301), &"late".into(), epoch, place, at(sent), 2);
+        assert_eq!(second.is_ok(), is_kept, "epoch {epoch}, sent at {sent}");
     }
 }

@@ -245,7 +245,7 @@ impl Modern {
         self.consumer.event(format_args!("{} is to have {target:?} in epoch {epoch}", self.id));
         let now = self.consumer.now();
         for &place in target.difference(&self.owned) {
-            self.consumer.ledger.on_taken(now, &self.id, place, sent, by)?;
+            self.consumer.ledger.on_taken(now, &self.id, epoch, place, sent, by)?;
         }
         self.target = target;
         Ok(())
