@@ -32,10 +32,14 @@ pub enum Mutant {
     RefuseReplacements,
     /// A new node that replays the log stands for election as the former voter with its id.
     CampaignAsPredecessor,
+    /// A broker sends all heartbeats to a silent controller until one has timed out.
+    WaitForSilent,
+    /// A broker keeps fetching metadata from a controller that has fallen behind.
+    FollowLagging,
 }
 
 impl Mutant {
-    /// All of them.
+    /// Those of the controllers. The others need whole brokers.
     pub const ALL: [Mutant; 12] = [
         Mutant::FoundUnasked,
         Mutant::ObeyStrangers,

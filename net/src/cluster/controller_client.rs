@@ -6,10 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::controller::{Reply, Request};
+use coordinator::quorum::Mutant;
 use coordinator::quorum::since::Since;
 use coordinator::runtime::Answer;
 use engine::ids::{BrokerId, Offset};
+use engine::mutants::armed;
 use engine::time::Instant;
+use engine::wait::Watch;
+use futures_lite::future;
 use security::Connector;
 
 use crate::env::NetEnv;
@@ -27,6 +31,9 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 pub(super) const DECIDE_MAX: Duration = Duration::from_secs(5);
 /// How long a request tries one controller after another before it fails.
 const SEARCH_MAX: Duration = Duration::from_secs(15);
+/// How long a controller may be silent, or behind the active one, before others are tried. It is far
+/// below a session, and a false alarm costs only a redirect.
+const SUSPECT_AFTER: Duration = Duration::from_millis(200);
 /// Pause when no controller leads.
 const PAUSE: Duration = Duration::from_millis(50);
 /// How long a controller waits for new metadata before it reports none.
@@ -48,6 +55,11 @@ pub struct Controllers<E: NetEnv> {
     leader: Cell<usize>,
     /// Connections with the index of their voter and the time of their last use, the oldest first.
     idle: RefCell<Vec<(usize, Link<E>, Instant)>>,
+    /// The highest committed offset that a reply has named …
+    committed: Watch,
+    /// … and the index of the controller that named it last, until a fetch turns to that one.
+    freshest: Cell<Option<usize>>,
+    pub(super) mutant: Option<Mutant>,
 }
 
 /// Why a request has no known result.
@@ -77,7 +89,17 @@ impl<E: NetEnv> Controllers<E> {
     ) -> Controllers<E> {
         assert!(!voters.is_empty(), "a cluster has coordinators");
         let (env, voters) = (env.clone(), RefCell::new(voters));
-        Controllers { env, connector, me, voters, leader: Cell::new(0), idle: RefCell::default() }
+        Controllers {
+            env,
+            connector,
+            me,
+            voters,
+            leader: Cell::new(0),
+            idle: RefCell::default(),
+            committed: Watch::new(0),
+            freshest: Cell::new(None),
+            mutant: None,
+        }
     }
 
     fn position(&self, id: BrokerId) -> Option<usize> {
@@ -88,8 +110,9 @@ impl<E: NetEnv> Controllers<E> {
         self.voters.borrow()[at].1.clone()
     }
 
-    fn after(&self, at: usize) -> usize {
-        (at + 1) % self.voters.borrow().len()
+    /// The number of the voter after `at`.
+    pub(super) fn after(&self, at: usize) -> usize {
+        at.wrapping_add(1) % self.voters.borrow().len()
     }
 
     /// Asks a controller for the voters. The log defines them; the settings may be outdated.
@@ -135,33 +158,64 @@ impl<E: NetEnv> Controllers<E> {
         let until = self.env.now().after(SEARCH_MAX);
         while self.env.now() < until {
             let at = self.leader.get();
-            let link = match self.link(at).await {
-                Ok(link) => link,
-                Err(error) => {
-                    tracing::debug!(coordinator = self.address(at), %error, "not reached");
-                    self.try_next(at).await;
-                    continue;
+            if let Some(answer) = future::or(self.ask(at, &bytes), self.suspect(at)).await? {
+                if answer.at.value() >= self.committed.value() {
+                    self.leader.set(at);
+                    self.freshest.set(Some(at));
+                    self.committed.raise(answer.at.value());
                 }
-            };
-            if let Some(answer) = self.ask(at, link, &bytes).await? {
                 return Ok(answer);
             }
         }
         Err(Undecided::NoController)
     }
 
-    /// Asks one controller; `None`: it does not lead.
-    async fn ask(
-        &self,
-        at: usize,
-        mut link: Link<E>,
-        request: &[u8],
-    ) -> Result<Option<Answer<Reply>>, Undecided> {
+    /// Steers later requests away from a controller that is slow to respond. It never completes: the
+    /// request that waits may have taken effect, and must not be sent twice.
+    async fn suspect<T>(&self, at: usize) -> T {
+        self.env.sleep_until(self.env.now().after(SUSPECT_AFTER)).await;
+        if armed(self.mutant) != Some(Mutant::WaitForSilent) {
+            self.skip(at);
+        }
+        future::pending().await
+    }
+
+    /// Moves on from a controller, unless another request has already done so.
+    fn skip(&self, at: usize) {
+        if self.leader.get() == at {
+            self.leader.set(self.after(at));
+        }
+    }
+
+    /// Waits until another controller than `source` has been ahead of `from` for a while, and returns
+    /// its number. A controller that is cut off from the quorum reports no error, only no news.
+    pub(super) async fn fresher_than(&self, source: usize, from: Offset) -> usize {
+        let _ = self.committed.reach(from.value() + 1).await;
+        loop {
+            self.env.sleep_until(self.env.now().after(SUSPECT_AFTER)).await;
+            if let Some(other) = self.freshest.take().filter(|&freshest| freshest != source)
+                && armed(self.mutant) != Some(Mutant::FollowLagging)
+            {
+                return other;
+            }
+        }
+    }
+
+    /// Asks one controller; `None`: it is unreachable, or does not lead.
+    async fn ask(&self, at: usize, request: &[u8]) -> Result<Option<Answer<Reply>>, Undecided> {
+        let mut link = match self.link(at).await {
+            Ok(link) => link,
+            Err(error) => {
+                tracing::debug!(coordinator = self.address(at), %error, "not reached");
+                self.try_next(at).await;
+                return Ok(None);
+            }
+        };
         let unknown = |error: LinkError| Undecided::Unknown(error.to_string());
         let answer = match link.call(&ControlRequest { request }, 0, DECIDE_MAX).await {
             Ok(answer) => answer,
             Err(error) => {
-                self.leader.set(self.after(at));
+                self.skip(at);
                 return Err(unknown(error));
             }
         };
@@ -196,7 +250,7 @@ impl<E: NetEnv> Controllers<E> {
     }
 
     async fn try_next(&self, at: usize) {
-        self.leader.set(self.after(at));
+        self.skip(at);
         self.env.sleep_until(self.env.now().after(PAUSE)).await;
     }
 

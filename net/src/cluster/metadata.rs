@@ -83,7 +83,10 @@ impl<E: NetEnv> ControllerAccess<E> {
         };
         let connector = options.security.to_controllers();
         let others = quorum.map(|quorum| {
-            Controllers::new(env, connector.clone(), options.me, quorum.voters.clone())
+            let mut others =
+                Controllers::new(env, connector.clone(), options.me, quorum.voters.clone());
+            others.mutant = options.broker.quorum_mutant;
+            others
         });
         let access = ControllerAccess(Rc::new(Inner {
             env: env.clone(),
@@ -216,7 +219,7 @@ async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
     let inner = &access.0;
     let others = inner.others.as_ref().expect("without a vote, there are others");
     let (mut observer, mut link, mut nth) =
-        (Observer::default(), None, inner.env.random() as usize);
+        (Observer::default(), None, others.after(inner.env.random() as usize));
     let mut unreadable = None;
     while stopping.value() == 0 && !inner.seen_offset.is_closed() {
         if let Some(own) = inner.voter.as_ref().filter(|own| own.gets_entries()) {
@@ -231,7 +234,18 @@ async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
             future::or(late, stopped).await;
             continue;
         }
-        let told = match others.since(nth, &mut link, observer.offset()).await {
+        let from = observer.offset();
+        let fetch = async { Ok(others.since(nth, &mut link, from).await) };
+        let overtaken = async { Err(others.fresher_than(nth, from).await) };
+        let fetched = match future::or(fetch, overtaken).await {
+            Ok(fetched) => fetched,
+            Err(fresher) => {
+                tracing::debug!(%from, "a controller lags; fetching metadata from the active one");
+                (link, nth) = (None, fresher);
+                continue;
+            }
+        };
+        let told = match fetched {
             Ok(since) => {
                 others.hint(since.leader);
                 observer.on_since(&since).map_err(|error| {
@@ -252,7 +266,7 @@ async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
             }
             Err(error) => {
                 tracing::debug!(error, "no metadata from a controller");
-                (link, nth) = (None, nth.wrapping_add(1));
+                (link, nth) = (None, others.after(nth));
                 inner.env.sleep_until(inner.env.now().after(NEWS_PAUSE)).await;
             }
         }

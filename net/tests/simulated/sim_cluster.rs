@@ -40,6 +40,8 @@ mod groups;
 pub mod identities;
 #[path = "sim_cluster/intruder.rs"]
 mod intruder;
+#[path = "sim_cluster/isolation.rs"]
+mod isolation;
 #[path = "sim_cluster/ledger.rs"]
 mod ledger;
 #[path = "sim_cluster/line.rs"]
@@ -188,7 +190,8 @@ fn lost_file_mutants_are_caught() {
 
 #[test]
 fn controllers_are_replaced_amid_faults() {
-    let runs = run_seeds(Setup { replacements: 4, ..Setup::default() }, 6, &[2_047, 2_185, 10_484]);
+    let setup = Setup { replacements: 4, ..Setup::default() };
+    let runs = run_seeds(setup, 6, &[2_047, 2_185, 10_484]);
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
 }
 

@@ -60,14 +60,14 @@ impl World {
         self.begin_one(self.machines.iter().find(|machine| machine.id == id).expect("it is one"));
     }
 
-    async fn line_to(&self, id: i32) -> Line {
+    pub async fn line_to(&self, id: i32) -> Line {
         let machine = self.machines.iter().find(|machine| machine.id == id).expect("it is one");
         let member = self.member_on(&self.sim.node(), 77, "operator");
         Client { broker: machine.address(CLIENT_PORT), ..member.client }.connect().await
     }
 
     /// Waits until the controllers show a matching metadata image.
-    async fn until(&self, what: &str, is: impl Fn(&Image) -> bool) -> Arc<Image> {
+    pub async fn until(&self, what: &str, is: impl Fn(&Image) -> bool) -> Arc<Image> {
         for _ in 0..1_000 {
             let image = self.image();
             if is(&image) {
@@ -79,7 +79,7 @@ impl World {
     }
 }
 
-fn is_up(image: &Image, id: i32) -> bool {
+pub fn is_up(image: &Image, id: i32) -> bool {
     image.broker(BrokerId(id)).is_some_and(|broker| !broker.fenced)
 }
 
@@ -135,7 +135,7 @@ async fn committed(line: &Line) -> i64 {
 }
 
 /// Creates a topic of one partition.
-async fn create(line: &Line, name: &str, replication_factor: i16) -> ErrorCode {
+pub async fn create(line: &Line, name: &str, replication_factor: i16) -> ErrorCode {
     let topics =
         [RequestTopic { name, num_partitions: 1, replication_factor, ..Default::default() }];
     let request = CreateTopicsRequest { topics: (&topics).into(), ..Default::default() };
