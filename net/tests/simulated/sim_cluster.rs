@@ -179,7 +179,7 @@ fn with_lost_files() -> Setup {
 
 #[test]
 fn lost_files_harm_no_other_replica() {
-    let runs = run_seeds(with_lost_files(), 4, &[]);
+    let runs = run_seeds(with_lost_files(), 4, &[41_826]);
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
 }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use coordinator::cluster::Partition;
+use engine::batch::Header;
 use engine::env::sim::{End, Fault, Node, OpKind};
 use engine::ids::TopicId;
 
@@ -239,8 +240,15 @@ impl World {
         let Some((machine, log)) = self.some_log() else { return };
         machine.end(End::Kill);
         let path = Path::new(&log);
-        let bit = 8 * self.random.between(61, 90);
-        let is_flipped = machine.node.disk().rot(path, bit);
+        let mut byte = self.random.between(61, 90);
+        // Behind a short batch lies the next one's leader epoch, which no checksum covers.
+        let bytes = machine.node.disk().bytes(path).unwrap_or_default();
+        if let Ok(next) = Header::peek(&bytes).map(|first| first.size() as u64)
+            && (next + 12..next + 16).contains(&byte)
+        {
+            byte = next - 1;
+        }
+        let is_flipped = machine.node.disk().rot(path, 8 * byte);
         self.event(&machine.name(), format_args!("{} rots: {is_flipped}", path.display()));
         // Without its checkpoint all of the log is read. Nothing is awaited here: an operation on the disk
         // never completes if another fault ends the machine meanwhile.
