@@ -1,5 +1,5 @@
-//! Walks a replica's batches, and checks them: checksums, contiguous offsets, and both ends against
-//! the checkpoint. Unlike recovery it reads everything, and goes on behind damage.
+//! Walks a replica's batches, and checks them: checksums, contiguous offsets, rising leader epochs, and
+//! both ends against the checkpoint. Unlike recovery it reads everything, and goes on behind damage.
 //!
 //! A checkpoint may cover batches that only the journal has. So bytes that are *absent* prove damage
 //! only after a clean shutdown. Bytes that are *wrong* always do.
@@ -11,6 +11,7 @@ use std::path::Path;
 
 use engine::batch::Batch;
 use engine::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, Facts};
+use engine::ids::LeaderEpoch;
 use serde::Serialize;
 
 use super::directory::{Replica, Segment, Shutdown};
@@ -120,7 +121,8 @@ pub fn scan(
 ) -> ControlFlow<()> {
     let bounds = Bounds::of(replica);
     let absent = if shutdown == Shutdown::Clean { Kind::Damage } else { Kind::Incomplete };
-    let mut scan = Scan { bounds, absent, next_offset: bounds.start.unwrap_or(0), visit };
+    let mut scan =
+        Scan { bounds, absent, next_offset: bounds.start.unwrap_or(0), previous: None, visit };
     let Some(first) = replica.segments.first() else {
         // A log that is being created, or truncated to nothing, has no segment for a moment.
         let may_be_empty = replica.dir.exists() && (bounds.is_cut || bounds.start.is_none());
@@ -153,6 +155,8 @@ struct Scan<'s> {
     /// The meaning of bytes that never reached a segment.
     absent: Kind,
     next_offset: u64,
+    /// The base offset and the leader epoch of the last batch.
+    previous: Option<(u64, LeaderEpoch)>,
     visit: &'s mut dyn FnMut(Event<'_>) -> ControlFlow<()>,
 }
 
@@ -189,7 +193,9 @@ impl Scan<'_> {
             let hole_max = if expected < self.bounds.holes_below { SPAN_MAX } else { 0 };
             let fault = match reader.batch(position, expected..=expected + hole_max)? {
                 Ok(batch) => {
-                    if (self.visit)(Event::Batch { segment, position, batch }).is_break() {
+                    if (self.visit)(Event::Batch { segment, position, batch }).is_break()
+                        || self.check_epoch(segment, position, batch).is_break()
+                    {
                         return Ok(ControlFlow::Break(()));
                     }
                     self.next_offset = batch.next_offset().value();
@@ -217,6 +223,24 @@ impl Scan<'_> {
             (position, self.next_offset) = resumed;
         }
         Ok(self.check_end(segment, end))
+    }
+
+    /// No checksum covers a leader epoch. Where it falls, this batch or the one before it is wrong.
+    fn check_epoch(
+        &mut self,
+        segment: &Segment,
+        position: u64,
+        batch: Batch<'_>,
+    ) -> ControlFlow<()> {
+        let epoch = batch.leader_epoch();
+        let previous = self.previous.replace((batch.base_offset().value(), epoch));
+        let Some((from_offset, before)) = previous.filter(|(_, before)| *before > epoch) else {
+            return ControlFlow::Continue(());
+        };
+        let text = format!("the leader epoch falls from {before} to {epoch}");
+        let end = batch.next_offset().value();
+        let finding = self.finding(Kind::Damage, &segment.path, Some(end), &text);
+        (self.visit)(Event::Finding(Finding { position: Some(position), from_offset, ..finding }))
     }
 
     /// Compaction keeps a segment's last batch, so holes explain no gap between segments.
