@@ -41,7 +41,7 @@ mod backlog;
 mod frame;
 mod recovery;
 
-use frame::{Block, Entry, HEAD_BYTES, Head, Header, PARTS, begin_entry, entry_bytes};
+use frame::{Block, Entry, HEAD_BYTES, Head, Header, NO_SESSION, PARTS, begin_entry, entry_bytes};
 
 pub(crate) use backlog::{Backlog, Charge};
 pub use recovery::{Replayed, recover};
@@ -200,8 +200,11 @@ impl<E: Env> Journal<E> {
         env.create_dir(data).await?;
         env.add_volume(data).await?;
         let file = open_file(env, data, index, limits.part_bytes).await?;
-        let session =
-            if armed(limits.mutant) == Some(Mutant::ReplayTwice) { 0 } else { env.random() };
+        let session = if armed(limits.mutant) == Some(Mutant::ReplayTwice) {
+            0
+        } else {
+            env.random() % NO_SESSION
+        };
         let header = Header { session, part_bytes: limits.part_bytes };
         file.write_synced(Block::of(&header.encode()), 0).await?;
         let state = State {

@@ -25,6 +25,8 @@ const VERSION: u32 = 1;
 
 /// Parts of a journal: one is written, one is being settled, one is free.
 pub const PARTS: usize = 3;
+/// The session in the header of a journal that was replayed. No frame has it.
+pub const NO_SESSION: u64 = u64::MAX;
 
 /// Memory that is aligned for a direct write.
 #[derive(Default)]

@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 
 use super::DIR;
-use super::frame::{Entry, HEAD_BYTES, Head, Header, PARTS, entries};
+use super::frame::{Entry, HEAD_BYTES, Head, Header, NO_SESSION, PARTS, entries};
 use crate::env::{BLOCK_ALIGN, Env, File, Open, Slice, patiently};
 use crate::ids::Offset;
 use crate::log::Mutant;
@@ -87,8 +87,10 @@ pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io
         env.sync_volume(data).await?;
     }
     for (file, header) in open {
-        // No frame is of this session.
-        file.write_synced(Header { session: !header.session, ..header }.encode(), 0).await?;
+        // A journal that no shard opens, after their number was lowered, comes here at every start.
+        let revives = armed(mutant) == Some(Mutant::ReviveJournal);
+        let session = if revives { !header.session } else { NO_SESSION };
+        file.write_synced(Header { session, ..header }.encode(), 0).await?;
     }
     Ok(replayed)
 }
@@ -225,8 +227,43 @@ async fn replay<'a, E: Env>(
 mod tests {
     use super::*;
     use crate::env::sim::Sim;
+    use crate::journal::frame::{begin_entry, entry_bytes};
     use crate::journal::{Journal, Limits};
     use crate::log::Disk;
+
+    /// The bytes that each of five recoveries finds in a journal with one entry, which nobody opens again.
+    fn replays(mutant: Option<Mutant>) -> Vec<u64> {
+        let sim = Sim::new(1);
+        let node = sim.node();
+        let env = node.env();
+        node.run(async {
+            let data = Path::new("/data");
+            let limits = Limits { part_bytes: 1 << 16, ..Limits::default() };
+            let journal = Journal::open(&env, data, 3, &Disk::default(), limits).await.unwrap();
+            journal.close().await.unwrap();
+            let file = env.open(Path::new("/data/journal/3"), Open::Write).unwrap();
+            let header = Header::decode(&file.read_at(0, BLOCK_ALIGN).await.unwrap()).unwrap();
+            let mut frame = vec![0; BLOCK_ALIGN];
+            let put =
+                Entry::Put { segment: Offset::ZERO, pos: 0, end: Offset::new(1), bytes: &[0; 3] };
+            begin_entry(&mut frame[HEAD_BYTES..], "t/0", &put, 3);
+            let len = entry_bytes("t/0", 3) as u32;
+            Head { session: header.session, number: 9, live_from: 9, len }.seal(&mut frame);
+            file.put(&frame, BLOCK_ALIGN as u64).unwrap();
+            let mut found = Vec::new();
+            for _ in 0..5 {
+                found.push(recover(&env, data, mutant).await.unwrap().bytes);
+            }
+            found
+        })
+        .expect("nobody ends the node")
+    }
+
+    #[test]
+    fn a_journal_without_a_shard_is_replayed_once() {
+        assert_eq!(replays(None), [3, 0, 0, 0, 0]);
+        assert_eq!(replays(Some(Mutant::ReviveJournal)), [3, 0, 3, 0, 3]);
+    }
 
     #[test]
     fn a_journal_that_is_not_understood_stays_where_it_is() {

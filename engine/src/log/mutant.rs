@@ -90,10 +90,13 @@ pub enum Mutant {
     JournalOvertakesBulk,
     /// A log with missing, short or stale segments opens as if it were complete.
     IgnoreLostFiles,
+    /// Recovery inverts a journal's session, so that a second recovery makes its frames valid again.
+    ReviveJournal,
 }
 
 impl Mutant {
-    /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker, and
+    /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker,
+    /// [`Mutant::ReviveJournal`] a journal without a shard, and
     /// [`Mutant::TakeGoneForNew`] and [`Mutant::IgnoreLostFiles`] a cluster.
     pub const ALL: [Mutant; 39] = [
         Mutant::SkipSync,

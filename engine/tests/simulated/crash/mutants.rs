@@ -21,6 +21,7 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::ReplayTwice
         | Mutant::ReplayTorn
         | Mutant::ReplayOtherDevice
+        | Mutant::ReviveJournal
         | Mutant::TakeGoneForNew
         | Mutant::IgnoreLostFiles
         | Mutant::CheckpointEarly
