@@ -45,11 +45,12 @@ fn a_disk_that_topics_have_filled_can_be_repaired() {
     let Some(broker) = on_small_disk(place.path(), "") else { return };
     let client = &mut broker.client();
     let write = |client: &mut Client, len| offer(client, "t", (Timestamp(1), &vec![0; len]), -1);
+    let fits = |client: &mut Client, len| {
+        write(client, len).map_err(|error| assert_eq!(error, ErrorCode::KafkaStorageError)).is_ok()
+    };
+    // One refusal is not final: a write in flight counts as both reserved and used.
     let fill = |client: &mut Client| {
-        for len in [900_000, 30_000, 1_000] {
-            while write(client, len).is_ok() {}
-        }
-        assert_eq!(write(client, 1_000), Err(ErrorCode::KafkaStorageError));
+        while [900_000, 30_000, 1_000].into_iter().any(|len| fits(client, len)) {}
     };
     create(client, "t");
     set(client, (2, "t"), "retention.ms", "-1");
