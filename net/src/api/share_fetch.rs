@@ -1,5 +1,5 @@
 //! ShareFetch and ShareAcknowledge. This file checks requests against their session and the client's rights, and
-//! encodes responses; [`crate::share`] does the work.
+//! encodes responses; `crate::share` does the work.
 //!
 //! A ShareFetch acquires its next records while its acknowledgements are being saved.
 

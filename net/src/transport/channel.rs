@@ -95,7 +95,7 @@ impl<E: NetEnv> Channel<E> {
         }
     }
 
-    /// The same into the [room](Inbox::room) of an inbox, as [`Stream::receive`] does.
+    /// The same into the room of an inbox, as [`Stream::receive`] does.
     pub async fn receive(&self, inbox: &mut Inbox) -> io::Result<usize> {
         let (buffer, start) = inbox.lend();
         let mut arrived = 0;
