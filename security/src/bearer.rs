@@ -8,6 +8,7 @@ use base64::prelude::*;
 use serde_json::Value;
 
 use crate::Secret;
+use crate::allowlist::Resource;
 use crate::endpoints::lock;
 use crate::http::Endpoint;
 use crate::jaas::Entry;
@@ -72,6 +73,11 @@ impl BearerSettings {
     /// The address of the provider or the file.
     pub fn url(&self) -> &str {
         &self.endpoint.url
+    }
+
+    pub(crate) fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
+        let BearerSettings { endpoint, authorization: _, scope: _, extensions: _ } = self;
+        endpoint.resources()
     }
 
     /// A token, and how long it lives. A file is read for each login.

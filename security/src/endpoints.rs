@@ -14,9 +14,7 @@ use crate::keystore::read_file;
 use crate::mapping::Rules;
 use crate::oauth::Validator;
 use crate::sasl::{self, Identity, Mechanism, Method};
-use crate::settings::{
-    ExternalLogin, Inbound, Outbound, RECEIVE_BYTES_DEFAULT, Scope, Settings, Wrong,
-};
+use crate::settings::{ExternalLogin, Inbound, Outbound, RECEIVE_BYTES_DEFAULT, Settings, Wrong};
 use crate::tls::{self, TlsSettings};
 use crate::{Principal, Protocol, kerberos, scram, sha256};
 
@@ -218,13 +216,12 @@ impl Connector {
     }
 
     /// Reads `security.protocol`, `ssl.*` and `sasl.*` of a Kafka client, and ignores other properties.
-    /// The keys of [`crate::java_options::parse`] may be among them.
+    /// The keys of [`crate::java_options::parse`] may be among them. It opens whatever they name: properties
+    /// from the wire go to [`crate::allowlist::Allowlist::connector`].
     pub fn of_client(properties: &BTreeMap<String, String>) -> Result<Connector, String> {
         let all =
             properties.iter().map(|(key, text)| (key.clone(), text.as_str().into())).collect();
-        let protocol = Scope::of(&all, None).parse("security.protocol", Protocol::parse);
-        let outbound = protocol
-            .and_then(|it| Outbound::parse(&all, None, it.unwrap_or_default(), "sasl.mechanism"));
+        let outbound = Outbound::of_client(&all);
         Connector::load(&outbound.map_err(|Wrong { key, why }| format!("{key}: {why}"))?)
     }
 

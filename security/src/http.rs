@@ -14,6 +14,7 @@ use ureq::unversioned::transport::{
 };
 use ureq::{Agent, Body, Proxy, ProxyProtocol};
 
+use crate::allowlist::Resource;
 use crate::jaas::Entry;
 use crate::java_options::property;
 use crate::keystore::{Bytes, FILE_BYTES_MAX, read_file};
@@ -70,6 +71,12 @@ impl Endpoint {
         let tls = tls.map_err(|wrong| jaas.wrong(format!("{} is wrong", wrong.key)))?;
         let proxy = JavaProxy::parse(scope.all, url).map_err(|why| scope.wrong(setting, why))?;
         Ok(Some(Endpoint { url: url.into(), tls, proxy }))
+    }
+
+    /// A proxy is none of them: only the process's own options and variables name one.
+    pub fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
+        let Endpoint { url, tls, proxy: _ } = self;
+        tls.resources().chain([Resource::Url(url)])
     }
 
     /// The path of a `file:` address.

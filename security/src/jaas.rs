@@ -19,7 +19,20 @@ const KERBEROS: &str = "Krb5LoginModule";
 pub struct Module {
     /// Without its package; `None` if it is none that Kafka's mechanisms use.
     class: Option<&'static str>,
-    options: Properties,
+    pub options: Properties,
+}
+
+impl Module {
+    /// The text that [`parse`] reads as this module.
+    pub fn text(&self) -> Secret {
+        let quote = |word: &str| word.replace('\\', "\\\\").replace('"', "\\\"");
+        let mut text = Secret::from(format!("{} required", self.class.unwrap_or_default()));
+        for (name, value) in &self.options {
+            text.0.push_str(&format!(" \"{}\"=\"{}\"", quote(name), quote(value.expose_text())));
+        }
+        text.0.push(';');
+        text
+    }
 }
 
 /// The options that count for one mechanism, and where they came from.
@@ -50,13 +63,7 @@ impl Entry {
     }
 
     fn of_file(scope: &Scope<'_>, mechanism: Mechanism) -> Result<Option<Entry>, Wrong> {
-        let Some(path) = scope.text(JAAS_FILE).or(java_options::property(scope.all, JAAS_FILE))
-        else {
-            return Ok(None);
-        };
-        // Java also takes a URL, and a second `=` that means "only this file".
-        let path = path.trim_start_matches('=');
-        let path = path.strip_prefix("file:").unwrap_or(path);
+        let Some(path) = file(scope) else { return Ok(None) };
         let wrong = |why: String| Wrong { key: JAAS_FILE.into(), why: format!("{path}: {why}") };
         let bytes = read_file(path.as_ref()).map_err(wrong)?;
         let mut sections = parse_file(&String::from_utf8_lossy(&bytes)).map_err(wrong)?;
@@ -110,6 +117,14 @@ impl Entry {
     pub fn wrong(&self, why: impl AsRef<str>) -> Wrong {
         Wrong { key: self.key.clone(), why: format!("{}{}", self.place, why.as_ref()) }
     }
+}
+
+/// The path of the JAAS file, if one is named.
+pub fn file<'a>(scope: &Scope<'a>) -> Option<&'a str> {
+    let path = scope.text(JAAS_FILE).or(java_options::property(scope.all, JAAS_FILE))?;
+    // Java also takes a URL, and a second `=` that means "only this file".
+    let path = path.trim_start_matches('=');
+    Some(path.strip_prefix("file:").unwrap_or(path))
 }
 
 const UNKNOWN_MODULE: &str = "the module must be Kafka's PlainLoginModule, ScramLoginModule or \

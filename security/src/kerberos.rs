@@ -14,6 +14,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use crate::allowlist::Resource;
 use crate::endpoints::lock;
 use crate::jaas::Entry;
 use crate::sasl::{Step, quoted};
@@ -68,6 +69,16 @@ impl KerberosSettings {
         let name = self.principal.as_deref().ok_or("the Krb5LoginModule names no principal")?;
         let user = names::Rules::parse(&self.rules)?.apply(name, &gss::default_realm()?)?;
         Ok(Principal::of_user(&user))
+    }
+
+    /// Those of a client. Without a keytab, the library fills even a named cache from the process's client keytab.
+    pub(crate) fn resources(&self) -> Vec<Resource<'_>> {
+        let KerberosSettings { keytab, ticket_cache, principal: _, service: _, rules: _ } = self;
+        let cache = ticket_cache.iter().map(|name| Resource::File(name.as_ref()));
+        match keytab {
+            Some(keytab) => vec![Resource::File(keytab)],
+            None => cache.chain([Resource::DefaultKerberos]).collect(),
+        }
     }
 
     fn name(&self) -> Result<Option<Name>, String> {

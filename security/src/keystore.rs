@@ -13,7 +13,7 @@ use x509_cert::spki::SubjectPublicKeyInfoRef;
 use zeroize::Zeroizing;
 
 use crate::certificate::Certificate;
-use crate::p521;
+use crate::{Secret, p521};
 
 mod jks;
 pub mod pbe;
@@ -70,6 +70,27 @@ impl Store {
             return Err("it holds no certificate, in PEM, PKCS12 or JKS".into());
         }
         Ok(store)
+    }
+
+    /// A trust store with these certificates.
+    pub fn of_trusted(certificates: Vec<CertificateDer<'static>>) -> Store {
+        let certificates = certificates.into_iter().map(|der| (der, true)).collect();
+        Store { keys: Vec::new(), certificates }
+    }
+
+    /// Its keys and certificates in their order, as PEM that [`Store::parse`] reads. An encrypted key stays so.
+    pub fn to_pem(&self) -> Secret {
+        let keys = self.keys.iter().map(|(der, is_encrypted)| {
+            (if *is_encrypted { "ENCRYPTED PRIVATE KEY" } else { "PRIVATE KEY" }, &der[..])
+        });
+        let certificates = self.certificates.iter().map(|(der, _)| ("CERTIFICATE", &der[..]));
+        let mut pem = Secret::default();
+        for (label, der) in keys.chain(certificates) {
+            pem.0.push_str(&format!("-----BEGIN {label}-----\n"));
+            BASE64_STANDARD.encode_string(der, &mut pem.0);
+            pem.0.push_str(&format!("\n-----END {label}-----\n"));
+        }
+        pem
     }
 
     /// The certificates to trust. As in Java, the chain of a key does not count.

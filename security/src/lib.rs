@@ -8,7 +8,7 @@
 //!                     Outbound ─load─► Connector ─► a TLS session, a sasl::Client
 //! ```
 //! Files are read at the start and by the thread of [`Security::watch`]. Only a keytab and a client's token
-//! are read for a login.
+//! are read for a login. Properties that arrive over the wire pass an [`allowlist::Allowlist`] first.
 //! The cryptography is that of rustls and ring. Two libraries of the system are loaded on demand: OpenSSL's
 //! for the certificates that rustls refuses, and MIT's for Kerberos.
 
@@ -16,11 +16,13 @@ use std::fmt;
 
 pub use {rustls, zeroize};
 
+pub mod allowlist;
 pub mod bearer;
 pub mod certificate;
 mod endpoints;
 pub mod fuzz;
 mod http;
+pub mod inline;
 mod jaas;
 pub mod java_options;
 mod java_regex;

@@ -183,6 +183,12 @@ pub struct Login {
 }
 
 impl Outbound {
+    /// Reads the properties of a Kafka client.
+    pub(crate) fn of_client(all: &Properties) -> Result<Outbound, Wrong> {
+        let protocol = Scope::of(all, None).parse("security.protocol", Protocol::parse)?;
+        Outbound::parse(all, None, protocol.unwrap_or_default(), "sasl.mechanism")
+    }
+
     /// Reads the settings for connections to `listener`, which this node need not have itself. `setting`
     /// names the mechanism. Without it, a node takes GSSAPI as in Kafka, or the first one that is enabled.
     pub fn parse(

@@ -3,6 +3,7 @@
 use crate::settings::Inbound;
 use crate::*;
 
+mod allowlists;
 mod java;
 mod logins;
 mod sessions;

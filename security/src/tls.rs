@@ -13,6 +13,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, SupportedCipherSuite, version};
 
+use crate::allowlist::Resource;
 use crate::certificate::Certificate;
 use crate::keystore::{Store, read_file};
 use crate::mapping::Rules;
@@ -137,6 +138,31 @@ impl TlsSettings {
 
     pub(crate) fn files(&self) -> impl Iterator<Item = &Path> {
         self.keys.iter().chain(&self.trust).filter_map(Origin::path)
+    }
+
+    pub(crate) fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
+        let TlsSettings {
+            keys,
+            trust,
+            client_auth: _,
+            checks_host: _,
+            rules: _,
+            key_password: _,
+            suites: _,
+        } = self;
+        keys.iter().chain(trust).filter_map(Origin::path).map(Resource::File)
+    }
+
+    /// Reads the key store, if it is a file.
+    pub(crate) fn key_file_as_pem(&self) -> Result<Option<Secret>, String> {
+        let file = self.keys.as_ref().filter(|keys| keys.path().is_some());
+        file.map(|file| file.open("key", |store| Ok(store.to_pem()))).transpose()
+    }
+
+    /// Reads the trusted certificates, if the trust store is a file. A key in it is left out.
+    pub(crate) fn trust_file_as_pem(&self) -> Result<Option<Secret>, String> {
+        let file = self.trust.as_ref().and_then(Origin::path);
+        file.map(|_| Ok(Store::of_trusted(self.trusted()?).to_pem())).transpose()
     }
 
     /// Reads the own certificate, followed by its chain.

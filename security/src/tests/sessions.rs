@@ -13,7 +13,12 @@ fn server(text: &str) -> Result<Security, String> {
 
 fn shake(server: &Security, client: &str, host: &str) -> Result<Connection, String> {
     let client = format!("security.protocol=SSL | ssl.truststore.location=~ca.pem | {client}");
-    let mut from = Connector::of_client(&properties(&client))?.tls(host).unwrap().unwrap();
+    connect(server, &Connector::of_client(&properties(&client))?, host)
+}
+
+/// The server's end of a finished handshake.
+pub fn connect(server: &Security, client: &Connector, host: &str) -> Result<Connection, String> {
+    let mut from = client.tls(host).unwrap().unwrap();
     let mut to = server.acceptor("L").tls().unwrap().unwrap();
     for _ in 0..6 {
         let mut bytes = std::collections::VecDeque::new();
