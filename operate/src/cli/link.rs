@@ -183,27 +183,17 @@ fn connect(path: &Path, link: &mut Link, connection: &Connection) -> Outcome<Adm
     Ok(source)
 }
 
-/// The same properties for another machine: PEM files become part of them, and other stores get their whole path.
+/// The same properties for another machine: the contents of their key and trust stores become part of them.
 fn portable(text: &str) -> Outcome<String> {
     let entries =
         properties::parse(text).map_err(|it| format!("line {}: {}", it.line, it.reason))?;
+    let travels = |key: &str| {
+        ["bootstrap.", "security.", "ssl.", "sasl."].iter().any(|it| key.starts_with(it))
+    };
+    let entries = entries.into_iter().filter(|it| travels(&it.key)).map(|it| (it.key, it.value));
     let mut portable = String::new();
-    for properties::Entry { mut key, mut value, .. } in entries {
-        let inline = match &*key {
-            "ssl.truststore.location" => Some("ssl.truststore.certificates"),
-            "ssl.keystore.location" => Some("ssl.keystore.key"),
-            _ => None,
-        };
-        if let Some(inline) = inline.filter(|_| !value.trim().is_empty()) {
-            let path = std::path::absolute(value.trim())?;
-            match read_settings(&path) {
-                Ok(pem) if pem.contains("-----BEGIN") => (key, value) = (inline.into(), pem),
-                _ => value = path.display().to_string(),
-            }
-        }
-        if ["bootstrap.", "security.", "ssl.", "sasl."].iter().any(|it| key.starts_with(it)) {
-            portable += &format!("{key}={}\n", properties::escape(&value));
-        }
+    for (key, value) in security::inline::stores(&entries.collect())? {
+        portable += &format!("{key}={}\n", properties::escape(value.expose_text()));
     }
     Ok(portable)
 }
