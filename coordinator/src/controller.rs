@@ -52,7 +52,7 @@ pub(crate) mod wire;
 
 pub use access::edit::{AccessEdit, Edited};
 pub use access::{ITERATIONS_MIN, admit_access};
-pub use links::{LinkChange, SourceTopic, Transition};
+pub use links::{CLIENT_BYTES_MAX, LinkChange, SourceTopic, Transition};
 pub use liveness::Soft;
 pub use mutant::Mutant;
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name, is_internal};

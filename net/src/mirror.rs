@@ -27,15 +27,18 @@ use futures_lite::future;
 use security::Connector;
 
 use crate::broker::shard::Shard;
-use crate::config::properties;
 use crate::env::NetEnv;
 use crate::metrics::links::Links;
 use entry::Entry;
 
+mod client;
 mod connection;
 mod entry;
 mod fetcher;
 mod locate;
+
+pub(crate) use client::allowlist;
+pub use client::{allowed_connector, check_allowed, connector};
 
 /// The time between two looks for partitions that are about to open, or to get their role.
 const OPENING_PAUSE: Duration = Duration::from_millis(20);
@@ -47,14 +50,6 @@ const REPORT_PAUSE: Duration = Duration::from_millis(200);
 /// The reason of a mirror whose source has another topic id by now.
 pub const RECREATED: &str = "the topic was deleted and created anew at the source";
 
-/// The TLS settings and the login in a link's client properties. It reads the files that they name.
-pub fn connector(client: &[u8]) -> Result<Connector, String> {
-    let text = std::str::from_utf8(client).map_err(|_| "the properties are not UTF-8")?;
-    let entries =
-        properties::parse(text).map_err(|it| format!("line {}: {}", it.line, it.reason))?;
-    Connector::of_client(&entries.into_iter().map(|it| (it.key, it.value)).collect())
-}
-
 /// The links that have their tasks on a shard.
 #[derive(Default)]
 struct Running(RefCell<BTreeSet<String>>);
@@ -64,6 +59,8 @@ pub fn on_image<E: NetEnv>(shard: &Shard<E>) {
     let image = shard.image();
     let mut links = image.cluster().links().iter().peekable();
     if links.peek().is_some() && shard.0.index == 0 {
+        // The links' threads wait for it.
+        allowlist(shard);
         shard.options().metrics.links.on_image();
     }
     for (name, _) in links {

@@ -14,6 +14,8 @@ use coordinator::cluster::links::{Link, Mirror};
 use coordinator::image::Image;
 use net::metrics::links::Report;
 use net::process::Node;
+use security::Connector;
+use security::allowlist::{Allowlist, Unlisted};
 
 use crate::admin::{Admin, Error, Result, Target};
 
@@ -29,9 +31,14 @@ const IDLE: Duration = Duration::from_secs(60);
 /// The least time between two looks at the image, which may change thousands of times a second.
 const IMAGE_PAUSE: Duration = Duration::from_millis(10);
 
-/// The way to a link's source.
+/// The way to a link's source for the link's author. It opens any file that the properties name, so a node must not
+/// call it.
 pub fn source_of(link: &Link) -> Result<Target> {
-    let connector = net::mirror::connector(&link.client.0).map_err(Error::Invalid)?.into();
+    target(link, net::mirror::connector(&link.client.0))
+}
+
+fn target(link: &Link, connector: Result<Connector, String>) -> Result<Target> {
+    let connector = connector.map_err(Error::Invalid)?.into();
     Ok(Target { connector, client_id: "ringbolt-link".into(), ..Target::plain(&link.bootstrap) })
 }
 
@@ -44,9 +51,12 @@ pub fn start(node: &Arc<Node>) {
             threads.retain(|_, thread| !thread.is_finished());
             let image = node.metrics.image();
             for (name, _) in image.cluster().links().iter().filter(|_| is_first(&node, &image)) {
-                if !threads.contains_key(name) {
+                if !threads.contains_key(name)
+                    && let Some(allowlist) = node.metrics.links.allowlist()
+                {
                     let (node, link) = (node.clone(), name.clone());
-                    threads.extend(spawn(move || serve(&node, &link)).map(|it| (name.clone(), it)));
+                    let thread = spawn(move || serve(&node, &link, &allowlist));
+                    threads.extend(thread.map(|it| (name.clone(), it)));
                 }
             }
             drop(image);
@@ -69,7 +79,7 @@ fn is_first(node: &Node, image: &Image) -> bool {
 }
 
 /// Serves a link for as long as it exists, and this broker is the first.
-fn serve(node: &Node, name: &str) {
+fn serve(node: &Node, name: &str, allowlist: &Allowlist) {
     let (mut memory, mut session) = (Memory::default(), None::<Session<'_>>);
     let (mut seen, mut due, mut last_link) = (0, Instant::now(), None);
     loop {
@@ -79,6 +89,11 @@ fn serve(node: &Node, name: &str) {
         drop(image);
         if last_link.replace(link.clone()).is_none_or(|last| last != link) {
             (session, due) = (None, Instant::now());
+            // The refusal of its earlier properties must not show it as paused during the first round.
+            if memory.report.problems.iter().any(|it| Unlisted::is_text(it)) {
+                memory.report.problems.clear();
+                node.metrics.links.reports().remove(name);
+            }
         }
         let is_due = Instant::now() >= due;
         if is_due {
@@ -87,7 +102,8 @@ fn serve(node: &Node, name: &str) {
         if link.paused {
             memory.report = Report::default();
         } else if is_due || session.is_some() {
-            let opened = session.take().map_or_else(|| Session::open(node, name, link), Ok);
+            let opened =
+                session.take().map_or_else(|| Session::open(node, name, link, allowlist), Ok);
             let stepped = opened.and_then(|mut it| it.step(is_due, &mut memory).map(|()| it));
             session =
                 stepped.inspect_err(|error| memory.report.problems = vec![error.to_string()]).ok();
@@ -129,8 +145,14 @@ struct Session<'a> {
 type Known = (Arc<Topic>, Arc<Mirror>);
 
 impl<'a> Session<'a> {
-    fn open(node: &'a Node, name: &'a str, link: Arc<Link>) -> Result<Session<'a>> {
-        let (source, local) = (Admin::new(source_of(&link)?), Admin::new(Target::of_node(node)?));
+    fn open(
+        node: &'a Node,
+        name: &'a str,
+        link: Arc<Link>,
+        allowlist: &Allowlist,
+    ) -> Result<Session<'a>> {
+        let source = target(&link, net::mirror::allowed_connector(&link.client.0, allowlist))?;
+        let (source, local) = (Admin::new(source), Admin::new(Target::of_node(node)?));
         Ok(Session { node, name, link, source, local })
     }
 

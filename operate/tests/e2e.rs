@@ -46,6 +46,8 @@ mod hostile_shares;
 mod hostile_turns;
 #[path = "e2e/hostile_waits.rs"]
 mod hostile_waits;
+#[path = "e2e/link_allowlist.rs"]
+mod link_allowlist;
 #[path = "e2e/lives.rs"]
 mod lives;
 #[path = "e2e/log_dirs.rs"]

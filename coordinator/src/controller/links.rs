@@ -24,7 +24,7 @@ use crate::records::Record;
 /// Most links. Each has a thread on one broker, and connections on all.
 const LINKS_MAX: usize = 64;
 /// Most bytes of a link's properties: room for a bundle of certificates.
-const CLIENT_BYTES_MAX: usize = 512 << 10;
+pub const CLIENT_BYTES_MAX: usize = 512 << 10;
 /// Most bytes of a mirror's reason. The rest is cut off.
 const REASON_BYTES_MAX: usize = 1 << 10;
 /// Shortest time between two looks at the source, in ms.

@@ -7,9 +7,12 @@ use coordinator::cluster::Topic;
 use coordinator::cluster::access::Hidden;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::links::{Link, Mirror, MirrorState};
-use coordinator::controller::{LinkChange, Refusal, Reply, Request, SourceTopic, Transition};
+use coordinator::controller::{
+    CLIENT_BYTES_MAX, LinkChange, Refusal, Reply, Request, SourceTopic, Transition,
+};
 use coordinator::image::Image;
 use engine::ids::TopicPartition;
+use security::allowlist::Unlisted;
 
 use super::admin;
 use super::context::RequestContext;
@@ -18,6 +21,7 @@ use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::metrics::links::{Links, Progress, Report};
+use crate::mirror;
 use crate::wire::links::{
     self as wire, AlterLinkRequest, AlterLinkResponse, Blocked, DescribeLinksRequest,
     DescribeLinksResponse, DescribedGroup, DescribedLink, DescribedMirror, DescribedPartition,
@@ -184,6 +188,26 @@ fn refused(error_code: ErrorCode, message: String) -> AlterLinkResponse<'static>
     AlterLinkResponse { error_code, error_message: Some(message.into()), ..Default::default() }
 }
 
+/// Refuses a link that this broker would not serve, so that the sender learns it at once. Each broker checks again
+/// before it connects. A stored link can always be paused.
+async fn check_allowed<E: NetEnv>(
+    shard: &Shard<E>,
+    name: &str,
+    change: &LinkChange,
+) -> Result<(), Unlisted> {
+    let link = match change {
+        LinkChange::Update(link) if link.client.0.is_empty() => {
+            shard.image().cluster().links().link(name).filter(|_| !link.paused).cloned()
+        }
+        LinkChange::Create(link) | LinkChange::Update(link) => Some(link.clone()),
+        _ => None,
+    };
+    // The controller refuses longer properties.
+    let Some(link) = link.filter(|it| it.client.0.len() <= CLIENT_BYTES_MAX) else { return Ok(()) };
+    let allowlist = mirror::allowlist(shard);
+    shard.env().apart(move || mirror::check_allowed(&link.client.0, &allowlist)).await
+}
+
 /// Answers AlterLink.
 pub async fn alter<E: NetEnv>(
     shard: &Shard<E>,
@@ -210,6 +234,10 @@ pub async fn alter<E: NetEnv>(
     }
     if !matches!(change, LinkChange::Synced(_)) {
         context.audit(format_args!("link {}: {change:?}", request.name));
+    }
+    if let Err(unlisted) = check_allowed(shard, request.name, &change).await {
+        let message = brief(&unlisted.to_string()).into_owned();
+        return Ok(context.encode(&refused(ErrorCode::InvalidConfig, message)));
     }
     let decision = Request::AlterLink { name: request.name.into(), change };
     let response = match deadline::decide(shard, decision, request.timeout_ms).await {

@@ -1,12 +1,13 @@
 //! The state of links that a broker's shards share with each other and with its other threads: the progress of mirror
-//! partitions, the throttles, and the reports of the threads that copy settings and offsets.
+//! partitions, the throttles, the allowlist, and the reports of the threads that copy settings and offsets.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use engine::ids::TopicPartition;
 use engine::time::Instant;
+use security::allowlist::Allowlist;
 
 /// A mirror partition that this broker leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,6 +73,7 @@ pub struct Links {
     progress: Mutex<BTreeMap<TopicPartition, Progress>>,
     traffic: Mutex<BTreeMap<String, Traffic>>,
     reports: Mutex<BTreeMap<String, Report>>,
+    allowlist: OnceLock<Arc<Allowlist>>,
     /// The number of images with links that shard 0 has taken.
     images: Mutex<u64>,
     has_image: Condvar,
@@ -91,6 +93,15 @@ impl Links {
     /// The reports by link. There are none unless this broker serves the links.
     pub fn reports(&self) -> MutexGuard<'_, BTreeMap<String, Report>> {
         lock(&self.reports)
+    }
+
+    /// The files, addresses and credentials that links may use here. It is known from the first image with links on.
+    pub fn allowlist(&self) -> Option<Arc<Allowlist>> {
+        self.allowlist.get().cloned()
+    }
+
+    pub(crate) fn allowlist_or_init(&self, read: impl FnOnce() -> Allowlist) -> Arc<Allowlist> {
+        self.allowlist.get_or_init(|| read().into()).clone()
     }
 
     /// The bytes that a link has copied to this broker since its start.

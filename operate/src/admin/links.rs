@@ -10,6 +10,7 @@ use net::wire::links::{
     self as wire, AlterLinkRequest, DescribeLinksRequest, DescribedLink, DescribedPartition,
 };
 use net::wire::{ErrorCode, Request};
+use security::allowlist::Unlisted;
 use serde::Serialize;
 
 use super::{Admin, Each, Error, Result, To, check};
@@ -42,7 +43,7 @@ pub struct LinkStatus {
 pub struct MirrorStatus {
     /// Its name.
     pub topic: String,
-    /// Its state. In a paused link, a mirror that would copy counts as paused.
+    /// Its state. A mirror that would copy counts as paused if its link is, or if a leader's allowlist stops it.
     #[serde(serialize_with = "word")]
     pub state: MirrorState,
     /// The reason for that state, or why a partition does not copy.
@@ -189,11 +190,20 @@ impl MirrorStatus {
             || (!self.is_complete()).then(|| "a partition has no leader that copies yet".into());
         if self.state.is_copying() {
             self.reason = problem.or_else(missing).or(self.reason.take());
+            let mut problems = self.partitions.iter().filter_map(|it| it.problem.as_deref());
+            if let Some(unlisted) = problems.find(|it| Unlisted::is_text(it)) {
+                (self.state, self.reason) = (MirrorState::Paused, Some(unlisted.into()));
+            }
         }
     }
 }
 
 impl LinkStatus {
+    /// Whether it is paused: by a command, or until the brokers list something that it needs.
+    pub fn is_paused(&self) -> bool {
+        self.link.paused || self.problems.iter().any(|it| Unlisted::is_text(it))
+    }
+
     /// Its topic of this name.
     pub fn mirror(&self, topic: &str) -> Option<&MirrorStatus> {
         self.mirrors.iter().find(|it| it.topic == topic)

@@ -44,7 +44,7 @@ fn one(request: &Request, status: &LinkStatus) -> Markup {
     html! {
         section {
             h2 { (status.name) small { "from " (brief(&status.link.bootstrap)) } }
-            @if status.link.paused { (note("idle", "Paused.", "Nothing is copied.")) }
+            @if status.is_paused() { (note("idle", "Paused.", "Nothing is copied.")) }
             @for problem in &status.problems { (note("bad", "The link has trouble:", problem)) }
             @for (topic, why) in blocked.take(10) { (note("warn", &format!("{topic} is blocked:"), why)) }
         }

@@ -1,5 +1,7 @@
 //! The table of security settings, by the longest prefix that each may carry.
 
+use security::allowlist;
+
 use crate::config::settings::{Apply, Setting, Values, millis, row};
 
 pub const TO_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
@@ -93,6 +95,31 @@ pub static OF_NODE: &[Setting] = &[
         security::java_options::JAAS_FILE,
         "",
         "JAAS file with a section KafkaServer; default: the -D option of this name in KAFKA_OPTS.",
+    ),
+    list(
+        allowlist::FILES,
+        "",
+        "The key stores, trust stores, keytabs, ticket caches and JAAS files that links may name.",
+    ),
+    row(
+        allowlist::URLS,
+        Values::List,
+        "",
+        "",
+        "The token endpoints that links may name; a file: address is sent to the link's source.",
+        Apply::Text(|_, text| {
+            let is_url =
+                |it: &str| ["file:", "https://", "http://"].iter().any(|s| it.starts_with(s));
+            each_is(text, is_url, "file:PATH, https://HOST/PATH or http://HOST/PATH")
+        }),
+    ),
+    row(
+        allowlist::CREDENTIALS,
+        Values::List,
+        "",
+        "",
+        "With kerberos, a link without a keytab may log in with the tickets of the node's process.",
+        Apply::Text(|_, text| each_is(text, |it| it == allowlist::KERBEROS, allowlist::KERBEROS)),
     ),
     refused("security.providers"),
     refused("client.quota.callback.class"),
@@ -268,6 +295,12 @@ fn built_in(class: &str, known: &[&str]) -> Result<(), String> {
     }
     let instead = known.first().map(|it| format!("; Kafka's {it} is built in")).unwrap_or_default();
     Err(format!("this broker runs no Java, so it cannot honour {class}{instead}"))
+}
+
+/// Checks the entries of a list. `form` describes a valid one.
+fn each_is(list: &str, is_valid: fn(&str) -> bool, form: &str) -> Result<(), String> {
+    let wrong = list.split(',').map(str::trim).find(|entry| !entry.is_empty() && !is_valid(entry));
+    wrong.map_or(Ok(()), |entry| Err(format!("`{entry}` is not {form}")))
 }
 
 const fn refused(name: &'static str) -> Setting {

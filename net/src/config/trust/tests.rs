@@ -27,6 +27,8 @@ fn a_setting_that_cannot_be_honoured_stops_the_start_and_shows_no_secret() {
         ("super.users=User:a,User:b", "separate by `;`"),
         ("listener.security.protocol.map=A:TLS", "`TLS` is not PLAINTEXT"),
         ("listeners=SASL_PLAINTEXT://h:1,B://h:2", "as in B:SASL_SSL"),
+        ("link.allowed.urls=file:/token,*", "`*` is not file:PATH"),
+        ("link.allowed.credentials=tls", "`tls` is not kerberos"),
         ("listeners=SSL://h:1", "TLS needs a key"),
         ("sasl.jaas.config=ScramLoginModule required user_a=\"hunter2;", "write one module"),
         ("sasl.jaas.config=hunter2 required;", "the module must be"),

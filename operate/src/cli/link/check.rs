@@ -8,6 +8,7 @@ use engine::batch::MAGIC;
 use net::wire::Records;
 use net::wire::fetch::{FetchRequest, RequestPartition, RequestTopic};
 use net::wire::scram_credentials::DescribeUserScramCredentialsRequest;
+use security::allowlist::{self, Allowlist};
 use serde::Serialize;
 use serde_json::json;
 
@@ -58,6 +59,7 @@ impl Check {
             Vec::from_iter(each.flatten())
         });
         findings.extend(of_target(local, &link, &found)?);
+        findings.extend(of_allowlists(local, &link)?);
         findings.extend(of_cluster(source));
         findings.sort_by_key(|it| !it.blocks);
         let partitions: usize = found.iter().map(|it| it.partitions.len()).sum();
@@ -170,6 +172,24 @@ fn of_target(local: &mut Admin, link: &Link, found: &[Topic]) -> Outcome<Vec<Fin
             "the source has up to {widest}, and mirrors get {default} without --replication-factor"
         );
         findings.push(finding(false, "replicas", text));
+    }
+    Ok(findings)
+}
+
+/// The entries that the brokers here lack for the link. Without the right to read their settings, that is a note.
+fn of_allowlists(local: &mut Admin, link: &Link) -> Outcome<Vec<Finding>> {
+    let check = |allowlist| net::mirror::check_allowed(&link.client.0, &allowlist);
+    if check(Allowlist::default()).is_ok() {
+        return Ok(Vec::new());
+    }
+    let mut findings = Vec::new();
+    for id in local.cluster()?.brokers.iter().map(|it| it.id) {
+        let configs = local.configs(&Resource::Broker(id)).unwrap_or_default();
+        let find = |name: &str| configs.iter().find(|it| it.name == name);
+        if let Err(unlisted) = check(Allowlist::of_settings(|name| find(name)?.value.as_deref())) {
+            let is_known = find(allowlist::FILES).is_some();
+            findings.push(finding(is_known, &format!("broker {id}"), unlisted));
+        }
     }
     Ok(findings)
 }

@@ -34,6 +34,7 @@ impl Status {
         connection.show(&as_json(&status), as_text(&status))?;
         match halted(&status).filter(|_| self.wait) {
             Some(mirror) => Err(format!("{} is {}", mirror.topic, mirror.state.word()).into()),
+            None if self.wait && is_unlisted(&status) => Err(format!("{name} is paused").into()),
             None => Ok(()),
         }
     }
@@ -41,6 +42,11 @@ impl Status {
 
 fn halted(status: &LinkStatus) -> Option<&MirrorStatus> {
     status.read_only().find(|it| !it.state.is_copying())
+}
+
+/// Whether it waits for an entry in the brokers' allowlists. It may have no mirror that says so.
+fn is_unlisted(status: &LinkStatus) -> bool {
+    status.is_paused() && !status.link.paused
 }
 
 fn wait(admin: &mut Admin, name: &str) -> Outcome<LinkStatus> {
@@ -59,7 +65,7 @@ fn wait(admin: &mut Admin, name: &str) -> Outcome<LinkStatus> {
                     is_done &= goals.get(&key).is_some_and(|goal| it.end >= *goal);
                 }
             }
-            if is_done || halted(&status).is_some() {
+            if is_done || halted(&status).is_some() || is_unlisted(&status) {
                 return Ok(status);
             }
             let size = status.read_only().map(|it| it.size).fold(0, i64::saturating_add);
@@ -78,13 +84,14 @@ fn wait(admin: &mut Admin, name: &str) -> Outcome<LinkStatus> {
 
 fn as_json(status: &LinkStatus) -> Value {
     let mut value = json!(status);
+    value["paused"] = json!(status.is_paused());
     value["lag"] = json!(status.lag());
     value
 }
 
 fn state(status: &LinkStatus) -> &'static str {
     match status {
-        _ if status.link.paused => "paused",
+        _ if status.is_paused() => "paused",
         _ if !status.problems.is_empty() => "failing",
         _ => "active",
     }
